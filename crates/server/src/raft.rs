@@ -22,6 +22,7 @@ mod members;
 mod message;
 mod network;
 mod peers;
+mod pre_vote;
 mod probation;
 mod proposer;
 mod reversion;
@@ -52,6 +53,7 @@ pub use self::types::{Batch, Member, MemberId, Replies};
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use openraft::error::{CheckIsLeaderError, Fatal, InitializeError, RaftError};
@@ -90,6 +92,8 @@ struct Inner<M: Machine> {
     /// Locked during a membership change.
     changing: Mutex<()>,
     elections: ElectionTracker,
+    /// The result of the latest pre-vote; false while there is a leader.
+    can_win: AtomicBool,
     probation: Probation,
     known_entries: KnownEntries,
 }
@@ -148,7 +152,7 @@ impl<M: Machine> Replica<M> {
         let known_entries = KnownEntries::default();
         let network =
             NetworkFactory::new(peers, clocks.clone(), retention, elections.clone(), known_entries.clone());
-        let raft = Raft::new(member, Arc::new(config(cadence)?), network, log, state)
+        let raft = Raft::new(member, Arc::new(config(cadence)?), network.clone(), log, state)
             .await
             .map_err(|fatal| stopped(&failures, fatal))?;
 
@@ -172,12 +176,14 @@ impl<M: Machine> Replica<M> {
             failures,
             changing,
             elections,
+            can_win: AtomicBool::new(false),
             probation,
             known_entries,
         });
         let replica = Replica { inner };
         replica.wait_ready().await?;
         certus_node::task::spawn(leader_tasks::run(Arc::downgrade(&replica.inner)));
+        certus_node::task::spawn(pre_vote::run(Arc::downgrade(&replica.inner), network));
         Ok(replica)
     }
 
@@ -462,7 +468,7 @@ fn config(cadence: Cadence) -> Result<Config, OpenError> {
         snapshot_policy: SnapshotPolicy::LogsSinceLast(cadence.snapshot),
         max_in_snapshot_log_to_keep: cadence.keep,
         purge_batch_size: cadence.purge,
-        // Enabled by `leader_tasks` once the voters are known.
+        // Enabled by `leader_tasks` while this member can win.
         enable_elect: false,
         ..Config::default()
     }

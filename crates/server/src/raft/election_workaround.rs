@@ -38,6 +38,11 @@ impl ElectionTracker {
         self.state().leader_contact = Some((Instant::now(), term));
     }
 
+    /// Returns true if the last message of a leader is so recent that members vote for no other.
+    pub(super) fn has_lease(&self) -> bool {
+        self.state().leader_contact.is_some_and(|(at, _)| at.elapsed() < ELECTION_MAX)
+    }
+
     /// Records a request or response of another member.
     pub(super) fn saw_member(&self, member: MemberId) {
         self.state().contacts.insert(member, Instant::now());

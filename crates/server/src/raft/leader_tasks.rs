@@ -5,6 +5,7 @@
 //! so that the others elect a new one.
 
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 
 use openraft::ServerState;
 use tokio::time::{Instant, sleep};
@@ -58,14 +59,18 @@ impl<M: Machine> Replica<M> {
                 since.elapsed().as_millis() % round < limits::HEARTBEAT_PAUSE.as_millis()
             });
         raft.runtime_config().heartbeat(!aside);
-        raft.runtime_config().elect(!aside && !self.inner.probation.is_active());
+        raft.runtime_config().elect(!aside && self.may_be_candidate());
         since
+    }
+
+    fn may_be_candidate(&self) -> bool {
+        self.inner.can_win.load(Ordering::Relaxed) && !self.inner.probation.is_active()
     }
 
     /// Becomes a candidate if it is due.
     async fn start_due_election(&self) {
-        let due = !self.inner.probation.is_active()
-            && self.inner.elections.should_start(&self.inner.raft.metrics().borrow());
+        let due =
+            self.may_be_candidate() && self.inner.elections.should_start(&self.inner.raft.metrics().borrow());
         if due {
             tracing::info!("starting an election: no contact with a leader");
             // `watch_core` handles a core that has stopped.

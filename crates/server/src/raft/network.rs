@@ -32,6 +32,7 @@ use super::state_machine::Machine;
 use super::types::{LogId, Member, MemberId, Types, Vote};
 
 /// Creates a client for each member.
+#[derive(Clone)]
 pub(super) struct NetworkFactory {
     peers: Arc<dyn Peers>,
     clocks: Clocks,
@@ -50,13 +51,22 @@ impl NetworkFactory {
     ) -> NetworkFactory {
         NetworkFactory { peers, clocks, retention, elections, known_entries }
     }
-}
 
-impl<M: Machine> RaftNetworkFactory<Types<M>> for NetworkFactory {
-    type Network = PeerClient;
+    /// Asks a member for the last entry of its log, and changes nothing there.
+    ///
+    /// The question is a vote request for term 0, in which nobody leads. So members of every version answer it.
+    pub(super) async fn log_end(
+        &self,
+        own: MemberId,
+        target: MemberId,
+        member: &Member,
+    ) -> Result<Option<LogId>, CallError> {
+        let request = VoteRequest { vote: Vote::new(0, own), last_log_id: None };
+        Ok(self.remote(target, member).vote(&request).await?.last_log_id)
+    }
 
-    async fn new_client(&mut self, target: MemberId, member: &Member) -> PeerClient {
-        let remote = Remote {
+    fn remote(&self, target: MemberId, member: &Member) -> Remote {
+        Remote {
             target,
             member: member.clone(),
             peers: self.peers.clone(),
@@ -64,7 +74,15 @@ impl<M: Machine> RaftNetworkFactory<Types<M>> for NetworkFactory {
             retention: self.retention.clone(),
             elections: self.elections.clone(),
             known_entries: self.known_entries.clone(),
-        };
+        }
+    }
+}
+
+impl<M: Machine> RaftNetworkFactory<Types<M>> for NetworkFactory {
+    type Network = PeerClient;
+
+    async fn new_client(&mut self, target: MemberId, member: &Member) -> PeerClient {
+        let remote = self.remote(target, member);
         PeerClient { remote: Arc::new(remote), window: Window::default(), pending: Mutex::default() }
     }
 }
@@ -136,6 +154,14 @@ impl Remote {
             Err(error) => CallFailure::Peer(error),
         };
         Err(self.failed(cause))
+    }
+
+    /// Sends a vote request, and reports a member that has lost entries.
+    async fn vote(&self, request: &VoteRequest<MemberId>) -> Result<VoteResponse<MemberId>, CallError> {
+        let bytes = message::encode_vote_request(self.target, request);
+        let answer = self.call(bytes, message::decode_vote_answer).await?;
+        self.report_reversion(self.known_entries.log_end(self.target, answer.last_log_id));
+        Ok(answer)
     }
 
     /// Sends an append. The future does not depend on the caller.
@@ -215,12 +241,9 @@ impl<M: Machine> RaftNetwork<Types<M>> for PeerClient {
         request: VoteRequest<MemberId>,
         _option: RPCOption,
     ) -> Result<VoteResponse<MemberId>, RPCError<MemberId, Member, RaftError<MemberId>>> {
-        let bytes = message::encode_vote_request(self.remote.target, &request);
-        let answered = self.remote.call(bytes, message::decode_vote_answer).await;
+        let answered = self.remote.vote(&request).await;
         if let Ok(answer) = &answered {
             self.remote.elections.compare_logs(request.last_log_id.as_ref(), answer.last_log_id.as_ref());
-            self.remote
-                .report_reversion(self.remote.known_entries.log_end(self.remote.target, answer.last_log_id));
         }
         answered.map_err(|error| Unreachable::new(&error).into())
     }

@@ -236,6 +236,42 @@ async fn a_partitioned_leader_acknowledges_nothing() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
+    let group = Group::of_three().await;
+    group.level().await;
+    let before = group.leader().await.status();
+    let follower = before.member % 3 + 1;
+    group.cut(follower, true);
+    sleep(10 * limits::ELECTION_MAX).await;
+    assert_eq!(group.replica(follower).status().term, before.term);
+    group.cut(follower, false);
+    propose(&group.leader().await, "web-1").await.unwrap();
+    group.level().await;
+    let after = group.leader().await.status();
+    assert_eq!((after.member, after.term), (before.member, before.term));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_lacks_entries_is_no_candidate() {
+    let group = Group::of_three().await;
+    group.level().await;
+    let leader = group.leader().await;
+    let before = leader.status();
+    let (behind, complete) = (before.member % 3 + 1, (before.member + 1) % 3 + 1);
+    group.cut(behind, true);
+    propose(&leader, "web-1").await.unwrap();
+    // The only one that can win waits, as after a restart.
+    let waiting = group.replica(complete).inner.probation.installing();
+    group.stop(before.member).await;
+    group.cut(behind, false);
+    sleep(10 * limits::ELECTION_MAX).await;
+    assert_eq!(group.replica(behind).status().term, before.term);
+    drop(waiting);
+    let after = group.leader().await.status();
+    assert_eq!((after.member, after.term), (complete, before.term + 1));
+}
+
 #[tokio::test]
 async fn a_learner_receives_a_snapshot_and_votes_only_after_it_has_caught_up() {
     let mut group = Group::of_three().await;

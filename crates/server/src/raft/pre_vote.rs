@@ -1,0 +1,85 @@
+//! Lets a member become a candidate only if it can win: Raft's pre-vote (Ongaro 2014, §9.6), which openraft 0.9 lacks.
+//!
+//! Every election raises the candidate's term, and a higher term deposes the leader. So without this, members that are
+//! cut off or lack entries depose each leader that the others elect. The elections themselves are unchanged.
+
+use std::collections::BTreeSet;
+use std::sync::Weak;
+use std::sync::atomic::Ordering;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::ServerState;
+use tokio::time::{sleep, timeout};
+
+use super::limits::{ELECTION_MAX, HEARTBEAT};
+use super::network::NetworkFactory;
+use super::state_machine::Machine;
+use super::types::{LogId, MemberId, Membership};
+use super::{Inner, log};
+use crate::storage::blocking;
+
+/// Asks the other voters whenever there is no leader, until the replica is dropped.
+pub(super) async fn run<M: Machine>(replica: Weak<Inner<M>>, network: NetworkFactory) {
+    loop {
+        sleep(HEARTBEAT).await;
+        let round = match replica.upgrade() {
+            Some(inner) if !inner.failures.stopping() => Round::if_due(&inner),
+            _ => return,
+        };
+        let can_win = match round {
+            Some(round) => timeout(ELECTION_MAX, round.has_majority(&network)).await.unwrap_or(false),
+            None => false,
+        };
+        let Some(inner) = replica.upgrade() else { return };
+        inner.can_win.store(can_win, Ordering::Relaxed);
+    }
+}
+
+/// One question to all voters.
+struct Round {
+    own: MemberId,
+    last: Option<LogId>,
+    membership: Membership,
+}
+
+impl Round {
+    /// Returns a round if this member votes, and the leader's lease has expired. It ends before an election is due.
+    fn if_due<M: Machine>(inner: &Inner<M>) -> Option<Round> {
+        let membership = {
+            let metrics = inner.raft.metrics();
+            let now = metrics.borrow();
+            let membership = now.membership_config.membership();
+            let votes = membership.voter_ids().any(|id| id == inner.member);
+            let has_leader = now.state == ServerState::Leader || inner.elections.has_lease();
+            (votes && !has_leader && now.running_state.is_ok()).then(|| membership.clone())?
+        };
+        // A log that cannot be read stops the replica at its next use.
+        let last = blocking(|| log::last(&inner.storage)).ok()?;
+        Some(Round { own: inner.member, last, membership })
+    }
+
+    /// Returns true once a majority has answered with logs that are not longer than ours.
+    async fn has_majority(&self, network: &NetworkFactory) -> bool {
+        let others = self.membership.voter_ids().filter(|id| *id != self.own);
+        let mut answers: FuturesUnordered<_> = others
+            .filter_map(|id| Some((id, self.membership.get_node(&id)?)))
+            .map(|(id, member)| async move { (id, network.log_end(self.own, id, member).await) })
+            .collect();
+        let mut supporters = BTreeSet::from([self.own]);
+        while !self.is_majority(&supporters) {
+            match answers.next().await {
+                Some((id, Ok(theirs))) if theirs <= self.last => drop(supporters.insert(id)),
+                Some(_) => {}
+                None => return false,
+            }
+        }
+        true
+    }
+
+    /// During a membership change, both the old and the new voters need a majority.
+    fn is_majority(&self, supporters: &BTreeSet<MemberId>) -> bool {
+        let mut groups = self.membership.get_joint_config().iter();
+        groups.all(|voters| 2 * voters.intersection(supporters).count() > voters.len())
+    }
+}
