@@ -26,6 +26,7 @@ use super::limits;
 use super::log_retention::LogRetention;
 use super::message::{self, Answer, Head};
 use super::peers::{PeerError, Peers};
+use super::pre_vote::PRE_VOTE_TERM;
 use super::reversion::{KnownEntries, last_of};
 use super::snapshot::SnapshotData;
 use super::state_machine::Machine;
@@ -52,17 +53,18 @@ impl NetworkFactory {
         NetworkFactory { peers, clocks, retention, elections, known_entries }
     }
 
-    /// Asks a member for the last entry of its log, and changes nothing there.
-    ///
-    /// The question is a vote request for term 0, in which nobody leads. So members of every version answer it.
-    pub(super) async fn log_end(
+    /// Returns true if a member has no leader, and no longer log than `last`. Changes nothing there.
+    pub(super) async fn pre_vote(
         &self,
         own: MemberId,
-        target: MemberId,
-        member: &Member,
-    ) -> Result<Option<LogId>, CallError> {
-        let request = VoteRequest { vote: Vote::new(0, own), last_log_id: None };
-        Ok(self.remote(target, member).vote(&request).await?.last_log_id)
+        last: Option<LogId>,
+        target: (MemberId, &Member),
+    ) -> bool {
+        let request = VoteRequest { vote: Vote::new(PRE_VOTE_TERM, own), last_log_id: None };
+        let Ok(answer) = self.remote(target.0, target.1).vote(&request).await else { return false };
+        // An older version refuses with its own vote, whether it has a leader or not.
+        let is_older = answer.vote != request.vote;
+        (answer.vote_granted || is_older) && answer.last_log_id <= last
     }
 
     fn remote(&self, target: MemberId, member: &Member) -> Remote {

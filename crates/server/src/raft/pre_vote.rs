@@ -19,6 +19,9 @@ use super::types::{LogId, MemberId, Membership};
 use super::{Inner, log};
 use crate::storage::blocking;
 
+/// A pre-vote is a vote request for this term, in which nobody leads. So members of every version answer it.
+pub(super) const PRE_VOTE_TERM: u64 = 0;
+
 /// Asks the other voters whenever there is no leader, until the replica is dropped.
 pub(super) async fn run<M: Machine>(replica: Weak<Inner<M>>, network: NetworkFactory) {
     loop {
@@ -44,7 +47,7 @@ struct Round {
 }
 
 impl Round {
-    /// Returns a round if this member votes, and the leader's lease has expired. It ends before an election is due.
+    /// Returns a round if this member votes, and the leader's lease has expired. The first election is due later.
     fn if_due<M: Machine>(inner: &Inner<M>) -> Option<Round> {
         let membership = {
             let metrics = inner.raft.metrics();
@@ -59,17 +62,19 @@ impl Round {
         Some(Round { own: inner.member, last, membership })
     }
 
-    /// Returns true once a majority has answered with logs that are not longer than ours.
+    /// Returns true once a majority has no leader, and logs that are not longer than ours.
     async fn has_majority(&self, network: &NetworkFactory) -> bool {
         let others = self.membership.voter_ids().filter(|id| *id != self.own);
         let mut answers: FuturesUnordered<_> = others
             .filter_map(|id| Some((id, self.membership.get_node(&id)?)))
-            .map(|(id, member)| async move { (id, network.log_end(self.own, id, member).await) })
+            .map(
+                |(id, member)| async move { (id, network.pre_vote(self.own, self.last, (id, member)).await) },
+            )
             .collect();
         let mut supporters = BTreeSet::from([self.own]);
         while !self.is_majority(&supporters) {
             match answers.next().await {
-                Some((id, Ok(theirs))) if theirs <= self.last => drop(supporters.insert(id)),
+                Some((id, true)) => drop(supporters.insert(id)),
                 Some(_) => {}
                 None => return false,
             }

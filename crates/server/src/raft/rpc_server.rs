@@ -9,8 +9,10 @@ use openraft::raft::{AppendEntriesResponse, VoteResponse};
 use super::Replica;
 use super::binary_format::DecodeError;
 use super::error::{AnswerError, ProposeError};
+use super::limits::ELECTION_MAX;
 use super::log;
 use super::message::{self, Head, Request};
+use super::pre_vote::PRE_VOTE_TERM;
 use super::proposer;
 use super::reversion::last_of;
 use super::snapshot::{Incoming, SnapshotData, SnapshotError};
@@ -48,12 +50,14 @@ impl<M: Machine> Replica<M> {
             }
             Request::Vote(request) => {
                 self.inner.elections.saw_member(request.vote.leader_id.node_id);
-                if self.inner.probation.is_active() {
-                    let vote = raft.metrics().borrow().vote;
+                let is_pre_vote = request.vote.leader_id.term == PRE_VOTE_TERM;
+                if is_pre_vote || self.inner.probation.is_active() {
+                    let vote = if is_pre_vote { request.vote } else { raft.metrics().borrow().vote };
+                    let vote_granted = is_pre_vote && !self.has_lease();
                     // A member that knows of later entries here then logs a warning.
                     let last_log_id = blocking(|| log::last(&self.inner.storage)).ok().flatten();
-                    let refusal = VoteResponse { vote, vote_granted: false, last_log_id };
-                    return Ok(message::encode_vote_answer(self.inner.clocks.now(), &refusal));
+                    let answer = VoteResponse { vote, vote_granted, last_log_id };
+                    return Ok(message::encode_vote_answer(self.inner.clocks.now(), &answer));
                 }
                 let answer = raft.vote(request).await.map_err(|error| self.raft_error(error))?;
                 Ok(message::encode_vote_answer(self.inner.clocks.now(), &answer))
@@ -67,6 +71,12 @@ impl<M: Machine> Replica<M> {
         self.check_addressee(to)?;
         let spool = blocking(|| self.inner.storage.spool()).map_err(SnapshotError::from)?;
         Ok(Receiving { replica: self.clone(), head, incoming: Incoming::new(spool) })
+    }
+
+    /// Returns true if this member has recently heard from a leader or, as the leader, from a majority.
+    fn has_lease(&self) -> bool {
+        let is_confirmed = self.status().quorum_silence.is_some_and(|silence| silence < ELECTION_MAX);
+        is_confirmed || self.inner.elections.has_lease()
     }
 
     fn check_addressee(&self, to: MemberId) -> Result<(), AnswerError> {

@@ -16,6 +16,8 @@ struct Bus(Arc<StdMutex<Switchboard>>);
 struct Switchboard {
     replicas: BTreeMap<MemberId, Replica<Ledger>>,
     cut: BTreeSet<MemberId>,
+    /// Senders that do not reach a member, and that member.
+    broken: BTreeSet<(MemberId, MemberId)>,
     /// The members that received a snapshot.
     snapshots: BTreeSet<MemberId>,
     /// The number of snapshots sent, and whether they are being delayed.
@@ -33,7 +35,10 @@ struct Wire {
 impl Wire {
     fn reach(&self, target: MemberId, member: &Member) -> Result<Replica<Ledger>, PeerError> {
         let board = self.bus.0.lock();
-        if board.cut.contains(&self.own) || board.cut.contains(&target) {
+        if board.cut.contains(&self.own)
+            || board.cut.contains(&target)
+            || board.broken.contains(&(self.own, target))
+        {
             return Err(PeerError::Unreachable("cut off".to_owned()));
         }
         assert!(member.address.is_empty() || member.address.starts_with(&format!("m{target}")));
@@ -245,7 +250,11 @@ async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
     group.cut(follower, true);
     sleep(10 * limits::ELECTION_MAX).await;
     assert_eq!(group.replica(follower).status().term, before.term);
+    // It reaches the others again, but the leader does not reach it yet.
+    group.bus.0.lock().broken.insert((before.member, follower));
     group.cut(follower, false);
+    sleep(10 * limits::ELECTION_MAX).await;
+    group.bus.0.lock().broken.clear();
     propose(&group.leader().await, "web-1").await.unwrap();
     group.level().await;
     let after = group.leader().await.status();
