@@ -35,6 +35,12 @@ pub(crate) fn not_ready(context: &ManagerContext) -> Vec<Diagnostic> {
         let message = "this manager is not on the cluster's record";
         reasons.push(Diagnostic::new(error_code::UNAVAILABLE, message));
     }
+    // Kubernetes stops the next manager once this one is ready, so this one must vote by then.
+    let is_joining = matches!(own, Ok(Some(own)) if own.voter) && !context.state.replica.status().voter;
+    if reasons.is_empty() && is_joining {
+        reasons
+            .push(Diagnostic::new(error_code::UNAVAILABLE, "this manager has joined, and does not vote yet"));
+    }
     reasons.extend(clock_check::why_not_ready(&context.state));
     reasons.extend(context.own_certificate.explain_need_of_root());
     reasons
