@@ -57,12 +57,9 @@ pub fn verify_manager<C: AsRef<[u8]>>(
         .collect::<Result<_, _>>()
         .map_err(|bad| rejected(Rejection::Certificate(bad)))?;
     // A cross-certificate has the key of a root too, but leads to another one.
-    let root = above.iter().find(|ca| pin.matches(&ca.key_hash()) && ca.issuer_der == ca.subject_der);
-    let Some(root) = root else {
-        return Err(PinError::WrongPin {
-            expected: pin,
-            came: above.iter().map(Certificate::key_hash).collect(),
-        });
+    let roots = || above.iter().filter(|ca| ca.issuer_der == ca.subject_der);
+    let Some(root) = roots().find(|root| pin.matches(&root.key_hash())) else {
+        return Err(PinError::WrongPin { expected: pin, came: roots().map(Certificate::key_hash).collect() });
     };
     // The pin covers only the key. The name and the validity belong to the root only if it signed them.
     if !signed_by_itself(root) {
@@ -130,7 +127,7 @@ pub enum PinError {
     WrongPin {
         /// The pin.
         expected: Pin,
-        /// The keys above the leaf.
+        /// The keys of the roots in the chain.
         came: Vec<Sha256>,
     },
     /// The chain contains the root, but the leaf does not lead to it.
@@ -163,8 +160,8 @@ impl Explain for PinError {
                 let came: Vec<String> = came.iter().map(|key| key.to_string()[..32].to_owned()).collect();
                 let came = if came.is_empty() { "none".to_owned() } else { came.join(", ") };
                 new(error_code::WRONG_PIN).compared(format!("a root {expected}"), came).hint(
-                    "the token or the address belongs to another cluster, or the cluster has replaced its root \
-                     since: certus token create makes a new token",
+                    "the token is of another cluster, or of a root that is gone: it was compromised, its rotation was \
+                     undone, or it was replaced several times. certus token create makes a new token",
                 )
             }
             PinError::NotUnderRoot(rejection) => new(error_code::NOT_A_MANAGER).fact("why", rejection).hint(
@@ -231,8 +228,7 @@ mod tests {
         let why = refused.unwrap_err().explain();
         assert_eq!(why.facts[1].1, "none");
         assert!(
-            why.hint
-                .is_some_and(|hint| hint.contains("another cluster") && hint.contains("replaced its root"))
+            why.hint.is_some_and(|hint| hint.contains("another cluster") && hint.contains("was compromised"))
         );
     }
 }
