@@ -8,7 +8,7 @@ use std::process::Command;
 
 use test_requirements::is_root;
 
-use crate::harness::{Daemon, World, port};
+use crate::harness::{Daemon, World, is_reached, port, service, until};
 
 /// The user of a pod, and the group in `fsGroup`.
 const USER: u32 = 65_532;
@@ -182,6 +182,83 @@ fn a_pod_reads_the_key_of_a_secret_by_its_group() {
     fs::set_permissions(&key, Permissions::from_mode(0o400)).unwrap();
     let closed = world.run_with(pod.command(&start), "").failed(1, "CT-3101");
     assert!(closed.stderr.contains("fsGroup"), "{}", closed.stderr);
+}
+
+/// Swaps the files of a listener like kubelet, while callers connect. `key` and `cert` name them.
+fn swap_under_traffic((owner, mode): (u32, u32), key: &str, cert: &str) {
+    let Some(pod) = Pod::new() else { return };
+    let world = &pod.world;
+    world.run(&["ca", "init", "--preset", "mesh", "-o", "ca"]).ok();
+    let mut before = pod.secret(&["ca.crt", "tls.crt", "tls.key", "bundle.pem"]);
+    let mut swap = |generation: u32| {
+        let (issued, name) = (format!("issued-{generation}"), format!("..{generation}"));
+        let issue =
+            ["cert", "issue", "--role", "server", "web", "--ip", "127.0.0.1", "--ca", "ca", "--force"];
+        world.run(&[&issue[..], &["-o", &issued]].concat()).ok();
+        let read = |file: &str| fs::read_to_string(world.path(file)).unwrap();
+        let (key, cert) = (read(&format!("{issued}/web.key")), read(&format!("{issued}/web.crt")));
+        let data = world.path("secret").join(&name);
+        fs::create_dir(&data).unwrap();
+        fs::set_permissions(&data, Permissions::from_mode(0o755)).unwrap();
+        let bundle = format!("{key}{cert}");
+        for (file, text) in
+            [("ca.crt", read("ca/ca.crt")), ("tls.crt", cert), ("tls.key", key), ("bundle.pem", bundle)]
+        {
+            fs::write(data.join(file), text).unwrap();
+            chown(data.join(file), Some(owner), Some(GROUP)).unwrap();
+            fs::set_permissions(data.join(file), Permissions::from_mode(mode)).unwrap();
+        }
+        symlink(&name, world.path("secret/..data_tmp")).unwrap();
+        fs::rename(world.path("secret/..data_tmp"), world.path("secret/..data")).unwrap();
+        fs::remove_dir_all(std::mem::replace(&mut before, data)).unwrap();
+        world.run(&["cert", "info", &format!("{issued}/web.crt"), "--json"]).ok().json()["certificates"][0]["serial"].clone()
+    };
+    swap(0);
+    let (address, local) = (format!("127.0.0.1:{}", port()), port());
+    let listener = format!(
+        "tls: {{ca: secret/ca.crt, cert: secret/{cert}, key: secret/{key}}}\nlisteners:\n  \
+         - {{transport: tcp, address: '{address}', forward: '127.0.0.1:{}', allow: any, e2e: never}}\n",
+        service()
+    );
+    fs::set_permissions(world.write("web.yaml", &listener), Permissions::from_mode(0o644)).unwrap();
+    let web = pod.daemon(&["agent", "start", "--data-dir", "volume/web", "--config", "web.yaml"]);
+    let peer = format!(
+        "tls: {{ca: ca/ca.crt, strict: true}}\npeers:\n  \
+         - {{id: by-name, transport: tcp, address: '{address}', listen: '127.0.0.1:{local}'}}\n"
+    );
+    world.write("caller.yaml", &peer);
+    let caller = world.daemon(&["agent", "start", "--data-dir", "caller", "--config", "caller.yaml"]);
+    web.ready(&world.path("volume/web"));
+    caller.ready(&world.path("caller"));
+
+    std::thread::scope(|scope| {
+        let swapping = scope.spawn(|| {
+            for generation in 1..=5 {
+                let serial = swap(generation);
+                assert!(serial.is_string());
+                let shown = || world.run(&["cert", "info", &address, "--json"]).json();
+                until(
+                    "it shows the new certificate",
+                    || shown()["certificates"][0]["serial"] == serial,
+                    || web.log(),
+                );
+            }
+        });
+        while !swapping.is_finished() {
+            assert!(is_reached(local), "{}{}", caller.log(), web.log());
+        }
+    });
+    assert_eq!((caller.end(), web.end()), (0, 0));
+}
+
+#[test]
+fn i9_no_handshake_fails_while_a_secret_is_swapped() {
+    swap_under_traffic((0, 0o440), "tls.key", "tls.crt");
+}
+
+#[test]
+fn i9_no_handshake_fails_while_the_bundle_of_a_pod_is_swapped() {
+    swap_under_traffic((USER, 0o640), "bundle.pem", "bundle.pem");
 }
 
 #[test]
