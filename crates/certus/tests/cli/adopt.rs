@@ -41,6 +41,18 @@ fn worker(world: &World, at: u16) -> Daemon {
     node
 }
 
+#[tokio::test]
+async fn the_ca_that_the_library_makes_is_used_by_commands_and_adopted() {
+    let world = World::new();
+    let node = certus_node::Node::builder().id("dev-node").address("127.0.0.1:0");
+    drop(node.cert_dir(world.path("certs")).development().build().await.unwrap());
+    world.run(&["ca", "status", "--ca", "certs"]).ok();
+    world.run(&["cert", "issue", "--role", "agent", "ann.test", "--ca", "certs"]).ok();
+    let adopted = init(&world, "m1", &["certs"]);
+    // This CA may sign no other CA.
+    assert_eq!((&adopted["certificates"], &adopted["leads_to_cluster"]), (&2.into(), &false.into()));
+}
+
 #[test]
 fn certificates_and_clients_of_a_ca_in_files_go_on_in_a_cluster() {
     if !has_program("curl") {
