@@ -235,7 +235,7 @@ impl Command {
             Command::AdoptCa(_) | Command::DistrustAdoptedCa { .. } => Some(Feature::AdoptedCa),
             Command::SetPolicy { .. } | Command::SetGrant { .. } => Some(Feature::ClusterPolicy),
             Command::SetPublicUrl { .. } => Some(Feature::PublicUrl),
-            Command::Service(_) => Some(Feature::Services),
+            Command::Service(command) => Some(command.feature()),
             // These two enable features: the first is only proposed if every manager supports features, and
             // the second only after it.
             Command::UseFeature { .. } | Command::RegisterManagerWithFeatures { .. } => None,

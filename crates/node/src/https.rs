@@ -8,9 +8,11 @@ use bytes::Bytes;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{AcceptPolicy, Allow, Bundle, Epoch, Root, San, error_code};
 use certus_tls::{Client, ClientOptions, Clock, Credentials, Publisher, Snapshot, Versions};
+use futures_util::future::BoxFuture;
 use http::header::HOST;
 use http::{HeaderValue, Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
+use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 
 use crate::connect::connect_tcp;
@@ -50,16 +52,23 @@ impl HttpsClient {
     /// The server could not be reached, is not trusted, or sent no valid response in time.
     pub(crate) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpsError> {
         let server = request.uri().host().unwrap_or_default().to_owned();
-        let failed = |message: String| Diagnostic::new(error_code::UNREACHABLE, message);
-        let sent = tokio::time::timeout(TIMEOUT, Box::pin(self.exchange(request))).await;
-        let sent = sent.unwrap_or_else(|_| Err(failed(format!("no answer within {} s", TIMEOUT.as_secs()))));
-        sent.map_err(|why| HttpsError(Box::new(why.fact("server", server))))
+        let whole = async {
+            let (head, body) = self.exchange(request).await?.into_parts();
+            Ok(Response::from_parts(head, read_body(body).await?))
+        };
+        in_time(&server, Box::pin(whole)).await
     }
 
-    async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Diagnostic> {
-        let broken = |error: &dyn std::fmt::Display| {
-            Diagnostic::new(error_code::UNREACHABLE, "the HTTPS request failed").fact("because", error)
-        };
+    /// Sends one request, and returns as soon as the response begins. The caller limits its time and size.
+    ///
+    /// # Errors
+    /// As for [`send`](HttpsClient::send).
+    pub(crate) async fn stream(&self, request: Request<Bytes>) -> Result<Response<Incoming>, HttpsError> {
+        let server = request.uri().host().unwrap_or_default().to_owned();
+        in_time(&server, Box::pin(self.exchange(request))).await
+    }
+
+    async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Incoming>, Diagnostic> {
         let (mut head, body) = request.into_parts();
         let (name, address, host) = target(&head.uri)?;
         let tcp = connect_tcp(&address).await.map_err(|error| broken(&error))?;
@@ -74,10 +83,26 @@ impl HttpsClient {
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         head.uri = path.parse().map_err(|error| broken(&error))?;
         let request = Request::from_parts(head, Full::new(body));
-        let (head, body) = sender.send_request(request).await.map_err(|error| broken(&error))?.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await.map_err(|error| broken(&error))?;
-        Ok(Response::from_parts(head, body.to_bytes()))
+        sender.send_request(request).await.map_err(|error| broken(&error))
     }
+}
+
+async fn in_time<T>(server: &str, request: BoxFuture<'_, Result<T, Diagnostic>>) -> Result<T, HttpsError> {
+    let late =
+        || Diagnostic::new(error_code::UNREACHABLE, format!("no answer within {} s", TIMEOUT.as_secs()));
+    let sent = tokio::time::timeout(TIMEOUT, request).await.unwrap_or_else(|_| Err(late()));
+    sent.map_err(|why| HttpsError(Box::new(why.fact("server", server))))
+}
+
+/// Reads a body of limited size.
+pub(crate) async fn read_body(body: Incoming) -> Result<Bytes, Diagnostic> {
+    let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
+    Ok(body.map_err(|error| broken(&error))?.to_bytes())
+}
+
+/// The error of a connection that failed.
+pub(crate) fn broken(error: &dyn std::fmt::Display) -> Diagnostic {
+    Diagnostic::new(error_code::UNREACHABLE, "the HTTPS request failed").fact("because", error)
 }
 
 /// Returns the name that the server must have, its address, and the value of `Host`.

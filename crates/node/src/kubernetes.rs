@@ -1,6 +1,9 @@
-//! Secrets and ConfigMaps of Kubernetes, read and changed as the service account of this pod.
+//! Objects of Kubernetes, read and changed as the service account of this pod: Secrets and ConfigMaps here, and
+//! requests for certificates in `pod_certificates`.
 //!
 //! Token and roots of the account are read again for each request, because kubelet replaces them.
+
+mod pod_certificates;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,11 +23,15 @@ use zeroize::Zeroizing;
 use crate::https::HttpsClient;
 use crate::sources::{Readers, read_text};
 use crate::task::boxed;
+pub use pod_certificates::{PodAnswer, PodRequest, PodRequests, SignerName};
 
 /// Longer texts of the API server are cut off.
 const DETAIL_CHARS_MAX: usize = 500;
 /// Under this name the API server notes who set a key.
 const FIELD_MANAGER: &str = "certus";
+const MERGE: &str = "application/merge-patch+json";
+/// JSON is valid YAML.
+const APPLY: &str = "application/apply-patch+yaml";
 /// An object that others change or delete all the time is given up after as many requests.
 const PUBLISH_ATTEMPTS_MAX: usize = 10;
 /// The time that others get to finish their change.
@@ -155,64 +162,72 @@ impl KubernetesClient {
     }
 
     async fn call(&self, kind: ObjectKind, name: &str, call: Call) -> Result<Value, KubernetesError> {
-        let failed = |why: Diagnostic| KubernetesError::Failed(Box::new(why));
-        let https = HttpsClient::new(Some(&self.account.join("ca.crt")), self.clock.clone());
-        // Kubelet decides about the mode: in a pod without `fsGroup` every user can read the token.
-        let token = read_text(&self.account.join("token"), Readers::All);
-        let token = token.map_err(|error| failed(error.explain()))?;
-        let verb = call.verb();
-        let request = self.request(kind, name, &token, call).map_err(failed)?;
-        let answer = https.map_err(failed)?.send(request).await;
-        let answer = answer.map_err(|error| KubernetesError::Failed(error.0))?;
-        let body: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
-        match answer.status() {
-            status if status.is_success() => Ok(body),
-            StatusCode::CONFLICT => Err(KubernetesError::Conflict),
-            status => {
-                let why = explain(status, verb, kind, name, &body);
-                let is_missing = status == StatusCode::NOT_FOUND;
-                Err(if is_missing { KubernetesError::Missing(Box::new(why)) } else { failed(why) })
-            }
-        }
-    }
-
-    fn request(
-        &self,
-        kind: ObjectKind,
-        name: &str,
-        token: &str,
-        call: Call,
-    ) -> Result<Request<Bytes>, Diagnostic> {
-        let invalid = |what: &str| Diagnostic::new(error_code::CONFIGURATION, format!("{what} is not valid"));
-        let bearer = Zeroizing::new(format!("Bearer {}", token.trim()));
-        let mut bearer =
-            HeaderValue::from_str(&bearer).map_err(|_| invalid("the token of the service account"))?;
-        bearer.set_sensitive(true);
-        let (server, namespace, resource) = (&self.server, &self.namespace, kind.resource());
-        let url = format!("https://{server}/api/v1/namespaces/{namespace}/{resource}/{name}");
-        let change = |content_type: &'static str, body: &Value| {
-            let url = format!("{url}?fieldManager={FIELD_MANAGER}");
-            let request =
-                Request::builder().method(Method::PATCH).uri(url).header(CONTENT_TYPE, content_type);
-            (request, Bytes::from(body.to_string()))
-        };
-        let (request, body) = match call {
-            Call::Get => (Request::builder().uri(&url), Bytes::new()),
+        let (namespace, resource, verb) = (&self.namespace, kind.resource(), call.verb());
+        let path = format!("/api/v1/namespaces/{namespace}/{resource}/{name}");
+        let change = format!("{path}?fieldManager={FIELD_MANAGER}");
+        let answer = match call {
+            Call::Get => self.send(Method::GET, &path, None).await?,
             // RFC 7396: a null removes a key.
-            Call::Patch(patch) => change("application/merge-patch+json", &patch),
+            Call::Patch(patch) => self.send(Method::PATCH, &change, Some((MERGE, &patch))).await?,
             // Unlike a POST, this needs the right to create objects with this name only. It sets no data: the
-            // server would remove the keys that an earlier request of this kind has set. JSON is valid YAML.
+            // server would remove the keys that an earlier request of this kind has set.
             Call::Create => {
                 let object = json!({
                     "apiVersion": "v1", "kind": kind.to_string(), "metadata": { "name": name }
                 });
-                change("application/apply-patch+yaml", &object)
+                self.send(Method::PATCH, &change, Some((APPLY, &object))).await?
             }
         };
-        let request = request.header(AUTHORIZATION, bearer).body(body);
-        request.map_err(|_| invalid(&format!("the name of the {kind}")))
+        match answer {
+            (status, body) if status.is_success() => Ok(body),
+            (StatusCode::CONFLICT, _) => Err(KubernetesError::Conflict),
+            (status, body) => {
+                let why = Box::new(explain(status, verb, kind, name, &body));
+                let is_missing = status == StatusCode::NOT_FOUND;
+                Err(if is_missing { KubernetesError::Missing(why) } else { KubernetesError::Failed(why) })
+            }
+        }
+    }
+
+    /// Sends a request. Returns the status of the response, and its body if that is JSON.
+    async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Body<'_>>,
+    ) -> Result<(StatusCode, Value), KubernetesError> {
+        let (https, request) = self.request(method, path, body).map_err(failed)?;
+        let answer = https.send(request).await.map_err(|error| KubernetesError::Failed(error.0))?;
+        Ok((answer.status(), serde_json::from_slice(answer.body()).unwrap_or_default()))
+    }
+
+    /// Returns a request with the token of the account, and a client that trusts its roots.
+    fn request(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Body<'_>>,
+    ) -> Result<(HttpsClient, Request<Bytes>), Diagnostic> {
+        let invalid = |what: &str| Diagnostic::new(error_code::CONFIGURATION, format!("{what} is not valid"));
+        // Kubelet decides about the mode: in a pod without `fsGroup` every user can read the token.
+        let token = read_text(&self.account.join("token"), Readers::All).map_err(|error| error.explain())?;
+        let bearer = Zeroizing::new(format!("Bearer {}", token.trim()));
+        let mut bearer =
+            HeaderValue::from_str(&bearer).map_err(|_| invalid("the token of the service account"))?;
+        bearer.set_sensitive(true);
+        let url = format!("https://{}{path}", self.server);
+        let request = Request::builder().method(method).uri(url).header(AUTHORIZATION, bearer);
+        let request = match body {
+            Some((kind, body)) => request.header(CONTENT_TYPE, kind).body(Bytes::from(body.to_string())),
+            None => request.body(Bytes::new()),
+        };
+        let request = request.map_err(|_| invalid("the name of the object"))?;
+        Ok((HttpsClient::new(Some(&self.account.join("ca.crt")), self.clock.clone())?, request))
     }
 }
+
+/// The media type and the content of a request.
+type Body<'a> = (&'static str, &'a Value);
 
 /// A request for one object.
 enum Call {
@@ -301,16 +316,11 @@ fn read(body: &Value) -> Option<KubernetesSecret> {
 }
 
 fn explain(status: StatusCode, verb: &str, kind: ObjectKind, name: &str, body: &Value) -> Diagnostic {
-    let message = body["message"].as_str().unwrap_or_default().chars();
-    let message: String =
-        message.map(|c| if c.is_control() { ' ' } else { c }).take(DETAIL_CHARS_MAX).collect();
     let (label, create) = match kind {
         ObjectKind::ConfigMap => ("configmap", "configmap"),
         ObjectKind::Secret => ("secret", "secret generic"),
     };
-    let why = refused("the API server of Kubernetes refused the request");
-    let why = why.fact(label, name).fact("status", status.as_u16());
-    let why = if message.is_empty() { why } else { why.fact("it says", message) };
+    let why = refusal(status, body).fact(label, name);
     match status {
         StatusCode::NOT_FOUND => why.hint(format!("kubectl create {create} {name}")),
         StatusCode::FORBIDDEN => {
@@ -318,6 +328,19 @@ fn explain(status: StatusCode, verb: &str, kind: ObjectKind, name: &str, body: &
         }
         _ => why,
     }
+}
+
+/// The error for a response with this status and body.
+fn refusal(status: StatusCode, body: &Value) -> Diagnostic {
+    let message = body["message"].as_str().unwrap_or_default().chars();
+    let message: String =
+        message.map(|c| if c.is_control() { ' ' } else { c }).take(DETAIL_CHARS_MAX).collect();
+    let why = refused("the API server of Kubernetes refused the request").fact("status", status.as_u16());
+    if message.is_empty() { why } else { why.fact("it says", message) }
+}
+
+fn failed(why: Diagnostic) -> KubernetesError {
+    KubernetesError::Failed(Box::new(why))
 }
 
 fn refused(message: &str) -> Diagnostic {

@@ -25,6 +25,8 @@ pub const LEAF_LIFETIME_MIN: Lifetime = Lifetime::from_secs(10);
 pub const ISSUER_OVER_LEAF: u32 = 3;
 /// Clocks of joining machines are often a few minutes behind.
 pub const BACKDATE: Lifetime = Lifetime::from_minutes(5);
+/// The API server of Kubernetes refuses a certificate for a pod that begins five minutes ago or earlier.
+pub const POD_BACKDATE: Lifetime = Lifetime::from_minutes(1);
 /// A token is used on the day of its creation.
 pub const TOKEN_TTL: Lifetime = Lifetime::from_hours(24);
 /// How long after its expiry a worker's certificate can still be renewed: longer than a holiday. The window is
@@ -230,6 +232,7 @@ table! {
     "shortest node certificate lifetime", LEAF_LIFETIME_MIN, "fixed", "a renewal needs time for retries";
     "issuer lifetime over leaf lifetime", format!("{ISSUER_OVER_LEAF} times"), "fixed", "an issuer never shortens a leaf";
     "notBefore back-dated by", BACKDATE, "fixed", "clocks of joining machines are often a few minutes behind";
+    "notBefore of a `podCertificate` back-dated by", POD_BACKDATE, "fixed", "Kubernetes refuses five minutes";
     "token lifetime", TOKEN_TTL, "`token create --ttl`", "a token is used on the day of its creation";
     "renewal after a worker's expiry", RECOVER_WITHIN, "`cluster set --recover-within`", "longer than a holiday; an old disk with a key is worth as much";
     "Kubernetes pods are removed after their expiry", PODS_FORGOTTEN_AFTER, "`cluster set --forget-after`, if shorter", "most pods get a new name each time, and would fill the lists";

@@ -30,11 +30,13 @@ pub enum Feature {
     PublicUrl,
     /// No two issuers have the same name. Earlier versions cannot sign such an issuer again for another root.
     DistinctIssuers,
+    /// The log records certificates that kubelet requested for a pod.
+    PodCertificates,
 }
 
 impl Feature {
     /// All features of this version.
-    pub const ALL: [Feature; 9] = [
+    pub const ALL: [Feature; 10] = [
         Feature::Holders,
         Feature::Resume,
         Feature::RootRotation,
@@ -44,6 +46,7 @@ impl Feature {
         Feature::Services,
         Feature::PublicUrl,
         Feature::DistinctIssuers,
+        Feature::PodCertificates,
     ];
 
     /// Returns the name.
@@ -58,6 +61,7 @@ impl Feature {
             Feature::Services => "services",
             Feature::PublicUrl => "public-url",
             Feature::DistinctIssuers => "distinct-issuers",
+            Feature::PodCertificates => "pod-certificates",
         }
     }
 }

@@ -38,6 +38,7 @@ pub use issuing::init::{
 pub use issuing::keys::KeysError;
 pub use issuing::sealing::SealError;
 pub use issuing::service_accounts::{AdmittedAccount, AdmittedAccountError, ServiceAccountOptions};
+pub use manager::pod_certificates::{PodCertificate, PodOrder};
 pub use manager::{Manager, ManagerOptions};
 pub use managers::join::{ClusterKeyStorage, JoinManagerError, JoinOptions, ManagerJoined, join};
 pub use managers::recover::RecoverError;

@@ -1,6 +1,7 @@
 //! The manager daemon: what it is made of, how it starts, and how it stops.
 
 mod admission;
+pub(crate) mod pod_certificates;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

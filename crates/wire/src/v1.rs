@@ -518,6 +518,9 @@ pub struct RootRotation {
     pub behind: u64,
     #[prost(message, repeated, tag = "7")]
     pub nodes_behind: ::prost::alloc::vec::Vec<NodeBehind>,
+    /// The subjects of the earlier roots that lead to the newest one, the newest first.
+    #[prost(string, repeated, tag = "8")]
+    pub old_files_roots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A connected node that does not have the current roots.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -621,6 +624,9 @@ pub struct RotateRootReply {
     /// The former root's key was offline, and that of the new one is in the cluster.
     #[prost(bool, tag = "6")]
     pub was_offline: bool,
+    /// The subjects of earlier roots that led to the former one, and do not lead to the new one.
+    #[prost(string, repeated, tag = "7")]
+    pub unreachable_roots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A node on record whose certificate a manager rejects.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1086,6 +1092,9 @@ pub struct ServiceCert {
     pub reason: u32,
     #[prost(bytes = "vec", tag = "13")]
     pub der: ::prost::alloc::vec::Vec<u8>,
+    /// The pod of Kubernetes that has it, as NAMESPACE/NAME. Then `account` and `manager` are empty.
+    #[prost(string, tag = "14")]
+    pub pod: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateServiceTokenRequest {

@@ -15,6 +15,10 @@ cluster: ""
 # Service, as shop/web=web.shop.svc.
 workers: []
 
+# Service accounts, in the same form, whose pods may mount a `podCertificate` of the signer RELEASE.NAMESPACE.svc/pods. This needs
+# Kubernetes 1.37, or feature gates from 1.34.
+podCertificates: []
+
 # Further options of `certus kubernetes manager`, such as --log=json.
 extraArgs: []
 

@@ -1,6 +1,6 @@
 //! Commands about services, which get their certificates over ACME, and their replies.
 
-use certus_pki::{CertId, Lifetime, PublicKey, Reason, San, Sha256, SpiffeId, TokenId, UnixTime};
+use certus_pki::{CertId, Feature, Lifetime, PublicKey, Reason, San, Sha256, SpiffeId, TokenId, UnixTime};
 
 use crate::record::{AccountId, OrderId, ServiceHolder, ServiceProfile};
 
@@ -82,6 +82,16 @@ pub enum ServiceCommand {
 }
 
 impl ServiceCommand {
+    /// The newest feature that it needs.
+    pub(crate) fn feature(&self) -> Feature {
+        match self {
+            ServiceCommand::Issue { request, .. } if matches!(request.holder, ServiceHolder::Pod { .. }) => {
+                Feature::PodCertificates
+            }
+            _ => Feature::Services,
+        }
+    }
+
     /// The requesting identity.
     pub(crate) fn by(&self) -> &SpiffeId {
         match self {
@@ -143,7 +153,7 @@ pub enum ProofOutcome {
 /// The request for a service's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceRequest {
-    /// The account or the manager that gets the certificate.
+    /// The account, manager or pod that gets the certificate.
     pub holder: ServiceHolder,
     /// Its names.
     pub names: Vec<San>,

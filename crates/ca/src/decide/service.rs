@@ -386,6 +386,8 @@ fn issue(
         return Err(Refusal::SerialInUse { cert }.into());
     }
     mark_replaced(draft, request, cert)?;
+    // Most pods end before their certificate does, and nobody misses its renewal.
+    let is_pod = matches!(request.holder, ServiceHolder::Pod { .. });
     let record = ServiceCert {
         cert,
         holder: request.holder.clone(),
@@ -394,7 +396,7 @@ fn issue(
         issued_at: at,
         not_after,
         key_hash: request.public_key.hash(),
-        renew_by: overdue_at(planned_at, not_after),
+        renew_by: if is_pod { not_after } else { overdue_at(planned_at, not_after) },
         renewal_requested_at: None,
         replaced_by: None,
         revoked: None,
@@ -426,7 +428,9 @@ fn mark_replaced(draft: &mut ChangeSet<'_>, request: &ServiceRequest, by: CertId
         cert.names.len() == request.names.len() && cert.names.iter().all(|name| request.names.contains(name))
     };
     let mut replaced = Vec::new();
-    if let Some(name) = request.names.first() {
+    // The pods of a service share their first name, and each has its own last one.
+    let is_pod = matches!(request.holder, ServiceHolder::Pod { .. });
+    if let Some(name) = if is_pod { request.names.last() } else { request.names.first() } {
         let last = read::find_service_certs(draft.view, &name.to_string(), 1)?.pop();
         replaced.extend(last.filter(is_same_set));
     }

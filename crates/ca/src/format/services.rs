@@ -39,7 +39,11 @@ persist_struct! {
 persist_enum!(AccountChange, "change of an account" { 1 = Key(key); 2 = Contacts(contacts); 3 = Deactivate; });
 persist_enum!(ProofOutcome, "outcome of a proof" { 1 = Proven { until }; 2 = Failed { why }; });
 persist_enum!(ServiceProfile, "profile" { 1 = Server; 2 = Mutual; 3 = Short; });
-persist_enum!(ServiceHolder, "holder" { 1 = Account { account, order }; 2 = Manager(manager); });
+persist_enum!(ServiceHolder, "holder" {
+    1 = Account { account, order };
+    2 = Manager(manager);
+    3 = Pod { pod, service_account };
+});
 
 persist_enum!(ServiceReply, "reply about services" {
     1 = TokenCreated { token, expires_at };

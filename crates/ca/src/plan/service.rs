@@ -3,7 +3,7 @@
 //! Called twice, like the plans for nodes: before the certificate is signed, and when it is recorded.
 
 use certus_pki::alt_name::{AltName, Names};
-use certus_pki::defaults::{ACCOUNT_RECORDS_MAX, LEAF_LIFETIME_MIN, SERVICE_LIFETIME_SHORT};
+use certus_pki::defaults::{ACCOUNT_RECORDS_MAX, LEAF_LIFETIME_MIN, POD_BACKDATE, SERVICE_LIFETIME_SHORT};
 use certus_pki::{CertId, CertPlan, Lifetime, San, Subject, UnixTime, Usage, Validity};
 
 use super::{Abort, initialised_cluster, separate_refusal};
@@ -81,7 +81,7 @@ pub(crate) fn service(
             check_names(view, &account.id, &token, &request.names, at)?;
             Some(Box::new(charge(account, at)?))
         }
-        ServiceHolder::Manager(_) => None,
+        ServiceHolder::Manager(_) | ServiceHolder::Pod { .. } => None,
     };
     let count = request.names.len();
     if !(1..=San::PER_CERTIFICATE_MAX).contains(&count) {
@@ -98,6 +98,9 @@ pub(crate) fn service(
         ServiceProfile::Short => (Usage::SERVER, leaf_lifetime.min(SERVICE_LIFETIME_SHORT)),
     };
     let mut validity = Validity::starting(planned_at, lifetime);
+    if matches!(request.holder, ServiceHolder::Pod { .. }) {
+        validity.not_before = planned_at.minus(POD_BACKDATE);
+    }
     if let Some(asked) = request.not_after {
         let earliest = planned_at.plus(LEAF_LIFETIME_MIN);
         if asked < earliest || asked > validity.not_after {

@@ -169,6 +169,13 @@ pub enum ServiceHolder {
     },
     /// A manager, for its own port.
     Manager(SpiffeId),
+    /// A pod of Kubernetes, for which kubelet requested it.
+    Pod {
+        /// The pod, as `NAMESPACE/NAME`.
+        pod: String,
+        /// Its service account, in the same form.
+        service_account: String,
+    },
 }
 
 impl ServiceHolder {
@@ -176,7 +183,7 @@ impl ServiceHolder {
     pub fn account(&self) -> Option<AccountId> {
         match self {
             ServiceHolder::Account { account, .. } => Some(*account),
-            ServiceHolder::Manager(_) => None,
+            ServiceHolder::Manager(_) | ServiceHolder::Pod { .. } => None,
         }
     }
 
@@ -184,6 +191,7 @@ impl ServiceHolder {
     pub fn is_same(&self, other: &ServiceHolder) -> bool {
         match (self, other) {
             (ServiceHolder::Manager(one), ServiceHolder::Manager(other)) => one == other,
+            (ServiceHolder::Pod { .. }, _) => self == other,
             _ => self.account().is_some() && self.account() == other.account(),
         }
     }

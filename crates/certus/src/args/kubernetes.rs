@@ -5,8 +5,9 @@ mod publish;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use certus_node::kubernetes::SignerName;
 use certus_pki::{ClusterName, HostPort, NodeId};
-use certus_server::AuditLog;
+use certus_server::{AdmittedAccount, AuditLog};
 use clap::{Args, Subcommand};
 
 use super::node::HealthPort;
@@ -93,6 +94,14 @@ pub(crate) struct KubernetesManager {
     /// Also write the cluster's audit log to this file, one JSON object a line, or to `syslog`
     #[arg(long, value_name = "FILE|syslog")]
     pub(crate) audit_log: Option<AuditLog>,
+    /// Sign the `podCertificate` volumes that name this signer, as certus.certus.svc/pods, and publish the roots
+    /// as its ClusterTrustBundle
+    #[arg(long, value_name = "DOMAIN/NAME", requires = "pod_certificate")]
+    pub(crate) pod_signer: Option<SignerName>,
+    /// Service accounts whose pods get such a certificate for POD.NS.pod, and a further name for it, as in
+    /// shop/web=web.shop.svc
+    #[arg(long, value_name = "NS/NAME[=DNS]", value_delimiter = ',', requires = "pod_signer")]
+    pub(crate) pod_certificate: Vec<AdmittedAccount>,
     /// Folder with the pod's service account
     #[arg(long, value_name = "DIR", default_value = SERVICE_ACCOUNT)]
     pub(crate) service_account_dir: PathBuf,

@@ -176,6 +176,9 @@ pub(super) struct IssuedData {
     /// The ACME account of a service.
     #[serde(skip_serializing_if = "Option::is_none")]
     account: Option<String>,
+    /// The pod of Kubernetes that has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pod: Option<String>,
     serial: String,
     issuer_key_hash: Option<String>,
     issued_at: String,
@@ -198,6 +201,7 @@ impl IssuedData {
             role: role(&cert.node),
             names: Vec::new(),
             account: None,
+            pod: None,
             serial: serial(cert).map(|serial| serial.to_string()).unwrap_or_default(),
             issuer_key_hash: cert.id.as_ref().and_then(|id| hash(&id.issuer)),
             issued_at: rfc3339(cert.issued_at),
@@ -218,6 +222,7 @@ impl IssuedData {
             role: "service".to_owned(),
             names: cert.names.clone(),
             account: Some(cert.account.clone()).filter(|account| !account.is_empty()),
+            pod: Some(cert.pod.clone()).filter(|pod| !pod.is_empty()),
             ..IssuedData::of(&of_service(cert), now)
         }
     }
@@ -232,7 +237,7 @@ pub(super) fn of_service(cert: &v1::ServiceCert) -> v1::Cert {
         not_after: cert.not_after,
         renew_by: cert.renew_by,
         key_hash: cert.key_hash.clone(),
-        how: "acme".to_owned(),
+        how: if cert.pod.is_empty() { "acme" } else { "kubelet" }.to_owned(),
         newest: !cert.replaced,
         revoked_at: cert.revoked_at,
         reason: cert.reason,

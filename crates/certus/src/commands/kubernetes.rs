@@ -3,6 +3,7 @@
 mod admission;
 mod join_secret;
 pub(crate) mod manager;
+mod pod_signer;
 pub(crate) mod publish;
 
 use std::path::Path;

@@ -3,7 +3,9 @@
 pub(crate) mod api_server;
 pub(crate) mod kube_apiserver;
 mod peer_names;
+mod pod_signer;
 mod publish;
+mod real_cluster;
 mod real_objects;
 
 use std::fs;
@@ -119,11 +121,12 @@ fn pods_that_start_at_once_form_one_cluster_and_one_that_lost_its_volume_comes_b
     log_in(&world, &pods[0], &api, &daemons.each_ref());
     let all = ["certus-0", "certus-1", "certus-2"];
     let all_vote = |daemons: &[Daemon; 3]| {
-        until(
-            "three managers vote",
-            || voters(&world) == all && pods.iter().all(Pod::is_ready),
-            || logs(&daemons.each_ref(), &api),
-        );
+        for pod in &pods {
+            until("the pod is ready", || pod.is_ready(), || logs(&daemons.each_ref(), &api));
+            // Kubernetes may stop another one now.
+            assert!(answer(pod.metrics, "/metrics").1.contains("certus_manager_voter 1"));
+        }
+        until("three managers vote", || voters(&world) == all, || logs(&daemons.each_ref(), &api));
     };
     all_vote(&daemons);
     let created = |daemons: &[Daemon; 3]| {

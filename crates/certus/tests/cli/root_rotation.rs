@@ -192,6 +192,43 @@ fn save_roots(world: &World, file: &str, known: &[&str], new: &str) {
     world.write(new, &format!("{}\n", found.unwrap().trim_start()));
 }
 
+#[test]
+fn the_root_that_a_fourth_rotation_leaves_behind_is_named() {
+    let world = World::new();
+    let _manager = world.manager();
+    let rotate = |more: &[&str]| world.run(&[&["cluster", "root", "rotate"][..], more].concat()).ok().stdout;
+    let old_roots =
+        || world.run(&["cluster", "status", "--json"]).json()["root_rotation"]["old_files_roots"].clone();
+    for _ in 0..3 {
+        assert!(!rotate(&[]).contains("refuse the cluster"));
+        rotate(&["--finish"]);
+    }
+    let before = old_roots();
+    let first = format!("`{}`", before[2].as_str().unwrap());
+    assert!(world.run(&["cluster", "status"]).stdout.contains(&first));
+    let said = rotate(&[]);
+    assert!(said.contains(&format!("only {first} refuse the cluster from now on")), "{said}");
+    assert!(!world.run(&["cluster", "status"]).stdout.contains(&first));
+
+    world.token("undone", &[]);
+    rotate(&["--undo"]);
+    assert_eq!(old_roots(), before);
+    // The chain still has the key of the undone root, but not as a root.
+    let join = [
+        "worker",
+        "start",
+        "--manager",
+        &world.manager_address(),
+        "--token-file",
+        "undone",
+        "--data-dir",
+        "w",
+    ];
+    let refused = world.run(&join).failed(1, "CT-2101").stderr;
+    let pin = &std::fs::read_to_string(world.path("undone")).unwrap()[32..64];
+    assert_eq!(refused.matches(pin).count(), 1, "{refused}");
+}
+
 /// While the root is replaced, which is undone once, and replaced again.
 #[test]
 fn programs_with_an_old_or_the_new_root_accept_a_node_throughout() {

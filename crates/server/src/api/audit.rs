@@ -173,10 +173,13 @@ fn describe_service(event: &ServiceEvent) -> (&'static str, Vec<(&'static str, S
             (if *proven { "name_proven" } else { "name_not_proven" }, facts)
         }
         ServiceEvent::CertIssued { holder, name: first, cert } => {
-            let mut facts = vec![match holder {
-                ServiceHolder::Account { account: who, .. } => account(who),
-                ServiceHolder::Manager(manager) => ("node", manager.to_string()),
-            }];
+            let mut facts = match holder {
+                ServiceHolder::Account { account: who, .. } => vec![account(who)],
+                ServiceHolder::Manager(manager) => vec![("node", manager.to_string())],
+                ServiceHolder::Pod { pod, service_account } => {
+                    vec![("pod", pod.clone()), ("service_account", service_account.clone())]
+                }
+            };
             facts.extend(first.as_ref().map(name));
             facts.extend(cert.as_ref().map(serial));
             ("service_certificate_issued", facts)

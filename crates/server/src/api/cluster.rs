@@ -270,7 +270,7 @@ impl v1::cluster_server::Cluster for Cluster {
         let by = caller_of(&request)?;
         let name = &request.get_ref().name;
         if let Named::Service(cert) = self.find(name)? {
-            let requested = services::request_renewal(&self.context, cert.cert, by).await;
+            let requested = services::request_renewal(&self.context, &cert, by).await;
             requested.map_err(|error| refuse(&error))?;
             let service = cert.names.first().map(ToString::to_string);
             return Ok(Response::new(v1::RotateReply { service, ..v1::RotateReply::default() }));
@@ -554,6 +554,7 @@ fn rotation_state(rotation: &RootRotation, roots: &[RootRecord], now: UnixTime) 
         began_at: rotation.began_at.secs(),
         finish_at: rotation.finish_at.secs(),
         old_files_until: crosses.iter().map(|ca| ca.not_after.secs()).min(),
+        old_files_roots: crosses.iter().map(|ca| ca.issuer.clone()).collect(),
         ..v1::RootRotation::default()
     }
 }

@@ -9,7 +9,7 @@ use certus_ca::{
     ServiceHolder, ServiceReply, ServiceToken, service_token, service_tokens,
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Feature, Lifetime, San, SpiffeId, TokenId, UnixTime, error_code};
+use certus_pki::{Feature, Lifetime, San, SpiffeId, TokenId, UnixTime, error_code};
 use certus_wire::{cert_id_to_wire, parsed, v1};
 use tracing::info;
 
@@ -153,10 +153,15 @@ pub(super) async fn deactivate(context: &ManagerContext, id: &str, by: SpiffeId)
 /// Asks the client that holds a certificate to renew it.
 pub(super) async fn request_renewal(
     context: &ManagerContext,
-    cert: CertId,
+    cert: &ServiceCert,
     by: SpiffeId,
 ) -> Result<(), Diagnostic> {
-    let requested = context.services.propose(ServiceCommand::RequestRenewal { cert, by }).await;
+    if let ServiceHolder::Pod { pod, .. } = &cert.holder {
+        let (namespace, name) = pod.split_once('/').unwrap_or_default();
+        return Err(Diagnostic::new(error_code::USAGE, "kubelet cannot be asked to renew a certificate")
+            .hint(format!("a new pod gets a new one: kubectl -n {namespace} delete pod {name}")));
+    }
+    let requested = context.services.propose(ServiceCommand::RequestRenewal { cert: cert.cert, by }).await;
     requested.map(drop).map_err(|error| error.explain())
 }
 
@@ -184,15 +189,18 @@ pub(super) fn certs(
 
 /// A certificate, converted to the protocol's message.
 pub(super) fn cert_to_wire(cert: ServiceCert, without_der: bool) -> v1::ServiceCert {
-    let (account, manager) = match &cert.holder {
-        ServiceHolder::Account { account, .. } => (account.to_string(), String::new()),
-        ServiceHolder::Manager(manager) => (String::new(), manager.to_string()),
-    };
+    let [mut account, mut manager, mut pod] = <[String; 3]>::default();
+    match &cert.holder {
+        ServiceHolder::Account { account: id, .. } => account = id.to_string(),
+        ServiceHolder::Manager(node) => manager = node.to_string(),
+        ServiceHolder::Pod { pod: name, .. } => pod.clone_from(name),
+    }
     v1::ServiceCert {
         id: Some(cert_id_to_wire(cert.cert)),
         names: cert.names.iter().map(San::to_string).collect(),
         account,
         manager,
+        pod,
         issued_at: cert.issued_at.secs(),
         not_after: cert.not_after.secs(),
         renew_by: cert.renew_by.secs(),

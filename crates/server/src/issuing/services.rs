@@ -215,8 +215,16 @@ impl ServiceIssuance {
 
     /// Issues a certificate: plans, signs, records, and only then returns it with its id (I4).
     pub(crate) async fn issue(&self, request: ServiceRequest) -> Result<(CertId, Vec<u8>), IssueError> {
+        self.issue_at(self.managers.state.now(), request).await
+    }
+
+    /// The same for a caller that has derived the certificate's end from `planned_at`.
+    pub(crate) async fn issue_at(
+        &self,
+        planned_at: UnixTime,
+        request: ServiceRequest,
+    ) -> Result<(CertId, Vec<u8>), IssueError> {
         let state = &self.managers.state;
-        let planned_at = state.now();
         let plan: CertPlan =
             match state.plan(|view| certus_ca::plan_service(view, planned_at, &request)).await? {
                 ServiceDecision::Existing { cert, der } => return Ok((cert, der)),

@@ -12,9 +12,10 @@ use crate::issuing::tokens::replacing_token;
 use crate::state::replicated_state::StateError;
 
 impl Manager {
-    /// Whether this manager leads the others.
+    /// Whether this manager leads the others, and a majority has confirmed that recently.
     pub fn leads(&self) -> bool {
-        self.context.state.replica.leads()
+        let replica = &self.context.state.replica;
+        replica.leads() && replica.has_leader()
     }
 
     /// The addresses of the managers on record, `host:port`.

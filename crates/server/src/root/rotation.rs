@@ -72,8 +72,17 @@ impl RootRotator {
         let overlap = Lifetime::from_secs(request.overlap_secs);
         match request.step() {
             Step::Prepare => self.prepare(),
-            Step::Begin if request.cross.is_empty() => self.begin(&request.replaces, overlap, by).await,
-            Step::Begin => self.begin_prepared(request.cross, overlap, by).await,
+            Step::Begin => {
+                let mut unreachable_roots = self.earlier_roots()?;
+                let reply = match request.cross.is_empty() {
+                    true => self.begin(&request.replaces, overlap, by).await?,
+                    false => self.begin_prepared(request.cross, overlap, by).await?,
+                };
+                // The rotation is committed: nothing may fail any more.
+                let reachable = self.earlier_roots();
+                unreachable_roots.retain(|root| reachable.as_ref().is_ok_and(|roots| !roots.contains(root)));
+                Ok(v1::RotateRootReply { unreachable_roots, ..reply })
+            }
             Step::Compromised => self.replace_compromised(&request.replaces, by).await,
             // Read first: another operator may replace the root while this request waits.
             Step::Finish => {
@@ -89,6 +98,16 @@ impl RootRotator {
                 Err(Diagnostic::new(error_code::BAD_MESSAGE, "the request names no step of a rotation"))
             }
         }
+    }
+
+    /// The subjects of the roots whose cross-certificates lead to the one that signs. A chain has room for a few only.
+    fn earlier_roots(&self) -> Result<Vec<String>, Diagnostic> {
+        let state = &self.managers.state;
+        let rotation = state.read(|view| certus_ca::root_rotation(view)).map_err(|error| error.explain())?;
+        let Some(rotation) = rotation else { return Ok(Vec::new()) };
+        let trusted = rotation.trusted.without_expired(state.now());
+        let crosses = trusted.roots.first().map_or_else(Vec::new, |root| trusted.crosses_above(root));
+        Ok(crosses.iter().map(|ca| ca.issuer.clone()).collect())
     }
 
     /// Finishes a rotation when its time has come; runs until the manager stops. Only the leader does, so that the

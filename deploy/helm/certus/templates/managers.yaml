@@ -81,6 +81,12 @@ spec:
             {{- range .Values.workers }}
             - --service-account={{ . }}
             {{- end }}
+            {{- if .Values.podCertificates }}
+            - --pod-signer={{ .Release.Name }}.{{ .Release.Namespace }}.svc/pods
+            {{- end }}
+            {{- range .Values.podCertificates }}
+            - --pod-certificate={{ . }}
+            {{- end }}
             {{- with .Values.extraArgs }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

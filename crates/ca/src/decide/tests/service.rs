@@ -123,6 +123,33 @@ fn refused<T: std::fmt::Debug>(result: Result<T, Refusal>) -> ServiceRefusal {
 }
 
 #[test]
+fn the_certificate_of_a_pod_needs_its_feature_and_is_never_overdue() {
+    let mut services = Services::new();
+    let account = services.account(true);
+    let holder = ServiceHolder::Pod { pod: "shop/web-0".to_owned(), service_account: "shop/web".to_owned() };
+    let asked = |holder| ServiceRequest {
+        holder,
+        names: names(&["web.shop.svc", "web-0.shop.pod"]),
+        ..request(account, 1, "web.shop.svc", &key())
+    };
+    let (now, by) = (services.world.now, manager("m1"));
+    let issue =
+        ServiceCommand::Issue { request: asked(holder.clone()), planned_at: now, der: Vec::new(), by };
+    assert_eq!(Command::Service(issue).feature(), Some(certus_pki::Feature::PodCertificates));
+
+    let (_, first) = services.issue(&asked(holder.clone())).unwrap();
+    let leaf = certus_pki::Certificate::from_der(&first.der).unwrap();
+    assert_eq!((leaf.not_before, first.renew_by), (now.minus(defaults::POD_BACKDATE), leaf.not_after));
+    let other = ServiceHolder::Pod { pod: "shop/web-1".to_owned(), service_account: "shop/web".to_owned() };
+    services
+        .issue(&ServiceRequest { names: names(&["web.shop.svc", "web-1.shop.pod"]), ..asked(other) })
+        .unwrap();
+    let (_, second) = services.issue(&asked(holder)).unwrap();
+    let first = service_cert(&services.world.store, &first.cert).unwrap().unwrap();
+    assert_eq!(first.replaced_by, Some(second.cert));
+}
+
+#[test]
 fn an_account_gets_certificates_for_names_that_it_has_proven() {
     let mut services = Services::new();
     let account = services.account(false);

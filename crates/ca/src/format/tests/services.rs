@@ -51,6 +51,7 @@ fn commands() -> Vec<(&'static str, ServiceCommand)> {
     };
     let issue =
         |request| ServiceCommand::Issue { request, planned_at: AT, der: b"leaf".to_vec(), by: by.clone() };
+    let pod = ServiceHolder::Pod { pod: "shop/web-0".to_owned(), service_account: "shop/web".to_owned() };
     let change = |change| ServiceCommand::ChangeAccount { account, change, by: by.clone() };
     let prove = |outcome| {
         let (name, by) = (name(), by.clone());
@@ -78,6 +79,7 @@ fn commands() -> Vec<(&'static str, ServiceCommand)> {
         ("issue-server", issue(request(holder(), ServiceProfile::Server))),
         ("issue-mutual", issue(request(holder(), ServiceProfile::Mutual))),
         ("issue-short", issue(request(ServiceHolder::Manager(by.clone()), ServiceProfile::Short))),
+        ("issue-pod", issue(request(pod, ServiceProfile::Mutual))),
         ("request-renewal", ServiceCommand::RequestRenewal { cert: cert(), by: operator() }),
         ("revoke", ServiceCommand::Revoke { cert: cert(), reason, account: Some(account), by: by.clone() }),
     ]

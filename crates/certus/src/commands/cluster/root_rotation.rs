@@ -134,6 +134,12 @@ fn next(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
     let mut add = |text: &str| steps.push(text.to_owned());
     match step {
         Step::Begin => {
+            for root in &reply.unreachable_roots {
+                add(&format!(
+                    "programs and sleeping nodes that have only `{root}` refuse the cluster from now on: give \
+                     them the new root, or --undo"
+                ));
+            }
             let end = Certificate::from_der(&reply.former).map(|former| former.not_after.date());
             let end = end.unwrap_or_default();
             add(&format!(

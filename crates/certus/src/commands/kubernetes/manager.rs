@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::admission::Admission;
 use super::join_secret::{self, OPERATOR, Pod, Step, next_step};
+use super::pod_signer::PodSigner;
 use crate::args::KubernetesManager;
 use crate::commands::node::start;
 use crate::commands::{Context, secret};
@@ -68,7 +69,14 @@ pub(crate) async fn run(context: &Context, args: KubernetesManager) -> Result<Ex
     options.public = args.public_port.clone().options();
     options.service_accounts = args.service_accounts.clone().options()?;
     let admission = Admission::new(&args, &pod, &client);
-    start::manager_beside(options, &mut signals, async |manager: &Manager| admission.run(manager).await).await
+    let beside = async |manager: &Manager| match PodSigner::new(&args, &client, manager) {
+        Some(signer) => tokio::select! {
+            never = admission.run(manager) => never,
+            never = signer.run() => never,
+        },
+        None => admission.run(manager).await,
+    };
+    start::manager_beside(options, &mut signals, beside).await
 }
 
 fn admin_ports(args: &KubernetesManager) -> AdminPorts {

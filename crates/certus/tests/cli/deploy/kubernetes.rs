@@ -44,7 +44,7 @@ const VALUES: [&[&str]; 5] = [
     &[],
     &["--set=monitoring.serviceMonitor=true,monitoring.prometheusRule=true,monitoring.labels.release=prom"],
     &[
-        "--set=cluster=prod,workers={shop/web,shop/db}",
+        "--set=cluster=prod,workers={shop/web,shop/db},podCertificates={shop/api=api.shop.svc}",
         "--set=service.type=LoadBalancer,image.tag=1.2.3,image.pullSecrets[0].name=registry",
     ],
     &[
@@ -224,7 +224,7 @@ fn the_chart_makes_valid_objects() {
         assert_eq!(mistakes(&parse(&yaml)), Vec::<String>::new(), "{values:?}");
         files.push(world.write(&format!("{number}.yaml"), &yaml));
     }
-    check_schemas(&files);
+    check_schemas(&files, &VERSIONS);
     files.iter().for_each(|file| check_commands(&read(file)));
 }
 
@@ -271,17 +271,20 @@ fn kustomize_reads_the_manifests() {
 
 #[test]
 fn the_manifests_follow_the_schemas() {
-    check_schemas(&files());
+    let has_newer_fields = |file: &PathBuf| file.ends_with("pod-certificate.yaml");
+    let (newer, others): (Vec<PathBuf>, Vec<PathBuf>) = files().into_iter().partition(has_newer_fields);
+    check_schemas(&others, &VERSIONS);
+    check_schemas(&newer, &VERSIONS[1..]);
     check_extension("cloudcoil.models.cert_manager", "cert-manager.io", &files());
 }
 
-fn check_schemas(files: &[PathBuf]) {
+fn check_schemas(files: &[PathBuf], versions: &[&str]) {
     if !has_python_module("kubernetes_validate") {
         return;
     }
     let mut validate = Command::new("python3");
     validate.args(["-m", "kubernetes_validate", "--strict", "--quiet"]);
-    validate.args(VERSIONS.map(|version| format!("--kubernetes-version={version}"))).args(files);
+    validate.args(versions.iter().map(|version| format!("--kubernetes-version={version}"))).args(files);
     let output = agrees(&mut validate);
     let is_known = |line: &str| EXTENSIONS.iter().any(|group| line.contains(&format!(" {group}")));
     let unknown: Vec<&str> = output.lines().filter(|line| !is_known(line)).collect();

@@ -1,5 +1,7 @@
 //! A mock of the API server of Kubernetes: Secrets and ConfigMaps with versions, over TLS, for one service account.
 
+pub(super) mod certificates;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -15,6 +17,7 @@ use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Map, Value, json};
 
 use crate::harness::World;
+use certificates::Certificates;
 
 pub(crate) const NAMESPACE: &str = "prod";
 
@@ -25,6 +28,7 @@ pub(crate) type Data = BTreeMap<String, String>;
 pub(crate) struct ApiServer {
     pub(crate) port: u16,
     pub(crate) account: PathBuf,
+    pub(super) certificates: Certificates,
     state: Arc<Mutex<State>>,
 }
 
@@ -72,7 +76,13 @@ impl ApiServer {
         };
         let listener = TcpListener::bind((address, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
-        let server = ApiServer { port, account, state: Arc::new(Mutex::new(state)) };
+        let certificates = Certificates::default();
+        let server = ApiServer {
+            port,
+            account,
+            certificates: certificates.clone(),
+            state: Arc::new(Mutex::new(state)),
+        };
         server.replace_token("first");
         server.allow("certus-join", &["get", "patch"]);
         server.allow("certus-operator", &["patch"]);
@@ -80,8 +90,8 @@ impl ApiServer {
         // It runs until the test process exits.
         std::thread::spawn(move || {
             for tcp in listener.incoming().map_while(Result::ok) {
-                let (config, state) = (config.clone(), state.clone());
-                std::thread::spawn(move || serve(tcp, config, &state));
+                let (config, state, certificates) = (config.clone(), state.clone(), certificates.clone());
+                std::thread::spawn(move || serve(tcp, config, &state, &certificates));
             }
         });
         server
@@ -166,7 +176,7 @@ pub(super) fn mount(command: &mut Command, port: u16, account: &Path) {
     command.arg("--service-account-dir").arg(account);
 }
 
-fn serve(tcp: TcpStream, config: Arc<ServerConfig>, state: &Mutex<State>) {
+fn serve(tcp: TcpStream, config: Arc<ServerConfig>, state: &Mutex<State>, certificates: &Certificates) {
     let mut tls = BufReader::new(StreamOwned::new(ServerConnection::new(config).unwrap(), tcp));
     let mut head = Vec::new();
     loop {
@@ -191,17 +201,21 @@ fn serve(tcp: TcpStream, config: Arc<ServerConfig>, state: &Mutex<State>) {
     let path = rest.split([' ', '?']).next().unwrap();
     let kind = header("content-type").unwrap_or_default();
     let verb = match (method, kind.as_str()) {
+        ("GET", _) if rest.contains("watch=true") => "watch",
         ("GET", _) => "get",
+        ("PUT", "application/json") => "update",
         ("PATCH", "application/merge-patch+json") => "patch",
         ("PATCH", "application/apply-patch+yaml") => "apply",
         _ => panic!("{head:?}"),
     };
-    let (status, answer) = {
-        let mut state = state.lock().unwrap();
-        match header("authorization") == Some(format!("Bearer {}", state.token)) {
-            true => state.answer(verb, path, &body),
-            false => (401, json!({ "message": "Unauthorized" })),
+    let is_known = header("authorization") == Some(format!("Bearer {}", state.lock().unwrap().token));
+    let (status, answer) = match path.strip_prefix("/apis/certificates.k8s.io/") {
+        _ if !is_known => (401, json!({ "message": "Unauthorized" })),
+        Some(path) if verb == "watch" && certificates.serves(path) => {
+            return certificates.watch(tls.get_mut());
         }
+        Some(path) => certificates.answer(verb, path, &body),
+        None => state.lock().unwrap().answer(verb, path, &body),
     };
     let answer = answer.to_string();
     let head =

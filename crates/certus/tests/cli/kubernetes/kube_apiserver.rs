@@ -1,8 +1,7 @@
-//! The API server of Kubernetes itself, with its store etcd, on loopback. `.ci/nightly kubernetes` builds it.
+//! The API server of Kubernetes itself, with its store etcd, on loopback. `.ci/nightly kubernetes` installs it.
 //!
 //! Nothing else of Kubernetes runs: no controller creates pods, and no pod runs.
 
-use std::ffi::OsStr;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -11,12 +10,8 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::api_server::{issue_certificate, mount};
+use crate::deploy::kubernetes::folder;
 use crate::harness::{Daemon, Said, World, port, until};
-
-/// Names the binary `kube-apiserver`.
-const BINARY: &str = "CERTUS_KUBE_APISERVER";
-/// Fields that are newer than Kubernetes 1.20.
-const NEWER_FIELDS: [&str; 2] = ["unhealthyPodEvictionPolicy", "persistentVolumeClaimRetentionPolicy"];
 
 /// The running server.
 pub(crate) struct KubeApiServer<'a> {
@@ -28,19 +23,20 @@ pub(crate) struct KubeApiServer<'a> {
 impl KubeApiServer<'_> {
     /// Starts the server with the CA `kubernetes`, and waits until it is ready.
     pub(crate) fn start(world: &World) -> KubeApiServer<'_> {
-        let binary = std::env::var_os(BINARY).unwrap_or_else(|| panic!("{BINARY} names no binary"));
         let [certificate, key] = issue_certificate(world, "kubernetes");
         world.run(&["key", "new", "--out", "accounts.key", "--key-type", "rsa2048"]).ok();
         world.write("users.csv", "admin,admin,admin,system:masters\n");
+        let encryption = fs::read_to_string(folder().join("examples/encryption-at-rest.yaml")).unwrap();
+        world.write("encryption.yaml", &encryption.replace("\"\"", &format!("{}=", "A".repeat(43))));
         let [port, store, store_peers] = [(); 3].map(|()| port());
         let [store, store_peers] = [store, store_peers].map(|port| format!("http://127.0.0.1:{port}"));
-        let start = |program: &OsStr, options: &[String]| {
+        let start = |program: &str, options: &[String]| {
             let mut command = Command::new(program);
             command.args(options).current_dir(world.path(""));
             world.daemon_with(command)
         };
         let etcd = start(
-            OsStr::new("etcd"),
+            "etcd",
             &[
                 "--data-dir=etcd".to_owned(),
                 format!("--listen-client-urls={store}"),
@@ -51,7 +47,7 @@ impl KubeApiServer<'_> {
             ],
         );
         let api_server = start(
-            &binary,
+            "kube-apiserver",
             &[
                 format!("--etcd-servers={store}"),
                 "--bind-address=127.0.0.1".to_owned(),
@@ -59,13 +55,17 @@ impl KubeApiServer<'_> {
                 "--endpoint-reconciler-type=none".to_owned(),
                 format!("--tls-cert-file={}", certificate.display()),
                 format!("--tls-private-key-file={}", key.display()),
+                "--encryption-provider-config=encryption.yaml".to_owned(),
                 "--token-auth-file=users.csv".to_owned(),
                 "--authorization-mode=RBAC".to_owned(),
                 "--service-account-issuer=https://kubernetes.default.svc".to_owned(),
                 "--service-account-key-file=accounts.key".to_owned(),
                 "--service-account-signing-key-file=accounts.key".to_owned(),
                 "--service-cluster-ip-range=10.96.0.0/16".to_owned(),
-                // It waits for Secrets that a controller would create.
+                // The server has no address but loopback, which it refuses to advertise.
+                "--advertise-address=10.96.0.1".to_owned(),
+                "--feature-gates=PodCertificateRequest=true,ClusterTrustBundle=true,ClusterTrustBundleProjection=true".to_owned(),
+                // It waits for service accounts that a controller would create.
                 "--disable-admission-plugins=ServiceAccount".to_owned(),
             ],
         );
@@ -103,12 +103,10 @@ impl KubeApiServer<'_> {
         self.world.run_with(kubectl, input)
     }
 
-    /// Runs a command of `kubectl` that reads objects, in the form of this version of Kubernetes.
+    /// Runs a command of `kubectl` that reads objects.
     pub(crate) fn send(&self, words: &[&str], objects: &[Value]) -> Said {
-        let items: Vec<Value> = objects.iter().cloned().map(in_older_version).collect();
-        let list = json!({ "apiVersion": "v1", "kind": "List", "items": items });
-        // `kubectl` of today does not know what the server's version lacks.
-        self.kubectl_with(&[words, &["--validate=false", "--filename=-"]].concat(), &list.to_string())
+        let list = json!({ "apiVersion": "v1", "kind": "List", "items": objects });
+        self.kubectl_with(&[words, &["--filename=-"]].concat(), &list.to_string())
     }
 
     /// Creates a pod that never runs. Returns a folder with what kubelet would mount of its service account.
@@ -141,23 +139,4 @@ impl KubeApiServer<'_> {
     pub(super) fn mount(&self, command: &mut Command, account: &Path) {
         mount(command, self.port, account);
     }
-}
-
-/// Returns an object as Kubernetes 1.20 knows it, the newest version that can be built from Debian's sources.
-fn in_older_version(mut object: Value) -> Value {
-    let older = match object["apiVersion"].as_str().unwrap_or_default() {
-        "policy/v1" => "policy/v1beta1",
-        "batch/v1" if object["kind"] == "CronJob" => "batch/v1beta1",
-        version => version,
-    };
-    object["apiVersion"] = older.to_owned().into();
-    if let Some(spec) = object.get_mut("spec").and_then(Value::as_object_mut) {
-        spec.retain(|field, _| !NEWER_FIELDS.contains(&field.as_str()));
-    }
-    // Containers that start first and keep running have probes since 1.28.
-    let first = object.pointer_mut("/spec/template/spec/initContainers").and_then(Value::as_array_mut);
-    for container in first.into_iter().flatten().filter_map(Value::as_object_mut) {
-        container.retain(|field, _| !field.ends_with("Probe"));
-    }
-    object
 }

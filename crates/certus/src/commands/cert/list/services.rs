@@ -60,17 +60,23 @@ pub(super) async fn stream(
 fn row(service: &v1::ServiceCert, now: UnixTime) -> Vec<String> {
     let cert = format::of_service(service);
     let holder = match service.account.as_str() {
+        "" if !service.pod.is_empty() => format!("pod {}", service.pod),
         "" => format!("port of {}", format::short_node(&service.manager)),
         account => format!("account {account}"),
     };
     let state = match State::of(&cert, now) {
         State::Overdue => "not renewed in time: check its ACME client".to_owned(),
-        State::Expired if cert.newest => "expired without a renewal: check its ACME client".to_owned(),
+        State::Expired if cert.newest && service.pod.is_empty() => {
+            "expired without a renewal: check its ACME client".to_owned()
+        }
         state => state.text(&cert, now),
     };
     let mut row = vec![service.names.first().cloned().unwrap_or_default(), "service".to_owned()];
     // Serial, expiry and renewal are as for nodes.
     row.extend(super::row(&cert, now).into_iter().skip(2).take(3));
+    if let Some(renews) = row.last_mut().filter(|_| !service.pod.is_empty()) {
+        "by kubelet".clone_into(renews);
+    }
     row.push(format!("{state}; {holder}"));
     row
 }

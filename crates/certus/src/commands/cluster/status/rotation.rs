@@ -20,6 +20,8 @@ pub(super) struct RotationData {
     finish_at: Option<String>,
     /// Until when programs accept the cluster that have only an earlier root.
     old_files_until: Option<String>,
+    /// The subjects of these roots.
+    old_files_roots: Vec<String>,
     /// The number of connected nodes that have the new root.
     following: u64,
     /// The number of connected nodes that do not.
@@ -49,6 +51,7 @@ impl RotationData {
                 .map(|hash| hash.to_string()),
             finish_at: former.map(|_| format::rfc3339(rotation.finish_at)),
             old_files_until: rotation.old_files_until.map(format::rfc3339),
+            old_files_roots: rotation.old_files_roots.clone(),
             following: rotation.following,
             behind: rotation.behind,
             nodes_behind: rotation.nodes_behind.iter().map(node).collect(),
@@ -85,10 +88,12 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
         ("old root", text)
     }));
     if let Some(until) = rotation.old_files_until.map(format::at).filter(|until| *until > now) {
-        let text = format!(
-            "other programs that have only an earlier root accept the cluster until {}",
-            until.date()
-        );
+        let roots = match &rotation.old_files_roots[..] {
+            // An older manager does not name them.
+            [] => "an earlier root".to_owned(),
+            roots => format!("`{}`", roots.join("` or `")),
+        };
+        let text = format!("other programs that have only {roots} accept the cluster until {}", until.date());
         lines.push(("old files", text));
     }
     lines

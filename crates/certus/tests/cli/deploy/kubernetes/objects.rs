@@ -53,7 +53,8 @@ pub(super) fn mistakes(objects: &[Value]) -> Vec<String> {
 
 fn missing_names(part: &Value, objects: &[Value]) -> Vec<String> {
     let is_missing = |(name, kind): &(&Value, &str)| {
-        !objects.iter().any(|object| object["kind"] == *kind && object["metadata"]["name"] == **name)
+        let is_kind = |object: &Value| text(&object["kind"]).trim_start_matches("Cluster") == *kind;
+        !objects.iter().any(|object| is_kind(object) && object["metadata"]["name"] == **name)
     };
     let references = REFERENCES.iter().filter_map(|(path, kind)| Some((part.pointer(path)?, *kind)));
     references.filter(is_missing).map(|(name, kind)| format!("no {kind} {name}")).collect()
