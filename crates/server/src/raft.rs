@@ -226,7 +226,7 @@ impl<M: Machine> Replica<M> {
             self.inner.queue.send(proposal).await.map_err(|_| self.stop_reason())?;
             reply.await.map_err(|_| self.stop_reason())?
         });
-        settled.await.unwrap_or(Err(ProposeError::Unknown))
+        settled.await.unwrap_or(Err(ProposeError::Unknown)).map_err(|error| self.with_known_leader(error))
     }
 
     /// Returns a log index. A state that has applied it contains everything committed before this call, by
@@ -236,7 +236,7 @@ impl<M: Machine> Replica<M> {
         {
             let metrics = inner.raft.metrics();
             let now = metrics.borrow();
-            proposer::leads(&now)?;
+            proposer::leads(&now).map_err(|error| self.with_known_leader(error))?;
             inner.clocks.check(inner.clocks.now(), now.id, now.membership_config.membership())?;
         }
         match inner.raft.get_read_log_id().await {
@@ -268,6 +268,20 @@ impl<M: Machine> Replica<M> {
     /// See [`Clocks::limit_clock_jumps`]. In seconds.
     pub(crate) fn limit_clock_jumps(&self, known: i64, max: i64) {
         self.inner.clocks.limit_clock_jumps(known, max);
+    }
+
+    fn known_leader(&self, leader: Option<MemberId>) -> Option<MemberId> {
+        self.inner.elections.known_leader(self.inner.member, leader)
+    }
+
+    /// Refers nobody to a leader that is silent.
+    fn with_known_leader(&self, error: ProposeError) -> ProposeError {
+        match error {
+            ProposeError::NotLeading { leader } => {
+                ProposeError::NotLeading { leader: self.known_leader(leader) }
+            }
+            error => error,
+        }
     }
 
     fn stop_reason(&self) -> ProposeError {
@@ -308,7 +322,7 @@ impl<M: Machine> Replica<M> {
         let now = metrics.borrow();
         let membership = now.membership_config.membership();
         let leading = now.state == ServerState::Leader;
-        let leader = now.current_leader;
+        let leader = self.known_leader(now.current_leader);
         Status {
             member: self.inner.member,
             voter: membership.voter_ids().any(|id| id == self.inner.member),

@@ -13,7 +13,7 @@ use openraft::{RaftMetrics, ServerState};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::limits::{ELECTION_MAX, ELECTION_MIN, ELECTION_STAGGER};
+use super::limits::{ELECTION_MAX, ELECTION_MIN, ELECTION_STAGGER, QUORUM_SILENCE};
 use super::types::{LogId, Member, MemberId, Vote};
 
 /// What a member knows of leaders and of the others' logs. Clones share their state.
@@ -24,6 +24,8 @@ pub(super) struct ElectionTracker(Arc<Mutex<State>>);
 struct State {
     /// The time and term of the last message of a leader.
     leader_contact: Option<(Instant, u64)>,
+    /// Whether the leader has been silent for so long that it does not count as one.
+    has_lost_leader: bool,
     /// When another member last turned out to have a longer log.
     longer_log: Option<Instant>,
     /// The current vote, and since when.
@@ -35,7 +37,20 @@ struct State {
 impl ElectionTracker {
     /// Records a message of the leader of `term`.
     pub(super) fn saw_leader(&self, term: u64) {
-        self.state().leader_contact = Some((Instant::now(), term));
+        let mut state = self.state();
+        (state.leader_contact, state.has_lost_leader) = (Some((Instant::now(), term)), false);
+    }
+
+    /// Gives up a leader that has been silent for [`QUORUM_SILENCE`]. openraft does that only when it starts an
+    /// election, which a member that cannot win never does.
+    pub(super) fn forget_silent_leader(&self) {
+        let mut state = self.state();
+        state.has_lost_leader = state.leader_contact.is_none_or(|(at, _)| at.elapsed() > QUORUM_SILENCE);
+    }
+
+    /// Returns `leader`, unless that is another member which was given up.
+    pub(super) fn known_leader(&self, own: MemberId, leader: Option<MemberId>) -> Option<MemberId> {
+        leader.filter(|leader| *leader == own || !self.state().has_lost_leader)
     }
 
     /// Returns true if the last message of a leader is so recent that members vote for no other.

@@ -25,6 +25,9 @@ pub(super) async fn run<M: Machine>(replica: Weak<Inner<M>>) {
             return;
         }
         let replica = Replica { inner };
+        if replica.status().voter && !replica.inner.probation.is_active() {
+            replica.inner.elections.forget_silent_leader();
+        }
         off_since = replica.check_clock(off_since);
         if off_since.is_none() {
             replica.start_due_election().await;

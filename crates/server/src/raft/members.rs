@@ -44,7 +44,7 @@ impl<M: Machine> Replica<M> {
             id: *id,
             address: member.address.clone(),
             voter: voters.contains(id),
-            leader: now.current_leader == Some(*id),
+            leader: self.known_leader(now.current_leader) == Some(*id),
             matched: matched(&now, *id),
         };
         membership.nodes().map(status).collect()

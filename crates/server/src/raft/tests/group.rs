@@ -249,7 +249,9 @@ async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
     let follower = before.member % 3 + 1;
     group.cut(follower, true);
     sleep(10 * limits::ELECTION_MAX).await;
-    assert_eq!(group.replica(follower).status().term, before.term);
+    let alone = group.replica(follower);
+    assert_eq!((alone.status().term, alone.status().leader), (before.term, None));
+    assert_eq!(alone.read_index().await, Err(ProposeError::NotLeading { leader: None }));
     // It reaches the others again, but the leader does not reach it yet.
     group.bus.0.lock().broken.insert((before.member, follower));
     group.cut(follower, false);
