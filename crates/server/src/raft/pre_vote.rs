@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use openraft::ServerState;
 use tokio::time::{sleep, timeout};
 
-use super::limits::{ELECTION_MAX, HEARTBEAT};
+use super::limits::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT};
 use super::network::NetworkFactory;
 use super::state_machine::Machine;
 use super::types::{LogId, MemberId, Membership};
@@ -22,18 +22,24 @@ use crate::storage::blocking;
 /// A pre-vote is a vote request for this term, in which nobody leads. So members of every version answer it.
 pub(super) const PRE_VOTE_TERM: u64 = 0;
 
+/// The leases of the others expire within a few heartbeats. After that, rounds are no more frequent than elections.
+const QUICK_ROUNDS: u32 = 5;
+
 /// Asks the other voters whenever there is no leader, until the replica is dropped.
 pub(super) async fn run<M: Machine>(replica: Weak<Inner<M>>, network: NetworkFactory) {
+    let mut lost = 0;
     loop {
-        sleep(HEARTBEAT).await;
+        sleep(if lost < QUICK_ROUNDS { HEARTBEAT } else { ELECTION_MIN }).await;
         let round = match replica.upgrade() {
             Some(inner) if !inner.failures.stopping() => Round::if_due(&inner),
             _ => return,
         };
+        let is_due = round.is_some();
         let can_win = match round {
             Some(round) => timeout(ELECTION_MAX, round.has_majority(&network)).await.unwrap_or(false),
             None => false,
         };
+        lost = if is_due && !can_win { QUICK_ROUNDS.min(lost + 1) } else { 0 };
         let Some(inner) = replica.upgrade() else { return };
         inner.can_win.store(can_win, Ordering::Relaxed);
     }
