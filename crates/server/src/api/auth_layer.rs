@@ -266,6 +266,14 @@ fn caller_rights(
         return Ok(Err(forged(&identity, peer)));
     }
     let manager = identity.role == Role::Manager;
+    // Bundles list no expired certificates, so a removal does not cut this connection. The caller must learn of it here.
+    let is_removed = record.as_ref().is_some_and(|node| node.state != NodeState::Active);
+    if manager && peer.expired && is_removed && is_on_record(view, peer)? {
+        return Ok(Err(Diagnostic::new(
+            error_code::REVOKED,
+            format!("{identity} was removed from the cluster"),
+        )));
+    }
     // An expired issuer is distrusted too: its manager was offline for that long.
     if distrusted && manager && certus_ca::issuer(view, issuer)?.is_some_and(|known| known.not_after >= now) {
         return Ok(Err(foreign_issuer(&identity, peer)));

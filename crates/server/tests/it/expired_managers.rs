@@ -84,7 +84,7 @@ async fn i10_i13_an_expired_manager_may_only_renew_and_not_after_removal() {
     cluster.operator().api().cluster(async |mut c| c.remove_manager(request).await).await.unwrap();
     let refused =
         expired.api().cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;
-    assert!(refused.is_err());
+    assert_eq!(refused.unwrap_err().explain().code, error_code::REVOKED, "on the connection from before");
     cluster.start_other("m3").await;
     let why = cluster.other("m3").failed().await;
     assert_eq!(why.code, error_code::REVOKED, "{why}");
