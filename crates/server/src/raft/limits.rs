@@ -75,6 +75,10 @@ pub const ELECTION_MAX: Duration = Duration::from_millis(1_200);
 /// first election fails.
 pub const PROBATION: Duration = Duration::from_secs(5);
 
+/// How long a restarted member votes only for the longest log that it knows of. A member whose clock is off is a
+/// candidate every seven seconds ([`HEARTBEAT_PAUSE`], [`HEARTBEAT_RESUME`]), so it has a turn after the probation.
+pub const LONGEST_LOG_FIRST: Duration = Duration::from_secs(15);
+
 /// The time between the elections of members with neighbouring numbers, if `election_workaround` starts them.
 pub const ELECTION_STAGGER: Duration = Duration::from_millis(100);
 

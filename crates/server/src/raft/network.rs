@@ -53,18 +53,19 @@ impl NetworkFactory {
         NetworkFactory { peers, clocks, retention, elections, known_entries }
     }
 
-    /// Returns true if a member has no leader, and no longer log than `last`. Changes nothing there.
+    /// Asks a member whether it would vote for us, whose log ends with `last`. Changes nothing there.
     pub(super) async fn pre_vote(
         &self,
         own: MemberId,
         last: Option<LogId>,
-        target: (MemberId, &Member),
-    ) -> bool {
-        let request = VoteRequest { vote: Vote::new(PRE_VOTE_TERM, own), last_log_id: None };
-        let Ok(answer) = self.remote(target.0, target.1).vote(&request).await else { return false };
+        (target, member): (MemberId, &Member),
+    ) -> Result<VoteResponse<MemberId>, CallError> {
+        let request = VoteRequest { vote: Vote::new(PRE_VOTE_TERM, own), last_log_id: last };
+        let answer = self.remote(target, member).vote(&request).await?;
         // An older version refuses with its own vote, whether it has a leader or not.
         let is_older = answer.vote != request.vote;
-        (answer.vote_granted || is_older) && answer.last_log_id <= last
+        let vote_granted = (answer.vote_granted || is_older) && answer.last_log_id <= last;
+        Ok(VoteResponse { vote_granted, ..answer })
     }
 
     fn remote(&self, target: MemberId, member: &Member) -> Remote {

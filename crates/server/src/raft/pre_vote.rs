@@ -10,10 +10,11 @@ use std::sync::atomic::Ordering;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::ServerState;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::limits::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT};
 use super::network::NetworkFactory;
+use super::probation::Probation;
 use super::state_machine::Machine;
 use super::types::{LogId, MemberId, Membership};
 use super::{Inner, log};
@@ -36,7 +37,7 @@ pub(super) async fn run<M: Machine>(replica: Weak<Inner<M>>, network: NetworkFac
         };
         let is_due = round.is_some();
         let can_win = match round {
-            Some(round) => timeout(ELECTION_MAX, round.has_majority(&network)).await.unwrap_or(false),
+            Some(round) => round.can_win(&network).await,
             None => false,
         };
         lost = if is_due && !can_win { QUICK_ROUNDS.min(lost + 1) } else { 0 };
@@ -50,6 +51,7 @@ struct Round {
     own: MemberId,
     last: Option<LogId>,
     membership: Membership,
+    probation: Probation,
 }
 
 impl Round {
@@ -65,11 +67,11 @@ impl Round {
         };
         // A log that cannot be read stops the replica at its next use.
         let last = blocking(|| log::last(&inner.storage)).ok()?;
-        Some(Round { own: inner.member, last, membership })
+        Some(Round { own: inner.member, last, membership, probation: inner.probation.clone() })
     }
 
     /// Returns true once a majority has no leader, and logs that are not longer than ours.
-    async fn has_majority(&self, network: &NetworkFactory) -> bool {
+    async fn can_win(&self, network: &NetworkFactory) -> bool {
         let others = self.membership.voter_ids().filter(|id| *id != self.own);
         let mut answers: FuturesUnordered<_> = others
             .filter_map(|id| Some((id, self.membership.get_node(&id)?)))
@@ -78,14 +80,14 @@ impl Round {
             )
             .collect();
         let mut supporters = BTreeSet::from([self.own]);
-        while !self.is_majority(&supporters) {
-            match answers.next().await {
-                Some((id, true)) => drop(supporters.insert(id)),
-                Some(_) => {}
-                None => return false,
-            }
+        let deadline = Instant::now() + ELECTION_MAX;
+        while !self.is_majority(&supporters) || self.probation.prefers_longest_log() {
+            let Ok(Some((id, answer))) = timeout_at(deadline, answers.next()).await else { break };
+            let Ok(answer) = answer else { continue };
+            self.probation.saw_log(answer.last_log_id);
+            supporters.extend(answer.vote_granted.then_some(id));
         }
-        true
+        self.is_majority(&supporters) && !self.probation.opposes(self.last)
     }
 
     /// During a membership change, both the old and the new voters need a majority.

@@ -5,6 +5,9 @@
 //! these entries could be elected, and they would be lost. So the others get time to elect one of them,
 //! unless this member has every committed entry earlier.
 //!
+//! The only member with these entries may need longer, for example because its clock is off. So for some more time,
+//! this member helps nobody to win whose log is shorter than one that it knows of.
+//!
 //! The same applies during and after the installation of a snapshot: meanwhile this member receives no
 //! heartbeats, and could depose a healthy leader.
 
@@ -13,7 +16,8 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
-use super::limits::PROBATION;
+use super::limits::{LONGEST_LOG_FIRST, PROBATION};
+use super::types::LogId;
 
 /// The end of the current probation, if any. Clones share their state.
 #[derive(Clone, Debug, Default)]
@@ -21,14 +25,18 @@ pub(super) struct Probation(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    until: Option<Instant>,
+    /// `None` once this member has every committed entry.
+    since: Option<Instant>,
+    /// The longest log of another voter since then.
+    longest: Option<LogId>,
     is_installing: bool,
 }
 
 impl Probation {
     /// Starts a probation: this member was started and is one of several voters.
     pub(super) fn begin(&self) {
-        self.state().until = Some(Instant::now() + PROBATION);
+        let mut state = self.state();
+        (state.since, state.longest) = (Some(Instant::now()), None);
     }
 
     /// Marks the installation of a snapshot, until the returned guard is dropped.
@@ -39,13 +47,29 @@ impl Probation {
 
     /// Ends the probation: this member has every committed entry.
     pub(super) fn end(&self) {
-        self.state().until = None;
+        self.state().since = None;
     }
 
     /// Returns true during a probation.
     pub(super) fn is_active(&self) -> bool {
         let state = self.state();
-        state.is_installing || state.until.is_some_and(|until| Instant::now() < until)
+        state.is_installing || state.since.is_some_and(|since| since.elapsed() < PROBATION)
+    }
+
+    /// Returns true while the logs of all other voters matter, not only those of a majority.
+    pub(super) fn prefers_longest_log(&self) -> bool {
+        self.state().since.is_some_and(|since| since.elapsed() < LONGEST_LOG_FIRST)
+    }
+
+    /// Records the last entry of another voter.
+    pub(super) fn saw_log(&self, last: Option<LogId>) {
+        let mut state = self.state();
+        state.longest = state.longest.max(last);
+    }
+
+    /// Returns true if a candidate with this last entry must wait for one with a longer log.
+    pub(super) fn opposes(&self, last: Option<LogId>) -> bool {
+        self.prefers_longest_log() && self.state().longest > last
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

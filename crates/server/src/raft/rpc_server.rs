@@ -51,9 +51,10 @@ impl<M: Machine> Replica<M> {
             Request::Vote(request) => {
                 self.inner.elections.saw_member(request.vote.leader_id.node_id);
                 let is_pre_vote = request.vote.leader_id.term == PRE_VOTE_TERM;
-                if is_pre_vote || self.inner.probation.is_active() {
+                let opposes = self.inner.probation.opposes(request.last_log_id);
+                if is_pre_vote || opposes || self.inner.probation.is_active() {
                     let vote = if is_pre_vote { request.vote } else { raft.metrics().borrow().vote };
-                    let vote_granted = is_pre_vote && !self.has_lease();
+                    let vote_granted = is_pre_vote && !opposes && !self.has_lease();
                     // A member that knows of later entries here then logs a warning.
                     let last_log_id = blocking(|| log::last(&self.inner.storage)).ok().flatten();
                     let answer = VoteResponse { vote, vote_granted, last_log_id };

@@ -283,6 +283,30 @@ async fn a_member_that_lacks_entries_is_no_candidate() {
     assert_eq!((after.member, after.term), (complete, before.term + 1));
 }
 
+#[tokio::test(start_paused = true)]
+async fn i4_a_restored_member_waits_for_the_only_one_with_a_committed_entry() {
+    let mut group = Group::of_three().await;
+    group.level().await;
+    let leader = group.leader().await;
+    let restored = leader.status().member;
+    let (behind, complete) = (restored % 3 + 1, (restored + 1) % 3 + 1);
+    let files =
+        ["log.redb", "state.redb"].map(|file| group.storages[&restored].path().join("manager").join(file));
+    let copies = files.each_ref().map(|file| std::fs::read(file).unwrap());
+    group.cut(behind, true);
+    let committed = leader.propose_encoded(b"web-1".to_vec()).await.unwrap();
+    assert!(group.replica(complete).wait_applied(committed.index, limits::PROPOSE).await);
+    // It is no candidate until long after the other one's probation.
+    let waiting = group.replica(complete).inner.probation.installing();
+    group.stop(restored).await;
+    files.iter().zip(copies).for_each(|(file, copy)| std::fs::write(file, copy).unwrap());
+    group.start(restored).await;
+    group.cut(behind, false);
+    sleep(limits::PROBATION + 2 * limits::ELECTION_MAX).await;
+    drop(waiting);
+    assert_eq!(propose(&group.leader().await, "web-1").await, Err("taken"));
+}
+
 #[tokio::test]
 async fn a_learner_receives_a_snapshot_and_votes_only_after_it_has_caught_up() {
     let mut group = Group::of_three().await;
