@@ -177,6 +177,10 @@ fn new_root(draft: &ChangeSet<'_>, rotate: &RotateRoot) -> Result<Root, Abort> {
     if certificate.path_len.is_some() || !certificate.verify_signed_by(&certificate) {
         return Err(Refusal::mismatch("root", "a root that signed itself", &certificate.subject).into());
     }
+    // The manager that made it may have a wrong clock. Nodes would refuse each other until the root begins.
+    if certificate.not_before > draft.at {
+        return Err(Refusal::StalePlan { planned_at: certificate.not_before, at: draft.at }.into());
+    }
     let key_hash = certificate.key_hash();
     if read::root(draft.view, &key_hash)?.is_some() {
         return Err(Refusal::AlreadyExists { what: format!("root {}", key_hash.short()) }.into());

@@ -234,6 +234,16 @@ fn a_rotation_is_checked_before_anybody_trusts_it() {
     assert!(matches!(unfinished, Refusal::RotationState { .. }), "{unfinished:?}");
 }
 
+#[test]
+fn a_root_from_a_clock_that_is_ahead_is_refused() {
+    let mut world = World::initialised();
+    let now = world.now;
+    world.now = now.plus(Lifetime::from_minutes(15));
+    let (_, _, early) = rotation(&mut world, false);
+    world.now = now;
+    assert!(matches!(world.apply(&Command::RotateRoot(early)), Err(Refusal::StalePlan { .. })));
+}
+
 /// An issuer that the former root signed a moment before would end with it.
 #[test]
 fn only_the_root_that_signs_now_makes_issuers() {
