@@ -13,10 +13,10 @@ use certus_pki::{Lifetime, UnixTime};
 use rustix::process::Signal;
 
 use crate::load::Load;
-use crate::refusals::unexplained;
+use crate::refusals::{times_of_distrust, unexplained};
 use crate::sleepers::Sleepers;
 use crate::stage::Group;
-use crate::traffic::Traffic;
+use crate::traffic::{Interruption, Traffic};
 use crate::witness::renew_all;
 
 const YEARS: usize = 3;
@@ -77,12 +77,16 @@ fn a_cluster_lives_for_three_years() {
     sleepers.all_on(&group);
     traffic.begin("at the end");
     let (exchanges, interruptions) = traffic.stop();
-    println!("{exchanges} exchanges, {} interruptions, all expected:", interruptions.len());
-    let (expected, others): (Vec<_>, Vec<_>) = interruptions.into_iter().partition(|one| one.phase == LOSS);
+    let mut distrust = times_of_distrust(&group);
+    let is_expected =
+        |one: &Interruption| one.phase == LOSS || distrust.iter().any(|time| one.is_end_within(time));
+    let (expected, others): (Vec<_>, Vec<_>) = interruptions.into_iter().partition(is_expected);
+    println!("{exchanges} exchanges, {} expected interruptions:", expected.len());
     expected.iter().for_each(|one| println!("{one}"));
     assert!(others.is_empty(), "{others:#?}");
     let nodes = sleepers.ids().chain(["web-1", "web-2"]);
-    let refusals = unexplained(&group, nodes, &loss);
+    distrust.push(loss);
+    let refusals = unexplained(&group, nodes, &distrust);
     assert!(refusals.is_empty(), "{} refusals without a reason: {refusals:#?}", refusals.len());
 }
 

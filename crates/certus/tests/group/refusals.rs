@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use certus_pki::UnixTime;
+use certus_pki::{Lifetime, UnixTime};
 use serde_json::Value;
 
 use crate::stage::Group;
@@ -16,12 +16,12 @@ struct Explained {
     codes: &'static [&'static str],
     text: &'static str,
     /// Only after all managers were lost, until the nodes have renewed.
-    after_loss: bool,
+    after_distrust: bool,
     because: &'static str,
 }
 
 const fn always(codes: &'static [&'static str], text: &'static str, because: &'static str) -> Explained {
-    Explained { codes, text, after_loss: false, because }
+    Explained { codes, text, after_distrust: false, because }
 }
 
 const EXPLAINED: [Explained; 9] = [
@@ -40,17 +40,26 @@ const EXPLAINED: [Explained; 9] = [
     Explained {
         codes: &["CT-1105", "CT-1106", "CT-1114", "CT-2201", "CT-2202", "CT-2203", "CT-2204"],
         text: "",
-        after_loss: true,
-        because: "the issuers of the lost managers are distrusted, and nodes renew",
+        after_distrust: true,
+        because: "the issuers of lost or removed managers are distrusted, and nodes renew",
     },
 ];
 
-/// Returns the refusals that nothing explains, and prints how often the others occurred. `loss` lasts from the loss
-/// of all managers until every node has renewed.
+/// The seconds in which nodes learn that the issuers of a removed manager are distrusted. They then cut the connections
+/// that were opened with its certificates.
+pub(crate) fn times_of_distrust(group: &Group) -> Vec<Range<UnixTime>> {
+    let said = group.world.everything_said();
+    let lines = said.lines().filter(|line| line.contains("the issuers of a removed manager are distrusted"));
+    let times = lines.map(|line| line.rsplit_once("at=").unwrap().1.parse::<UnixTime>().unwrap());
+    times.map(|at| at..at.plus(Lifetime::from_secs(5))).collect()
+}
+
+/// Returns the refusals that nothing explains, and prints how often the others occurred. In the times of `distrust`,
+/// nodes still use certificates of issuers that were distrusted.
 pub(crate) fn unexplained<'a>(
     group: &Group,
     nodes: impl Iterator<Item = &'a str>,
-    loss: &Range<UnixTime>,
+    distrust: &[Range<UnixTime>],
 ) -> Vec<String> {
     let mut refusals: Vec<String> = Vec::new();
     // Each line of a log begins with its time.
@@ -64,13 +73,15 @@ pub(crate) fn unexplained<'a>(
         refusals.extend(entries(&audit.json()["events"]));
     }
 
-    let [from, to] = [loss.start, loss.end].map(|time| time.to_string());
+    let distrust: Vec<_> =
+        distrust.iter().map(|time| [time.start, time.end].map(|at| at.to_string())).collect();
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     refusals.retain(|line| {
-        let after_loss = (seconds(&from)..=seconds(&to)).contains(&seconds(line));
+        let after_distrust =
+            distrust.iter().any(|[from, to]| (seconds(from)..=seconds(to)).contains(&seconds(line)));
         let explained = EXPLAINED.iter().find(|one| {
             let has_code = one.codes.iter().any(|code| line.contains(code));
-            has_code && line.contains(one.text) && (after_loss || !one.after_loss)
+            has_code && line.contains(one.text) && (after_distrust || !one.after_distrust)
         });
         explained.inspect(|one| *counts.entry(one.because).or_default() += 1).is_none()
     });

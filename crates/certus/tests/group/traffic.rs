@@ -2,10 +2,14 @@
 
 use std::fmt;
 use std::net::TcpStream;
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
+
+use certus_node::system_clock;
+use certus_pki::UnixTime;
 
 use crate::harness::{DEADLINE, Daemon, answers, port, service, until};
 use crate::stage::Group;
@@ -34,8 +38,18 @@ struct Shared {
 #[derive(Clone, Debug)]
 pub(crate) struct Interruption {
     pub(crate) phase: String,
+    at: UnixTime,
     transport: &'static str,
     what: &'static str,
+}
+
+const ENDED: &str = "an open connection ended";
+
+impl Interruption {
+    /// Returns true if a connection that was open ended in this time.
+    pub(crate) fn is_end_within(&self, time: &Range<UnixTime>) -> bool {
+        self.what == ENDED && time.contains(&self.at)
+    }
 }
 
 impl fmt::Display for Interruption {
@@ -112,12 +126,13 @@ impl Shared {
         while !self.stop.load(Ordering::Relaxed) {
             let phase = self.phase.lock().unwrap().clone();
             let interrupted = |what| {
-                let interruption = Interruption { phase: phase.clone(), transport: TRANSPORTS[number], what };
+                let (phase, at) = (phase.clone(), system_clock()());
+                let interruption = Interruption { phase, at, transport: TRANSPORTS[number], what };
                 self.interruptions.lock().unwrap().push(interruption);
             };
             let continues = open.as_mut().is_some_and(answers);
             if !continues {
-                interrupted("an open connection ended");
+                interrupted(ENDED);
                 open = connect(entrance);
             }
             let accepted = connect(entrance).as_mut().is_some_and(answers);
