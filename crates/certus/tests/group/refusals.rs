@@ -15,7 +15,7 @@ const REFUSALS: [&str; 5] = ["CT-11", "CT-21", "CT-22", "CT-3109", "CT-3110"];
 struct Explained {
     codes: &'static [&'static str],
     text: &'static str,
-    /// Only after all managers were lost, until the nodes have renewed.
+    /// Only after issuers were distrusted, until the nodes have renewed.
     after_distrust: bool,
     because: &'static str,
 }

@@ -141,7 +141,9 @@ fn nodes_accept_each_other_while_the_root_of_a_group_is_replaced() {
         ("compromised roots replaced", |run| run.root.compromised),
     ];
     for (name, count) in counted {
-        let count = holds(Invariant::Trust, count);
-        assert!(count > 0 || seeds().len() == 1, "no {name}");
+        // One run in twenty undoes a rotation, and each change of the code gives a seed another run.
+        let occurs = |seed| count(&run(seed).unwrap_or_else(|violation| panic!("{violation}"))) > 0;
+        let is_covered = holds(Invariant::Trust, count) > 0 || seeds().len() == 1;
+        assert!(is_covered || (SEEDS + 1..=10 * SEEDS).any(occurs), "no {name}");
     }
 }
