@@ -24,11 +24,22 @@ const fn always(codes: &'static [&'static str], text: &'static str, because: &'s
     Explained { codes, text, after_distrust: false, because }
 }
 
-const EXPLAINED: [Explained; 9] = [
+const EXPLAINED: [Explained; 13] = [
     always(&["CT-1102"], "must renew first", "a worker was off until its certificate had expired"),
     always(&["CT-1102"], "a TLS handshake failed", "a worker was off for too long, and waits for approval"),
+    always(&["CT-1102"], "more clients were rejected", "the same, counted without a line each"),
     always(&["CT-1114"], "expired", "the same, as the worker sees it"),
     always(&["CT-1105", "CT-2201", "CT-2202"], "manager/", "a manager joined or was replaced a moment ago"),
+    always(
+        &["CT-1105"],
+        "revoked (cessation-of-operation)",
+        "a manager that leaves calls the others until it ends",
+    ),
+    always(
+        &["CT-2213"],
+        "Cluster/RevocationLists",
+        "during the upgrade, older managers have no revocation lists",
+    ),
     always(&["CT-1115", "CT-1116"], "", "a process ended in the middle of a handshake"),
     always(&["CT-2212"], "", "a manager that starts or ends sends its callers to another one"),
     always(&["CT-2208"], "issuer", "a root signed an issuer, and was replaced before that was on record"),
@@ -37,6 +48,12 @@ const EXPLAINED: [Explained; 9] = [
         "root_rotation_finished",
         "two managers led one after the other, and both finished it",
     ),
+    Explained {
+        codes: &["CT-3105"],
+        text: "which is no longer trusted",
+        after_distrust: true,
+        because: "a node cuts the connections that it opened with a certificate of a distrusted issuer",
+    },
     Explained {
         codes: &["CT-1105", "CT-1106", "CT-1114", "CT-2201", "CT-2202", "CT-2203", "CT-2204"],
         text: "",
