@@ -46,9 +46,10 @@ pub(crate) struct Interruption {
 const ENDED: &str = "an open connection ended";
 
 impl Interruption {
-    /// Returns true if a connection that was open ended in this time.
+    /// Returns true if a connection that was open ended in this time. Over `h2` and `quic` a new one is a stream of
+    /// an open one, and ends with it.
     pub(crate) fn is_end_within(&self, time: &Range<UnixTime>) -> bool {
-        self.what == ENDED && time.contains(&self.at)
+        (self.what == ENDED || matches!(self.transport, "h2" | "quic")) && time.contains(&self.at)
     }
 }
 
