@@ -69,7 +69,7 @@ pub enum PodAnswer {
     Denied {
         /// One word, as `UnsupportedKeyType`.
         reason: &'static str,
-        /// What the pod's author can do.
+        /// The next step for the pod's author.
         message: String,
     },
 }
@@ -79,7 +79,7 @@ pub struct PodRequests {
     signer: SignerName,
     version: &'static str,
     body: Incoming,
-    /// What was received and is not read yet.
+    /// Received bytes that are not parsed yet.
     received: Vec<u8>,
     deadline: Instant,
 }

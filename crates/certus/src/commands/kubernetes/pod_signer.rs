@@ -16,7 +16,7 @@ use crate::args::KubernetesManager;
 
 /// How often leadership and roots are checked, and the pause before another watch.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The roots are written again after this time, in case somebody has deleted or changed the object.
+/// The roots are written again after this time, in case the object was deleted or changed.
 const REPUBLISH: Duration = Duration::from_secs(60);
 /// How long a certificate that could not be written is offered again. Kubernetes refuses one that is much older.
 const OFFERED_FOR: Duration = Duration::from_secs(120);

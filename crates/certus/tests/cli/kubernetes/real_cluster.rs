@@ -10,7 +10,7 @@ use crate::harness::{Daemon, Said, World, until};
 use crate::metrics::repository;
 
 const MANAGERS: [&str; 3] = ["certus-0", "certus-1", "certus-2"];
-/// What stands in for the services of the examples.
+/// The command that replaces the services of the examples.
 const SERVICE: &str = "echo hello >/dev/shm/index.html; exec httpd -f -p 127.0.0.1:8080 -h /dev/shm";
 
 struct Kubernetes {
@@ -105,7 +105,7 @@ impl Kubernetes {
 #[test]
 #[ignore = "needs a Kubernetes: .ci/nightly kubernetes"]
 fn the_manual_works_in_kubernetes() {
-    // Never the cluster of whoever runs the ignored tests.
+    // Without this check, the test would change the developer's own Kubernetes.
     if std::env::var_os("CERTUS_KUBERNETES").is_none() {
         return test_requirements::skipped("it runs below .ci/kubernetes only");
     }

@@ -73,7 +73,7 @@ impl Certificates {
                 let is_outdated = version(&sent) != version(&stored);
                 match objects.refusals.pop() {
                     _ if is_outdated => return (409, Value::Null),
-                    // Somebody else has changed the request.
+                    // Another client has changed the request.
                     Some(409) => {
                         self.store(&mut objects, stored);
                         return (409, Value::Null);
