@@ -20,6 +20,7 @@ mod publish;
 mod reader;
 mod references;
 mod schema;
+mod section;
 mod show;
 mod stale;
 mod tls;

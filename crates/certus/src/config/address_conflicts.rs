@@ -1,6 +1,6 @@
 //! Refuses two listeners on one address, with the line of the second. A node could not start with them.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::net::IpAddr;
 
 use certus_node::{ListenerSpec, PeerSpec, Transport};
@@ -30,7 +30,7 @@ impl Reader<'_> {
         let peers = raw.peers.iter().flatten().zip(peers).filter_map(|(raw, spec)| {
             Some((raw.value.listen.as_ref()?, spec.listen.as_deref()?, false, format!("peer {}", spec.name)))
         });
-        let mut used: BTreeMap<(bool, &str), Vec<Used<'_>>> = BTreeMap::new();
+        let mut used: HashMap<(bool, &str), Vec<Used<'_>>> = HashMap::new();
         for (raw, address, is_udp, by) in listeners.chain(peers) {
             // The system chooses a free port for port 0.
             let Some((host, port)) = address.rsplit_once(':').filter(|(_, port)| *port != "0") else {

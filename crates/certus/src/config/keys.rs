@@ -8,16 +8,17 @@
 //! 1. Declare it here, in its section.
 //! 2. Use it in the section's file (`tls.rs`, `limits.rs`, `proxy.rs` …): the reader checks the value, and
 //!    `shown` returns the effective one. The compiler reports both places while they are missing.
-//! 3. Write the tables anew: `CERTUS_BLESS=1 cargo test -p certus --bin certus documentation`.
+//! 3. Write the tables anew: `CERTUS_BLESS=1 cargo test -p certus --lib documentation`.
 
 use certus_node::WS_PATH;
 use certus_pki::defaults;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use serde_saphyr::Spanned;
 
 use super::choices::{ACME_CHALLENGES, BEARER_ALGORITHMS, CLOSE_NOTIFY, E2E, ON_STALE, TRANSPORTS};
 use super::doc::Doc;
+use super::section::{Field, Section, Slot};
 use super::value::{Hidden, Text, Tree};
 use super::value_schema::{
     action, flag, key_types, list, mtls, number, on_expiry, one_of, one_or_more, section, text, versions,
@@ -68,8 +69,7 @@ macro_rules! sections {
     )+) => {
         $(
             $(#[doc = $about])+
-            #[derive(Deserialize $(, $derive)?)]
-            #[serde(deny_unknown_fields)]
+            $(#[derive($derive)])?
             pub(super) struct $section {
                 $($(#[doc = $description])+ pub(super) $key: $value,)+
             }
@@ -82,6 +82,26 @@ macro_rules! sections {
                     default: || $default.to_string(),
                     schema: $schema,
                 }),+];
+            }
+
+            impl Section for $section {
+                fn empty() -> $section {
+                    $section { $($key: Field::absent()),+ }
+                }
+
+                fn keys(&self) -> (&'static [Key], &'static [&'static str]) {
+                    ($section::KEYS, &[$(stringify!($key)),+])
+                }
+
+                fn slots(&mut self) -> Vec<Slot<'_>> {
+                    vec![$(self.$key.slot()),+]
+                }
+            }
+
+            impl<'de> Deserialize<'de> for $section {
+                fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<$section, D::Error> {
+                    super::section::read(deserializer)
+                }
             }
 
             /// The effective values that `config show` prints, in this order.

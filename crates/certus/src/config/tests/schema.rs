@@ -163,7 +163,7 @@ fn the_documentation_has_the_declared_keys() {
         assert!(
             text == expected,
             "docs/reference/configuration.md differs from config/keys.rs; write its tables anew with \
-             `CERTUS_BLESS=1 cargo test -p certus --bin certus documentation`"
+             `CERTUS_BLESS=1 cargo test -p certus --lib documentation`"
         );
     }
 }
