@@ -114,7 +114,11 @@ impl Terminal {
 
     /// Prints a result as one JSON document.
     pub(crate) fn data<T: Serialize>(self, value: &T) {
-        match serde_json::to_string_pretty(value) {
+        self.document(serde_json::to_string_pretty(value));
+    }
+
+    fn document(self, json: serde_json::Result<String>) {
+        match json {
             Ok(text) => self.result(&text),
             Err(error) => to_stderr(&format!("error: the result is not JSON: {error}")),
         }
@@ -255,6 +259,10 @@ fn log_line(level: &str, message: &str, diagnostic: Option<&Diagnostic>) -> Stri
 
 /// Formats rows under headings, with two blanks between columns.
 pub(crate) fn table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    table_of(headings, &mut rows.into_iter())
+}
+
+fn table_of(headings: &[&str], rows: &mut dyn Iterator<Item = Vec<String>>) -> String {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING);
     table.set_content_arrangement(comfy_table::ContentArrangement::Disabled);

@@ -22,14 +22,14 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::error_code;
-use http_body_util::{BodyExt, Full, Limited};
-use hyper_util::rt::TokioIo;
+use http_body_util::{BodyExt, Limited};
 use prometheus_client::registry::Registry;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::files::SocketPath;
+use crate::http1;
 use crate::listen::listen_hint;
 use crate::takeover::Inherited;
 use crate::task::boxed;
@@ -90,10 +90,7 @@ pub(crate) fn replace_unix(
     let listener = bind(path).map_err(|error| AdminError::at(path, error))?;
     let (path, ours) = (path.to_owned(), file_id(path));
     Ok(crate::task::spawn(async move {
-        let served = axum::serve(listener, router).with_graceful_shutdown(stop.cancelled_owned()).await;
-        if let Err(error) = served {
-            tracing::warn!(%error, socket = %path.display(), "the admin interface stopped");
-        }
+        http1::serve(listener, router, stop).await;
         // Draining may have taken long, and the next process may have created its socket already.
         if ours.is_some() && file_id(&path) == ours {
             let _ = std::fs::remove_file(&path);
@@ -251,17 +248,14 @@ async fn send(
     route: &str,
     body: Bytes,
 ) -> io::Result<hyper::Response<hyper::body::Incoming>> {
-    let socket = TokioIo::new(connect(path).await?);
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(socket).await.map_err(io::Error::other)?;
-    crate::task::spawn(connection);
+    let socket = connect(path).await?;
     let request = hyper::Request::builder()
         .method(method)
         .uri(route)
         .header(header::HOST, "localhost")
-        .body(Full::new(body))
+        .body(body)
         .map_err(io::Error::other)?;
-    sender.send_request(request).await.map_err(io::Error::other)
+    http1::send(Box::new(socket), request).await.map_err(io::Error::other)
 }
 
 /// The size of the connection list of a full listener, at 300 bytes each.

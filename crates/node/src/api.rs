@@ -20,10 +20,11 @@ use std::time::Duration;
 
 use certus_pki::{AcceptPolicy, IdPattern, Issuers, Role, Sha256, SpiffeId, defaults};
 use certus_tls::{Client, ClientOptions, Credentials};
+use certus_wire::rpc::Incoming;
 use certus_wire::{MESSAGE_BYTES_MAX, v1};
 use http::Uri;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Response, Status, Streaming};
+use tonic::{Response, Status};
 
 use crate::clock::duration;
 use crate::metrics::Metrics;
@@ -230,7 +231,7 @@ impl Api {
 
 /// An open watch stream.
 pub(crate) struct WatchStream {
-    updates: Streaming<v1::WatchUpdate>,
+    updates: Incoming<v1::WatchUpdate>,
     failover: Failover,
 }
 
@@ -316,21 +317,23 @@ async fn within<T>(
     failover: &Failover,
     call: impl Future<Output = Result<Response<T>, Status>>,
 ) -> Result<T, ApiError> {
-    let limit = failover.call.limit;
-    match tokio::time::timeout(limit, call).await {
+    match tokio::time::timeout(failover.call.limit, call).await {
         Ok(Ok(answer)) => Ok(answer.into_inner()),
-        Ok(Err(status)) => Err(match failover.call.take_error() {
-            Some(error) => error,
-            None => error::of_answer(&status, failover.call.is_repeated()),
-        }),
-        Err(_) => {
-            // A silent manager may be gone, so the next call must not wait for it again.
-            if let Some(connection) = failover.call.connection() {
-                failover.connections.mark_silent(&connection, "no answer in time");
-            }
-            Err(ApiError::Deadline { limit, addresses: failover.connections.all() })
-        }
+        Ok(Err(status)) => Err(failed(failover, &status)),
+        Err(_) => Err(timed_out(failover)),
     }
+}
+
+fn failed(failover: &Failover, status: &Status) -> ApiError {
+    failover.call.take_error().unwrap_or_else(|| error::of_answer(status, failover.call.is_repeated()))
+}
+
+fn timed_out(failover: &Failover) -> ApiError {
+    // A silent manager may be gone, so the next call must not wait for it again.
+    if let Some(connection) = failover.call.connection() {
+        failover.connections.mark_silent(&connection, "no answer in time");
+    }
+    ApiError::Deadline { limit: failover.call.limit, addresses: failover.connections.all() }
 }
 
 #[cfg(test)]

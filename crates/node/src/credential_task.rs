@@ -27,6 +27,7 @@ use crate::renew::{self, RenewError, Renewed, removed_diagnostic};
 use crate::renewal_schedule::{CHECK_INTERVAL, Schedule, Step};
 use crate::spec::{OnStale, Staleness};
 use crate::takeover::Ownership;
+use crate::task::{spawn_blocking, spawn_in};
 pub(crate) use unsaved::Disk;
 
 /// Requests that wait for one renewal. More than this is a caller in a loop.
@@ -201,7 +202,7 @@ impl CredentialTask {
             last: self.approval.clone(),
             clock: self.clock.clone(),
         });
-        self.tasks.spawn(async move {
+        spawn_in(&self.tasks, async move {
             let renewed = match (renewal.await, expired) {
                 (Err(RenewError::Api(refused)), Some(expired))
                     if !refused.says_revoked() && !refused.is_passing() =>
@@ -279,7 +280,7 @@ impl CredentialTask {
         write: impl FnOnce(&IdentityDir) -> Result<T, FileError> + Send + 'static,
     ) -> Option<Result<T, FileError>> {
         let (dir, ownership) = (self.dir.clone(), self.ownership.clone());
-        tokio::task::spawn_blocking(move || ownership.write(|| write(&dir))).await.ok().flatten()
+        spawn_blocking(move || ownership.write(|| write(&dir))).await.ok().flatten()
     }
 
     /// Stores the bundle for the next start.

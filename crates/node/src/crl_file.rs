@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api::Api;
 use crate::clock::duration;
 use crate::takeover::Ownership;
+use crate::task::spawn_blocking;
 
 /// A manager answers at once if it has a newer list, and otherwise after this.
 const WAIT: Duration = Duration::from_secs(30);
@@ -153,7 +154,7 @@ impl CrlFile {
 
     async fn run_command(&self) -> Result<(), Diagnostic> {
         let Some(then) = self.spec.then.clone() else { return Ok(()) };
-        let ran = tokio::task::spawn_blocking(move || run_in_shell(&then));
+        let ran = spawn_blocking(move || run_in_shell(&then));
         let ran = ran.await.unwrap_or_else(|_| Err("the node is stopping".to_owned()));
         ran.map_err(|why| {
             Diagnostic::new(error_code::UNAVAILABLE, "the command after the change of the file failed")

@@ -11,9 +11,8 @@ use certus_tls::{Client, ClientOptions, Clock, Credentials, Publisher, Snapshot,
 use futures_util::future::BoxFuture;
 use http::header::HOST;
 use http::{HeaderValue, Request, Response, Uri};
-use http_body_util::{BodyExt, Full, Limited};
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 
 use crate::connect::connect_tcp;
 use crate::sources::{Readers, Texts, read_text, read_texts};
@@ -76,14 +75,11 @@ impl HttpsClient {
         options.versions = Versions::Tls12AndUp;
         options.alpn = vec![b"http/1.1".to_vec()];
         let tls = Client::new(self.0.clone(), options).connect(tcp).await.map_err(|error| error.explain())?;
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(tls)).await.map_err(|error| broken(&error))?;
-        crate::task::spawn(connection);
         head.headers.insert(HOST, host);
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         head.uri = path.parse().map_err(|error| broken(&error))?;
-        let request = Request::from_parts(head, Full::new(body));
-        sender.send_request(request).await.map_err(|error| broken(&error))
+        let request = Request::from_parts(head, body);
+        crate::http1::send(Box::new(tls), request).await.map_err(|error| broken(&error))
     }
 }
 

@@ -127,9 +127,8 @@ impl KubernetesClient {
         version: Option<&str>,
     ) -> Result<KubernetesSecret, KubernetesError> {
         let encoded = |text: &Zeroizing<String>| Base64::encode_string(text.as_bytes());
-        let data: BTreeMap<&String, Option<String>> =
-            changes.iter().map(|(key, value)| (key, value.as_ref().map(encoded))).collect();
-        let mut patch = json!({ "data": data });
+        let data = changes.iter().map(|(key, value)| (key.as_str(), value.as_ref().map(encoded)));
+        let mut patch = json!({ "data": Value::from_iter(data) });
         if let Some(version) = version {
             patch["metadata"] = json!({ "resourceVersion": version });
         }
@@ -271,7 +270,7 @@ impl ObjectData {
             ObjectData::ConfigMap(data) => json!({ "data": data }),
             ObjectData::Secret(data) => {
                 let encoded = data.iter().map(|(key, value)| (key, Base64::encode_string(value)));
-                json!({ "data": encoded.collect::<BTreeMap<_, _>>() })
+                json!({ "data": Value::from_iter(encoded) })
             }
         }
     }

@@ -80,6 +80,9 @@ mod events;
 #[cfg(feature = "cluster")]
 pub mod files;
 #[cfg(feature = "cluster")]
+#[doc(hidden)]
+pub mod http1;
+#[cfg(feature = "cluster")]
 mod https;
 #[cfg(feature = "cluster")]
 #[doc(hidden)]

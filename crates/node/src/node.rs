@@ -37,7 +37,7 @@ use crate::renewal_schedule::Schedule;
 use crate::skew::ClockCheck;
 use crate::spec::{AgentOptions, ListenerSpec, NodeOptions, OnStale, PeerSpec, Staleness};
 use crate::takeover::{Inherited, Open, Succession};
-use crate::task::boxed;
+use crate::task::{boxed, spawn_in};
 use crate::watch::run as watch_managers;
 pub use error::StartError;
 use handover::Handover;
@@ -141,7 +141,7 @@ impl Node {
         let clocks = ClockCheck::new(credentials.clone(), metrics.clone());
         if let Some(spec) = options.publish {
             let file = CrlFile::new(spec, api.clone(), node.handover.ownership.clone());
-            tasks.spawn(file.run(stop.clone()));
+            spawn_in(&tasks, file.run(stop.clone()));
         }
         let installation = installation(identity_dir.path(), &stored.identity);
         let task = CredentialTask {
@@ -171,10 +171,13 @@ impl Node {
             manager: WatchedManager::default(),
             watch_lost: None,
         };
-        tasks.spawn(task.run(inbox));
+        spawn_in(&tasks, task.run(inbox));
         let trusted = credentials.clone();
-        tasks.spawn(watch_managers(api, trusted, events.clone(), reports, clocks, installation, watch_stop));
-        tasks.spawn(async move {
+        spawn_in(
+            &tasks,
+            watch_managers(api, trusted, events.clone(), reports, clocks, installation, watch_stop),
+        );
+        spawn_in(&tasks, async move {
             tokio::select! {
                 () = stop.cancelled() => {}
                 () = sweep_each_second(credentials, drop) => {}
@@ -525,13 +528,13 @@ impl Startup {
         };
         if let Some(dir) = &node.dir {
             let (root, ownership) = (dir.root().to_owned(), node.handover.ownership.clone());
-            node.tasks.spawn(audit::file::keep(root, audit_events, clock, ownership, node.stop.clone()));
+            spawn_in(&node.tasks, audit::file::keep(root, audit_events, clock, ownership, node.stop.clone()));
         }
         if let (Some(spec), Some(dir)) = (self.watch_ct, &node.dir) {
             let (data_dir, clock) = (dir.root().to_owned(), node.credentials.clock().clone());
             let watch = CtWatch { spec, data_dir, metrics: node.metrics.clone(), clock };
             let stop = node.stop.clone();
-            node.tasks.spawn(async move {
+            spawn_in(&node.tasks, async move {
                 tokio::select! {
                     () = stop.cancelled() => {}
                     () = watch.run() => {}
@@ -545,7 +548,7 @@ impl Startup {
         let ports = self.admin_ports.open(&self.inherited).await.map_err(StartError::Admin)?;
         node.admin_sockets = ports.sockets();
         let served = ports.serve(&shown, &ports_stop, &node.stop);
-        node.tasks.spawn(async move { drop(served.await) });
+        spawn_in(&node.tasks, async move { drop(served.await) });
         self.inherited.close_rest();
         let Some(dir) = node.dir.clone() else { return Ok(node) };
         let mut router = admin::router(shown).merge(admin::seen(seen));
@@ -560,7 +563,7 @@ impl Startup {
         }
         let socket = dir.admin_socket();
         let served = admin::replace_unix(&socket, router, node.stop.clone()).map_err(StartError::Admin)?;
-        node.tasks.spawn(async move { drop(served.await) });
+        spawn_in(&node.tasks, async move { drop(served.await) });
         Ok(node)
     }
 }

@@ -11,6 +11,7 @@ use crate::api::{Api, ApiError, Approval, ApprovalRequest, JoinError, PendingApp
 use crate::files::{FileError, IdentityDir};
 use crate::renew::{RenewError, Renewed};
 use crate::takeover::Ownership;
+use crate::task::spawn_blocking;
 
 /// A node whose certificate has expired.
 pub(crate) struct Expired {
@@ -32,7 +33,7 @@ impl Expired {
         refused: ApiError,
     ) -> Result<Renewed, RenewError> {
         let file = |error: FileError| RenewError::File(std::sync::Arc::new(error));
-        let keys = tokio::task::spawn_blocking(move || {
+        let keys = spawn_blocking(move || {
             ownership.write(|| {
                 let Some(stored) = dir.load()? else { return Ok(None) };
                 let key = dir.renewal_key(&stored.leaf.public_key)?;

@@ -11,6 +11,7 @@ use certus_wire::{credentials_from_wire, v1};
 use crate::api::{Api, ApiError, PendingApproval};
 use crate::files::{FileError, IdentityDir};
 use crate::takeover::Ownership;
+use crate::task::spawn_blocking;
 
 /// A new key and its certificate chain, not yet in force.
 pub(crate) struct Renewed {
@@ -29,7 +30,7 @@ pub(crate) async fn renew(
     current: PublicKey,
 ) -> Result<Renewed, RenewError> {
     let pending = move || ownership.write(|| dir.renewal_key(&current));
-    let pending = tokio::task::spawn_blocking(pending).await.ok().flatten();
+    let pending = spawn_blocking(pending).await.ok().flatten();
     let key = pending.ok_or(RenewError::Ended)?.map_err(|error| RenewError::File(Arc::new(error)))?;
     let csr = Csr::make(&key, identity.id.as_str()).map_err(RenewError::Request)?;
     // The kept connection may have been opened under a certificate that was renewed since.

@@ -20,11 +20,12 @@ use axum::Router;
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
 use axum::extract::{DefaultBodyLimit, Extension, Path, State};
+use axum::handler::Handler;
 use axum::http::header::{CONTENT_TYPE, HOST, STRICT_TRANSPORT_SECURITY};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri};
 use axum::middleware::map_response;
 use axum::response::Response;
-use axum::routing::{get, post};
+use axum::routing::{get_service, post_service};
 use certus_acme::document::Urls;
 use certus_acme::seal::SealKey;
 use certus_acme::{Problem, ProblemKind, Sender, SignedRequest};
@@ -197,13 +198,12 @@ fn not_found() -> Problem {
 /// Everything that ACME clients call.
 pub(crate) fn router(server: Arc<AcmeServer>) -> Router {
     Router::new()
-        .route("/acme/directory", get(directory))
-        .route("/acme/new-nonce", get(new_nonce))
-        .route("/acme/renewal-info/{name}", get(renewal_info))
-        .route("/acme/{*resource}", post(signed))
+        .route("/acme/directory", get_service(directory.with_state(server.clone())))
+        .route("/acme/new-nonce", get_service(new_nonce.with_state(server.clone())))
+        .route("/acme/renewal-info/{name}", get_service(renewal_info.with_state(server.clone())))
+        .route("/acme/{*resource}", post_service(signed.with_state(server)))
         .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
         .layer(map_response(with_security_headers))
-        .with_state(server)
 }
 
 /// Browsers that were here once never use plain HTTP for this host again.

@@ -10,7 +10,7 @@ pub(crate) mod http;
 mod ocsp;
 mod sign;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use certus_ca::ListingCa;
@@ -30,7 +30,7 @@ pub(crate) struct RevocationLists {
     dir: ManagerDir,
     metrics: ManagerMetrics,
     /// By the key of the CA.
-    lists: Mutex<BTreeMap<Sha256, Arc<SignedList>>>,
+    lists: Mutex<HashMap<Sha256, Arc<SignedList>>>,
     /// The number of changes of `lists`.
     changes: watch::Sender<u64>,
     /// The managers whose lists cannot be fetched now.

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::sync::Arc;
 
+use certus_node::task::spawn_in;
 use certus_tls::sweep_each_second;
 use tokio_util::task::TaskTracker;
 use tracing::error;
@@ -66,7 +67,7 @@ const TASKS: &[Task] = &[
 pub(crate) fn start(context: &Arc<ManagerContext>, tasks: &TaskTracker) {
     for task in TASKS {
         let (work, stopping) = (task(context.clone()), context.stopping.clone());
-        tasks.spawn(async move {
+        spawn_in(tasks, async move {
             tokio::select! {
                 () = work => {}
                 () = stopping.cancelled() => {}

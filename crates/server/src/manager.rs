@@ -11,7 +11,7 @@ use certus_node::admin::{self, Admin, AdminPorts};
 use certus_node::files::{FileError, IdentityDir, NodeDir, installation};
 use certus_node::metrics::Metrics;
 use certus_node::system_clock;
-use certus_node::task::boxed;
+use certus_node::task::{boxed, spawn_in};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::key::Passphrase;
 use certus_pki::{AcceptPolicy, Issuers as AcceptedIssuers, Sha256, SpiffeId, error_code};
@@ -208,7 +208,7 @@ impl Manager {
             // Its log is applied to the end, so no client is served by an older state.
             context.trust.apply().map_err(|failed| StartError::NotRenewed(failed.explain()))?;
         }
-        tasks.spawn(serve_api(listener, context.clone()));
+        spawn_in(&tasks, serve_api(listener, context.clone()));
         certus_node::task::spawn(check_resolves(address.clone()));
         tokio::select! {
             caught_up = catch_up(&context.managers, &address, &context.stopping) => caught_up?,
@@ -223,7 +223,7 @@ impl Manager {
         if let Some(log) = options.audit_log {
             let sending = audit_export::run(context.state.clone(), log, options.data_dir);
             let stopping = context.stopping.clone();
-            tasks.spawn(async move {
+            spawn_in(&tasks, async move {
                 tokio::select! {
                     () = sending => {}
                     () = stopping.cancelled() => {}
@@ -542,7 +542,7 @@ async fn serve_admin(
     let stop = context.stopping.clone();
     let serving = admin::serve_ports(ports, admin.clone(), stop.clone()).await;
     let serving = serving.map_err(StartError::Admin)?;
-    tasks.spawn(async move { drop(serving.await) });
+    spawn_in(tasks, async move { drop(serving.await) });
     let autolock = Autolock {
         managers: context.managers.clone(),
         dir: context.dir.clone(),
@@ -558,7 +558,7 @@ async fn serve_admin(
         .merge(own_renewal(context.clone()));
     let serving = admin::serve_unix(&node_dir.admin_socket(), router, stop).await;
     let serving = serving.map_err(StartError::Admin)?;
-    tasks.spawn(async move {
+    spawn_in(tasks, async move {
         let _ = serving.await;
     });
     Ok(())

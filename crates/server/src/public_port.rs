@@ -10,21 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::Request;
+use certus_node::http1;
 use certus_node::listen::{
     Acceptor, ConnectionLimit, ConnectionSlot, TcpListeners, UnauthenticatedLimits, accept_connections,
 };
 use certus_pki::defaults::{PUBLIC_CONNECTION_LIFETIME, PUBLIC_CONNECTIONS_MAX, PUBLIC_PER_NETWORK_MAX};
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{HostPort, San};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper_util::rt::TokioIo;
-use hyper_util::service::TowerToHyperService;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
-use tower::ServiceExt;
 
 use crate::issuing::port_certificate::PortCertificate;
 
@@ -144,30 +138,18 @@ async fn answer(
         return;
     }
     if first[0] != TLS_HANDSHAKE {
-        return serve_http(tcp, from, plain).await;
+        return serve_http(Box::new(tcp), from, plain).await;
     }
     let Some(acceptor) = certificate.acceptor().await else { return };
     if let Ok(tls) = acceptor.accept(tcp).await {
-        serve_http(tls, from, secure).await;
+        serve_http(Box::new(tls), from, secure).await;
     }
 }
 
-async fn serve_http(
-    io: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-    from: SocketAddr,
-    router: Router,
-) {
-    let service = router.map_request(move |mut request: Request<Incoming>| {
-        request.extensions_mut().insert(ClientAddress(from));
-        request
-    });
-    let served = http1::Builder::new()
-        .max_buf_size(HEADER_BYTES_MAX)
-        // Old shell clients look for `Location` and `Replay-Nonce` in this spelling.
-        .title_case_headers(true)
-        // The life of the connection limits this too.
-        .header_read_timeout(None::<Duration>)
-        .serve_connection(TokioIo::new(io), TowerToHyperService::new(service));
-    // A client that goes away is no error here.
-    let _ = served.await;
+async fn serve_http(connection: Box<dyn http1::Connection>, from: SocketAddr, router: Router) {
+    let mut server = http1::Server::new(router);
+    server.extensions.insert(ClientAddress(from));
+    // Old shell clients look for `Location` and `Replay-Nonce` in this spelling.
+    server.options.title_case_headers(true).max_buf_size(HEADER_BYTES_MAX);
+    server.answer(connection).await;
 }

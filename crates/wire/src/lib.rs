@@ -4,8 +4,8 @@
 //! All data from the network is validated here, by `TryFrom` or a conversion function.
 
 mod bundle;
-pub mod codec;
 mod convert;
+pub mod rpc;
 pub mod status;
 
 pub use bundle::{bundle_from_wire, bundle_to_wire, credentials_from_wire};

@@ -1640,3860 +1640,950 @@ impl CertOrder {
         }
     }
 }
-/// Generated client implementations.
 pub mod bootstrap_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
+    use crate::rpc;
     /// The only calls without a client certificate.
     #[derive(Debug, Clone)]
-    pub struct BootstrapClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl BootstrapClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    pub struct BootstrapClient<T>(rpc::Client<T>);
+    impl<T: rpc::Transport> BootstrapClient<T> {
+        pub fn new(transport: T) -> Self {
+            Self::with_origin(transport, http::Uri::default())
         }
-    }
-    impl<T> BootstrapClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn with_origin(transport: T, origin: http::Uri) -> Self {
+            Self(rpc::Client::new(transport, origin))
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> BootstrapClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            BootstrapClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
+        /// Limits the size of a received message. The default is 4 MiB.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            Self(self.0.max_decoding_message_size(limit))
         }
-        /// Enable decompressing responses.
+        /// Limits the size of a sent message. The default is no limit.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
+        pub fn max_encoding_message_size(self, limit: usize) -> Self {
+            Self(self.0.max_encoding_message_size(limit))
         }
         /// Information about the manager, and its clock.
-        pub async fn info(
+        pub fn info(
             &mut self,
             request: impl tonic::IntoRequest<super::InfoRequest>,
-        ) -> std::result::Result<tonic::Response<super::InfoReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Bootstrap/Info");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Bootstrap", "Info"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::InfoReply> {
+            self.0.unary("/certus.v1.Bootstrap/Info", request.into_request())
         }
         /// Admits a node with a token.
-        pub async fn join(
+        pub fn join(
             &mut self,
             request: impl tonic::IntoRequest<super::JoinRequest>,
-        ) -> std::result::Result<tonic::Response<super::Credentials>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Bootstrap/Join");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Bootstrap", "Join"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::Credentials> {
+            self.0.unary("/certus.v1.Bootstrap/Join", request.into_request())
         }
         /// Asks for an operator's approval. Repeated until the reply says `approved`; then Join admits the key.
-        pub async fn login(
+        pub fn login(
             &mut self,
             request: impl tonic::IntoRequest<super::LoginRequest>,
-        ) -> std::result::Result<tonic::Response<super::LoginReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Bootstrap/Login",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Bootstrap", "Login"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::LoginReply> {
+            self.0.unary("/certus.v1.Bootstrap/Login", request.into_request())
         }
     }
 }
-/// Generated server implementations.
 pub mod bootstrap_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with BootstrapServer.
-    #[async_trait]
-    pub trait Bootstrap: std::marker::Send + std::marker::Sync + 'static {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use crate::rpc;
+    /// The only calls without a client certificate.
+    #[tonic::async_trait]
+    pub trait Bootstrap: Send + Sync + 'static {
         /// Information about the manager, and its clock.
         async fn info(
             &self,
             request: tonic::Request<super::InfoRequest>,
-        ) -> std::result::Result<tonic::Response<super::InfoReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::InfoReply>, tonic::Status>;
         /// Admits a node with a token.
         async fn join(
             &self,
             request: tonic::Request<super::JoinRequest>,
-        ) -> std::result::Result<tonic::Response<super::Credentials>, tonic::Status>;
+        ) -> Result<tonic::Response<super::Credentials>, tonic::Status>;
         /// Asks for an operator's approval. Repeated until the reply says `approved`; then Join admits the key.
         async fn login(
             &self,
             request: tonic::Request<super::LoginRequest>,
-        ) -> std::result::Result<tonic::Response<super::LoginReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::LoginReply>, tonic::Status>;
     }
-    /// The only calls without a client certificate.
-    #[derive(Debug)]
-    pub struct BootstrapServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+    #[derive(Clone)]
+    pub struct BootstrapServer {
+        service: Arc<dyn Bootstrap>,
+        message_bytes_max: Option<usize>,
     }
-    impl<T> BootstrapServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+    impl BootstrapServer {
+        pub fn new(service: impl Bootstrap) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                message_bytes_max: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
+        /// Limits the size of a received message. The default is 4 MiB.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            Self {
+                message_bytes_max: Some(limit),
+                ..self
+            }
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for BootstrapServer<T>
-    where
-        T: Bootstrap,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
+    impl tonic::codegen::Service<http::Request<Body>> for BootstrapServer {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = rpc::Answer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
             Poll::Ready(Ok(()))
         }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+        fn call(&mut self, request: http::Request<Body>) -> rpc::Answer {
+            let service = self.service.clone();
+            let call = rpc::Call {
+                request,
+                message_bytes_max: self.message_bytes_max,
+            };
+            match call.request.uri().path() {
                 "/certus.v1.Bootstrap/Info" => {
-                    #[allow(non_camel_case_types)]
-                    struct InfoSvc<T: Bootstrap>(pub Arc<T>);
-                    impl<T: Bootstrap> tonic::server::UnaryService<super::InfoRequest>
-                    for InfoSvc<T> {
-                        type Response = super::InfoReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::InfoRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Bootstrap>::info(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = InfoSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.info(request))
                 }
                 "/certus.v1.Bootstrap/Join" => {
-                    #[allow(non_camel_case_types)]
-                    struct JoinSvc<T: Bootstrap>(pub Arc<T>);
-                    impl<T: Bootstrap> tonic::server::UnaryService<super::JoinRequest>
-                    for JoinSvc<T> {
-                        type Response = super::Credentials;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::JoinRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Bootstrap>::join(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = JoinSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.join(request))
                 }
                 "/certus.v1.Bootstrap/Login" => {
-                    #[allow(non_camel_case_types)]
-                    struct LoginSvc<T: Bootstrap>(pub Arc<T>);
-                    impl<T: Bootstrap> tonic::server::UnaryService<super::LoginRequest>
-                    for LoginSvc<T> {
-                        type Response = super::LoginReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::LoginRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Bootstrap>::login(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = LoginSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.login(request))
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => call.unimplemented(),
             }
         }
     }
-    impl<T> Clone for BootstrapServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "certus.v1.Bootstrap";
-    impl<T> tonic::server::NamedService for BootstrapServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+    impl tonic::server::NamedService for BootstrapServer {
+        const NAME: &'static str = "certus.v1.Bootstrap";
     }
 }
-/// Generated client implementations.
 pub mod node_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
+    use crate::rpc;
     /// Calls about the calling node itself, for every role.
     #[derive(Debug, Clone)]
-    pub struct NodeClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl NodeClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    pub struct NodeClient<T>(rpc::Client<T>);
+    impl<T: rpc::Transport> NodeClient<T> {
+        pub fn new(transport: T) -> Self {
+            Self::with_origin(transport, http::Uri::default())
         }
-    }
-    impl<T> NodeClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn with_origin(transport: T, origin: http::Uri) -> Self {
+            Self(rpc::Client::new(transport, origin))
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> NodeClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            NodeClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
+        /// Limits the size of a received message. The default is 4 MiB.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            Self(self.0.max_decoding_message_size(limit))
         }
-        /// Enable decompressing responses.
+        /// Limits the size of a sent message. The default is no limit.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
+        pub fn max_encoding_message_size(self, limit: usize) -> Self {
+            Self(self.0.max_encoding_message_size(limit))
         }
         /// Renews the certificate with which the call is authenticated, for a new key.
-        pub async fn renew(
+        pub fn renew(
             &mut self,
             request: impl tonic::IntoRequest<super::RenewRequest>,
-        ) -> std::result::Result<tonic::Response<super::Credentials>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Node/Renew");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Node", "Renew"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::Credentials> {
+            self.0.unary("/certus.v1.Node/Renew", request.into_request())
         }
         /// Sends changes of trust and directives as they are committed; the node reports the epoch that it enforces.
         pub async fn watch(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::WatchReport>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::WatchUpdate>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
+        ) -> Result<tonic::Response<rpc::Incoming<super::WatchUpdate>>, tonic::Status> {
+            self.0
+                .streaming("/certus.v1.Node/Watch", request.into_streaming_request())
                 .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Node/Watch");
-            let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Node", "Watch"));
-            self.inner.streaming(req, path, codec).await
         }
     }
 }
-/// Generated server implementations.
 pub mod node_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with NodeServer.
-    #[async_trait]
-    pub trait Node: std::marker::Send + std::marker::Sync + 'static {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use crate::rpc;
+    /// Calls about the calling node itself, for every role.
+    #[tonic::async_trait]
+    pub trait Node: Send + Sync + 'static {
         /// Renews the certificate with which the call is authenticated, for a new key.
         async fn renew(
             &self,
             request: tonic::Request<super::RenewRequest>,
-        ) -> std::result::Result<tonic::Response<super::Credentials>, tonic::Status>;
-        /// Server streaming response type for the Watch method.
-        type WatchStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::WatchUpdate, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
+        ) -> Result<tonic::Response<super::Credentials>, tonic::Status>;
         /// Sends changes of trust and directives as they are committed; the node reports the epoch that it enforces.
         async fn watch(
             &self,
-            request: tonic::Request<tonic::Streaming<super::WatchReport>>,
-        ) -> std::result::Result<tonic::Response<Self::WatchStream>, tonic::Status>;
+            request: tonic::Request<rpc::Incoming<super::WatchReport>>,
+        ) -> Result<tonic::Response<rpc::Outgoing<super::WatchUpdate>>, tonic::Status>;
     }
-    /// Calls about the calling node itself, for every role.
-    #[derive(Debug)]
-    pub struct NodeServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+    #[derive(Clone)]
+    pub struct NodeServer {
+        service: Arc<dyn Node>,
+        message_bytes_max: Option<usize>,
     }
-    impl<T> NodeServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+    impl NodeServer {
+        pub fn new(service: impl Node) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                message_bytes_max: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
+        /// Limits the size of a received message. The default is 4 MiB.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            Self {
+                message_bytes_max: Some(limit),
+                ..self
+            }
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for NodeServer<T>
-    where
-        T: Node,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
+    impl tonic::codegen::Service<http::Request<Body>> for NodeServer {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = rpc::Answer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
             Poll::Ready(Ok(()))
         }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+        fn call(&mut self, request: http::Request<Body>) -> rpc::Answer {
+            let service = self.service.clone();
+            let call = rpc::Call {
+                request,
+                message_bytes_max: self.message_bytes_max,
+            };
+            match call.request.uri().path() {
                 "/certus.v1.Node/Renew" => {
-                    #[allow(non_camel_case_types)]
-                    struct RenewSvc<T: Node>(pub Arc<T>);
-                    impl<T: Node> tonic::server::UnaryService<super::RenewRequest>
-                    for RenewSvc<T> {
-                        type Response = super::Credentials;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RenewRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Node>::renew(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RenewSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.renew(request))
                 }
                 "/certus.v1.Node/Watch" => {
-                    #[allow(non_camel_case_types)]
-                    struct WatchSvc<T: Node>(pub Arc<T>);
-                    impl<T: Node> tonic::server::StreamingService<super::WatchReport>
-                    for WatchSvc<T> {
-                        type Response = super::WatchUpdate;
-                        type ResponseStream = T::WatchStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<tonic::Streaming<super::WatchReport>>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Node>::watch(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = WatchSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.streaming(service, |service, request| service.watch(request))
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => call.unimplemented(),
             }
         }
     }
-    impl<T> Clone for NodeServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "certus.v1.Node";
-    impl<T> tonic::server::NamedService for NodeServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+    impl tonic::server::NamedService for NodeServer {
+        const NAME: &'static str = "certus.v1.Node";
     }
 }
-/// Generated client implementations.
 pub mod cluster_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
+    use crate::rpc;
     /// Reads and operates the cluster. Each call needs a grant.
     #[derive(Debug, Clone)]
-    pub struct ClusterClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl ClusterClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    pub struct ClusterClient<T>(rpc::Client<T>);
+    impl<T: rpc::Transport> ClusterClient<T> {
+        pub fn new(transport: T) -> Self {
+            Self::with_origin(transport, http::Uri::default())
         }
-    }
-    impl<T> ClusterClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn with_origin(transport: T, origin: http::Uri) -> Self {
+            Self(rpc::Client::new(transport, origin))
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> ClusterClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            ClusterClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
+        /// Limits the size of a received message. The default is 4 MiB.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            Self(self.0.max_decoding_message_size(limit))
         }
-        /// Enable decompressing responses.
+        /// Limits the size of a sent message. The default is no limit.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
+        pub fn max_encoding_message_size(self, limit: usize) -> Self {
+            Self(self.0.max_encoding_message_size(limit))
         }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        pub async fn status(
+        pub fn status(
             &mut self,
             request: impl tonic::IntoRequest<super::StatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Cluster/Status");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Cluster", "Status"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::ClusterStatus> {
+            self.0.unary("/certus.v1.Cluster/Status", request.into_request())
         }
-        pub async fn bundle(
+        pub fn bundle(
             &mut self,
             request: impl tonic::IntoRequest<super::BundleRequest>,
-        ) -> std::result::Result<tonic::Response<super::Bundle>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Cluster/Bundle");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Cluster", "Bundle"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::Bundle> {
+            self.0.unary("/certus.v1.Cluster/Bundle", request.into_request())
         }
-        pub async fn create_token(
+        pub fn create_token(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateTokenReply>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/CreateToken",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "CreateToken"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::CreateTokenReply> {
+            self.0.unary("/certus.v1.Cluster/CreateToken", request.into_request())
         }
-        pub async fn list_tokens(
+        pub fn list_tokens(
             &mut self,
             request: impl tonic::IntoRequest<super::ListRequest>,
-        ) -> std::result::Result<tonic::Response<super::TokenList>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/ListTokens",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "ListTokens"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::TokenList> {
+            self.0.unary("/certus.v1.Cluster/ListTokens", request.into_request())
         }
-        pub async fn revoke_token(
+        pub fn revoke_token(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RevokeTokenReply>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/RevokeToken",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "RevokeToken"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::RevokeTokenReply> {
+            self.0.unary("/certus.v1.Cluster/RevokeToken", request.into_request())
         }
-        pub async fn list_nodes(
+        pub fn list_nodes(
             &mut self,
             request: impl tonic::IntoRequest<super::ListNodesRequest>,
-        ) -> std::result::Result<tonic::Response<super::NodeList>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/ListNodes",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "ListNodes"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::NodeList> {
+            self.0.unary("/certus.v1.Cluster/ListNodes", request.into_request())
         }
-        pub async fn get_node(
+        pub fn get_node(
             &mut self,
             request: impl tonic::IntoRequest<super::GetNodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::NodeDetail>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/GetNode",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Cluster", "GetNode"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::NodeDetail> {
+            self.0.unary("/certus.v1.Cluster/GetNode", request.into_request())
         }
-        pub async fn list_certs(
+        pub fn list_certs(
             &mut self,
             request: impl tonic::IntoRequest<super::ListCertsRequest>,
-        ) -> std::result::Result<tonic::Response<super::CertList>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/ListCerts",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "ListCerts"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::CertList> {
+            self.0.unary("/certus.v1.Cluster/ListCerts", request.into_request())
         }
-        pub async fn get_cert(
+        pub fn get_cert(
             &mut self,
             request: impl tonic::IntoRequest<super::GetCertRequest>,
-        ) -> std::result::Result<tonic::Response<super::CertList>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/GetCert",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Cluster", "GetCert"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::CertList> {
+            self.0.unary("/certus.v1.Cluster/GetCert", request.into_request())
         }
-        pub async fn revoke(
+        pub fn revoke(
             &mut self,
             request: impl tonic::IntoRequest<super::RevokeRequest>,
-        ) -> std::result::Result<tonic::Response<super::RevokeReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Cluster/Revoke");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Cluster", "Revoke"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::RevokeReply> {
+            self.0.unary("/certus.v1.Cluster/Revoke", request.into_request())
         }
         /// Waits until every connected node has reported that it enforces a revision, or until the time limit.
-        pub async fn enforcement(
+        pub fn enforcement(
             &mut self,
             request: impl tonic::IntoRequest<super::EnforcementRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::EnforcementReply>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/Enforcement",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "Enforcement"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::EnforcementReply> {
+            self.0.unary("/certus.v1.Cluster/Enforcement", request.into_request())
         }
-        pub async fn rotate(
+        pub fn rotate(
             &mut self,
             request: impl tonic::IntoRequest<super::RotateRequest>,
-        ) -> std::result::Result<tonic::Response<super::RotateReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Cluster/Rotate");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Cluster", "Rotate"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::RotateReply> {
+            self.0.unary("/certus.v1.Cluster/Rotate", request.into_request())
         }
         /// Replaces the cluster's root, or ends or undoes that.
-        pub async fn rotate_root(
+        pub fn rotate_root(
             &mut self,
             request: impl tonic::IntoRequest<super::RotateRootRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RotateRootReply>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/RotateRoot",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "RotateRoot"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::RotateRootReply> {
+            self.0.unary("/certus.v1.Cluster/RotateRoot", request.into_request())
         }
-        pub async fn list_managers(
+        pub fn list_managers(
             &mut self,
             request: impl tonic::IntoRequest<super::ListManagersRequest>,
-        ) -> std::result::Result<tonic::Response<super::ManagerList>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/ListManagers",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "ListManagers"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::ManagerList> {
+            self.0.unary("/certus.v1.Cluster/ListManagers", request.into_request())
         }
-        pub async fn promote_manager(
+        pub fn promote_manager(
             &mut self,
             request: impl tonic::IntoRequest<super::PromoteManagerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PromoteManagerReply>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/PromoteManager",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "PromoteManager"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::PromoteManagerReply> {
+            self.0.unary("/certus.v1.Cluster/PromoteManager", request.into_request())
         }
-        pub async fn remove_manager(
+        pub fn remove_manager(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveManagerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveManagerReply>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/RemoveManager",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "RemoveManager"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::RemoveManagerReply> {
+            self.0.unary("/certus.v1.Cluster/RemoveManager", request.into_request())
         }
         /// The audit records of the managers' decisions.
-        pub async fn list_audit(
+        pub fn list_audit(
             &mut self,
             request: impl tonic::IntoRequest<super::ListAuditRequest>,
-        ) -> std::result::Result<tonic::Response<super::AuditList>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/ListAudit",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "ListAudit"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::AuditList> {
+            self.0.unary("/certus.v1.Cluster/ListAudit", request.into_request())
         }
         /// The requests that wait for an operator's approval, at all managers.
-        pub async fn list_waiting(
+        pub fn list_waiting(
             &mut self,
             request: impl tonic::IntoRequest<super::ListWaitingRequest>,
-        ) -> std::result::Result<tonic::Response<super::WaitingList>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/ListWaiting",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "ListWaiting"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::WaitingList> {
+            self.0.unary("/certus.v1.Cluster/ListWaiting", request.into_request())
         }
         /// Approves or refuses one of them.
-        pub async fn approve(
+        pub fn approve(
             &mut self,
             request: impl tonic::IntoRequest<super::ApproveRequest>,
-        ) -> std::result::Result<tonic::Response<super::ApproveReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/Approve",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Cluster", "Approve"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::ApproveReply> {
+            self.0.unary("/certus.v1.Cluster/Approve", request.into_request())
         }
         /// Changes the cluster's policy.
-        pub async fn set_policy(
+        pub fn set_policy(
             &mut self,
             request: impl tonic::IntoRequest<super::Policy>,
-        ) -> std::result::Result<tonic::Response<super::Policy>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/SetPolicy",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "SetPolicy"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::Policy> {
+            self.0.unary("/certus.v1.Cluster/SetPolicy", request.into_request())
         }
         /// Changes what an operator may do.
-        pub async fn set_grant(
+        pub fn set_grant(
             &mut self,
             request: impl tonic::IntoRequest<super::SetGrantRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetGrantReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/SetGrant",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "SetGrant"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::SetGrantReply> {
+            self.0.unary("/certus.v1.Cluster/SetGrant", request.into_request())
         }
         /// The revocation lists (RFC 5280) of the cluster's CAs, for programs that are not nodes.
-        pub async fn revocation_lists(
+        pub fn revocation_lists(
             &mut self,
             request: impl tonic::IntoRequest<super::RevocationListsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RevocationListSet>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/RevocationLists",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "RevocationLists"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::RevocationListSet> {
+            self.0.unary("/certus.v1.Cluster/RevocationLists", request.into_request())
         }
         /// Creates a token with which an ACME client gets certificates for a service.
-        pub async fn create_service_token(
+        pub fn create_service_token(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateServiceTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::ServiceToken>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/CreateServiceToken",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "CreateServiceToken"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::ServiceToken> {
+            self.0.unary("/certus.v1.Cluster/CreateServiceToken", request.into_request())
         }
         /// The accounts of ACME clients.
-        pub async fn list_accounts(
+        pub fn list_accounts(
             &mut self,
             request: impl tonic::IntoRequest<super::ListRequest>,
-        ) -> std::result::Result<tonic::Response<super::AccountList>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/ListAccounts",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "ListAccounts"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::AccountList> {
+            self.0.unary("/certus.v1.Cluster/ListAccounts", request.into_request())
         }
         /// Ends an account. Its certificates stay valid.
-        pub async fn deactivate_account(
+        pub fn deactivate_account(
             &mut self,
             request: impl tonic::IntoRequest<super::DeactivateAccountRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeactivateAccountReply>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Cluster/DeactivateAccount",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Cluster", "DeactivateAccount"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::DeactivateAccountReply> {
+            self.0.unary("/certus.v1.Cluster/DeactivateAccount", request.into_request())
         }
     }
 }
-/// Generated server implementations.
 pub mod cluster_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
-    #[async_trait]
-    pub trait Cluster: std::marker::Send + std::marker::Sync + 'static {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use crate::rpc;
+    /// Reads and operates the cluster. Each call needs a grant.
+    #[tonic::async_trait]
+    pub trait Cluster: Send + Sync + 'static {
         async fn status(
             &self,
             request: tonic::Request<super::StatusRequest>,
-        ) -> std::result::Result<tonic::Response<super::ClusterStatus>, tonic::Status>;
+        ) -> Result<tonic::Response<super::ClusterStatus>, tonic::Status>;
         async fn bundle(
             &self,
             request: tonic::Request<super::BundleRequest>,
-        ) -> std::result::Result<tonic::Response<super::Bundle>, tonic::Status>;
+        ) -> Result<tonic::Response<super::Bundle>, tonic::Status>;
         async fn create_token(
             &self,
             request: tonic::Request<super::CreateTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CreateTokenReply>,
-            tonic::Status,
-        >;
+        ) -> Result<tonic::Response<super::CreateTokenReply>, tonic::Status>;
         async fn list_tokens(
             &self,
             request: tonic::Request<super::ListRequest>,
-        ) -> std::result::Result<tonic::Response<super::TokenList>, tonic::Status>;
+        ) -> Result<tonic::Response<super::TokenList>, tonic::Status>;
         async fn revoke_token(
             &self,
             request: tonic::Request<super::RevokeTokenRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RevokeTokenReply>,
-            tonic::Status,
-        >;
+        ) -> Result<tonic::Response<super::RevokeTokenReply>, tonic::Status>;
         async fn list_nodes(
             &self,
             request: tonic::Request<super::ListNodesRequest>,
-        ) -> std::result::Result<tonic::Response<super::NodeList>, tonic::Status>;
+        ) -> Result<tonic::Response<super::NodeList>, tonic::Status>;
         async fn get_node(
             &self,
             request: tonic::Request<super::GetNodeRequest>,
-        ) -> std::result::Result<tonic::Response<super::NodeDetail>, tonic::Status>;
+        ) -> Result<tonic::Response<super::NodeDetail>, tonic::Status>;
         async fn list_certs(
             &self,
             request: tonic::Request<super::ListCertsRequest>,
-        ) -> std::result::Result<tonic::Response<super::CertList>, tonic::Status>;
+        ) -> Result<tonic::Response<super::CertList>, tonic::Status>;
         async fn get_cert(
             &self,
             request: tonic::Request<super::GetCertRequest>,
-        ) -> std::result::Result<tonic::Response<super::CertList>, tonic::Status>;
+        ) -> Result<tonic::Response<super::CertList>, tonic::Status>;
         async fn revoke(
             &self,
             request: tonic::Request<super::RevokeRequest>,
-        ) -> std::result::Result<tonic::Response<super::RevokeReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::RevokeReply>, tonic::Status>;
         /// Waits until every connected node has reported that it enforces a revision, or until the time limit.
         async fn enforcement(
             &self,
             request: tonic::Request<super::EnforcementRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::EnforcementReply>,
-            tonic::Status,
-        >;
+        ) -> Result<tonic::Response<super::EnforcementReply>, tonic::Status>;
         async fn rotate(
             &self,
             request: tonic::Request<super::RotateRequest>,
-        ) -> std::result::Result<tonic::Response<super::RotateReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::RotateReply>, tonic::Status>;
         /// Replaces the cluster's root, or ends or undoes that.
         async fn rotate_root(
             &self,
             request: tonic::Request<super::RotateRootRequest>,
-        ) -> std::result::Result<tonic::Response<super::RotateRootReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::RotateRootReply>, tonic::Status>;
         async fn list_managers(
             &self,
             request: tonic::Request<super::ListManagersRequest>,
-        ) -> std::result::Result<tonic::Response<super::ManagerList>, tonic::Status>;
+        ) -> Result<tonic::Response<super::ManagerList>, tonic::Status>;
         async fn promote_manager(
             &self,
             request: tonic::Request<super::PromoteManagerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::PromoteManagerReply>,
-            tonic::Status,
-        >;
+        ) -> Result<tonic::Response<super::PromoteManagerReply>, tonic::Status>;
         async fn remove_manager(
             &self,
             request: tonic::Request<super::RemoveManagerRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RemoveManagerReply>,
-            tonic::Status,
-        >;
+        ) -> Result<tonic::Response<super::RemoveManagerReply>, tonic::Status>;
         /// The audit records of the managers' decisions.
         async fn list_audit(
             &self,
             request: tonic::Request<super::ListAuditRequest>,
-        ) -> std::result::Result<tonic::Response<super::AuditList>, tonic::Status>;
+        ) -> Result<tonic::Response<super::AuditList>, tonic::Status>;
         /// The requests that wait for an operator's approval, at all managers.
         async fn list_waiting(
             &self,
             request: tonic::Request<super::ListWaitingRequest>,
-        ) -> std::result::Result<tonic::Response<super::WaitingList>, tonic::Status>;
+        ) -> Result<tonic::Response<super::WaitingList>, tonic::Status>;
         /// Approves or refuses one of them.
         async fn approve(
             &self,
             request: tonic::Request<super::ApproveRequest>,
-        ) -> std::result::Result<tonic::Response<super::ApproveReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::ApproveReply>, tonic::Status>;
         /// Changes the cluster's policy.
         async fn set_policy(
             &self,
             request: tonic::Request<super::Policy>,
-        ) -> std::result::Result<tonic::Response<super::Policy>, tonic::Status>;
+        ) -> Result<tonic::Response<super::Policy>, tonic::Status>;
         /// Changes what an operator may do.
         async fn set_grant(
             &self,
             request: tonic::Request<super::SetGrantRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetGrantReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::SetGrantReply>, tonic::Status>;
         /// The revocation lists (RFC 5280) of the cluster's CAs, for programs that are not nodes.
         async fn revocation_lists(
             &self,
             request: tonic::Request<super::RevocationListsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::RevocationListSet>,
-            tonic::Status,
-        >;
+        ) -> Result<tonic::Response<super::RevocationListSet>, tonic::Status>;
         /// Creates a token with which an ACME client gets certificates for a service.
         async fn create_service_token(
             &self,
             request: tonic::Request<super::CreateServiceTokenRequest>,
-        ) -> std::result::Result<tonic::Response<super::ServiceToken>, tonic::Status>;
+        ) -> Result<tonic::Response<super::ServiceToken>, tonic::Status>;
         /// The accounts of ACME clients.
         async fn list_accounts(
             &self,
             request: tonic::Request<super::ListRequest>,
-        ) -> std::result::Result<tonic::Response<super::AccountList>, tonic::Status>;
+        ) -> Result<tonic::Response<super::AccountList>, tonic::Status>;
         /// Ends an account. Its certificates stay valid.
         async fn deactivate_account(
             &self,
             request: tonic::Request<super::DeactivateAccountRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeactivateAccountReply>,
-            tonic::Status,
-        >;
+        ) -> Result<tonic::Response<super::DeactivateAccountReply>, tonic::Status>;
     }
-    /// Reads and operates the cluster. Each call needs a grant.
-    #[derive(Debug)]
-    pub struct ClusterServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+    #[derive(Clone)]
+    pub struct ClusterServer {
+        service: Arc<dyn Cluster>,
+        message_bytes_max: Option<usize>,
     }
-    impl<T> ClusterServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+    impl ClusterServer {
+        pub fn new(service: impl Cluster) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                message_bytes_max: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
+        /// Limits the size of a received message. The default is 4 MiB.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            Self {
+                message_bytes_max: Some(limit),
+                ..self
+            }
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for ClusterServer<T>
-    where
-        T: Cluster,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
+    impl tonic::codegen::Service<http::Request<Body>> for ClusterServer {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = rpc::Answer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
             Poll::Ready(Ok(()))
         }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+        fn call(&mut self, request: http::Request<Body>) -> rpc::Answer {
+            let service = self.service.clone();
+            let call = rpc::Call {
+                request,
+                message_bytes_max: self.message_bytes_max,
+            };
+            match call.request.uri().path() {
                 "/certus.v1.Cluster/Status" => {
-                    #[allow(non_camel_case_types)]
-                    struct StatusSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::StatusRequest>
-                    for StatusSvc<T> {
-                        type Response = super::ClusterStatus;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::StatusRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::status(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = StatusSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.status(request))
                 }
                 "/certus.v1.Cluster/Bundle" => {
-                    #[allow(non_camel_case_types)]
-                    struct BundleSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::BundleRequest>
-                    for BundleSvc<T> {
-                        type Response = super::Bundle;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::BundleRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::bundle(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = BundleSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.bundle(request))
                 }
                 "/certus.v1.Cluster/CreateToken" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateTokenSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::CreateTokenRequest>
-                    for CreateTokenSvc<T> {
-                        type Response = super::CreateTokenReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateTokenRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::create_token(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateTokenSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.create_token(request))
                 }
                 "/certus.v1.Cluster/ListTokens" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListTokensSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ListRequest>
-                    for ListTokensSvc<T> {
-                        type Response = super::TokenList;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::list_tokens(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListTokensSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.list_tokens(request))
                 }
                 "/certus.v1.Cluster/RevokeToken" => {
-                    #[allow(non_camel_case_types)]
-                    struct RevokeTokenSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::RevokeTokenRequest>
-                    for RevokeTokenSvc<T> {
-                        type Response = super::RevokeTokenReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RevokeTokenRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::revoke_token(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RevokeTokenSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.revoke_token(request))
                 }
                 "/certus.v1.Cluster/ListNodes" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListNodesSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ListNodesRequest>
-                    for ListNodesSvc<T> {
-                        type Response = super::NodeList;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListNodesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::list_nodes(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListNodesSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.list_nodes(request))
                 }
                 "/certus.v1.Cluster/GetNode" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetNodeSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::GetNodeRequest>
-                    for GetNodeSvc<T> {
-                        type Response = super::NodeDetail;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetNodeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::get_node(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetNodeSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.get_node(request))
                 }
                 "/certus.v1.Cluster/ListCerts" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListCertsSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ListCertsRequest>
-                    for ListCertsSvc<T> {
-                        type Response = super::CertList;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListCertsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::list_certs(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListCertsSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.list_certs(request))
                 }
                 "/certus.v1.Cluster/GetCert" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetCertSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::GetCertRequest>
-                    for GetCertSvc<T> {
-                        type Response = super::CertList;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetCertRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::get_cert(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetCertSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.get_cert(request))
                 }
                 "/certus.v1.Cluster/Revoke" => {
-                    #[allow(non_camel_case_types)]
-                    struct RevokeSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::RevokeRequest>
-                    for RevokeSvc<T> {
-                        type Response = super::RevokeReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RevokeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::revoke(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RevokeSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.revoke(request))
                 }
                 "/certus.v1.Cluster/Enforcement" => {
-                    #[allow(non_camel_case_types)]
-                    struct EnforcementSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::EnforcementRequest>
-                    for EnforcementSvc<T> {
-                        type Response = super::EnforcementReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::EnforcementRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::enforcement(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = EnforcementSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.enforcement(request))
                 }
                 "/certus.v1.Cluster/Rotate" => {
-                    #[allow(non_camel_case_types)]
-                    struct RotateSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::RotateRequest>
-                    for RotateSvc<T> {
-                        type Response = super::RotateReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RotateRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::rotate(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RotateSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.rotate(request))
                 }
                 "/certus.v1.Cluster/RotateRoot" => {
-                    #[allow(non_camel_case_types)]
-                    struct RotateRootSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::RotateRootRequest>
-                    for RotateRootSvc<T> {
-                        type Response = super::RotateRootReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RotateRootRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::rotate_root(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RotateRootSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.rotate_root(request))
                 }
                 "/certus.v1.Cluster/ListManagers" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListManagersSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::ListManagersRequest>
-                    for ListManagersSvc<T> {
-                        type Response = super::ManagerList;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListManagersRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::list_managers(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListManagersSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(
+                        service,
+                        |service, request| service.list_managers(request),
+                    )
                 }
                 "/certus.v1.Cluster/PromoteManager" => {
-                    #[allow(non_camel_case_types)]
-                    struct PromoteManagerSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::PromoteManagerRequest>
-                    for PromoteManagerSvc<T> {
-                        type Response = super::PromoteManagerReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::PromoteManagerRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::promote_manager(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = PromoteManagerSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(
+                        service,
+                        |service, request| service.promote_manager(request),
+                    )
                 }
                 "/certus.v1.Cluster/RemoveManager" => {
-                    #[allow(non_camel_case_types)]
-                    struct RemoveManagerSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::RemoveManagerRequest>
-                    for RemoveManagerSvc<T> {
-                        type Response = super::RemoveManagerReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RemoveManagerRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::remove_manager(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RemoveManagerSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(
+                        service,
+                        |service, request| service.remove_manager(request),
+                    )
                 }
                 "/certus.v1.Cluster/ListAudit" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListAuditSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ListAuditRequest>
-                    for ListAuditSvc<T> {
-                        type Response = super::AuditList;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListAuditRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::list_audit(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListAuditSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.list_audit(request))
                 }
                 "/certus.v1.Cluster/ListWaiting" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListWaitingSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::ListWaitingRequest>
-                    for ListWaitingSvc<T> {
-                        type Response = super::WaitingList;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListWaitingRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::list_waiting(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListWaitingSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.list_waiting(request))
                 }
                 "/certus.v1.Cluster/Approve" => {
-                    #[allow(non_camel_case_types)]
-                    struct ApproveSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ApproveRequest>
-                    for ApproveSvc<T> {
-                        type Response = super::ApproveReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ApproveRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::approve(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ApproveSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.approve(request))
                 }
                 "/certus.v1.Cluster/SetPolicy" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetPolicySvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::Policy>
-                    for SetPolicySvc<T> {
-                        type Response = super::Policy;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::Policy>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::set_policy(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetPolicySvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.set_policy(request))
                 }
                 "/certus.v1.Cluster/SetGrant" => {
-                    #[allow(non_camel_case_types)]
-                    struct SetGrantSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::SetGrantRequest>
-                    for SetGrantSvc<T> {
-                        type Response = super::SetGrantReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::SetGrantRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::set_grant(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SetGrantSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.set_grant(request))
                 }
                 "/certus.v1.Cluster/RevocationLists" => {
-                    #[allow(non_camel_case_types)]
-                    struct RevocationListsSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::RevocationListsRequest>
-                    for RevocationListsSvc<T> {
-                        type Response = super::RevocationListSet;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RevocationListsRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::revocation_lists(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RevocationListsSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(
+                        service,
+                        |service, request| service.revocation_lists(request),
+                    )
                 }
                 "/certus.v1.Cluster/CreateServiceToken" => {
-                    #[allow(non_camel_case_types)]
-                    struct CreateServiceTokenSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::CreateServiceTokenRequest>
-                    for CreateServiceTokenSvc<T> {
-                        type Response = super::ServiceToken;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::CreateServiceTokenRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::create_service_token(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = CreateServiceTokenSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(
+                        service,
+                        |service, request| service.create_service_token(request),
+                    )
                 }
                 "/certus.v1.Cluster/ListAccounts" => {
-                    #[allow(non_camel_case_types)]
-                    struct ListAccountsSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::ListRequest>
-                    for ListAccountsSvc<T> {
-                        type Response = super::AccountList;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ListRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::list_accounts(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ListAccountsSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(
+                        service,
+                        |service, request| service.list_accounts(request),
+                    )
                 }
                 "/certus.v1.Cluster/DeactivateAccount" => {
-                    #[allow(non_camel_case_types)]
-                    struct DeactivateAccountSvc<T: Cluster>(pub Arc<T>);
-                    impl<
-                        T: Cluster,
-                    > tonic::server::UnaryService<super::DeactivateAccountRequest>
-                    for DeactivateAccountSvc<T> {
-                        type Response = super::DeactivateAccountReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::DeactivateAccountRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Cluster>::deactivate_account(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = DeactivateAccountSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(
+                        service,
+                        |service, request| service.deactivate_account(request),
+                    )
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => call.unimplemented(),
             }
         }
     }
-    impl<T> Clone for ClusterServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "certus.v1.Cluster";
-    impl<T> tonic::server::NamedService for ClusterServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+    impl tonic::server::NamedService for ClusterServer {
+        const NAME: &'static str = "certus.v1.Cluster";
     }
 }
-/// Generated client implementations.
 pub mod quorum_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
+    use crate::rpc;
     /// Calls between managers only.
     #[derive(Debug, Clone)]
-    pub struct QuorumClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl QuorumClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
+    pub struct QuorumClient<T>(rpc::Client<T>);
+    impl<T: rpc::Transport> QuorumClient<T> {
+        pub fn new(transport: T) -> Self {
+            Self::with_origin(transport, http::Uri::default())
         }
-    }
-    impl<T> QuorumClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
+        pub fn with_origin(transport: T, origin: http::Uri) -> Self {
+            Self(rpc::Client::new(transport, origin))
         }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> QuorumClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            QuorumClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
+        /// Limits the size of a received message. The default is 4 MiB.
         #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            Self(self.0.max_decoding_message_size(limit))
         }
-        /// Enable decompressing responses.
+        /// Limits the size of a sent message. The default is no limit.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
+        pub fn max_encoding_message_size(self, limit: usize) -> Self {
+            Self(self.0.max_encoding_message_size(limit))
         }
         /// A Raft message and its response.
-        pub async fn replicate(
+        pub fn replicate(
             &mut self,
             request: impl tonic::IntoRequest<super::ReplicaMessage>,
-        ) -> std::result::Result<tonic::Response<super::ReplicaMessage>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Quorum/Replicate",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Quorum", "Replicate"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::ReplicaMessage> {
+            self.0.unary("/certus.v1.Quorum/Replicate", request.into_request())
         }
         /// The whole state, for a manager that lacks too much of the log: a header, then chunks.
-        pub async fn snapshot(
+        pub fn snapshot(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::ReplicaMessage>,
-        ) -> std::result::Result<tonic::Response<super::ReplicaMessage>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Quorum/Snapshot",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Quorum", "Snapshot"));
-            self.inner.client_streaming(req, path, codec).await
+        ) -> rpc::Reply<'_, super::ReplicaMessage> {
+            self.0
+                .client_streaming(
+                    "/certus.v1.Quorum/Snapshot",
+                    request.into_streaming_request(),
+                )
         }
         /// Commands of a manager that is not the leader.
-        pub async fn propose(
+        pub fn propose(
             &mut self,
             request: impl tonic::IntoRequest<super::ProposeRequest>,
-        ) -> std::result::Result<tonic::Response<super::ProposeReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Quorum/Propose");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Quorum", "Propose"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::ProposeReply> {
+            self.0.unary("/certus.v1.Quorum/Propose", request.into_request())
         }
         /// The commit index, which tells a follower how much it must have applied.
-        pub async fn read_index(
+        pub fn read_index(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadIndexRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadIndexReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Quorum/ReadIndex",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Quorum", "ReadIndex"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::ReadIndexReply> {
+            self.0.unary("/certus.v1.Quorum/ReadIndex", request.into_request())
         }
         /// Registers a node of role manager as a member.
-        pub async fn enlist(
+        pub fn enlist(
             &mut self,
             request: impl tonic::IntoRequest<super::EnlistRequest>,
-        ) -> std::result::Result<tonic::Response<super::EnlistReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Quorum/Enlist");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Quorum", "Enlist"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::EnlistReply> {
+            self.0.unary("/certus.v1.Quorum/Enlist", request.into_request())
         }
         /// The key that decrypts the root's key, for a manager that was offline when the root was brought back
         /// online.
-        pub async fn keys(
+        pub fn keys(
             &mut self,
             request: impl tonic::IntoRequest<super::KeysRequest>,
-        ) -> std::result::Result<tonic::Response<super::KeysReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Quorum/Keys");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Quorum", "Keys"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::KeysReply> {
+            self.0.unary("/certus.v1.Quorum/Keys", request.into_request())
         }
         /// Removes a manager from the Raft membership and then from the record. Handled by the leader.
-        pub async fn retire(
+        pub fn retire(
             &mut self,
             request: impl tonic::IntoRequest<super::RetireRequest>,
-        ) -> std::result::Result<tonic::Response<super::RetireReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Quorum/Retire");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Quorum", "Retire"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::RetireReply> {
+            self.0.unary("/certus.v1.Quorum/Retire", request.into_request())
         }
         /// The nodes that are connected to this manager.
-        pub async fn connected(
+        pub fn connected(
             &mut self,
             request: impl tonic::IntoRequest<super::ConnectedRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConnectedList>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Quorum/Connected",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Quorum", "Connected"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::ConnectedList> {
+            self.0.unary("/certus.v1.Quorum/Connected", request.into_request())
         }
         /// Like Cluster.Enforcement, for this manager only.
-        pub async fn enforcement_here(
+        pub fn enforcement_here(
             &mut self,
             request: impl tonic::IntoRequest<super::EnforcementRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::EnforcementReply>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Quorum/EnforcementHere",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("certus.v1.Quorum", "EnforcementHere"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::EnforcementReply> {
+            self.0.unary("/certus.v1.Quorum/EnforcementHere", request.into_request())
         }
         /// The manager's status: its last contact with the others, and whether it holds the key that decrypts the
         /// root's key.
-        pub async fn roll_call(
+        pub fn roll_call(
             &mut self,
             request: impl tonic::IntoRequest<super::RollCallRequest>,
-        ) -> std::result::Result<tonic::Response<super::RollCallReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/certus.v1.Quorum/RollCall",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Quorum", "RollCall"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::RollCallReply> {
+            self.0.unary("/certus.v1.Quorum/RollCall", request.into_request())
         }
         /// The requests for approval at this manager. Can refuse one of them.
-        pub async fn waiting(
+        pub fn waiting(
             &mut self,
             request: impl tonic::IntoRequest<super::WaitingRequest>,
-        ) -> std::result::Result<tonic::Response<super::WaitingList>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Quorum/Waiting");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Quorum", "Waiting"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::WaitingList> {
+            self.0.unary("/certus.v1.Quorum/Waiting", request.into_request())
         }
         /// Uses up a nonce that this manager gave to an ACME client, which now calls another manager.
-        pub async fn redeem(
+        pub fn redeem(
             &mut self,
             request: impl tonic::IntoRequest<super::RedeemRequest>,
-        ) -> std::result::Result<tonic::Response<super::RedeemReply>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SmallBuffers::default();
-            let path = http::uri::PathAndQuery::from_static("/certus.v1.Quorum/Redeem");
-            let mut req = request.into_request();
-            req.extensions_mut().insert(GrpcMethod::new("certus.v1.Quorum", "Redeem"));
-            self.inner.unary(req, path, codec).await
+        ) -> rpc::Reply<'_, super::RedeemReply> {
+            self.0.unary("/certus.v1.Quorum/Redeem", request.into_request())
         }
     }
 }
-/// Generated server implementations.
 pub mod quorum_server {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    /// Generated trait containing gRPC methods that should be implemented for use with QuorumServer.
-    #[async_trait]
-    pub trait Quorum: std::marker::Send + std::marker::Sync + 'static {
+    use std::convert::Infallible;
+    use std::sync::Arc;
+    use std::task::{Context, Poll};
+    use tonic::body::Body;
+    use crate::rpc;
+    /// Calls between managers only.
+    #[tonic::async_trait]
+    pub trait Quorum: Send + Sync + 'static {
         /// A Raft message and its response.
         async fn replicate(
             &self,
             request: tonic::Request<super::ReplicaMessage>,
-        ) -> std::result::Result<tonic::Response<super::ReplicaMessage>, tonic::Status>;
+        ) -> Result<tonic::Response<super::ReplicaMessage>, tonic::Status>;
         /// The whole state, for a manager that lacks too much of the log: a header, then chunks.
         async fn snapshot(
             &self,
-            request: tonic::Request<tonic::Streaming<super::ReplicaMessage>>,
-        ) -> std::result::Result<tonic::Response<super::ReplicaMessage>, tonic::Status>;
+            request: tonic::Request<rpc::Incoming<super::ReplicaMessage>>,
+        ) -> Result<tonic::Response<super::ReplicaMessage>, tonic::Status>;
         /// Commands of a manager that is not the leader.
         async fn propose(
             &self,
             request: tonic::Request<super::ProposeRequest>,
-        ) -> std::result::Result<tonic::Response<super::ProposeReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::ProposeReply>, tonic::Status>;
         /// The commit index, which tells a follower how much it must have applied.
         async fn read_index(
             &self,
             request: tonic::Request<super::ReadIndexRequest>,
-        ) -> std::result::Result<tonic::Response<super::ReadIndexReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::ReadIndexReply>, tonic::Status>;
         /// Registers a node of role manager as a member.
         async fn enlist(
             &self,
             request: tonic::Request<super::EnlistRequest>,
-        ) -> std::result::Result<tonic::Response<super::EnlistReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::EnlistReply>, tonic::Status>;
         /// The key that decrypts the root's key, for a manager that was offline when the root was brought back
         /// online.
         async fn keys(
             &self,
             request: tonic::Request<super::KeysRequest>,
-        ) -> std::result::Result<tonic::Response<super::KeysReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::KeysReply>, tonic::Status>;
         /// Removes a manager from the Raft membership and then from the record. Handled by the leader.
         async fn retire(
             &self,
             request: tonic::Request<super::RetireRequest>,
-        ) -> std::result::Result<tonic::Response<super::RetireReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::RetireReply>, tonic::Status>;
         /// The nodes that are connected to this manager.
         async fn connected(
             &self,
             request: tonic::Request<super::ConnectedRequest>,
-        ) -> std::result::Result<tonic::Response<super::ConnectedList>, tonic::Status>;
+        ) -> Result<tonic::Response<super::ConnectedList>, tonic::Status>;
         /// Like Cluster.Enforcement, for this manager only.
         async fn enforcement_here(
             &self,
             request: tonic::Request<super::EnforcementRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::EnforcementReply>,
-            tonic::Status,
-        >;
+        ) -> Result<tonic::Response<super::EnforcementReply>, tonic::Status>;
         /// The manager's status: its last contact with the others, and whether it holds the key that decrypts the
         /// root's key.
         async fn roll_call(
             &self,
             request: tonic::Request<super::RollCallRequest>,
-        ) -> std::result::Result<tonic::Response<super::RollCallReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::RollCallReply>, tonic::Status>;
         /// The requests for approval at this manager. Can refuse one of them.
         async fn waiting(
             &self,
             request: tonic::Request<super::WaitingRequest>,
-        ) -> std::result::Result<tonic::Response<super::WaitingList>, tonic::Status>;
+        ) -> Result<tonic::Response<super::WaitingList>, tonic::Status>;
         /// Uses up a nonce that this manager gave to an ACME client, which now calls another manager.
         async fn redeem(
             &self,
             request: tonic::Request<super::RedeemRequest>,
-        ) -> std::result::Result<tonic::Response<super::RedeemReply>, tonic::Status>;
+        ) -> Result<tonic::Response<super::RedeemReply>, tonic::Status>;
     }
-    /// Calls between managers only.
-    #[derive(Debug)]
-    pub struct QuorumServer<T> {
-        inner: Arc<T>,
-        accept_compression_encodings: EnabledCompressionEncodings,
-        send_compression_encodings: EnabledCompressionEncodings,
-        max_decoding_message_size: Option<usize>,
-        max_encoding_message_size: Option<usize>,
+    #[derive(Clone)]
+    pub struct QuorumServer {
+        service: Arc<dyn Quorum>,
+        message_bytes_max: Option<usize>,
     }
-    impl<T> QuorumServer<T> {
-        pub fn new(inner: T) -> Self {
-            Self::from_arc(Arc::new(inner))
-        }
-        pub fn from_arc(inner: Arc<T>) -> Self {
+    impl QuorumServer {
+        pub fn new(service: impl Quorum) -> Self {
             Self {
-                inner,
-                accept_compression_encodings: Default::default(),
-                send_compression_encodings: Default::default(),
-                max_decoding_message_size: None,
-                max_encoding_message_size: None,
+                service: Arc::new(service),
+                message_bytes_max: None,
             }
         }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> InterceptedService<Self, F>
-        where
-            F: tonic::service::Interceptor,
-        {
-            InterceptedService::new(Self::new(inner), interceptor)
-        }
-        /// Enable decompressing requests with the given encoding.
+        /// Limits the size of a received message. The default is 4 MiB.
         #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.accept_compression_encodings.enable(encoding);
-            self
-        }
-        /// Compress responses with the given encoding, if the client supports it.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.send_compression_encodings.enable(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.max_decoding_message_size = Some(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.max_encoding_message_size = Some(limit);
-            self
+        pub fn max_decoding_message_size(self, limit: usize) -> Self {
+            Self {
+                message_bytes_max: Some(limit),
+                ..self
+            }
         }
     }
-    impl<T, B> tonic::codegen::Service<http::Request<B>> for QuorumServer<T>
-    where
-        T: Quorum,
-        B: Body + std::marker::Send + 'static,
-        B::Error: Into<StdError> + std::marker::Send + 'static,
-    {
-        type Response = http::Response<tonic::body::Body>;
-        type Error = std::convert::Infallible;
-        type Future = BoxFuture<Self::Response, Self::Error>;
-        fn poll_ready(
-            &mut self,
-            _cx: &mut Context<'_>,
-        ) -> Poll<std::result::Result<(), Self::Error>> {
+    impl tonic::codegen::Service<http::Request<Body>> for QuorumServer {
+        type Response = http::Response<Body>;
+        type Error = Infallible;
+        type Future = rpc::Answer;
+        fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
             Poll::Ready(Ok(()))
         }
-        fn call(&mut self, req: http::Request<B>) -> Self::Future {
-            match req.uri().path() {
+        fn call(&mut self, request: http::Request<Body>) -> rpc::Answer {
+            let service = self.service.clone();
+            let call = rpc::Call {
+                request,
+                message_bytes_max: self.message_bytes_max,
+            };
+            match call.request.uri().path() {
                 "/certus.v1.Quorum/Replicate" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReplicateSvc<T: Quorum>(pub Arc<T>);
-                    impl<T: Quorum> tonic::server::UnaryService<super::ReplicaMessage>
-                    for ReplicateSvc<T> {
-                        type Response = super::ReplicaMessage;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReplicaMessage>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::replicate(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReplicateSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.replicate(request))
                 }
                 "/certus.v1.Quorum/Snapshot" => {
-                    #[allow(non_camel_case_types)]
-                    struct SnapshotSvc<T: Quorum>(pub Arc<T>);
-                    impl<
-                        T: Quorum,
-                    > tonic::server::ClientStreamingService<super::ReplicaMessage>
-                    for SnapshotSvc<T> {
-                        type Response = super::ReplicaMessage;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<
-                                tonic::Streaming<super::ReplicaMessage>,
-                            >,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::snapshot(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = SnapshotSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.client_streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.client_streaming(
+                        service,
+                        |service, request| service.snapshot(request),
+                    )
                 }
                 "/certus.v1.Quorum/Propose" => {
-                    #[allow(non_camel_case_types)]
-                    struct ProposeSvc<T: Quorum>(pub Arc<T>);
-                    impl<T: Quorum> tonic::server::UnaryService<super::ProposeRequest>
-                    for ProposeSvc<T> {
-                        type Response = super::ProposeReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ProposeRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::propose(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ProposeSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.propose(request))
                 }
                 "/certus.v1.Quorum/ReadIndex" => {
-                    #[allow(non_camel_case_types)]
-                    struct ReadIndexSvc<T: Quorum>(pub Arc<T>);
-                    impl<T: Quorum> tonic::server::UnaryService<super::ReadIndexRequest>
-                    for ReadIndexSvc<T> {
-                        type Response = super::ReadIndexReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ReadIndexRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::read_index(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ReadIndexSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.read_index(request))
                 }
                 "/certus.v1.Quorum/Enlist" => {
-                    #[allow(non_camel_case_types)]
-                    struct EnlistSvc<T: Quorum>(pub Arc<T>);
-                    impl<T: Quorum> tonic::server::UnaryService<super::EnlistRequest>
-                    for EnlistSvc<T> {
-                        type Response = super::EnlistReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::EnlistRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::enlist(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = EnlistSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.enlist(request))
                 }
                 "/certus.v1.Quorum/Keys" => {
-                    #[allow(non_camel_case_types)]
-                    struct KeysSvc<T: Quorum>(pub Arc<T>);
-                    impl<T: Quorum> tonic::server::UnaryService<super::KeysRequest>
-                    for KeysSvc<T> {
-                        type Response = super::KeysReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::KeysRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::keys(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = KeysSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.keys(request))
                 }
                 "/certus.v1.Quorum/Retire" => {
-                    #[allow(non_camel_case_types)]
-                    struct RetireSvc<T: Quorum>(pub Arc<T>);
-                    impl<T: Quorum> tonic::server::UnaryService<super::RetireRequest>
-                    for RetireSvc<T> {
-                        type Response = super::RetireReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RetireRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::retire(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RetireSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.retire(request))
                 }
                 "/certus.v1.Quorum/Connected" => {
-                    #[allow(non_camel_case_types)]
-                    struct ConnectedSvc<T: Quorum>(pub Arc<T>);
-                    impl<T: Quorum> tonic::server::UnaryService<super::ConnectedRequest>
-                    for ConnectedSvc<T> {
-                        type Response = super::ConnectedList;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ConnectedRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::connected(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ConnectedSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.connected(request))
                 }
                 "/certus.v1.Quorum/EnforcementHere" => {
-                    #[allow(non_camel_case_types)]
-                    struct EnforcementHereSvc<T: Quorum>(pub Arc<T>);
-                    impl<
-                        T: Quorum,
-                    > tonic::server::UnaryService<super::EnforcementRequest>
-                    for EnforcementHereSvc<T> {
-                        type Response = super::EnforcementReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::EnforcementRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::enforcement_here(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = EnforcementHereSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(
+                        service,
+                        |service, request| service.enforcement_here(request),
+                    )
                 }
                 "/certus.v1.Quorum/RollCall" => {
-                    #[allow(non_camel_case_types)]
-                    struct RollCallSvc<T: Quorum>(pub Arc<T>);
-                    impl<T: Quorum> tonic::server::UnaryService<super::RollCallRequest>
-                    for RollCallSvc<T> {
-                        type Response = super::RollCallReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RollCallRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::roll_call(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RollCallSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.roll_call(request))
                 }
                 "/certus.v1.Quorum/Waiting" => {
-                    #[allow(non_camel_case_types)]
-                    struct WaitingSvc<T: Quorum>(pub Arc<T>);
-                    impl<T: Quorum> tonic::server::UnaryService<super::WaitingRequest>
-                    for WaitingSvc<T> {
-                        type Response = super::WaitingList;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::WaitingRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::waiting(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = WaitingSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.waiting(request))
                 }
                 "/certus.v1.Quorum/Redeem" => {
-                    #[allow(non_camel_case_types)]
-                    struct RedeemSvc<T: Quorum>(pub Arc<T>);
-                    impl<T: Quorum> tonic::server::UnaryService<super::RedeemRequest>
-                    for RedeemSvc<T> {
-                        type Response = super::RedeemReply;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::RedeemRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Quorum>::redeem(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = RedeemSvc(inner);
-                        let codec = crate::codec::SmallBuffers::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
+                    call.unary(service, |service, request| service.redeem(request))
                 }
-                _ => {
-                    Box::pin(async move {
-                        let mut response = http::Response::new(
-                            tonic::body::Body::default(),
-                        );
-                        let headers = response.headers_mut();
-                        headers
-                            .insert(
-                                tonic::Status::GRPC_STATUS,
-                                (tonic::Code::Unimplemented as i32).into(),
-                            );
-                        headers
-                            .insert(
-                                http::header::CONTENT_TYPE,
-                                tonic::metadata::GRPC_CONTENT_TYPE,
-                            );
-                        Ok(response)
-                    })
-                }
+                _ => call.unimplemented(),
             }
         }
     }
-    impl<T> Clone for QuorumServer<T> {
-        fn clone(&self) -> Self {
-            let inner = self.inner.clone();
-            Self {
-                inner,
-                accept_compression_encodings: self.accept_compression_encodings,
-                send_compression_encodings: self.send_compression_encodings,
-                max_decoding_message_size: self.max_decoding_message_size,
-                max_encoding_message_size: self.max_encoding_message_size,
-            }
-        }
-    }
-    /// Generated gRPC service name
-    pub const SERVICE_NAME: &str = "certus.v1.Quorum";
-    impl<T> tonic::server::NamedService for QuorumServer<T> {
-        const NAME: &'static str = SERVICE_NAME;
+    impl tonic::server::NamedService for QuorumServer {
+        const NAME: &'static str = "certus.v1.Quorum";
     }
 }

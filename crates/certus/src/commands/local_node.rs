@@ -1,6 +1,6 @@
 //! Asks a node on this machine, at its admin socket.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use certus_node::admin;
 use certus_node::files::admin_socket;
@@ -51,6 +51,16 @@ pub(crate) async fn query<T: for<'de> Deserialize<'de>>(
     node: LocalNode,
     request: AdminRequest,
 ) -> Result<T, Diagnostic> {
+    let (data_dir, answer) = answer_of(context, node, request).await?;
+    serde_json::from_str(&answer).map_err(|error| not_understood(&data_dir, &error))
+}
+
+/// Returns the directory of the node that answered, and its successful answer.
+async fn answer_of(
+    context: &Context,
+    node: LocalNode,
+    request: AdminRequest,
+) -> Result<(PathBuf, String), Diagnostic> {
     let (data_dir, answered) = match node.data_dir {
         Some(data_dir) => (data_dir.clone(), request.of(&data_dir).await),
         None => {
@@ -68,7 +78,7 @@ pub(crate) async fn query<T: for<'de> Deserialize<'de>>(
             .hint("check that the node runs, that this command runs as its user, and that --data-dir is its directory")
     })?;
     if (200..300).contains(&status.into()) {
-        return serde_json::from_str(&answer).map_err(|error| not_understood(&data_dir, &error));
+        return Ok((data_dir, answer));
     }
     #[derive(Deserialize)]
     struct Refusal {

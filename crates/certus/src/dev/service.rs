@@ -4,9 +4,11 @@ use std::net::SocketAddr;
 
 use axum::Router;
 use axum::routing::get;
+use certus_node::{http1, task};
 use certus_pki::{Diagnostic, error_code};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
+use tokio_util::sync::CancellationToken;
 
 /// The body of its responses.
 pub(crate) const GREETING: &str = "hello from web-1";
@@ -31,11 +33,7 @@ impl Service {
         let listener = listener.map_err(cannot)?;
         let address = listener.local_addr().map_err(cannot)?;
         let router = Router::new().route("/", get(|| async { format!("{GREETING}\n") }));
-        let serving = tokio::spawn(async move {
-            if let Err(error) = axum::serve(listener, router).await {
-                tracing::warn!(%error, "the service stopped");
-            }
-        });
+        let serving = task::spawn(http1::serve(listener, router, CancellationToken::new()));
         Ok(Service { address, serving })
     }
 

@@ -3,16 +3,17 @@
 //! Each address gets its own connection, so that failover does not hide an offline manager.
 
 use std::collections::BTreeSet;
+use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
 
 use certus_node::api::is_dialable;
 use certus_node::files::StoredInfo;
+use certus_node::task::spawn_with_result;
 use certus_node::{Api, ApiError, system_clock};
 use certus_pki::{Bundle, Diagnostic, Explain, Role, UnixTime, defaults, error_code};
 use certus_tls::{Clock, Identity, Publisher, Snapshot};
 use certus_wire::v1;
-use tokio::task::JoinSet;
 
 use super::Targets;
 use crate::client::PAGE;
@@ -128,14 +129,16 @@ struct Query {
 
 impl Query {
     async fn all(&self, addresses: &[String]) -> Vec<ManagerReply> {
-        let mut tasks = JoinSet::new();
-        for (index, address) in addresses.iter().take(MANAGERS_MAX).cloned().enumerate() {
-            let this = self.clone();
-            tasks.spawn(async move { (index, this.one(address).await) });
+        let ask = |address: &String| {
+            let (this, address) = (self.clone(), address.clone());
+            spawn_with_result(async move { this.one(address).await })
+        };
+        let asked: Vec<_> = addresses.iter().take(MANAGERS_MAX).map(ask).collect();
+        let mut answers = Vec::new();
+        for answer in asked {
+            answers.push(answer.await.unwrap_or_else(|failed| resume_unwind(failed.into_panic())));
         }
-        let mut answers = tasks.join_all().await;
-        answers.sort_by_key(|(index, _)| *index);
-        answers.into_iter().map(|(_, answer)| answer).collect()
+        answers
     }
 
     async fn one(&self, address: String) -> ManagerReply {

@@ -1,7 +1,7 @@
 //! Hosts files with one host per line: as on the command line, as in `/etc/hosts`, or a table from a
 //! spreadsheet.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::net::IpAddr;
 
 use certus_pki::Diagnostic;
@@ -58,7 +58,7 @@ pub(super) fn read(text: &str) -> Result<Vec<Host>, Diagnostic> {
     // Without titles a tab is white space like a blank.
     let separator = separator.filter(|separator| columns.is_some() || *separator != '\t');
     let mut rows: Vec<Row> = Vec::new();
-    let mut extensible = BTreeMap::new();
+    let mut extensible = HashMap::new();
     for (line, text) in lines {
         let cells = cells(text, separator);
         let new = match &columns {

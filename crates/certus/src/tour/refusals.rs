@@ -2,6 +2,7 @@
 
 use std::net::Ipv4Addr;
 
+use certus_node::task::{Joined, spawn_with_result};
 use certus_node::{Api, JoinError, join, system_clock};
 use certus_pki::{
     AcceptPolicy, Allow, CaPlan, ClusterName, Diagnostic, Explain, Issuer, KeyType, LeafPlan, Lifetime,
@@ -11,7 +12,6 @@ use certus_tls::{ClientCertificate, Identity, Server, ServerOptions};
 use certus_wire::v1;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpListener;
-use tokio::task::JoinHandle;
 
 use super::state::{TourState, credentials, not_observed, to_web_1};
 use crate::dev::cluster::{CLUSTER, WEB_1, WEB_2, parsed, worker};
@@ -117,13 +117,13 @@ pub(super) async fn posing_as_manager(tour: &TourState) -> Result<String, Diagno
 
 /// Accepts two connections with web-1's certificate in the way of a manager, and counts the bytes that
 /// clients send.
-async fn impostor(tour: &TourState, listener: TcpListener) -> Result<JoinHandle<usize>, Diagnostic> {
+async fn impostor(tour: &TourState, listener: TcpListener) -> Result<Joined<usize>, Diagnostic> {
     let mut options = ServerOptions::new(AcceptPolicy::new(Allow::Anyone));
     options.client_certificate = ClientCertificate::Optional;
     options.alpn = vec![b"h2".to_vec()];
     options.send_roots = true;
     let server = Server::new(tour.posing_as(WEB_1).await?, options);
-    Ok(tokio::spawn(async move {
+    Ok(spawn_with_result(async move {
         let mut heard = 0;
         for _caller in 0..2 {
             let Ok((tcp, _)) = listener.accept().await else { continue };

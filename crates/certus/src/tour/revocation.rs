@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use certus_node::Api;
+use certus_node::task::{Joined, spawn_with_result};
 use certus_pki::{Csr, Diagnostic, Explain, KeyType, PrivateKey, Reason, error_code};
 use certus_tls::{Client, Credentials};
 use certus_wire::v1;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
-use tokio::task::JoinHandle;
 
 use super::state::{TourState, WITHIN, not_observed, request, to_web_1, wait_until};
 use crate::commands::duration;
@@ -69,8 +69,8 @@ async fn resumes(tour: &TourState, client: &Client) -> Result<(), Diagnostic> {
 }
 
 /// Returns when a connection ends.
-fn watch_end(mut live: TcpStream) -> JoinHandle<Option<Instant>> {
-    tokio::spawn(async move {
+fn watch_end(mut live: TcpStream) -> Joined<Option<Instant>> {
+    spawn_with_result(async move {
         let mut rest = Vec::new();
         let end = tokio::time::timeout(WITHIN, live.read_to_end(&mut rest)).await;
         end.ok().map(|_| Instant::now())

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::{Path as UrlPath, State};
+use axum::extract::Path as UrlPath;
 use axum::http::StatusCode;
 use axum::routing::get;
 use certus_pki::diagnostic::{Diagnostic, Explain};
@@ -165,19 +165,16 @@ async fn serve_files(address: &str, port: Claim) -> Result<Files, Diagnostic> {
             .hint(crate::listen_hint(address, &error))
     })?;
     let texts: Arc<Mutex<HashMap<String, String>>> = Arc::default();
-    let route = |State(texts): State<Arc<Mutex<HashMap<String, String>>>>,
-                 UrlPath(token): UrlPath<String>| async move {
-        texts.lock().get(&token).cloned().ok_or(StatusCode::NOT_FOUND)
+    let served = texts.clone();
+    let route = move |UrlPath(token): UrlPath<String>| async move {
+        served.lock().get(&token).cloned().ok_or(StatusCode::NOT_FOUND)
     };
-    let router =
-        Router::new().route("/.well-known/acme-challenge/{token}", get(route)).with_state(texts.clone());
+    let router = Router::new().route("/.well-known/acme-challenge/{token}", get(route));
     let stop = CancellationToken::new();
-    let stopped = stop.clone().cancelled_owned();
+    let stopped = stop.clone();
     crate::task::spawn(async move {
-        tokio::select! {
-            () = stopped => {}
-            _ = axum::serve(listener, router) => {}
-        }
+        // Open connections do not delay the release of the port.
+        stopped.run_until_cancelled(crate::http1::serve(listener, router, CancellationToken::new())).await;
         drop(port);
     });
     Ok(Files { texts, _stop: stop.drop_guard() })

@@ -2,9 +2,10 @@
 
 use axum::Router;
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::{get, post};
+use axum::routing::{get_service, post_service};
 use serde_json::json;
 
 use super::connections::json_response;
@@ -13,7 +14,9 @@ use crate::proxy::CredentialStore;
 
 /// `GET /acme`, and `POST /acme` with a name of a certificate to renew, or nothing for all.
 pub(crate) fn acme(store: CredentialStore) -> Router {
-    Router::new().route("/acme", get(status)).route("/acme", post(renew)).with_state(store)
+    Router::new()
+        .route("/acme", get_service(status.with_state(store.clone())))
+        .route("/acme", post_service(renew.with_state(store)))
 }
 
 async fn status(State(store): State<CredentialStore>) -> Response {

@@ -3,9 +3,10 @@
 
 use axum::Router;
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{get_service, post_service};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Bundle, Lifetime, Purpose, Root, UnixTime};
 use certus_tls::{ConnectionInfo, Credentials};
@@ -29,11 +30,10 @@ pub struct Seen {
 /// `GET /failures`, `GET /connections`, `GET /strict`, and `POST /shadow` with PEM roots as its body.
 pub fn seen(seen: Seen) -> Router {
     Router::new()
-        .route("/failures", get(failures))
-        .route("/connections", get(connections))
-        .route("/strict", get(strict))
-        .route("/shadow", post(shadow))
-        .with_state(seen)
+        .route("/failures", get_service(failures.with_state(seen.clone())))
+        .route("/connections", get_service(connections.with_state(seen.clone())))
+        .route("/strict", get_service(strict.with_state(seen.clone())))
+        .route("/shadow", post_service(shadow.with_state(seen)))
 }
 
 async fn failures(State(seen): State<Seen>) -> Response {

@@ -14,22 +14,20 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use certus_pki::defaults::{METRICS_CONNECTION_LIFETIME, METRICS_CONNECTIONS_MAX};
 use certus_pki::{Diagnostic, error_code};
-use futures_util::future::join_all;
-use hyper::server::conn::http1;
-use hyper_util::rt::TokioIo;
-use hyper_util::service::TowerToHyperService;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use super::{Admin, AdminError, is_warning, metrics_text, router};
 use crate::clock::duration;
+use crate::http1;
 use crate::listen::{
     Acceptor, ConnectionLimit, ConnectionSlot, TcpListeners, UnauthenticatedLimits, accept_connections,
     open_all,
 };
 use crate::log_throttle::LogThrottle;
 use crate::takeover::{Inherited, Open};
+use crate::task::join_all;
 
 /// The header of a collector's request has some hundred bytes.
 const HEADER_BYTES_MAX: usize = 16 << 10;
@@ -184,12 +182,9 @@ impl Acceptor for Port {
 
 /// Answers one request, unless that takes too long or the connection is evicted.
 async fn respond(tcp: TcpStream, router: Router, slot: ConnectionSlot, stop: CancellationToken) {
-    let response = http1::Builder::new()
-        .keep_alive(false)
-        .max_buf_size(HEADER_BYTES_MAX)
-        // The life of the connection limits this too.
-        .header_read_timeout(None)
-        .serve_connection(TokioIo::new(tcp), TowerToHyperService::new(router));
+    let mut server = http1::Server::new(router);
+    server.options.keep_alive(false).max_buf_size(HEADER_BYTES_MAX);
+    let response = server.answer(Box::new(tcp));
     tokio::select! {
         _ = tokio::time::timeout(duration(METRICS_CONNECTION_LIFETIME), response) => {}
         () = slot.evicted() => {}

@@ -4,9 +4,10 @@
 
 use axum::Router;
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
+use axum::routing::post_service;
 use certus_pki::Certificate;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_tls::Credentials;
@@ -18,7 +19,7 @@ use crate::renew::RenewError;
 
 /// `POST /renew`: answers when a new certificate with a new key is in force.
 pub(crate) fn renew(events: mpsc::Sender<CredentialEvent>, credentials: Credentials) -> Router {
-    Router::new().route("/renew", post(now)).with_state((events, credentials))
+    Router::new().route("/renew", post_service(now.with_state((events, credentials))))
 }
 
 async fn now(State((events, credentials)): State<(mpsc::Sender<CredentialEvent>, Credentials)>) -> Response {

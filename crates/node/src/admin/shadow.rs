@@ -4,9 +4,10 @@ use std::path::Path;
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::post;
+use axum::routing::post_service;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::error_code;
 use serde_json::{Value, json};
@@ -26,7 +27,7 @@ pub fn candidate_of(path: &Path, text: &str) -> String {
 
 /// `POST /shadow/config` with the body of [`candidate_of`].
 pub(crate) fn candidate(config: ConfigHandle) -> Router {
-    let route = Router::new().route("/shadow/config", post(shadow)).with_state(config);
+    let route = Router::new().route("/shadow/config", post_service(shadow.with_state(config)));
     route.layer(DefaultBodyLimit::max(CANDIDATE_BYTES_MAX))
 }
 

@@ -14,20 +14,23 @@ use certus_pki::{CaPlan, Certificate, Sha256, SpiffeId, defaults};
 use certus_tls::{Client, HandshakeError, TlsStream, explain_read_error};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
-use tonic::transport::{Channel, Endpoint};
-use tower::service_fn;
+use tonic::transport::{Channel, Endpoint, Uri};
+use tower::util::BoxService;
+use tower::{BoxError, service_fn};
 
 use super::error::{Cause, Tried};
 use crate::clock::duration;
 use crate::connect::{TCP_CONNECT_TIMEOUT, connect, first_of, tune};
+use crate::http1;
 use crate::metrics::{Metrics, Side};
+use crate::task::Executor;
 
 /// The ALPN protocol.
 pub(super) const ALPN: &[u8] = b"h2";
@@ -123,8 +126,8 @@ fn reject_avoided(avoided: &SpiffeId, tls: &TlsStream<TcpStream>) -> Result<(), 
 }
 
 /// Pings while calls or streams are open, so that a hanging machine is noticed within two heartbeats.
-fn http2() -> http2::Builder<TokioExecutor> {
-    let mut builder = http2::Builder::new(TokioExecutor::new());
+fn http2() -> http2::Builder<Executor> {
+    let mut builder = http2::Builder::new(Executor);
     builder
         .timer(TokioTimer::new())
         .keep_alive_interval(duration(defaults::HEARTBEAT))
@@ -301,14 +304,26 @@ where
     IO: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let only = Arc::new(Mutex::new(Some(io)));
-    let connector = service_fn(move |_| {
+    let connector = connector(move || {
         let io = only.lock().take();
-        async move {
-            io.map(TokioIo::new)
-                .ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the connection ended"))
-        }
+        async move { io.ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the connection ended")) }
     });
     endpoint().connect_with_connector(connector).await
+}
+
+/// Opens the connections of a gRPC channel. It is one type, so that tonic's channel is compiled once.
+type Connector = BoxService<Uri, TokioIo<Box<dyn http1::Connection>>, BoxError>;
+
+pub(super) fn connector<F, IO, E>(connect: impl Fn() -> F + Send + 'static) -> Connector
+where
+    F: Future<Output = Result<IO, E>> + Send + 'static,
+    IO: http1::Connection,
+    E: Into<BoxError>,
+{
+    BoxService::new(service_fn(move |_| {
+        let connecting = connect();
+        async move { Ok(TokioIo::new(Box::new(connecting.await.map_err(Into::into)?) as _)) }
+    }))
 }
 
 fn endpoint() -> Endpoint {

@@ -8,12 +8,10 @@ use std::time::Duration;
 
 use certus_pki::{AcceptPolicy, IdPattern, Issuers, Role, SpiffeId};
 use certus_tls::{Client, ClientOptions, Credentials, PinnedPeerKeys};
-use hyper_util::rt::TokioIo;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
-use tower::service_fn;
 
-use super::dial::{ALPN, connect_manager, queue_less};
+use super::dial::{ALPN, connect_manager, connector, queue_less};
 use crate::metrics::{Metrics, Side};
 
 /// The manager that must answer.
@@ -76,7 +74,7 @@ fn channel(
         .keep_alive_while_idle(true)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
-        .connect_with_connector_lazy(service_fn(move |_| {
+        .connect_with_connector_lazy(connector(move || {
             let (client, metrics, address) = (client.clone(), metrics.clone(), address.clone());
             let peer = peer.clone();
             async move {
@@ -92,7 +90,7 @@ fn channel(
                     // the first identity stays.
                     let _ = peer.set(identity);
                 }
-                Ok::<_, NotConnected>(TokioIo::new(tls))
+                Ok::<_, NotConnected>(tls)
             }
         }))
 }

@@ -20,6 +20,7 @@ use crate::files::atomic::open_own;
 use crate::log_throttle::LogThrottle;
 use crate::metrics::Side;
 use crate::takeover::Ownership;
+use crate::task::spawn_blocking;
 
 /// The names of the files in the data directory, the newer one first.
 pub const AUDIT_FILES: [&str; 2] = ["audit.jsonl", "audit.1.jsonl"];
@@ -67,7 +68,7 @@ pub(crate) async fn keep(
 /// Writes in a blocking thread: a slow disk delays only this task.
 async fn write(writer: Option<Writer>, lines: Vec<Line>) -> Option<Writer> {
     let mut writer = writer?;
-    let written = tokio::task::spawn_blocking(move || {
+    let written = spawn_blocking(move || {
         writer.write(&lines);
         writer
     });

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 use super::CredentialTask;
 use crate::files::{FileError, IdentityDir, NewCredentials};
 use crate::renew::{RenewError, Renewed};
+use crate::task::spawn_blocking;
 
 /// How often a failed write is repeated. A write takes milliseconds.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -63,7 +64,7 @@ impl CredentialTask {
         let was_unsaved = self.disk.is_outdated;
         let (dir, ownership) = (self.dir.clone(), self.ownership.clone());
         let bundle = self.publisher.current().bundle().clone();
-        let written = tokio::task::spawn_blocking(move || {
+        let written = spawn_blocking(move || {
             let new = NewCredentials { key: &renewed.key, chain: &renewed.chain, bundle: &bundle };
             (ownership.write(|| dir.store_renewed(&new)), renewed)
         });

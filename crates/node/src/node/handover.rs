@@ -10,7 +10,7 @@ use super::Node;
 use crate::events::CredentialEvent;
 use crate::files::NodeDir;
 use crate::takeover::{HandoverTask, Listening, Open, Ownership, route};
-use crate::task::boxed;
+use crate::task::{boxed, spawn_in};
 
 /// The state of a handover to the next process.
 pub(super) struct Handover {
@@ -56,7 +56,7 @@ impl Node {
                 events,
                 succeeded,
             };
-            self.tasks.spawn(handover_route.run(self.stop.clone()));
+            spawn_in(&self.tasks, handover_route.run(self.stop.clone()));
         }
         router
     }

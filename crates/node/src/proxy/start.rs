@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use certus_tls::Credentials;
-use futures_util::future::join_all;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
@@ -23,7 +22,7 @@ use crate::proxy::shutdown::{LiveConnections, ShutdownSignal};
 use crate::proxy::stream::{idle_close, relay};
 use crate::spec::{ListenerSpec, PeerSpec, Transport};
 use crate::takeover::Open;
-use crate::task::boxed;
+use crate::task::{boxed, join_all, spawn_in};
 
 /// Bound sockets that do not accept yet, one for each address.
 enum Sockets {
@@ -147,7 +146,7 @@ impl Proxy {
             Some((tcp, _)) => self.accept_tcp(tcp, &current, &shutdown, &connections),
             None => {
                 let linked = current.get().keep_linked(shutdown.clone());
-                (Open::None, self.shutdown.tasks.spawn(linked))
+                (Open::None, spawn_in(&self.shutdown.tasks, linked))
             }
         };
         let earlier = Vec::new();
@@ -170,7 +169,7 @@ impl Proxy {
         let open = Open::Udp(ports.iter().map(|port| Arc::downgrade(&port.udp)).collect());
         let serving = ports.into_iter().map(|port| port.serve(current.clone(), shutdown.clone()));
         let serving = join_all(serving.collect::<Vec<_>>());
-        (open, self.shutdown.tasks.spawn(async move { drop(serving.await) }))
+        (open, spawn_in(&self.shutdown.tasks, async move { drop(serving.await) }))
     }
 
     fn accept_tcp<E: ConnectionHandler>(
@@ -188,6 +187,6 @@ impl Proxy {
             shutdown: shutdown.clone(),
             connections: connections.clone(),
         };
-        (open, self.shutdown.tasks.spawn(accepting.run(tcp)))
+        (open, spawn_in(&self.shutdown.tasks, accepting.run(tcp)))
     }
 }

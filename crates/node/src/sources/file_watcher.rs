@@ -1,7 +1,7 @@
 //! Notifications of changed files. Watches directories instead of files, and watches them again after they
 //! were replaced. Missed events are found by polling, so this is only an optimisation.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -23,7 +23,7 @@ const PENDING_MAX: usize = 1;
 pub(super) struct FileWatcher {
     files: Vec<PathBuf>,
     watcher: Option<RecommendedWatcher>,
-    watched: BTreeMap<PathBuf, Option<DirectoryId>>,
+    watched: HashMap<PathBuf, Option<DirectoryId>>,
     state: Arc<Mutex<WatcherState>>,
     sender: mpsc::Sender<()>,
     /// How often the watcher could not be created or failed.
@@ -35,11 +35,11 @@ pub(super) struct FileWatcher {
 #[derive(Default)]
 struct WatcherState {
     /// The watched directories.
-    dirs: BTreeSet<PathBuf>,
+    dirs: HashSet<PathBuf>,
     /// The relevant file names in them.
-    names: BTreeSet<OsString>,
+    names: HashSet<OsString>,
     /// Directories that were removed or moved, so that the watch no longer belongs to the path.
-    replaced: BTreeSet<PathBuf>,
+    replaced: HashSet<PathBuf>,
     /// The error that stopped the watcher.
     failure: Option<String>,
 }
@@ -60,7 +60,7 @@ impl FileWatcher {
         let file_watcher = FileWatcher {
             files: files.collect(),
             watcher: None,
-            watched: BTreeMap::new(),
+            watched: HashMap::new(),
             state: Arc::default(),
             sender,
             failures: 0,
@@ -214,7 +214,7 @@ struct WatchPlan {
     needed: BTreeSet<PathBuf>,
     /// The directories in which those directories, or targets of symlinks, are replaced.
     optional: BTreeSet<PathBuf>,
-    names: BTreeSet<OsString>,
+    names: HashSet<OsString>,
 }
 
 fn watch_plan(files: &[PathBuf]) -> WatchPlan {

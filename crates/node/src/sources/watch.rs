@@ -19,7 +19,7 @@ use super::file_watcher::FileWatcher;
 use super::keys::{CheckedSource, OwnKeys};
 use super::material::Material;
 use super::reader::{SourceReader, TICK, WatchSettings};
-use crate::task::boxed;
+use crate::task::{boxed, spawn_blocking};
 #[cfg(feature = "cluster")]
 use crate::vault::VaultSource;
 
@@ -449,5 +449,5 @@ async fn wait_for_pause(notifications: &mut mpsc::Receiver<()>) {
 }
 
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, SourceError> {
-    tokio::task::spawn_blocking(work).await.map_err(|_| SourceError::Ended)
+    spawn_blocking(work).await.map_err(|_| SourceError::Ended)
 }

@@ -6,9 +6,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use axum::http::{Request, StatusCode, header};
-use http_body_util::Empty;
 use hyper::body::Bytes;
-use hyper_util::rt::TokioIo;
 use tokio::net::UnixStream;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -130,17 +128,14 @@ async fn request_handover(root: &Path, now: bool) -> io::Result<Option<ReceivedS
 }
 
 async fn connect(root: &Path, now: bool) -> io::Result<Option<UnixStream>> {
-    let socket = TokioIo::new(crate::admin::connect(&admin_socket(root)).await?);
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(socket).await.map_err(io::Error::other)?;
-    crate::task::spawn(connection.with_upgrades());
+    let socket = crate::admin::connect(&admin_socket(root)).await?;
     let request = Request::post(if now { "/takeover/now" } else { "/takeover" })
         .header(header::HOST, "localhost")
         .header(header::CONNECTION, "upgrade")
         .header(header::UPGRADE, PROTOCOL)
-        .body(Empty::<Bytes>::new())
+        .body(Bytes::new())
         .map_err(io::Error::other)?;
-    let response = sender.send_request(request).await.map_err(io::Error::other)?;
+    let response = crate::http1::send(Box::new(socket), request).await.map_err(io::Error::other)?;
     match response.status() {
         StatusCode::SWITCHING_PROTOCOLS => {}
         StatusCode::CONFLICT => return Ok(None),
@@ -148,6 +143,5 @@ async fn connect(root: &Path, now: bool) -> io::Result<Option<UnixStream>> {
         status => return Err(io::Error::other(status.to_string())),
     }
     let upgraded = hyper::upgrade::on(response).await.map_err(io::Error::other)?;
-    let parts = upgraded.downcast::<TokioIo<UnixStream>>();
-    parts.map(|parts| Some(parts.io.into_inner())).map_err(|_| io::ErrorKind::InvalidData.into())
+    crate::http1::upgraded(upgraded).map(Some).ok_or_else(|| io::ErrorKind::InvalidData.into())
 }

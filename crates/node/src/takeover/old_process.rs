@@ -6,12 +6,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use hyper_util::rt::TokioIo;
-use hyper_util::server::conn::auto::upgrade::downcast;
 use tokio::net::UnixStream;
 use tokio::sync::{RwLock, mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -20,6 +18,7 @@ use super::{Listening, Open, Ownership, messages};
 use crate::events::CredentialEvent;
 use crate::files::NodeDir;
 use crate::proxy::Proxy;
+use crate::task::spawn_blocking;
 
 /// The protocol of the upgraded connection.
 pub(super) const PROTOCOL: &str = "certus-takeover/1";
@@ -34,17 +33,16 @@ pub(crate) fn route(
 ) -> (Router, mpsc::Receiver<UnixStream>) {
     let (sender, requests) = mpsc::channel(1);
     let route_state = TakeoverRoute { sender, stopping, ownership };
-    let while_stopping = post(|State(route_state): State<TakeoverRoute>, request| async move {
+    let always = route_state.clone();
+    let while_stopping = post(move |request| async move {
         if route_state.stopping.is_cancelled() {
             route_state.accept(request)
         } else {
             TakeoverRoute::refuse()
         }
     });
-    let always =
-        post(|State(route_state): State<TakeoverRoute>, request| async move { route_state.accept(request) });
-    let router = Router::new().route("/takeover", while_stopping).route("/takeover/now", always);
-    (router.with_state(route_state), requests)
+    let always = post(move |request| async move { always.accept(request) });
+    (Router::new().route("/takeover", while_stopping).route("/takeover/now", always), requests)
 }
 
 #[derive(Clone)]
@@ -67,9 +65,9 @@ impl TakeoverRoute {
         let upgrade = hyper::upgrade::on(request);
         crate::task::spawn(async move {
             let Ok(upgraded) = upgrade.await else { return };
-            if let Ok(parts) = downcast::<TokioIo<UnixStream>>(upgraded) {
+            if let Some(connection) = crate::http1::upgraded(upgraded) {
                 // Dropped if another successor came first. The new process then retries.
-                let _ = self.sender.try_send(parts.io.into_inner());
+                let _ = self.sender.try_send(connection);
             }
         });
         let changes = [(header::CONNECTION, "upgrade"), (header::UPGRADE, PROTOCOL)];
@@ -163,6 +161,6 @@ impl HandoverTask {
     /// Changes the owner after pending writes have finished.
     async fn set_handed_over(&self, is_handed_over: bool) {
         let ownership = self.ownership.clone();
-        let _ = tokio::task::spawn_blocking(move || ownership.set_handed_over(is_handed_over)).await;
+        let _ = spawn_blocking(move || ownership.set_handed_over(is_handed_over)).await;
     }
 }

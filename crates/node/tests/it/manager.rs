@@ -9,16 +9,17 @@ use std::time::Duration;
 
 use certus_pki::{AcceptPolicy, Bundle, Csr, Delta, Diagnostic, Epoch, JoinToken, SpiffeId, error_code};
 use certus_tls::{ClientCertificate, Publisher, Server, ServerOptions, TlsStream};
+use certus_wire::rpc::{Incoming, Outgoing};
 use certus_wire::v1::watch_update::Kind;
 use certus_wire::{bundle_to_wire, epoch, epoch_to_wire, status::to_status, v1};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::sync::{broadcast, mpsc};
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt};
 use tonic::transport::server::Connected;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
 use crate::authority::Authority;
 
@@ -235,12 +236,10 @@ impl v1::node_server::Node for Calls {
         self.credentials(&name, &request.into_inner().csr).map(Response::new)
     }
 
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<v1::WatchUpdate, Status>> + Send>>;
-
     async fn watch(
         &self,
-        request: Request<Streaming<v1::WatchReport>>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+        request: Request<Incoming<v1::WatchReport>>,
+    ) -> Result<Response<Outgoing<v1::WatchUpdate>>, Status> {
         caller(&request)?;
         let mut reports = request.into_inner();
         let first = reports.message().await?.ok_or_else(|| Status::invalid_argument("no report"))?;

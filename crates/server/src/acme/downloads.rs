@@ -1,6 +1,6 @@
 //! Remembers which certificates were fetched here, in a bounded amount of memory.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{HashSet, VecDeque};
 
 use certus_pki::CertId;
 use parking_lot::Mutex;
@@ -10,7 +10,7 @@ const REMEMBERED: usize = 10_000;
 
 /// The certificates that clients fetched since the start.
 #[derive(Default)]
-pub(super) struct Downloads(Mutex<(BTreeSet<CertId>, VecDeque<CertId>)>);
+pub(super) struct Downloads(Mutex<(HashSet<CertId>, VecDeque<CertId>)>);
 
 impl Downloads {
     /// Notes that a client has fetched the certificate.

@@ -14,6 +14,7 @@ use certus_acme::seal::{AuthorizationUrl, OrderUrl};
 use certus_acme::{AuthorizationState, OrderStatus, Problem, ProblemKind, SignedRequest, order_status};
 use certus_ca::store::{StoreError, View};
 use certus_ca::{OrderId, ProofOutcome, ServiceCommand, ServiceHolder, ServiceProfile, ServiceRequest};
+use certus_node::task::spawn_with_result;
 use certus_pki::defaults::{FAILED_PROOFS_MAX, ORDER_LIFETIME, PROOF_LIFETIME};
 use certus_pki::{CertId, Lifetime, San, UnixTime};
 
@@ -168,8 +169,7 @@ impl AcmeServer {
                 self.check_failures(urls, &client, &url)?;
                 let (server, url) = (self.clone(), url.clone());
                 // Goes on if the client does not wait: it finds the outcome when it looks again.
-                let checked =
-                    certus_node::task::spawn(async move { server.validate(&client, &url, kind).await });
+                let checked = spawn_with_result(async move { server.validate(&client, &url, kind).await });
                 let stopped = |_| Err(StateError::Unknown { why: "the manager stops".to_owned() });
                 checked.await.unwrap_or_else(stopped).map_err(|error| of_state(urls, &error))?
             }

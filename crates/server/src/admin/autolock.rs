@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
+use axum::handler::Handler;
 use axum::response::Response;
-use axum::routing::{get, post};
+use axum::routing::{get_service, post, post_service};
 use certus_node::admin::{self, Admin};
 use certus_node::files::{IdentityDir, NodeDir, in_shell};
 use certus_pki::diagnostic::{Diagnostic, Explain};
@@ -140,9 +141,8 @@ impl Attempts {
 fn unlock_router(state: Arc<UnlockState>) -> Router {
     let refusal = state.locked.clone();
     Router::new()
-        .route("/unlock", post(unlock))
+        .route("/unlock", post_service(unlock.with_state(state)))
         .fallback(move || std::future::ready(answer(Err(refusal.clone()))))
-        .with_state(state)
 }
 
 async fn unlock(State(state): State<Arc<UnlockState>>, body: Bytes) -> Response {
@@ -191,11 +191,11 @@ pub(crate) struct Autolock {
 /// `GET /autolock`, `POST /autolock/{on,off,rotate}` with the new unlock key as its body, and `/unlock`,
 /// which has no effect on an unlocked manager.
 pub(crate) fn router(autolock: Autolock) -> Router {
+    let autolock = Arc::new(autolock);
     Router::new()
         .route("/unlock", post(async || answer(Ok(json!({ "was_locked": false })))))
-        .route("/autolock", get(status))
-        .route("/autolock/{change}", post(change))
-        .with_state(Arc::new(autolock))
+        .route("/autolock", get_service(status.with_state(autolock.clone())))
+        .route("/autolock/{change}", post_service(change.with_state(autolock)))
 }
 
 async fn status(State(autolock): State<Arc<Autolock>>) -> Response {

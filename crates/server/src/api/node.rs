@@ -10,11 +10,12 @@ use certus_pki::defaults::HEARTBEAT;
 use certus_pki::{
     Bundle, CertId, Change, Diagnostic, Epoch, Feature, Features, Peer, Role, SpiffeId, error_code,
 };
+use certus_wire::rpc::{Incoming, Outgoing};
 use certus_wire::v1;
 use certus_wire::v1::watch_update::Kind;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::{Stream, StreamExt};
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 use tracing::{debug, info, warn};
 
 use super::auth_layer::{forged, is_on_record};
@@ -75,12 +76,10 @@ impl v1::node_server::Node for Node {
         }
     }
 
-    type WatchStream = Updates;
-
     async fn watch(
         &self,
-        request: Request<Streaming<v1::WatchReport>>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+        request: Request<Incoming<v1::WatchReport>>,
+    ) -> Result<Response<Outgoing<v1::WatchUpdate>>, Status> {
         let (node, peer) = (caller_of(&request)?, peer_of(&request)?);
         let address = request.extensions().get::<Caller>().map(|caller| caller.address);
         if self.context.removed.is_cancelled() {
@@ -124,7 +123,7 @@ impl v1::node_server::Node for Node {
             context.copies.closed(&node, stream);
             info!(%node, why, "watch ended");
         });
-        Ok(Response::new(Updates(receiver)))
+        Ok(Response::new(Box::pin(Updates(receiver))))
     }
 }
 
@@ -158,7 +157,7 @@ struct Watcher<'a> {
 
 impl Watcher<'_> {
     /// Sends changes and receives reports until either side closes the stream; returns the reason.
-    async fn run(&self, mut sent: Epoch, mut reports: Streaming<v1::WatchReport>) -> &'static str {
+    async fn run(&self, mut sent: Epoch, mut reports: Incoming<v1::WatchReport>) -> &'static str {
         let mut revision = self.context.state.replica.revision();
         let mut managers = self.context.managers.addresses.subscribe();
         if self.send_features(sent).await.is_err() {

@@ -4,9 +4,11 @@
 use std::sync::Arc;
 
 use certus_ca::Command;
+use certus_node::task::join_all;
+use certus_wire::rpc::Incoming;
 use certus_wire::v1;
 use certus_wire::v1::proposed::Kind;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
 use super::enforcement;
 use super::raft_sender::{is_newer_than_state, may_send_as};
@@ -32,7 +34,7 @@ impl v1::quorum_server::Quorum for Quorum {
         Ok(Response::new(v1::ReplicaMessage { body }))
     }
 
-    async fn snapshot(&self, request: Request<Streaming<v1::ReplicaMessage>>) -> Answer<v1::ReplicaMessage> {
+    async fn snapshot(&self, request: Request<Incoming<v1::ReplicaMessage>>) -> Answer<v1::ReplicaMessage> {
         let refused = |error: &dyn std::error::Error| Status::failed_precondition(error.to_string());
         let caller = request.extensions().get::<Caller>().cloned();
         let mut parts = request.into_inner();
@@ -70,7 +72,7 @@ impl v1::quorum_server::Quorum for Quorum {
             lines.moved(&node, &address);
         }
         let proposed = commands.into_iter().map(|command| self.propose_one(command));
-        let proposed = futures_util::future::join_all(proposed).await;
+        let proposed = join_all(proposed).await;
         Ok(Response::new(v1::ProposeReply { proposed }))
     }
 

@@ -11,9 +11,10 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
+use axum::routing::post_service;
 use certus_pki::UnixTime;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -48,7 +49,7 @@ struct Exporter {
 /// `POST /backup`: the request is header and key, the response the encrypted backup.
 pub(crate) fn router(context: Arc<ManagerContext>) -> Router {
     let exporter = Exporter { context, slots: Arc::new(Semaphore::new(AT_ONCE)) };
-    Router::new().route("/backup", post(export_backup)).with_state(exporter)
+    Router::new().route("/backup", post_service(export_backup.with_state(exporter)))
 }
 
 async fn export_backup(State(exporter): State<Exporter>, body: Bytes) -> Response {

@@ -1,6 +1,6 @@
 //! Answers who asks for revocation lists: other managers, nodes, and `certus cluster crl`.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,8 +62,7 @@ impl RevocationLists {
         request: &v1::RevocationListsRequest,
         is_manager: bool,
     ) -> Result<v1::RevocationListSet, StateError> {
-        let have: BTreeMap<&[u8], u64> =
-            request.have.iter().map(|list| (&list.ca[..], list.number)).collect();
+        let have: HashMap<&[u8], u64> = request.have.iter().map(|list| (&list.ca[..], list.number)).collect();
         let is_newer = |list: &Arc<SignedList>| {
             have.get(&list.ca.as_bytes()[..]).is_none_or(|number| *number < list.number)
         };

@@ -9,10 +9,11 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, State};
+use axum::handler::Handler;
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{get_service, post_service};
 use base64ct::{Base64, Encoding};
 use certus_pki::Sha256;
 use certus_pki::ocsp::OCSP_REQUEST_BYTES_MAX;
@@ -27,13 +28,12 @@ const KEY_ID_DIGITS: usize = 40;
 /// The paths of revocation lists and CA certificates.
 pub(crate) fn router(lists: Arc<RevocationLists>) -> Router {
     Router::new()
-        .route("/crl/all.pem", get(all))
-        .route("/crl/{name}", get(one))
-        .route("/ca/{name}", get(certificate))
-        .route("/ocsp", post(ask))
-        .route("/ocsp/{*request}", get(ask_by_path))
+        .route("/crl/all.pem", get_service(all.with_state(lists.clone())))
+        .route("/crl/{name}", get_service(one.with_state(lists.clone())))
+        .route("/ca/{name}", get_service(certificate.with_state(lists.clone())))
+        .route("/ocsp", post_service(ask.with_state(lists.clone())))
+        .route("/ocsp/{*request}", get_service(ask_by_path.with_state(lists)))
         .layer(DefaultBodyLimit::max(OCSP_REQUEST_BYTES_MAX))
-        .with_state(lists)
 }
 
 async fn all(State(lists): State<Arc<RevocationLists>>, headers: HeaderMap) -> Response {

@@ -2,7 +2,7 @@
 //!
 //! These certificates identify nobody and are accepted for nothing else, so they are on no record.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
@@ -34,9 +34,9 @@ pub(super) struct Responder {
     /// Made at the first use, and never stored.
     key: OnceLock<PrivateKey>,
     /// By the key of the issuer.
-    certificates: Mutex<BTreeMap<Sha256, Certificate>>,
+    certificates: Mutex<HashMap<Sha256, Certificate>>,
     /// When each manager was asked for certificates last.
-    asked: Mutex<BTreeMap<MemberId, Instant>>,
+    asked: Mutex<HashMap<MemberId, Instant>>,
 }
 
 impl Responder {

@@ -1,6 +1,6 @@
 //! Nodes that missed their renewal: for the status, the metrics and the log.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use certus_ca::store::StoreError;
 use certus_ca::{Command, Target};
@@ -82,7 +82,7 @@ pub(super) async fn forget_expired(managers: &Managers, now: UnixTime) -> Result
 /// Also counts tokens and, as the leader, revokes outdated ones and removes forgotten nodes. Runs until the manager stops.
 pub(crate) async fn watch_deadlines(managers: &Managers, metrics: &ManagerMetrics) {
     let state = &managers.state;
-    let mut logged: BTreeMap<SpiffeId, UnixTime> = BTreeMap::new();
+    let mut logged: HashMap<SpiffeId, UnixTime> = HashMap::new();
     loop {
         let now = state.now();
         if let Ok(page) = state.scan(|view| certus_ca::tokens(view, None, TOKENS_MAX)) {

@@ -3,9 +3,9 @@
 //! Each is revoked by a command of its own, which managers of all versions know.
 
 use certus_ca::{Command, NodeState, Reply, Target};
+use certus_node::task::join_all;
 use certus_pki::diagnostic::Explain;
 use certus_pki::{Reason, SpiffeId, TokenId};
-use futures_util::future::join_all;
 use tracing::{info, warn};
 
 use crate::state::replicated_state::{ReplicatedState, StateError};

@@ -11,13 +11,13 @@ use certus_node::api::{channel_to_any_manager, is_dialable};
 use certus_node::files::IdentityDir;
 use certus_node::metrics::Metrics;
 use certus_node::renewal_schedule::retry_after;
+use certus_node::task::join_all;
 use certus_pki::diagnostic::Explain;
 use certus_pki::{SpiffeId, host_port};
 use certus_tls::Publisher;
 use certus_wire::v1;
 use certus_wire::v1::proposed::Kind;
 use certus_wire::v1::quorum_client::QuorumClient;
-use futures_util::future::join_all;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 

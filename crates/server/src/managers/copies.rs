@@ -4,14 +4,14 @@
 //! An installation counts only while its stream shows signs of life. A stream that a restarted machine left
 //! behind shows none, so restarts and upgrades are not reported.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use certus_node::task::join_all;
 use certus_pki::{SpiffeId, UnixTime};
 use certus_wire::v1;
-use futures_util::future::join_all;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
@@ -44,7 +44,7 @@ struct State {
     streams: HashMap<SpiffeId, Vec<Stream>>,
     /// Nodes to be checked.
     arrived: BTreeSet<SpiffeId>,
-    managers: BTreeMap<SpiffeId, Vec<Calls>>,
+    managers: HashMap<SpiffeId, Vec<Calls>>,
     found: BTreeMap<SpiffeId, Found>,
 }
 
@@ -273,7 +273,7 @@ impl Copies {
     }
 
     /// Installations of these nodes that watch at other managers, and not at this one.
-    async fn alive_elsewhere(&self, nodes: &[SpiffeId], managers: &Managers) -> BTreeMap<SpiffeId, Alive> {
+    async fn alive_elsewhere(&self, nodes: &[SpiffeId], managers: &Managers) -> HashMap<SpiffeId, Alive> {
         let here = nodes.iter().flat_map(|node| {
             let installations = self.installations(node).into_iter();
             installations.map(|installation| v1::Presence {
@@ -283,7 +283,7 @@ impl Copies {
             })
         });
         let here: Vec<v1::Presence> = here.collect();
-        let mut alive: BTreeMap<SpiffeId, Alive> = BTreeMap::new();
+        let mut alive: HashMap<SpiffeId, Alive> = HashMap::new();
         if here.is_empty() {
             return alive;
         }
@@ -300,7 +300,7 @@ impl Copies {
 
     /// The answer to another manager: which of its nodes watch here from another installation.
     pub(crate) async fn watching_here_too(&self, requested: &[v1::Presence]) -> Vec<v1::Presence> {
-        let mut theirs: BTreeMap<SpiffeId, BTreeSet<&[u8]>> = BTreeMap::new();
+        let mut theirs: HashMap<SpiffeId, HashSet<&[u8]>> = HashMap::new();
         for presence in requested {
             if let Ok(node) = presence.node.parse() {
                 theirs.entry(node).or_default().insert(&presence.installation);

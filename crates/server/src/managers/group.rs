@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use certus_ca::store::StoreError;
 use certus_ca::{ManagerRecord, NodeState};
+use certus_node::task::join_all;
 use certus_pki::{Peer, Role, SpiffeId};
 use certus_tls::PinnedPeer;
 use certus_wire::v1;
@@ -174,7 +175,8 @@ impl Managers {
     /// Sends every other manager the same request. Leaves out those that do not answer in time.
     async fn request_others<T, F>(&self, request: impl Fn(ManagerClient) -> F, within: Duration) -> Vec<T>
     where
-        F: Future<Output = Result<Response<T>, Status>>,
+        T: Send + 'static,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
     {
         let Some(clients) = self.state.clients() else { return Vec::new() };
         let others = self.others().into_iter().filter_map(|record| {
@@ -194,7 +196,7 @@ impl Managers {
                 }
             }
         });
-        futures_util::future::join_all(replies).await.into_iter().flatten().collect()
+        join_all(replies).await.into_iter().flatten().collect()
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! It decides nothing: who is a manager was decided when the record was written.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -40,13 +40,13 @@ pub(crate) struct MembershipSync {
     removal: Arc<Removal>,
     view: Arc<ClusterView>,
     /// Members whose last step failed, and when.
-    failed: BTreeMap<MemberId, Instant>,
+    failed: HashMap<MemberId, Instant>,
     /// Nodes that were directed to renew, and when.
-    directed: BTreeMap<SpiffeId, Instant>,
+    directed: HashMap<SpiffeId, Instant>,
     /// Since when this manager leads.
     leads_since: Option<Instant>,
     /// Silent managers, since when, and whether that was logged.
-    silent: BTreeMap<MemberId, (Instant, bool)>,
+    silent: HashMap<MemberId, (Instant, bool)>,
 }
 
 impl MembershipSync {
@@ -55,7 +55,7 @@ impl MembershipSync {
         removal: Arc<Removal>,
         view: Arc<ClusterView>,
     ) -> MembershipSync {
-        let (failed, directed, silent) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let (failed, directed, silent) = (HashMap::new(), HashMap::new(), HashMap::new());
         MembershipSync { managers, removal, view, failed, directed, leads_since: None, silent }
     }
 

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use certus_ca::ManagerRecord;
+use certus_node::task::join_all;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Features, Lifetime, SpiffeId, UnixTime, error_code};
 use certus_wire::v1;
@@ -126,7 +127,7 @@ impl Managers {
         });
         let mut contacts = self.last_contacts();
         let mut poll = ManagerPoll::default();
-        for (ManagerRecord { node, member, .. }, reply) in futures_util::future::join_all(replies).await {
+        for (ManagerRecord { node, member, .. }, reply) in join_all(replies).await {
             match reply {
                 Some(v1::RollCallReply { opens_root, heard, version, autolock, understands }) => {
                     let understands = Features::of_names(&understands);

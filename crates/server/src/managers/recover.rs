@@ -10,11 +10,10 @@ use std::sync::Arc;
 use certus_ca::{Command, NodeState};
 use certus_node::api::is_manager_at;
 use certus_node::files::{FileError, NodeDir};
-use certus_node::task::boxed;
+use certus_node::task::{boxed, join_all};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Epoch, JoinToken, Role, Sha256, SpiffeId, error_code};
 use certus_tls::Clock;
-use futures_util::future::join_all;
 
 use crate::issuing::keys::{KeysError, ManagerDir};
 use crate::raft::limits::Cadence;

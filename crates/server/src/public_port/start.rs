@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_acme::document::Urls;
+use certus_node::task::spawn_in;
 use certus_pki::defaults::PUBLIC_PORT;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{San, error_code, host_port};
@@ -49,7 +50,7 @@ pub(crate) async fn start(
         None => SocketAddr::new(api.ip(), PUBLIC_PORT),
     };
     let stopping = context.stopping.clone();
-    tasks.spawn(async move {
+    spawn_in(tasks, async move {
         let opened = async {
             if listen.is_none() {
                 needed(&port.context).await;
@@ -125,7 +126,7 @@ impl Port {
         let _ = context.acme.set(Some(acme.clone()));
         let certificate = Arc::new(PortCertificate::new(managers, services, names));
         let (keeping, stopping) = (certificate.clone(), context.stopping.clone());
-        tasks.spawn(async move {
+        spawn_in(tasks, async move {
             tokio::select! {
                 () = keeping.keep() => {}
                 () = stopping.cancelled() => {}
@@ -135,7 +136,7 @@ impl Port {
         // Signed content needs no TLS, and some clients cannot use it for this (RFC 5280 8).
         let plain = crl::http::router(context.revocation_lists.clone());
         let port = PublicPort { certificate, secure: acme::router(acme), plain, stopping };
-        tasks.spawn(serve(listener, port));
+        spawn_in(tasks, serve(listener, port));
         info!(%address, "the port for ACME clients is open");
     }
 }

@@ -1,6 +1,6 @@
 //! Detects a member whose log has lost entries: an older copy of its data was restored.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use openraft::raft::AppendEntriesRequest;
@@ -11,7 +11,7 @@ use super::types::{LogId, MemberId, Types};
 
 /// The newest entry that each of the other members is known to have had. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub(super) struct KnownEntries(Arc<Mutex<BTreeMap<MemberId, LogId>>>);
+pub(super) struct KnownEntries(Arc<Mutex<HashMap<MemberId, LogId>>>);
 
 impl KnownEntries {
     /// Records that a member sent or acknowledged `last`.
@@ -49,7 +49,7 @@ impl KnownEntries {
         had
     }
 
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<MemberId, LogId>> {
+    fn entries(&self) -> MutexGuard<'_, HashMap<MemberId, LogId>> {
         self.0.lock()
     }
 }

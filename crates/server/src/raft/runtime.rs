@@ -6,6 +6,7 @@ use std::cell::Cell;
 use std::future::Future;
 use std::time::Duration;
 
+use certus_node::task::{Joined, spawn_with_result};
 use openraft::async_runtime::{AsyncRuntime, TokioOneShotSender};
 use openraft::{OptionalSend, TokioInstant, TokioRuntime};
 use rand::RngCore;
@@ -26,7 +27,7 @@ pub(super) struct Runtime;
 
 impl AsyncRuntime for Runtime {
     type JoinError = tokio::task::JoinError;
-    type JoinHandle<T: OptionalSend + 'static> = tokio::task::JoinHandle<T>;
+    type JoinHandle<T: OptionalSend + 'static> = Joined<T>;
     type Sleep = tokio::time::Sleep;
     type Instant = TokioInstant;
     type TimeoutError = tokio::time::error::Elapsed;
@@ -41,7 +42,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        spawn_with_result(future)
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {

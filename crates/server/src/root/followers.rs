@@ -1,6 +1,6 @@
 //! Which connected nodes have the current roots, for `certus cluster status`.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 
 use certus_ca::store::{StoreError, View};
 use certus_pki::Epoch;
@@ -27,7 +27,7 @@ impl Followers {
         // The root that nodes of an older version keep.
         let is_first_current = rotation.is_none_or(|rotation| rotation.first == Some(rotation.signing));
         // Thousands of nodes enforce a few epochs.
-        let mut outdated: BTreeMap<Epoch, bool> = BTreeMap::new();
+        let mut outdated: HashMap<Epoch, bool> = HashMap::new();
         for (node, presence) in connected {
             let epoch = certus_wire::epoch(presence.enforced.as_ref());
             let is_outdated = match outdated.get(&epoch) {

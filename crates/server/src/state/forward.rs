@@ -3,7 +3,7 @@
 //! Waiting commands are sent together, as in the leader's own proposer. A command is never sent twice: if its
 //! outcome is unknown, the caller decides what to do.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ struct Waiting {
 #[derive(Clone)]
 pub(crate) struct Forwarder {
     clients: ManagerClients,
-    queues: Arc<Mutex<BTreeMap<MemberId, mpsc::Sender<Waiting>>>>,
+    queues: Arc<Mutex<HashMap<MemberId, mpsc::Sender<Waiting>>>>,
 }
 
 impl Forwarder {

@@ -3,12 +3,13 @@
 //! It carries Raft's messages, and the requests of managers to each other. Each connection accepts only the
 //! manager that has the number on record, whichever server answers at the address.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use certus_node::api::{ExpectedManager, manager_channel};
 use certus_node::metrics::Metrics;
+use certus_node::task::spawn_blocking;
 use certus_pki::{SpiffeId, error_code};
 use certus_tls::{Credentials, PinnedPeerKeys};
 use certus_wire::v1::cluster_client::ClusterClient;
@@ -50,8 +51,8 @@ struct Inner {
 struct State {
     known: BTreeMap<MemberId, KnownManager>,
     /// Managers that reported a new address: their address on record at that time, and the new one.
-    moved: BTreeMap<SpiffeId, (String, String)>,
-    channels: BTreeMap<MemberId, (KnownManager, Channel)>,
+    moved: HashMap<SpiffeId, (String, String)>,
+    channels: HashMap<MemberId, (KnownManager, Channel)>,
 }
 
 /// The identity and address of a manager, as far as they are known.
@@ -186,7 +187,7 @@ impl Peers for ManagerClients {
     ) -> Result<Vec<u8>, PeerError> {
         let mut client = self.peer(target, member)?;
         let (parts, receiver) = mpsc::channel(CHUNKS_QUEUED);
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = spawn_blocking(move || {
             if parts.blocking_send(v1::ReplicaMessage { body: head }).is_err() {
                 return Ok(());
             }

@@ -33,7 +33,7 @@ struct State {
     /// The number of connected nodes that enforce each epoch. A waiting command reads this at every report.
     /// Reading 10,000 nodes at each of their 10,000 reports would take seconds.
     levels: BTreeMap<Epoch, usize>,
-    departed: BTreeMap<SpiffeId, UnixTime>,
+    departed: HashMap<SpiffeId, UnixTime>,
     /// Nodes that disconnected during the last [`RECONNECTED_WITHIN`], oldest first.
     leavers: VecDeque<(Instant, SpiffeId)>,
     commits: BTreeMap<Epoch, Commit>,

@@ -36,7 +36,7 @@ impl Idle {
         &self,
         cluster: &Cluster,
         understands: Vec<String>,
-    ) -> (mpsc::Sender<v1::WatchReport>, tonic::Streaming<v1::WatchUpdate>) {
+    ) -> (mpsc::Sender<v1::WatchReport>, certus_wire::rpc::Incoming<v1::WatchUpdate>) {
         let (address, credentials) = (cluster.address().to_string(), self.publisher.credentials());
         let channel = manager_channel(address, ExpectedManager::default(), credentials, Metrics::new());
         let (reports, outgoing) = mpsc::channel(8);

@@ -131,7 +131,8 @@ pub(crate) async fn run(context: &Context, check: CertCheck) -> Result<Exit, Dia
         }
     }
     for some in servers.chunks(SERVERS_AT_ONCE) {
-        let ask = |target: Target| tokio::spawn(async move { probe::fetch(&target).await });
+        let ask =
+            |target: Target| certus_node::task::spawn_with_result(async move { probe::fetch(&target).await });
         let asked: Vec<_> = some.iter().cloned().map(ask).collect();
         for (target, served) in some.iter().zip(asked) {
             match served.await {

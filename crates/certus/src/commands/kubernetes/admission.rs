@@ -1,6 +1,6 @@
 //! While this manager leads: names the cluster in the Secret, and answers pods that ask for a token.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -133,7 +133,7 @@ impl<'a> Admission<'a> {
 /// The tokens for requests that are still in the Secret. The cluster keeps a record of each token, so a request that
 /// cannot be answered must not create one at each attempt.
 #[derive(Default)]
-struct OfferedTokens(BTreeMap<String, (JoinToken, Instant)>);
+struct OfferedTokens(HashMap<String, (JoinToken, Instant)>);
 
 impl OfferedTokens {
     /// Returns the token for this request. If there is none yet, it is the result of `create`.

@@ -2,7 +2,7 @@
 //!
 //! A denial is final for the pod. So a failure that may pass is never written: the request is answered later.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
@@ -40,7 +40,7 @@ pub(super) struct PodSigner<'a> {
 struct Failures {
     unwritten: Option<Unwritten>,
     /// The ids of the requests whose answers were refused, and when.
-    refused: BTreeMap<String, Instant>,
+    refused: HashMap<String, Instant>,
 }
 
 /// An answer that could not be written.

@@ -15,7 +15,7 @@ use crate::proxy::start::{
     BoundListener, BoundPeer, bind_listener, bind_peer, credentials_for, new_inbound, new_outbound, shown,
 };
 use crate::spec::{ListenerSpec, PeerSpec};
-use crate::task::boxed;
+use crate::task::{boxed, spawn_in};
 
 /// How long a reload waits for an address to become free. An accept loop ends at once; a QUIC port becomes
 /// free only when its connections have ended.
@@ -96,7 +96,7 @@ impl Proxy {
                 running.shutdown.closing.cancel();
                 running.shutdown = self.shutdown.child();
                 let linked = endpoint.clone().keep_linked(running.shutdown.clone());
-                running.serving = self.shutdown.tasks.spawn(linked);
+                running.serving = spawn_in(&self.shutdown.tasks, linked);
             }
         }
         // After the new credentials are adopted and before connections are checked, so that each is checked

@@ -14,6 +14,7 @@ use crate::proxy::error::ProxyError;
 use crate::proxy::listener::inbound::Inbound;
 use crate::proxy::running::{Proxy, Running};
 use crate::spec::{ListenerSpec, PeerSpec, Transport};
+use crate::task::spawn_blocking;
 
 /// What another configuration would do to open connections.
 #[derive(Debug, Default)]
@@ -72,7 +73,7 @@ impl LiveEndpoints {
         let comparison = self.compare(&store, listeners, peers).await;
         drop(sources);
         // Verifies a signature or two for each of up to ten thousand peers.
-        let checked = tokio::task::spawn_blocking(move || comparison.map(Comparison::check)).await;
+        let checked = spawn_blocking(move || comparison.map(Comparison::check)).await;
         checked.unwrap_or_else(|_| Ok(Shadow::default()))
     }
 

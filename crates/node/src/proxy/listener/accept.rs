@@ -11,6 +11,7 @@ use crate::listen::{Acceptor, ConnectionLimit, ConnectionSlot, TcpListeners, acc
 use crate::metrics::Metrics;
 use crate::proxy::context::Current;
 use crate::proxy::shutdown::{LiveConnections, ShutdownSignal};
+use crate::task::spawn_in;
 
 /// Handles accepted connections: a listener or a peer.
 pub(crate) trait ConnectionHandler: Send + Sync + 'static {
@@ -64,10 +65,13 @@ impl<E: ConnectionHandler> Acceptor for Accepting<E> {
     fn serve(&self, tcp: TcpStream, from: SocketAddr, slot: ConnectionSlot) {
         let handler = self.current.get();
         let (shutdown, live) = self.connections.accepted();
-        self.shutdown.tasks.spawn(live.track_future(async move {
-            tune(&tcp);
-            handler.proxy(tcp, from, slot, shutdown).await;
-        }));
+        spawn_in(
+            &self.shutdown.tasks,
+            live.track_future(async move {
+                tune(&tcp);
+                handler.proxy(tcp, from, slot, shutdown).await;
+            }),
+        );
     }
 
     fn rejected(&self, from: SocketAddr, why: Diagnostic) {

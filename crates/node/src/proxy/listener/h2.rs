@@ -14,6 +14,7 @@ use crate::proxy::listener::inbound::Inbound;
 use crate::proxy::listener::proxy_header::Addresses;
 use crate::proxy::shutdown::ShutdownSignal;
 use crate::proxy::stream::transport_stream::{SocketStream, TransportStream};
+use crate::task::spawn_in;
 use crate::transports::h2;
 
 /// Serves the streams of one connection until it ends.
@@ -101,7 +102,7 @@ fn serve_stream(
         Err(error) => return tracing::debug!(%error, "the client cancelled a stream"),
     };
     let (inbound, shutdown) = (inbound.clone(), shutdown.clone());
-    shutdown.tasks.clone().spawn(async move {
+    spawn_in(&shutdown.tasks.clone(), async move {
         let tunnel = TransportStream::H2(stream, None);
         inbound.serve(tunnel, is_e2e, exporter, &admission, addresses, &shutdown).await;
     });

@@ -27,6 +27,7 @@ use crate::proxy::stream::quic_protocol::{BEARER, CUT, DONE, DRAINED, PLAIN, SEA
 use crate::proxy::stream::quic_stream::QuicStream;
 use crate::proxy::stream::transport_stream::TransportStream;
 use crate::takeover::Inherited;
+use crate::task::spawn_in;
 
 /// Refuses a stream: the listener has no service, or the client may not use it.
 const REFUSED: VarInt = VarInt::from_u32(0x404);
@@ -172,9 +173,12 @@ impl Port {
             .map(|bound| SocketAddr::new(incoming.local_ip().unwrap_or_else(|| bound.ip()), bound.port()));
         let addresses = Addresses { from, to, tls: Some("1.3") };
         let (shutdown, live) = self.connections.accepted();
-        shutdown.tasks.clone().spawn(live.track_future(async move {
-            handshake(&inbound, incoming, addresses, &slot, &shutdown).await;
-        }));
+        spawn_in(
+            &shutdown.tasks.clone(),
+            live.track_future(async move {
+                handshake(&inbound, incoming, addresses, &slot, &shutdown).await;
+            }),
+        );
     }
 }
 
@@ -253,7 +257,7 @@ async fn serve_streams(
                 accepted += 1;
                 let stream = QuicStream::new(send, receive, Some(streams.add()));
                 let (inbound, quic, shutdown) = (inbound.clone(), quic.clone(), shutdown.clone());
-                shutdown.tasks.clone().spawn(async move {
+                spawn_in(&shutdown.tasks.clone(), async move {
                     serve_stream(&inbound, stream, &quic, (addresses, finishing), &shutdown).await;
                 });
             }

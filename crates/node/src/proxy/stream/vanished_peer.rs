@@ -5,10 +5,10 @@
 //! connections whose reader pauses. This module counts only peers that acknowledge nothing at all, not even
 //! the probes for a window that has opened again.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Once, Weak};
+use std::sync::{Arc, LazyLock, Once, Weak};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const TABLES: [&str; 2] = ["/proc/self/net/tcp", "/proc/self/net/tcp6"];
 
 /// Every watched socket by its inode.
-static SOCKETS: Mutex<BTreeMap<u64, Socket>> = Mutex::new(BTreeMap::new());
+static SOCKETS: LazyLock<Mutex<HashMap<u64, Socket>>> = LazyLock::new(Mutex::default);
 static CHECKER: Once = Once::new();
 
 /// Watches one socket until it is dropped.
@@ -99,7 +99,7 @@ fn check_all() {
         // Without the tables, the system's own limit applies.
         let tables = TABLES.iter().filter_map(|path| std::fs::read_to_string(path).ok());
         let tables: Vec<String> = tables.collect();
-        let unacknowledged: BTreeMap<u64, u32> =
+        let unacknowledged: HashMap<u64, u32> =
             tables.iter().flat_map(|table| table.lines()).filter_map(unacknowledged).collect();
         let now = Instant::now();
         for (inode, socket) in SOCKETS.lock().iter_mut() {

@@ -1,14 +1,12 @@
 //! The challenge `http-01` (RFC 8555 §8.3): a file on a web server at port 80, also behind redirects.
 
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::http::header::{HOST, LOCATION, USER_AGENT};
 use axum::http::{Request, Response, Uri};
 use certus_acme::challenge::http_path;
 use certus_acme::{Problem, ProblemKind};
 use certus_pki::San;
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::{HTTPS_PORT, Validator, danger};
@@ -117,12 +115,9 @@ async fn exchange(
     io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     place: &Place,
 ) -> Result<Response<Incoming>, Box<dyn std::error::Error + Send + Sync>> {
-    let (mut sender, connection) = http1::handshake(TokioIo::new(io)).await?;
-    // It ends with the response, or when the check is over.
-    certus_node::task::spawn(connection);
     let request = Request::get(&place.path)
         .header(HOST, place.authority())
         .header(USER_AGENT, "certus")
-        .body(Body::empty())?;
-    Ok(sender.send_request(request).await?)
+        .body(Bytes::new())?;
+    Ok(certus_node::http1::send(Box::new(io), request).await?)
 }

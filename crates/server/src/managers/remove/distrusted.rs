@@ -1,6 +1,6 @@
 //! Managers that were reported as compromised, while their removal is being decided.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ const DISTRUSTED_FOR: Duration = Duration::from_secs(5);
 /// The distrusted managers. Local to this manager, and never replicated.
 pub(crate) struct Distrusted {
     managers: Arc<Managers>,
-    known: Mutex<BTreeMap<SpiffeId, Suspect>>,
+    known: Mutex<HashMap<SpiffeId, Suspect>>,
 }
 
 /// A manager that was reported as compromised.

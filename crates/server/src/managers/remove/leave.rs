@@ -7,8 +7,10 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
+use axum::routing::post_service;
+use certus_node::task::spawn_with_result;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::error_code;
 use tokio::sync::watch;
@@ -23,12 +25,12 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(9);
 
 /// `POST /leave`. Answers when the manager is removed; then it stops.
 pub(crate) fn router(removal: Arc<Removal>, left: watch::Sender<bool>) -> Router {
-    Router::new().route("/leave", post(leave)).with_state((removal, left))
+    Router::new().route("/leave", post_service(leave.with_state((removal, left))))
 }
 
 async fn leave(State((removal, left)): State<(Arc<Removal>, watch::Sender<bool>)>) -> Response {
     // In a task of its own: it goes on if the client disconnects.
-    let leaving = certus_node::task::spawn(async move {
+    let leaving = spawn_with_result(async move {
         let removed = remove_own(&removal).await;
         if removed.is_ok() {
             left.send_replace(true);

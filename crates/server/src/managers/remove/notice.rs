@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_ca::ManagerRecord;
+use certus_node::task::join_all;
 use certus_pki::SpiffeId;
 use certus_wire::v1;
-use futures_util::future::join_all;
 use tokio::sync::Notify;
 
 use crate::managers::group::Managers;

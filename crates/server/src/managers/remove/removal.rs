@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_ca::{Command, ManagerRecord, NodeState, Refusal, Reply};
+use certus_node::task::join_all;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Lifetime, Reason, SpiffeId, UnixTime, error_code};
 use certus_wire::v1::{self, RetireReply};
@@ -357,7 +358,7 @@ impl Removal {
             let mut client = clients.client(manager.member, Some(&manager.address))?;
             tokio::time::timeout(WARNED_WITHIN, client.retire(request.clone())).await.ok()
         });
-        futures_util::future::join_all(warned).await;
+        join_all(warned).await;
     }
 
     /// Requests the removal from the other managers, the leader first.

@@ -8,6 +8,7 @@ use certus_ca::{
     CertFilter, Command, Cursor, NodeFilter, NodeState, Page, Refusal, Reply, ServiceToken, Target,
     TokenRecord,
 };
+use certus_node::task::join_all;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{CertId, Grant, Reason, Role, SpiffeId, UnixTime, error_code};
 use tracing::warn;
@@ -101,7 +102,7 @@ async fn revoke_created(
         }
         for batch in commands.chunks(PROPOSED_AT_ONCE) {
             let proposed = batch.iter().map(|command| state.propose(command));
-            for reply in futures_util::future::join_all(proposed).await {
+            for reply in join_all(proposed).await {
                 match reply {
                     Ok(Reply::TokenRevoked { .. }) => revoked.tokens += 1,
                     Ok(Reply::Revoked { node, .. }) => {

@@ -1,7 +1,7 @@
 //! The trust of `cert verify`: roots in files, CA directories with their revocations, the system's trust
 //! store.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use certus_cadir::{Access, CaDir, Inventory};
@@ -61,7 +61,7 @@ impl Trust {
             trust.add_system()?;
         }
         // A directory of roots has each one under two names.
-        let mut seen = BTreeSet::new();
+        let mut seen = HashSet::new();
         trust.roots.retain(|root| seen.insert(Sha256::of(root)));
         let unusable = trust.roots.iter().filter_map(|root| check_root(root).err());
         trust.unusable =

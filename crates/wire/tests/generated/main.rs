@@ -2,6 +2,8 @@
 //!
 //! The code is kept in the repository because its generator takes longer to build than the code itself.
 
+mod services;
+
 use std::fs;
 
 /// After a change of the protocol run `CERTUS_GENERATE=1 cargo test -p certus-wire`.
@@ -11,8 +13,9 @@ fn the_generated_code_matches_the_protocol() {
     let files = protox::compile(["certus/v1/certus.proto"], ["proto"]).unwrap();
     // `Debug` is implemented by hand for messages with a secret, and omits it (I7).
     let secret = [".certus.v1.JoinRequest", ".certus.v1.CreateTokenReply", ".certus.v1.ServiceToken"];
-    let generator = tonic_prost_build::configure().out_dir(out.path()).skip_debug(secret);
-    generator.codec_path("crate::codec::SmallBuffers").compile_fds(files).unwrap();
+    let mut generator = prost_build::Config::new();
+    generator.out_dir(out.path()).skip_debug(secret).service_generator(Box::new(services::Services));
+    generator.compile_fds(files).unwrap();
     let generated = fs::read_to_string(out.path().join("certus.v1.rs")).unwrap();
     if std::env::var_os("CERTUS_GENERATE").is_some() {
         fs::write("src/v1.rs", &generated).unwrap();

@@ -1,0 +1,20 @@
+//! gRPC calls: what the generated clients and servers share.
+//!
+//! tonic's code is compiled again for each pair of message types: 7,000 instructions for a call, at each of
+//! its ends. So tonic carries only bytes here, and the generated code encodes and decodes the messages.
+
+mod client;
+mod codec;
+mod server;
+
+use std::pin::Pin;
+
+use futures_util::Stream;
+use tonic::Status;
+
+pub use client::{Client, Reply, Transport};
+pub use codec::Incoming;
+pub(crate) use server::{Answer, Call};
+
+/// The messages that a server sends on a stream. An error ends the stream.
+pub type Outgoing<M> = Pin<Box<dyn Stream<Item = Result<M, Status>> + Send>>;
