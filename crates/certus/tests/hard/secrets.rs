@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use certus_pki::PrivateKey;
-use test_requirements::is_root;
+use test_requirements::{has_program, is_root};
 
 use crate::harness::{World, port, until};
 use crate::process::{ask, proc, status};
@@ -213,4 +213,17 @@ fn i7_no_key_of_a_configuration_is_shown_quoted_or_kept() {
     let kept: Vec<_> = fs::read_dir(world.path("")).unwrap().map_while(Result::ok).collect();
     let backups = kept.iter().filter(|entry| entry.file_name().to_string_lossy().ends_with(".bak"));
     assert_eq!(backups.count(), 0);
+}
+
+/// The linker's flags in `.cargo/config.toml` must not weaken the default: the loader fills the table of library
+/// functions at the start, and then makes it read-only.
+#[test]
+fn the_binary_has_full_relro() {
+    if !has_program("readelf") {
+        return;
+    }
+    let mut readelf = Command::new("readelf");
+    let headers = readelf.args(["--dynamic", "--segments", env!("CARGO_BIN_EXE_certus")]).output().unwrap();
+    let headers = String::from_utf8_lossy(&headers.stdout);
+    assert!(headers.contains("GNU_RELRO") && headers.contains("BIND_NOW"), "{headers}");
 }

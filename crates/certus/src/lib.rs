@@ -1,0 +1,85 @@
+//! The `certus` program: reads arguments and YAML, and runs one command.
+//!
+//! It makes no decisions about certificates; the other crates do. To embed Certus, use `certus-node`.
+//!
+//! This is a library only for the sake of the build. LLVM needs less time for a library than for the same code
+//! in a binary, and Cargo starts it while it still compiles `server`.
+
+mod args;
+mod client;
+mod commands;
+mod config;
+mod daemon;
+mod dev;
+mod doctor;
+mod harden;
+mod home;
+mod hosts;
+mod log;
+mod probe;
+mod spelling;
+mod terminal;
+mod tour;
+mod trusted_roots;
+
+use std::process::ExitCode;
+
+use certus_pki::{Diagnostic, error_code};
+
+use crate::args::ParseExit;
+use crate::terminal::{Exit, Terminal};
+
+/// Runs the command in the arguments of this process.
+#[doc(hidden)]
+pub fn run() -> ExitCode {
+    harden::process();
+    let argv: Vec<_> = std::env::args_os().collect();
+    let (json, log) = (args::wants_json(&argv), args::wanted_log(&argv));
+    let shows_token = argv.iter().filter_map(|word| word.to_str()).any(certus_pki::endpoint_url::shows_token);
+    let cli = match args::parse(argv) {
+        Ok(cli) => cli,
+        Err(ParseExit::Requested(text)) => {
+            Terminal::new(json).result(text.trim_end());
+            return exit_code(Exit::Done);
+        }
+        Err(ParseExit::Incomplete(text)) => {
+            Terminal::new(json).info(text.trim_end());
+            return ExitCode::from(Exit::failure(error_code::USAGE));
+        }
+        Err(ParseExit::Invalid(diagnostic)) => {
+            return failure_code(Terminal::new(json).with_log_format(log), &diagnostic);
+        }
+    };
+    let terminal = Terminal::new(cli.global.json).with_log_format(cli.global.log);
+    if shows_token {
+        terminal
+            .note("other users of this machine can see the token in the process list; use ?jwt-file=FILE");
+    }
+    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            let diagnostic =
+                Diagnostic::new(error_code::UNAVAILABLE, format!("cannot start threads: {error}"));
+            return failure_code(terminal, &diagnostic);
+        }
+    };
+    let is_service = commands::is_daemon(&cli.command) && std::env::var_os("NOTIFY_SOCKET").is_some();
+    match runtime.block_on(commands::run(cli, terminal)) {
+        Ok(exit) => exit_code(exit),
+        Err(diagnostic) if is_service => {
+            terminal.error(&diagnostic);
+            ExitCode::from(Exit::service_failure(&diagnostic))
+        }
+        Err(diagnostic) => failure_code(terminal, &diagnostic),
+    }
+}
+
+/// Returns the exit code. If output could not be written, this is a failure.
+fn exit_code(exit: Exit) -> ExitCode {
+    ExitCode::from(if terminal::output_failed() { Exit::failure(error_code::FILE) } else { exit.number() })
+}
+
+fn failure_code(terminal: Terminal, diagnostic: &Diagnostic) -> ExitCode {
+    terminal.error(diagnostic);
+    ExitCode::from(Exit::failure(diagnostic.code))
+}
