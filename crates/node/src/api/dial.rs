@@ -21,14 +21,12 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
-use tonic::transport::{Channel, Endpoint, Uri};
-use tower::util::BoxService;
-use tower::{BoxError, service_fn};
+use tonic::transport::{Channel, Endpoint};
+use tower::service_fn;
 
 use super::error::{Cause, Tried};
 use crate::clock::duration;
 use crate::connect::{TCP_CONNECT_TIMEOUT, connect, first_of, tune};
-use crate::http1;
 use crate::metrics::{Metrics, Side};
 use crate::task::Executor;
 
@@ -304,26 +302,14 @@ where
     IO: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let only = Arc::new(Mutex::new(Some(io)));
-    let connector = connector(move || {
+    let connector = service_fn(move |_| {
         let io = only.lock().take();
-        async move { io.ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the connection ended")) }
+        async move {
+            io.map(TokioIo::new)
+                .ok_or_else(|| io::Error::new(io::ErrorKind::NotConnected, "the connection ended"))
+        }
     });
     endpoint().connect_with_connector(connector).await
-}
-
-/// Opens the connections of a gRPC channel. It is one type, so that tonic's channel is compiled once.
-type Connector = BoxService<Uri, TokioIo<Box<dyn http1::Connection>>, BoxError>;
-
-pub(super) fn connector<F, IO, E>(connect: impl Fn() -> F + Send + 'static) -> Connector
-where
-    F: Future<Output = Result<IO, E>> + Send + 'static,
-    IO: http1::Connection,
-    E: Into<BoxError>,
-{
-    BoxService::new(service_fn(move |_| {
-        let connecting = connect();
-        async move { Ok(TokioIo::new(Box::new(connecting.await.map_err(Into::into)?) as _)) }
-    }))
 }
 
 fn endpoint() -> Endpoint {

@@ -8,10 +8,12 @@ use std::time::Duration;
 
 use certus_pki::{AcceptPolicy, IdPattern, Issuers, Role, SpiffeId};
 use certus_tls::{Client, ClientOptions, Credentials, PinnedPeerKeys};
+use hyper_util::rt::TokioIo;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
+use tower::service_fn;
 
-use super::dial::{ALPN, connect_manager, connector, queue_less};
+use super::dial::{ALPN, connect_manager, queue_less};
 use crate::metrics::{Metrics, Side};
 
 /// The manager that must answer.
@@ -74,7 +76,7 @@ fn channel(
         .keep_alive_while_idle(true)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
-        .connect_with_connector_lazy(connector(move || {
+        .connect_with_connector_lazy(service_fn(move |_| {
             let (client, metrics, address) = (client.clone(), metrics.clone(), address.clone());
             let peer = peer.clone();
             async move {
@@ -90,7 +92,7 @@ fn channel(
                     // the first identity stays.
                     let _ = peer.set(identity);
                 }
-                Ok::<_, NotConnected>(tls)
+                Ok::<_, NotConnected>(TokioIo::new(tls))
             }
         }))
 }
