@@ -2,8 +2,8 @@
 //!
 //! It makes no decisions about certificates; the other crates do. To embed Certus, use `certus-node`.
 //!
-//! This is a library only for the sake of the build. LLVM needs less time for a library than for the same code
-//! in a binary, and Cargo starts it while it still compiles `server`.
+//! The code is in a library to shorten the build. LLVM compiles a library faster than a binary, and Cargo can
+//! start it before `server` is finished.
 
 mod args;
 mod client;

@@ -55,7 +55,7 @@ pub(crate) fn upgraded<T: Connection>(upgraded: Upgraded) -> Option<T> {
 pub struct Server {
     /// Answers each request.
     pub router: Router,
-    /// hyper's settings. They have no time limit for headers: callers limit the life of the connection.
+    /// hyper's settings. They set no time limit, so a server on a public port must limit the connection's life.
     pub options: Builder,
     /// Added to each request.
     pub extensions: Extensions,

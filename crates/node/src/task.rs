@@ -1,8 +1,7 @@
-//! Tasks with boxed futures: less code to compile, for one allocation a task or a call. Internal to `node`,
-//! `server` and the program.
+//! Spawns and joins boxed futures. Internal to `node`, `server` and the program.
 //!
-//! tokio's code for a task is compiled again for each type of future and of result: 13,000 instructions. Here it
-//! is compiled once.
+//! The compiler generates tokio's task code again for each type of future and of result. These functions box
+//! both, so that it generates the code once. Each box costs one allocation.
 
 use std::any::Any;
 use std::marker::PhantomData;

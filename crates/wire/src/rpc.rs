@@ -1,7 +1,7 @@
 //! gRPC calls: what the generated clients and servers share.
 //!
-//! tonic's code is compiled again for each pair of message types: 7,000 instructions for a call, at each of
-//! its ends. So tonic carries only bytes here, and the generated code encodes and decodes the messages.
+//! The compiler generates tonic's code again for each pair of message types. To avoid that, tonic sends and
+//! receives only bytes here. The generated code encodes and decodes the messages.
 
 mod client;
 mod codec;

@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 
 use super::codec::{Encoded, Incoming, decode};
 
-/// What carries calls to a server, such as tonic's `Channel`.
+/// An HTTP service that sends gRPC requests to a server, such as tonic's `Channel`.
 pub trait Transport:
     GrpcService<
         Body,
