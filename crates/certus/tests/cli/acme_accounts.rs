@@ -32,7 +32,7 @@ fn an_account_is_bound_to_one_that_exists() {
         let (node, _) = start(&world, "refused", Some("a.yaml"));
         until(expected, || node.log().contains(expected), || node.log() + &pebble_log(&world));
         let hint = if id.is_some() { "compare `eab_id`" } else { "set `eab_id`" };
-        assert!(node.log().contains(hint), "{}", node.log());
+        node.wait_for_log(hint);
         assert_eq!(node.end(), 0);
     }
     write(key);

@@ -113,7 +113,7 @@ fn a_program_that_hangs_or_fails_is_reported_and_called_again() {
     config(&program(&world, "sleep 600 &\necho $! > child\nwait"));
     let (node, _) = start(&world, "node", Some("hook.yaml"));
     until("it is ended", || state(&world, "node")["failures"] == 1, || node.log() + &pebble_log(&world));
-    assert!(node.log().contains("it did not end within 1 s"), "{}", node.log());
+    node.wait_for_log("it did not end within 1 s");
     let child = std::fs::read_to_string(world.path("child")).unwrap();
     let runs =
         || std::fs::read(format!("/proc/{}/cmdline", child.trim())).is_ok_and(|words| !words.is_empty());

@@ -68,7 +68,7 @@ fn a_reload_applies_a_valid_configuration_and_reports_the_rest() {
     assert!(listens(first));
     let says = |words: &'static str| {
         agent.signal(Signal::HUP);
-        until(words, || agent.log().contains(words), || agent.log());
+        agent.wait_for_log(words);
     };
     world.write("a.yaml", "listeners: [");
     says("keeping the old one");
@@ -87,7 +87,7 @@ fn a_reload_applies_a_valid_configuration_and_reports_the_rest() {
     assert!(!agent.log().contains("keeping the old values"));
     world.write("a.yaml", &format!("data_dir: elsewhere\n{}", listener(second)));
     says("keeping the old values");
-    assert!(agent.log().contains("data_dir"), "{}", agent.log());
+    agent.wait_for_log("data_dir");
     assert_eq!(agent.end(), 0);
 }
 
@@ -136,12 +136,13 @@ fn an_agents_own_certificates_are_reloaded_and_shadowed() {
 
     world.write("a.yaml", &read("new.yaml"));
     one.signal(Signal::HUP);
-    until("the new roots are in force", || one.log().contains("was reloaded"), || one.log());
+    one.wait_for_log("was reloaded");
     assert!(!answers(&mut live), "{}", one.log());
-    assert!(!is_reached(here) && one.log().contains("cut a live connection"), "{}", one.log());
+    assert!(!is_reached(here), "{}", one.log());
+    one.wait_for_log("cut a live connection");
     let said = world.run(&["node", "failures", "--data-dir", "b"]).ok().stdout;
     assert!(said.contains("\n      hint        "), "{said}");
-    assert!(two.log().contains(" hint="), "{}", two.log());
+    two.wait_for_log(" hint=");
     assert_eq!((one.end(), two.end()), (0, 0));
 }
 

@@ -72,7 +72,7 @@ fn a_token_opens_a_service_over_every_transport_that_can_carry_one() {
         );
         token(&world, "reports.jwt", &["--subject", "reports", "--audience", "db"]);
         // The log says which token it was, without the token.
-        assert!(server.log().contains("reason token_audience; iss login; sub reports; kid "), "{}", both());
+        server.wait_for_log("reason token_audience; iss login; sub reports; kid ");
         until("the service is reached", || is_reached(here), both);
         // Another subject is known, but not allowed.
         token(&world, "reports.jwt", &["--subject", "web", "--audience", "db"]);
@@ -97,7 +97,7 @@ fn a_connection_ends_with_its_token_and_keys_can_be_replaced() {
     let mut open = crate::harness::open(here);
     assert!(crate::harness::answers(&mut open));
     until("the connection ends", || !crate::harness::answers(&mut open), both);
-    assert!(server.log().contains("the bearer token expired"), "{}", server.log());
+    server.wait_for_log("the bearer token expired");
 
     // A new key signs, the old one is gone.
     world.run(&["key", "new", "--out", "login.key", "--force"]).ok();

@@ -226,6 +226,12 @@ impl Daemon {
         until("the daemon is ready", is_ready, || self.log());
     }
 
+    /// Waits until the log contains `text`. A daemon may log an event after others have seen its effect.
+    #[track_caller]
+    pub(crate) fn wait_for_log(&self, text: &str) {
+        until(&format!("a log line with {text:?}"), || self.log().contains(text), || self.log());
+    }
+
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.log_path()).unwrap()
     }

@@ -124,7 +124,7 @@ fn a_locked_manager_serves_nothing_until_it_is_unlocked() {
     let said = unlock(&world, &key);
     assert!(said.stdout.contains("is ready"), "{}", said.stdout);
     world.run(&["cluster", "status"]).ok();
-    until("the worker renewed", || worker.log().contains("renewed"), || worker.log());
+    worker.wait_for_log("renewed");
     assert!(unlock(&world, &key).stdout.contains("was not locked"));
 
     // Now the locked key is known, and it was not in any file.
@@ -136,7 +136,7 @@ fn a_locked_manager_serves_nothing_until_it_is_unlocked() {
     assert_eq!(holding(&at_rest, PLAIN), Vec::<PathBuf>::new(), "the manager's own key is locked too");
     assert_eq!(holding(&contents(&world.path("m1")), PLAIN).len(), 2);
     assert!(!world.everything_said().contains(&key));
-    assert!(manager.log().contains("autolock was changed at the admin socket"), "{}", manager.log());
+    manager.wait_for_log("autolock was changed at the admin socket");
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn issuing_continues_while_the_root_is_offline_and_an_alert_comes_in_time() {
     let before = worker.log().matches("renewed").count();
     let renewed = || worker.log().matches("renewed").count() > before;
     until("the worker renews under it", renewed, || worker.log());
-    until("the alert is in the log", || manager.log().contains("CT-4124"), || manager.log());
+    manager.wait_for_log("CT-4124");
     assert!(status()["root_alert"].as_str().unwrap().contains("expires soon"));
     let words = world.run(&["cluster", "status"]).ok().stdout;
     assert!(words.contains("offline; issuing is possible until"), "{words}");

@@ -193,7 +193,7 @@ fn after_a_removal_as_compromised_only_operators_admit_pods() {
     until("the requests are refused", is_refused, || logs(&[&first, &third], &api));
     fs::remove_dir_all(world.path("certus-1")).unwrap();
     let second = pods[1].start(&world, &api);
-    until("the new pod waits", || second.log().contains("waits for a token"), || second.log());
+    second.wait_for_log("waits for a token");
     for name in requests {
         assert_eq!(api.value("certus-join", &format!("token.{name}")), None);
     }
@@ -220,7 +220,7 @@ fn a_cluster_that_is_not_the_first_is_deleted() {
     api.overtake("founding", Data::from([("note".to_owned(), "of a user".to_owned())]));
     let daemon = pod.start(&world, &api);
     until("it is ready", || pod.is_ready(), || logs(&[&daemon], &api));
-    assert!(daemon.log().contains("the Secret was changed meanwhile"), "{}", daemon.log());
+    daemon.wait_for_log("the Secret was changed meanwhile");
 
     // A second process with the name of this pod, whose Secret names the first cluster at the last moment.
     let (other_world, twin) = (World::new(), Pod::new(0));
@@ -231,7 +231,7 @@ fn a_cluster_that_is_not_the_first_is_deleted() {
     let second = twin.start(&other_world, &other);
     let asks = || other.value("certus-join", "request.certus-0").is_some();
     until("it asks for a token", asks, || logs(&[&second], &other));
-    assert!(second.log().contains("another process has created the cluster first"), "{}", second.log());
+    second.wait_for_log("another process has created the cluster first");
     assert!(!twin.has_manager(&other_world));
     assert_eq!(answer(twin.health, "/health").0, 200);
     assert_eq!(answer(twin.health, "/ready"), (503, "not ready\n".to_owned()));

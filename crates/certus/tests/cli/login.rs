@@ -167,11 +167,11 @@ fn an_asker_waits_for_its_manager_to_restart() {
     let manager = world.manager();
     let (ann, ..) = login(&world, "ann", &login_url(&world));
     assert_eq!(manager.end(), 0);
-    until("it says that nobody answers", || ann.log().contains("no manager answers"), || ann.log());
+    ann.wait_for_log("no manager answers");
     let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
     manager.ready(&world.path("m1"));
     until("it shows another code", || ann.log().matches("certus approve").count() == 2, || ann.log());
-    assert!(ann.log().contains("its manager was restarted"), "{}", ann.log());
+    ann.wait_for_log("its manager was restarted");
     world.run(&["approve", "ann", "--yes"]).ok();
     assert_eq!((ann.ended(), manager.end()), (0, 0));
 }

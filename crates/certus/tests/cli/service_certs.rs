@@ -105,7 +105,7 @@ fn the_port_for_acme_clients_opens_when_it_is_free() {
     let warning = "goes on without its port for ACME clients";
     assert!(ask(&world.path("m1"), "/ready").contains(warning));
     drop(other);
-    until("the port is open", || manager.log().contains("for ACME clients is open"), || manager.log());
+    manager.wait_for_log("for ACME clients is open");
     assert!(create().json()["directory"].as_str().unwrap().contains(&format!(":{port}/")));
     assert!(!ask(&world.path("m1"), "/ready").contains(warning));
     assert_eq!(manager.log().matches(warning).count(), 1, "{}", manager.log());

@@ -56,7 +56,7 @@ fn a_worker_that_slept_renews_by_itself_or_with_an_approval() {
     world.run(&["cluster", "set", "--recover-within", "never"]).ok();
     sleeps();
     approve(&world, &node, true);
-    assert!(node.log().contains("certus approve web-1"), "{}", node.log());
+    node.wait_for_log("certus approve web-1");
     until("it is back", || state(&world) == "ok", || node.log());
     assert_eq!((node.end(), manager.end()), (0, 0));
 }
@@ -211,7 +211,7 @@ fn a_copy_that_asks_for_approval_is_named() {
     until("the copy asks", || code_of("older_key").is_some(), || copy.log());
     let listed = world.run(&["approve"]).ok().stdout;
     assert!(listed.contains("an older key") && listed.contains("is a copy of it"), "{listed}");
-    assert!(manager.log().contains("a copy of this node, or an old backup, asks"), "{}", manager.log());
+    manager.wait_for_log("a copy of this node, or an old backup, asks");
     let refused = world.run(&["approve", "web-1", "--yes"]).failed(1, "CT-2106").stderr;
     assert!(refused.contains("a copy of it or an old backup"), "{refused}");
 

@@ -56,7 +56,7 @@ fn the_first_place_that_names_roots_counts() {
             true => until("the server is reached", || is_reached(here), || caller.log()),
             false => {
                 assert!(!is_reached(here));
-                until("the root is unknown", || caller.log().contains("CT-1101"), || caller.log());
+                caller.wait_for_log("CT-1101");
             }
         }
         assert_eq!(caller.end(), 0);

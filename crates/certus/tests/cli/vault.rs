@@ -175,8 +175,8 @@ fn a_certificate_of_the_pki_engine_is_renewed_and_survives_a_sealed_server() {
     assert_eq!(long.end(), 0);
     let (long, _) = start(&world, "long", Some("long.yaml"));
     assert!(is_reached(its), "{}", long.log());
-    until("the failure is reported", || short.log().contains("unseal the server"), || short.log());
-    assert!(short.log().contains("the last good ones stay in force"), "{}", short.log());
+    short.wait_for_log("unseal the server");
+    short.wait_for_log("the last good ones stay in force");
     // Also after the certificate has ended.
     until("it has ended", || !is_reached(here), || short.log());
     let last = serial(&world, there);
@@ -243,7 +243,7 @@ fn a_secret_of_the_kv_engine_stays_in_force_when_it_is_deleted() {
 
     bao.run(&["kv", "delete", "secret/tls"]);
     node.signal(Signal::HUP);
-    until("the failure is reported", || node.log().contains("the secret was deleted"), || node.log());
+    node.wait_for_log("the secret was deleted");
     assert_eq!(serial(&world, there), last);
     assert!(is_reached(here), "{}", node.log());
     assert_eq!(node.end(), 0);

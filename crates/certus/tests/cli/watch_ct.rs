@@ -81,19 +81,19 @@ fn a_new_certificate_of_somebody_else_raises_an_alarm() {
     // The service has enough of it, and the node is started again: what is left is no news either.
     world.write("busy", "");
     let (node, _) = start(&world, "ct", Some("ct.yaml"));
-    until("the service refuses", || node.log().contains("was not searched"), || node.log());
-    assert!(node.log().contains("429 Too Many Requests"), "{}", node.log());
+    node.wait_for_log("was not searched");
+    node.wait_for_log("429 Too Many Requests");
     assert_eq!(node.end(), 0);
     std::fs::remove_file(world.path("busy")).unwrap();
     let (node, _) = start(&world, "ct", Some("ct.yaml"));
-    until("it watches", || node.log().contains("is watched from now on"), || node.log());
+    node.wait_for_log("is watched from now on");
     assert!(node.log().contains("foreign=3") && !node.log().contains(ALARM), "{}", node.log());
     assert_eq!(node.end(), 0);
 
     issuances.extend([issuance(6, "web.example.test", &ours), issuance(7, "login.example.test", "11")]);
     publish(&world, &issuances);
     let (node, _) = start(&world, "ct", Some("ct.yaml"));
-    until("the alarm sounds", || node.log().contains(ALARM), || node.log());
+    node.wait_for_log(ALARM);
     assert!(node.log().contains("login.example.test") && node.log().contains("CT-3123"), "{}", node.log());
     assert!(!node.log().contains("web.example.test"), "{}", node.log());
     assert_eq!(node.end(), 0);
@@ -121,8 +121,8 @@ fn certificates_that_the_node_got_itself_raise_no_alarm() {
 
     publish(&world, &[issuance(1, "own.example.test", own), issuance(2, "login.example.test", "11")]);
     let (node, _) = start(&world, "ct", Some("ct.yaml"));
-    until("the alarm sounds", || node.log().contains(ALARM), || node.log());
-    assert!(node.log().contains("login.example.test"), "{}", node.log());
+    node.wait_for_log(ALARM);
+    node.wait_for_log("login.example.test");
     assert!(!node.log().contains("own.example.test"), "{}", node.log());
     assert_eq!(node.end(), 0);
 }

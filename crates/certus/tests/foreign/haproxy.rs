@@ -1,6 +1,6 @@
 //! haproxy before and behind a listener, with the PROXY protocol in both directions.
 
-use crate::harness::{World, port, until};
+use crate::harness::{World, port};
 use crate::judge::Server;
 use crate::stage::{self, TLS, agent, run, server};
 use test_requirements::has_program;
@@ -51,7 +51,7 @@ fn the_client_address_passes_through_haproxy_in_both_directions() {
     // A direct client without the PROXY header.
     let (code, said) = curl(listen);
     assert!(code != 0 && !said.contains("reached"), "{code} {said}");
-    until("the refusal is noted", || node.log().contains("CT-3206"), || node.log());
+    node.wait_for_log("CT-3206");
     assert_eq!(curl(front).0, 0, "{}", node.log());
     assert_eq!(node.end(), 0);
 }

@@ -1,7 +1,7 @@
 //! nghttp2's clients on an HTTP/2 listener: requests other than CONNECT get an HTTP response, and load does
 //! not stop it.
 
-use crate::harness::{port, until};
+use crate::harness::port;
 use crate::stage::{self, TLS, agent, echo, run};
 use test_requirements::has_program;
 
@@ -25,7 +25,7 @@ fn nghttp_gets_the_allowed_method() {
     }
     let (_, said) = nghttp("");
     assert!(!said.contains(":status"), "{said}");
-    until("the refusal is noted", || node.log().contains("CT-1104"), || node.log());
+    node.wait_for_log("CT-1104");
     assert_eq!(node.end(), 0);
 }
 

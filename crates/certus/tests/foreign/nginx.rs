@@ -83,7 +83,7 @@ fn agents_connect_through_nginx_that_terminates_tls() {
     assert!(!is_reached(without), "{}", logs());
     assert!(!is_reached(wrong), "{}", logs());
     for code in ["CT-1121", "CT-1117"] {
-        assert!(caller.log().contains(code), "not {code}: {}", caller.log());
+        caller.wait_for_log(code);
     }
     drop(kept);
     assert_eq!((caller.end(), node.end()), (0, 0));
@@ -114,7 +114,7 @@ fn a_peer_connects_to_nginx_that_verifies_clients() {
     let mut kept = open(with);
     assert!(answers(&mut kept) && answers(&mut kept), "{}", caller.log());
     assert!(!is_reached(wrong), "{}", caller.log());
-    assert!(caller.log().contains("CT-1213"), "{}", caller.log());
+    caller.wait_for_log("CT-1213");
     drop(kept);
     assert_eq!(caller.end(), 0);
 }

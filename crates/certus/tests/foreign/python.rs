@@ -2,7 +2,7 @@
 
 use test_requirements::has_python_module;
 
-use crate::harness::{port, until};
+use crate::harness::port;
 use crate::stage::{self, TLS, agent, echo, issue, run};
 
 const WEBSOCKET: &str = include_str!("judges/websocket.py");
@@ -25,7 +25,7 @@ fn judged(transport: &str, script: &str, echoed: &str) {
     let (code, said) = judge("");
     // How the library reports the alert depends on the thread that reads it.
     assert!(code != 0 && !said.contains("echoed"), "{code} {said}\n{}", node.log());
-    until("the refusal is noted", || node.log().contains("CT-1104"), || node.log());
+    node.wait_for_log("CT-1104");
     let (code, said) = with("other.test");
     assert!(code != 0 && !said.contains("echoed"), "{code} {said}\n{}", node.log());
     assert_eq!(with("caller.test"), (0, echoed.to_owned()), "{}", node.log());

@@ -24,7 +24,7 @@ fn another_manager_takes_the_requests_of_one_that_was_killed() {
     let reason = format!("the manager at {address} does not answer any more");
     for asker in [&person, &machine] {
         until("it shows another code", || codes(asker.log()) == 2, || asker.log());
-        assert!(asker.log().contains(&reason), "{}", asker.log());
+        asker.wait_for_log(&reason);
     }
     group.leader();
     for id in ["ann", "web-1"] {

@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use crate::end::{renewals, serves_again, still_renews};
-use crate::harness::until;
 use crate::load::{Hands, Load};
 use crate::stage::Group;
 use crate::witness::renew_all;
@@ -48,7 +47,7 @@ fn i4_i5_no_call_fails_while_managers_join_leave_and_are_removed() {
     assert!(said.contains("removed") && said.contains("root"), "{said}");
     let log = {
         let daemon = group.take(&removed);
-        until("the removed manager is notified", || daemon.log().contains("removed"), || daemon.log());
+        daemon.wait_for_log("removed");
         let path = daemon.log_path().to_owned();
         assert_eq!(daemon.ended(), 1);
         std::fs::read_to_string(path).unwrap()

@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use crate::end::{renewals, serves_again, still_renews};
-use crate::harness::until;
 use crate::load::{Hands, Load};
 use crate::stage::Group;
 use crate::witness::renew_all;
@@ -52,7 +51,7 @@ fn i5_one_manager_that_is_left_of_three_is_brought_back_alone() {
     group.places.push(first);
     group.start_with(&lost[0], &[]);
     let old = group.daemon(&lost[0]);
-    until("the old one hears that it is none any more", || old.log().contains("removed"), || old.log());
+    old.wait_for_log("removed");
     assert_eq!(group.take(&lost[0]).ended(), 1);
     assert_eq!(group.listed().len(), 1);
     group.places.retain(|place| place.id == left);

@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::harness::{Daemon, until};
+use crate::harness::Daemon;
 use crate::stage::Group;
 
 /// Returns the manager to which `worker` connected last.
@@ -20,7 +20,7 @@ fn watches_at(group: &Group, worker: &str) -> Option<String> {
 fn worker_at(group: &Group, id: &str, manager: &str) -> Daemon {
     let mut worker = group.worker(id);
     loop {
-        until("it watches", || worker.log().contains("watching the managers"), || worker.log());
+        worker.wait_for_log("watching the managers");
         if watches_at(group, id).as_deref() == Some(manager) {
             return worker;
         }

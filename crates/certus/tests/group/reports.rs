@@ -125,14 +125,14 @@ fn a_refused_worker_reports_it_and_joins_again_with_a_token() {
     assert_eq!(worker.end(), 0);
     let start = ["worker", "start", "--data-dir", "web-1", "--token-file", "again"];
     let worker = group.world.daemon(&start);
-    until("it watches again", || worker.log().contains("watching the managers"), || worker.log());
+    worker.wait_for_log("watching the managers");
     assert_eq!(ready(&dir)["ready"], true, "{}", worker.log());
     until("it is listed as ok", || listed()["state"] == "ok", || format!("{:#}", listed()));
 
     // A used-up token in the command is not needed and does no harm.
     assert_eq!(worker.end(), 0);
     let worker = group.world.daemon(&start);
-    until("it watches again", || worker.log().contains("watching the managers"), || worker.log());
-    assert!(worker.log().contains("token not used: the managers accept"), "{}", worker.log());
+    worker.wait_for_log("watching the managers");
+    worker.wait_for_log("token not used: the managers accept");
     assert_eq!((worker.end(), manager.end()), (0, 0));
 }

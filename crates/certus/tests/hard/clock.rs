@@ -185,7 +185,7 @@ fn a_login_with_a_wrong_clock_learns_the_difference() {
     assert_eq!(json(&["approve"])["waiting"].as_array().unwrap().len(), 0);
     // With the right time it works.
     let asker = clocks.daemon(0, &login);
-    until("it asks", || asker.log().contains("certus approve"), || asker.log());
+    asker.wait_for_log("certus approve");
     clocks.world.run(&["approve", "ann", "--yes"]).ok();
     assert_eq!((asker.ended(), manager.end()), (0, 0));
 }
@@ -205,9 +205,9 @@ fn a_running_worker_reports_when_its_clock_becomes_wrong_and_right_again() {
     let dir = clocks.world.path("w1");
     worker.ready(&dir);
     // With a clock this wrong no new connection to a manager is possible; an open one continues.
-    until("it watches", || worker.log().contains("watching the managers"), || worker.log());
+    worker.wait_for_log("watching the managers");
     clocks.set("clock0", -2 * HOUR);
-    until("it says that its clock is off", || worker.log().contains("2 h behind"), || worker.log());
+    worker.wait_for_log("2 h behind");
     let line = worker.log().lines().find(|line| line.contains("2 h behind")).unwrap().to_owned();
     assert!(line.contains("CT-3301") && line.contains(&address), "{line}");
     assert!(line.contains("the manager's clock 20") && line.contains("this machine's 20"), "{line}");
@@ -218,7 +218,7 @@ fn a_running_worker_reports_when_its_clock_becomes_wrong_and_right_again() {
     until("it says that its clock is right", right, || worker.log());
     // The service was reachable all the time, and still is.
     clocks.world.run(&["cert", "rotate", "--node", "web-1"]).ok();
-    until("it renews", || worker.log().contains("renewed with a new key"), || worker.log());
+    worker.wait_for_log("renewed with a new key");
     assert_eq!(worker.end(), 0);
     assert_eq!(manager.end(), 0);
 }

@@ -134,7 +134,7 @@ fn i9_a_worker_on_a_full_disk_renews_in_the_room_that_it_kept() {
     until("room is kept", || here.dir.join("certs/worker-web-1/.reserve-3").exists(), || worker.log());
     here.disk.fill();
     here.rotate();
-    until("it renews", || worker.log().contains("renewed with a new key"), || worker.log());
+    worker.wait_for_log("renewed with a new key");
     assert_ne!(here.credentials(), before, "it is on the disk");
     assert!(!worker.log().contains("in memory only"), "{}", worker.log());
     // The revocation of another node is enforced.
@@ -144,7 +144,7 @@ fn i9_a_worker_on_a_full_disk_renews_in_the_room_that_it_kept() {
     let other = world.daemon(&[&other[..], &["--token-file", "other"]].concat());
     other.ready(&world.path("w2"));
     world.run(&["cert", "revoke", "web-2", "--wait"]).ok();
-    until("it is in force", || worker.log().contains("a change of trust is in force"), || worker.log());
+    worker.wait_for_log("a change of trust is in force");
     assert_eq!((worker.end(), here.manager.end()), (0, 0));
 }
 
@@ -183,7 +183,7 @@ fn i9_a_certificate_that_cannot_be_written_is_in_force_and_a_restart_is_not_lock
     for number in 1..=fills {
         fs::remove_file(here.world.path(&format!("disk/ballast-{number}"))).unwrap();
     }
-    until("it is written", || worker.log().contains("is stored now"), || worker.log());
+    worker.wait_for_log("is stored now");
     assert_eq!(number(&here.dir, "certus_certificate_unsaved"), Some(0.0));
     here.world.run(&["cert", "rotate", "--data-dir", "disk/w1"]).ok();
     assert_eq!((worker.end(), here.manager.end()), (0, 0));

@@ -8,7 +8,7 @@ use std::process::Command;
 use test_requirements::{is_root, skipped};
 
 use crate::disk::founded_on;
-use crate::harness::{Daemon, World, until};
+use crate::harness::{Daemon, World};
 use crate::process::{preloaded, succeeds};
 
 /// An ext4 file system in a file, whose faults can be triggered. Unmounted on drop.
@@ -190,7 +190,7 @@ fn i4_a_manager_whose_disk_does_not_keep_what_it_is_told_says_so_and_loses_nothi
 #[track_caller]
 fn goes_on(world: &World, worker: &Daemon, dir: &Path, system_says: &str) {
     world.run(&["cert", "rotate", "--node", "web-1"]).ok();
-    until("it is told", || worker.log().contains("in memory only"), || worker.log());
+    worker.wait_for_log("in memory only");
     let line = worker.log().lines().find(|line| line.contains("in memory only")).unwrap().to_owned();
     assert!(line.contains("CT-3302") && line.contains(system_says), "{line}");
     worker.ready(dir);
@@ -201,7 +201,7 @@ fn goes_on(world: &World, worker: &Daemon, dir: &Path, system_says: &str) {
     let other = world.daemon(&[&other[..], &["--token-file", "other"]].concat());
     other.ready(&world.path("w2"));
     world.run(&["cert", "revoke", "web-2", "--wait"]).ok();
-    until("it is in force", || worker.log().contains("a change of trust is in force"), || worker.log());
+    worker.wait_for_log("a change of trust is in force");
 }
 
 /// I9: a node continues with a read-only disk. After the repair and a restart it works as before.
@@ -225,7 +225,7 @@ fn i9_a_worker_whose_disk_turns_read_only_goes_on() {
     let worker = world.daemon(&start);
     worker.ready(&dir);
     world.run(&["cert", "rotate", "--node", "web-1"]).ok();
-    until("it renews", || worker.log().contains("renewed with a new key"), || worker.log());
+    worker.wait_for_log("renewed with a new key");
     assert_eq!(worker.end(), 0);
     assert_eq!(manager.end(), 0);
 }
@@ -244,7 +244,7 @@ fn i9_a_worker_whose_disk_does_not_keep_what_it_is_told_goes_on_and_writes_later
     fs::write(&unkept.broken, "").unwrap();
     goes_on(world, &worker, &dir, "Input/output error");
     fs::remove_file(&unkept.broken).unwrap();
-    until("it is written", || worker.log().contains("is stored now"), || worker.log());
+    worker.wait_for_log("is stored now");
     assert_eq!(worker.end(), 0);
     assert_eq!(manager.end(), 0);
 }

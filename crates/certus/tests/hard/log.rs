@@ -75,7 +75,13 @@ fn a_closed_log_reader_stops_no_process() {
 
 #[test]
 fn a_blocked_log_reader_blocks_no_process_and_lost_lines_are_counted() {
+    // The agent logs this before it is ready. A later line may be lost or not.
+    const FIRST_LINE: &str = "the node does nothing";
     let world = World::new();
+    let unblocked = world.daemon(&["agent", "start", "--data-dir", "a0"]);
+    unblocked.ready(&world.path("a0"));
+    assert!(unblocked.log().contains(FIRST_LINE), "{}", unblocked.log());
+
     let (mut reader, mut writer) = std::io::pipe().unwrap();
     writer.write_all(&[b'\n'; PIPE_BYTES]).unwrap();
     let mut agent = world.command(&["agent", "start", "--data-dir", "a1"]);
@@ -87,7 +93,7 @@ fn a_blocked_log_reader_blocks_no_process_and_lost_lines_are_counted() {
     let mut log = String::new();
     reader.read_to_string(&mut log).unwrap();
     assert!(log.contains("the node stopped") && log.contains("log lines were lost"), "{log}");
-    assert!(!log.contains("the agent runs"), "{log}");
+    assert!(!log.contains(FIRST_LINE), "{log}");
 }
 
 /// The capacity of a pipe (pipe(7)).

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use test_requirements::{is_root, skipped};
 
-use crate::harness::{Daemon, World, until};
+use crate::harness::{Daemon, World};
 use crate::process::succeeds;
 
 const MANAGER: &str = "10.77.0.1";
@@ -91,14 +91,14 @@ fn i9_a_cable_that_is_pulled_is_noticed_and_nothing_is_lost_when_it_is_back() {
     let (far, near) = (worker(1, "far"), worker(0, "near"));
 
     cable.pulled(true);
-    until("the worker notices", || far.log().contains("lost the connection to the managers"), || far.log());
+    far.wait_for_log("lost the connection to the managers");
     far.ready(&world.path("far"));
     // Changes reach the connected nodes at once, and the others when they are back.
     run(&["cert", "revoke", "near"]).ok();
     assert_eq!(near.ended(), 1, "it was told, and ends");
     assert!(!far.log().contains("a change of trust is in force"), "{}", far.log());
     cable.pulled(false);
-    until("it is told", || far.log().contains("a change of trust is in force"), || far.log());
+    far.wait_for_log("a change of trust is in force");
     let waited = run(&["cert", "revoke", "far", "--wait"]).ok();
     assert!(waited.stdout.contains("revoked"), "{}", waited.stdout);
     assert_eq!(far.ended(), 1);

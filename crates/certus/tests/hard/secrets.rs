@@ -70,7 +70,7 @@ fn i7_a_daemon_cannot_be_looked_into_by_its_own_user() {
     let seen = fs::metadata(format!("/proc/{}/environ", agent.pid().as_raw_nonzero())).unwrap();
     assert_eq!(seen.uid(), 0, "its memory and environment are readable for its user");
     assert_eq!(status(agent.pid(), "Uid:").split_whitespace().next(), Some("65534"));
-    assert!(agent.log().contains("memory is not locked"), "{}", agent.log());
+    agent.wait_for_log("memory is not locked");
     assert_eq!(agent.end(), 0);
 }
 

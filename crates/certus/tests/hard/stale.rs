@@ -80,7 +80,7 @@ fn i10_a_node_that_starts_again_refuses_whom_it_refused() {
     let failures = world.run(&["node", "failures", "--data-dir", "web-1", "--json"]).ok();
     assert!(failures.stdout.contains("1105"), "{}", failures.stdout);
     // Without a manager it goes on, and raises the alarm.
-    until("the alarm", || web_1.log().contains("continuing with the last known"), || web_1.log());
+    web_1.wait_for_log("continuing with the last known");
     web_1.ready(&world.path("web-1"));
 }
 

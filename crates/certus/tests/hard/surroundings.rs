@@ -130,12 +130,12 @@ fn a_first_start_waits_for_its_manager_but_not_after_a_permanent_error() {
     let second = ["manager", "join", "--manager", &address, "--token-file", "m2.token", "--data-dir", "m2"];
     let second = world.daemon(&[&second[..], &["--listen", &listen]].concat());
     for waiting in [&worker, &second] {
-        until("it waits", || waiting.log().contains("waiting for a manager"), || waiting.log());
-        assert!(waiting.log().contains(&address), "{}", waiting.log());
+        waiting.wait_for_log("waiting for a manager");
+        waiting.wait_for_log(&address);
     }
     // A signal stops it.
     let ended = started(&join("web-3", "token"));
-    until("it waits", || ended.log().contains("waiting for a manager"), || ended.log());
+    ended.wait_for_log("waiting for a manager");
     assert_eq!(ended.end_by(Signal::INT), 0);
     // The time limit is over: it fails as without waiting.
     let mut short = join("web-2", "another").to_vec();

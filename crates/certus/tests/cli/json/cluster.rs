@@ -253,7 +253,7 @@ pub(super) fn operators(book: &Book) {
     let ask = |heading: &str, words: &[&str]| book.holds(heading, &json(&world, words));
     let url = json(&world, &["cluster", "status"])["login_url"].as_str().unwrap().to_owned();
     let asker = world.daemon(&["--home", "ann", "login", &url, "--id", "ann", "--json"]);
-    until("a code is shown", || asker.log().contains("certus approve"), || asker.log());
+    asker.wait_for_log("certus approve");
     ask("certus approve", &["approve"]);
     ask("certus approve CODE", &["approve", "ann", "--yes"]);
     let out = asker.out_at_end();

@@ -138,7 +138,7 @@ fn an_answer_that_is_not_written_costs_one_certificate_and_holds_up_nobody() {
     signing.api.certificates.objects().refusals = vec![500, 409, 403];
     signing.request("web-0", json!({}));
     assert_eq!(signing.answer("web-0")["conditions"][0]["type"], "Issued");
-    assert!(signing.manager.log().contains("`sign` for the signer"), "{}", signing.manager.log());
+    signing.manager.wait_for_log("`sign` for the signer");
 
     signing.api.certificates.objects().refusals = vec![422];
     signing.request("web-1", json!({}));

@@ -9,7 +9,7 @@ use std::process::Command;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
 use super::{Callers, Pair};
-use crate::harness::{DEADLINE, answers, open, until};
+use crate::harness::{DEADLINE, answers, open};
 
 /// Handles messages with `FDSTORE` like systemd.
 struct Manager {
@@ -99,7 +99,7 @@ fn no_client_is_refused_if_a_service_manager_stores_the_sockets() {
         next.signal(rustix::process::Signal::HUP);
         manager.hears("FDSTOREREMOVE=1");
         assert!(manager.stored.is_empty());
-        until("it is closed", || next.log().contains("was reloaded"), || next.log());
+        next.wait_for_log("was reloaded");
         assert_eq!((next.end(), dials.end()), (0, 0));
     }
 }

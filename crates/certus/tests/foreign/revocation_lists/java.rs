@@ -47,7 +47,7 @@ fn java_accepts_workers_by_lists_after_the_issuer_was_replaced() {
     let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
     manager.ready(&world.path("m1"));
     join(&world, "web-1");
-    until("a new issuer signs", || manager.log().contains("a new issuer signs"), || manager.log());
+    manager.wait_for_log("a new issuer signs");
     // The operator's certificate may have expired.
     world.run(&["cluster", "operator", "--data-dir", "m1"]).ok();
     join(&world, "web-2");
