@@ -43,8 +43,8 @@ impl Size {
             },
             Err(_) => Size {
                 nodes: 50,
-                lifetime: "15s",
-                lasts: Duration::from_secs(25),
+                lifetime: "24s",
+                lasts: Duration::from_secs(35),
                 away: Duration::from_secs(1),
                 there: Duration::from_secs(4),
             },

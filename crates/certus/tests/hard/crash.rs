@@ -16,6 +16,8 @@ use manager::Killable;
 
 /// How often the manager is killed, unless `CERTUS_KILLS` says another number.
 const KILLS: u64 = 20;
+/// The most kills that follow while too few calls have been answered.
+const EXTRA_KILLS: u64 = 200;
 /// The shortest and longest run of a manager after its first reply.
 const LIFE_MS: std::ops::Range<u64> = 10..160;
 /// The number of used-up tokens that are tried again at the end.
@@ -29,7 +31,12 @@ async fn i4_i5_i8_i10_nothing_that_was_answered_is_lost_when_the_manager_is_kill
     let mut chance = Chance(seed);
     let (mut manager, operator) = Killable::init().await;
     let mut witness = Witness::default();
-    for round in 0..kills {
+    // A busy machine handles few calls in 100 ms, and needs more rounds for as much load.
+    let had_load = |witness: &Witness| witness.joined() > 5 && witness.renewed() > 5;
+    for round in 0..kills + EXTRA_KILLS {
+        if round >= kills && had_load(&witness) {
+            break;
+        }
         manager.start().await;
         let load = Load::start(round, &operator, manager.address(), &mut witness).await;
         let life = Duration::from_millis(chance.between(LIFE_MS));
@@ -46,8 +53,7 @@ async fn i4_i5_i8_i10_nothing_that_was_answered_is_lost_when_the_manager_is_kill
     check_everything(&operator, &mut witness, manager.address()).await;
     manager.kill().await;
     println!("{witness}");
-    // The amount depends on the machine: a busy one handles few calls in 100 ms.
-    assert!(witness.joined() > 5 && witness.renewed() > 5, "the load was real: {witness}");
+    assert!(had_load(&witness), "too little load: {witness}");
 }
 
 /// Checks that the records of the last run are still there.
