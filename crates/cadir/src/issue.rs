@@ -113,15 +113,19 @@ impl CaDir {
                 _ => wanted.push((leaf, files)),
             }
         }
+        if wanted.is_empty() {
+            return Ok(Vec::new());
+        }
+        let issuing = self.issuing(signing, at)?;
         if wanted.len() > PER_CHANGE_MAX {
             // Errors are found before the first transaction.
-            wanted.iter().try_for_each(|(leaf, _)| self.check_leaf(signing, leaf, at, serial()))?;
+            wanted.iter().try_for_each(|(leaf, _)| issuing.check(leaf, serial()))?;
         }
         let mut made = Vec::with_capacity(wanted.len());
         for some in wanted.chunks(PER_CHANGE_MAX) {
             let mut transaction = Transaction::default();
             for (leaf, files) in some {
-                made.push(self.issue_one(&mut transaction, signing, leaf, files.clone(), at, serial())?);
+                made.push(self.issue_one(&mut transaction, &issuing, leaf, files.clone(), serial())?);
             }
             self.commit(transaction, at)?;
         }
@@ -138,7 +142,7 @@ impl CaDir {
         serial: Serial,
     ) -> Result<MadeLeaf, CaDirError> {
         // The transaction is not committed.
-        self.issue_one(&mut Transaction::default(), signing, leaf, None, at, serial)
+        self.issue_one(&mut Transaction::default(), &self.issuing(signing, at)?, leaf, None, serial)
     }
 
     /// Returns the certificate whose files a leaf would replace.
@@ -156,35 +160,26 @@ impl CaDir {
         at: UnixTime,
         serial: Serial,
     ) -> Result<(), CaDirError> {
-        self.check_constraints(signing, &leaf.names)?;
-        let plan = leaf.plan(Validity::starting(at, leaf.lifetime).capped(&signing.issuer));
-        // This uses an existing key, because generating one takes longer than everything else.
-        let signed = signing.issuer.sign_cert(&plan, signing.key.public_key(), serial, &signing.key);
-        signed.map(drop).map_err(|error| CaDirError::pki(&error))
+        self.issuing(signing, at)?.check(leaf, serial)
     }
 
-    /// Checks that every CA above the leaf permits its names. The issuer alone does not know the constraints of
-    /// the CAs above it.
-    fn check_constraints(&self, signing: &Signing, names: &Names) -> Result<(), CaDirError> {
+    /// Reads the root once for many leaves: that takes about as long as a signature.
+    fn issuing<'a>(&self, signing: &'a Signing, at: UnixTime) -> Result<Issuing<'a>, CaDirError> {
         let root = self.root().ok();
-        for ca in signing.chain.iter().chain(&root) {
-            let constraints = NameConstraints::of(ca).map_err(|error| CaDirError::pki(&error))?;
-            let outside = names.iter().find_map(|name| constraints.check(name).err());
-            outside.map_or(Ok(()), |outside| Err(CaDirError::pki(&IssueError::Outside(outside))))?;
-        }
-        Ok(())
+        let constraints: Result<_, _> = signing.chain.iter().chain(&root).map(NameConstraints::of).collect();
+        Ok(Issuing { signing, constraints: constraints.map_err(|error| CaDirError::pki(&error))?, at })
     }
 
     fn issue_one(
         &self,
         transaction: &mut Transaction,
-        signing: &Signing,
+        issuing: &Issuing<'_>,
         leaf: &NewLeaf,
         files: Option<(PathBuf, Option<PathBuf>)>,
-        at: UnixTime,
         serial: Serial,
     ) -> Result<MadeLeaf, CaDirError> {
-        self.check_constraints(signing, &leaf.names)?;
+        issuing.check_names(&leaf.names)?;
+        let Issuing { signing, at, .. } = *issuing;
         let asked = Validity::starting(at, leaf.lifetime);
         let validity = asked.capped(&signing.issuer);
         let plan = leaf.plan(validity);
@@ -276,6 +271,35 @@ impl CaDir {
     /// Returns a path as it is recorded: relative if it is in the directory.
     fn short(&self, path: &Path) -> String {
         path.strip_prefix(self.path()).unwrap_or(path).to_string_lossy().into_owned()
+    }
+}
+
+/// What the leaves of one call have in common.
+struct Issuing<'a> {
+    signing: &'a Signing,
+    /// The constraints of every CA above the leaves. The issuer alone knows only its own.
+    constraints: Vec<NameConstraints>,
+    at: UnixTime,
+}
+
+impl Issuing<'_> {
+    /// Signs a leaf and discards it.
+    fn check(&self, leaf: &NewLeaf, serial: Serial) -> Result<(), CaDirError> {
+        self.check_names(&leaf.names)?;
+        let Signing { issuer, key, .. } = self.signing;
+        let plan = leaf.plan(Validity::starting(self.at, leaf.lifetime).capped(issuer));
+        // This uses an existing key, because generating one takes longer than everything else.
+        let signed = issuer.sign_cert(&plan, key.public_key(), serial, key);
+        signed.map(drop).map_err(|error| CaDirError::pki(&error))
+    }
+
+    /// Checks that every CA above the leaf permits its names.
+    fn check_names(&self, names: &Names) -> Result<(), CaDirError> {
+        for constraints in &self.constraints {
+            let outside = names.iter().find_map(|name| constraints.check(name).err());
+            outside.map_or(Ok(()), |outside| Err(CaDirError::pki(&IssueError::Outside(outside))))?;
+        }
+        Ok(())
     }
 }
 
