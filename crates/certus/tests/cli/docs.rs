@@ -35,6 +35,18 @@ fn blocks(page: &str) -> Vec<Block> {
     found
 }
 
+/// Replaces each text, but not in a replacement: the free port 18080 contains the manual's port 8080.
+fn replace_all(text: &str, pairs: &[(String, String)]) -> String {
+    let Some(((old, new), others)) = pairs.split_first() else { return text.to_owned() };
+    text.split(old).map(|part| replace_all(part, others)).collect::<Vec<_>>().join(new)
+}
+
+#[test]
+fn a_free_port_that_contains_a_port_of_the_manual_stays_whole() {
+    let pairs = [("7443", "18080"), ("8080", "17443")].map(|(old, new)| (old.to_owned(), new.to_owned()));
+    assert_eq!(replace_all(":7443 :8080 :7443", &pairs), ":18080 :17443 :18080");
+}
+
 /// A user who follows the manual.
 struct Reader {
     world: World,
@@ -64,7 +76,7 @@ impl Reader {
     }
 
     fn here(&self, text: &str) -> String {
-        self.instead.iter().fold(text.to_owned(), |text, (said, here)| text.replace(said, here))
+        replace_all(text, &self.instead)
     }
 
     /// Returns a shell command with the state of the earlier lines.
