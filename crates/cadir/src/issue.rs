@@ -163,7 +163,7 @@ impl CaDir {
         self.issuing(signing, at)?.check(leaf, serial)
     }
 
-    /// Reads the root once for many leaves: that takes about as long as a signature.
+    /// Prepares a batch. It reads the root only once, because parsing it costs as much as a signature.
     fn issuing<'a>(&self, signing: &'a Signing, at: UnixTime) -> Result<Issuing<'a>, CaDirError> {
         let root = self.root().ok();
         let constraints: Result<_, _> = signing.chain.iter().chain(&root).map(NameConstraints::of).collect();
@@ -274,7 +274,7 @@ impl CaDir {
     }
 }
 
-/// What the leaves of one call have in common.
+/// The issuer, the name constraints and the time for a batch of leaf certificates.
 struct Issuing<'a> {
     signing: &'a Signing,
     /// The constraints of every CA above the leaves. The issuer alone knows only its own.
