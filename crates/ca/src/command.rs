@@ -3,6 +3,7 @@
 //! A command contains everything it needs: its proposer adds times, serials and signed certificates, so that
 //! every replica reaches the same decision (I2).
 
+mod life_cycle;
 mod requester;
 mod service;
 mod settings;
@@ -14,6 +15,7 @@ use certus_pki::{
 
 use crate::record::{AdoptedCert, Policy};
 
+pub use life_cycle::{BeginGeneration, LifeCycleCommand};
 pub use service::{
     AccountChange, CreateServiceToken, ProofOutcome, ServiceCommand, ServiceReply, ServiceRequest,
 };
@@ -172,16 +174,14 @@ pub enum Command {
         /// The requesting identity.
         by: SpiffeId,
     },
-    /// Begins a new generation after a restore from a backup, so that no epoch repeats (I5), and revokes
-    /// every token of the backup.
+    /// A restore, as earlier versions wrote it. See [`BeginGeneration`].
     Restore {
         /// When the backup was made.
         made_at: UnixTime,
         /// The restored manager.
         by: SpiffeId,
     },
-    /// Begins a new generation after one manager was made the only voter: the others may have committed
-    /// entries that it does not know.
+    /// A recovery, as earlier versions wrote it. See [`BeginGeneration`].
     Recover {
         /// The manager.
         by: SpiffeId,
@@ -220,6 +220,8 @@ pub enum Command {
     },
     /// Concerns services that are no nodes, and get their certificates over ACME.
     Service(ServiceCommand),
+    /// An event in the life of the cluster.
+    LifeCycle(LifeCycleCommand),
 }
 
 impl Command {
@@ -236,6 +238,7 @@ impl Command {
             Command::SetPolicy { .. } | Command::SetGrant { .. } => Some(Feature::ClusterPolicy),
             Command::SetPublicUrl { .. } => Some(Feature::PublicUrl),
             Command::Service(command) => Some(command.feature()),
+            Command::LifeCycle(command) => command.feature(),
             // These two enable features: the first is only proposed if every manager supports features, and
             // the second only after it.
             Command::UseFeature { .. } | Command::RegisterManagerWithFeatures { .. } => None,

@@ -24,7 +24,7 @@ use certus_pki::{Certificate, UnixTime};
 
 pub(crate) use change_set::ChangeSet;
 
-use crate::command::{Command, Reply, Target};
+use crate::command::{Command, LifeCycleCommand, Reply, Target};
 use crate::plan::{Abort, initialised_cluster, separate_refusal};
 use crate::record::Event;
 use crate::refusal::Refusal;
@@ -162,8 +162,9 @@ fn carried_out(
         Command::SetPolicy { policy, by } => policy::set(&mut draft, *policy, by)?,
         Command::SetPublicUrl { url, by } => policy::set_public_url(&mut draft, url.as_ref(), by)?,
         Command::SetGrant { node, grant, by } => policy::set_grant(&mut draft, node, *grant, by)?,
-        Command::Restore { made_at, by } => restore::restore(&mut draft, *made_at, by)?,
-        Command::Recover { by } => restore::recover(&mut draft, by)?,
+        Command::Restore { made_at, by } => restore::begin_next(&mut draft, Some(*made_at), by)?,
+        Command::Recover { by } => restore::begin_next(&mut draft, None, by)?,
+        Command::LifeCycle(LifeCycleCommand::BeginGeneration(begin)) => restore::begin(&mut draft, begin)?,
         Command::Resume { by } => resume::resume(&mut draft, by)?,
         Command::RevokeUnrecorded { cert, reason, by } => {
             restore::revoke_unrecorded(&mut draft, cert, *reason, by)?
@@ -222,7 +223,11 @@ fn refused(
         Command::SetPolicy { policy, .. } => policy::changed(*policy),
         Command::SetPublicUrl { url, .. } => Event::PublicUrlChanged { url: url.clone() },
         Command::SetGrant { node, grant, .. } => Event::GrantChanged { node: node.clone(), grant: *grant },
-        Command::Restore { .. } | Command::Recover { .. } => restore::refused(view, command)?,
+        Command::Restore { made_at, .. } => restore::refused(view, Some(*made_at))?,
+        Command::Recover { .. } => restore::refused(view, None)?,
+        Command::LifeCycle(LifeCycleCommand::BeginGeneration(begin)) => {
+            restore::refused(view, begin.backup_made_at)?
+        }
         Command::Resume { .. } => {
             let from = crate::read::epoch(view)?;
             Event::Resumed { from, to: from }

@@ -7,6 +7,7 @@
 mod audit;
 mod codec;
 mod commands;
+mod life_cycle;
 mod records;
 mod services;
 

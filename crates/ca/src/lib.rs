@@ -23,9 +23,10 @@ mod tables;
 mod tests;
 
 pub use command::{
-    AccountChange, AdoptCa, Command, CreateServiceToken, CreateToken, Genesis, IssueDecision, Issued,
-    JoinRequest, ProofOutcome, RegisterManager, RenewRequest, Reply, RotateRoot, ServiceCommand,
-    ServiceReply, ServiceRequest, Settings, Target, UnrecordedCert, check_settings,
+    AccountChange, AdoptCa, BeginGeneration, Command, CreateServiceToken, CreateToken, Genesis,
+    IssueDecision, Issued, JoinRequest, LifeCycleCommand, ProofOutcome, RegisterManager, RenewRequest, Reply,
+    RotateRoot, ServiceCommand, ServiceReply, ServiceRequest, Settings, Target, UnrecordedCert,
+    check_settings,
 };
 pub use decide::{Decision, Write, apply, apply_from, decide};
 pub use plan::{ServiceDecision, open_service_account, plan_join, plan_renew, plan_service, plan_token};

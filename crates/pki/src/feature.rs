@@ -32,11 +32,14 @@ pub enum Feature {
     DistinctIssuers,
     /// The log records certificates that kubelet requested for a pod.
     PodCertificates,
+    /// An event is one decision for all kinds of holders and credentials. The issuers of a removed manager retire,
+    /// tokens have terms, and the cluster's settings can be changed.
+    LifeCycle,
 }
 
 impl Feature {
     /// All features of this version.
-    pub const ALL: [Feature; 10] = [
+    pub const ALL: [Feature; 11] = [
         Feature::Holders,
         Feature::Resume,
         Feature::RootRotation,
@@ -47,6 +50,7 @@ impl Feature {
         Feature::PublicUrl,
         Feature::DistinctIssuers,
         Feature::PodCertificates,
+        Feature::LifeCycle,
     ];
 
     /// Returns the name.
@@ -62,6 +66,7 @@ impl Feature {
             Feature::PublicUrl => "public-url",
             Feature::DistinctIssuers => "distinct-issuers",
             Feature::PodCertificates => "pod-certificates",
+            Feature::LifeCycle => "life-cycle",
         }
     }
 }

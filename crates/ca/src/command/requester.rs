@@ -38,6 +38,7 @@ impl Command {
             | Command::Resume { by }
             | Command::RevokeUnrecorded { by, .. } => Some(by),
             Command::Service(command) => Some(command.by()),
+            Command::LifeCycle(command) => Some(command.by()),
         }
     }
 }

@@ -22,19 +22,28 @@ pub(super) fn use_feature(
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
     draft.require_manager(by)?;
-    let mut names = read::features(draft.view)?;
-    if !names.iter().any(|known| known == feature) {
+    if !read::features(draft.view)?.iter().any(|known| known == feature) {
         let all = read::managers(draft.view)?;
         let mut present = all.into_iter().filter(|manager| manager.removed_at.is_none());
         if let Some(unasked) = present.find(|manager| !members.contains(&manager.member)) {
             return Err(Refusal::FeatureUnknown { node: unasked.node, feature: feature.to_owned() }.into());
         }
-        names.push(feature.to_owned());
-        names.sort_unstable();
-        draft.put(Table::Meta, META_FEATURES.to_vec(), &FeaturesInUse { names });
+        take_into_use(draft, feature)?;
         draft.audit(Some(by.clone()), Event::FeatureUsed { feature: feature.to_owned() }, None);
     }
     Ok(Reply::FeatureUsed { feature: feature.to_owned() })
+}
+
+/// Records that a feature is in use, unless it is already.
+pub(super) fn take_into_use(draft: &mut ChangeSet<'_>, feature: &str) -> Result<(), Abort> {
+    let mut names = read::features(draft.view)?;
+    if names.iter().any(|known| known == feature) {
+        return Ok(());
+    }
+    names.push(feature.to_owned());
+    names.sort_unstable();
+    draft.put(Table::Meta, META_FEATURES.to_vec(), &FeaturesInUse { names });
+    Ok(())
 }
 
 /// Refuses a new manager that does not support a feature in use.

@@ -3,11 +3,11 @@
 
 use std::ops::Bound;
 
-use certus_pki::{Epoch, Reason, SpiffeId, UnixTime};
+use certus_pki::{Epoch, Feature, Reason, SpiffeId, UnixTime};
 
 use super::revoke::revoke_with_certs;
-use super::{ChangeSet, service};
-use crate::command::{Command, Reply, UnrecordedCert};
+use super::{ChangeSet, feature, service};
+use crate::command::{BeginGeneration, Reply, UnrecordedCert};
 use crate::limits::CHUNK;
 use crate::plan::Abort;
 use crate::read;
@@ -16,32 +16,52 @@ use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{Counters, META_COUNTERS, decode, key, walk};
 
-pub(super) fn restore(draft: &mut ChangeSet<'_>, made_at: UnixTime, by: &SpiffeId) -> Result<Reply, Abort> {
+pub(super) fn begin(draft: &mut ChangeSet<'_>, begin: &BeginGeneration) -> Result<Reply, Abort> {
+    let current = draft.cluster.epoch.generation;
+    let by_time = u64::try_from(draft.at.secs()).unwrap_or(0).max(current.saturating_add(1));
+    let generation = begin.generation.unwrap_or(by_time);
+    if generation <= current {
+        return Err(Refusal::out_of_bounds("generation", format!("more than {current}"), generation).into());
+    }
+    feature::take_into_use(draft, Feature::LifeCycle.name())?;
+    enter(draft, generation, begin.backup_made_at, &begin.by)
+}
+
+/// The decision of earlier versions, for their logs. Their generation repeats if an older backup is restored.
+pub(super) fn begin_next(
+    draft: &mut ChangeSet<'_>,
+    backup_made_at: Option<UnixTime>,
+    by: &SpiffeId,
+) -> Result<Reply, Abort> {
+    enter(draft, draft.cluster.epoch.generation + 1, backup_made_at, by)
+}
+
+fn enter(
+    draft: &mut ChangeSet<'_>,
+    generation: u64,
+    backup_made_at: Option<UnixTime>,
+    by: &SpiffeId,
+) -> Result<Reply, Abort> {
     draft.require_manager(by)?;
     let from = draft.cluster.epoch;
+    remove_other_managers(draft, by)?;
+    let to = begin_generation(draft, generation)?;
+    let Some(made_at) = backup_made_at else {
+        draft.audit(Some(by.clone()), Event::Recovered { from, to }, None);
+        return Ok(Reply::Recovered { epoch: to });
+    };
     let tokens = revoke_all_tokens(draft)?;
     service::close_tokens(draft)?;
-    remove_other_managers(draft, by)?;
-    let to = begin_generation(draft)?;
     draft.audit(Some(by.clone()), Event::Restored { made_at, from, to, tokens }, None);
     Ok(Reply::Restored { epoch: to, tokens })
 }
 
-pub(super) fn recover(draft: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<Reply, Abort> {
-    draft.require_manager(by)?;
-    let from = draft.cluster.epoch;
-    remove_other_managers(draft, by)?;
-    let to = begin_generation(draft)?;
-    draft.audit(Some(by.clone()), Event::Recovered { from, to }, None);
-    Ok(Reply::Recovered { epoch: to })
-}
-
 /// The audit event of a refused command.
-pub(super) fn refused(view: &dyn View, command: &Command) -> Result<Event, StoreError> {
+pub(super) fn refused(view: &dyn View, backup_made_at: Option<UnixTime>) -> Result<Event, StoreError> {
     let from = read::epoch(view)?;
-    Ok(match command {
-        Command::Restore { made_at, .. } => Event::Restored { made_at: *made_at, from, to: from, tokens: 0 },
-        _ => Event::Recovered { from, to: from },
+    Ok(match backup_made_at {
+        Some(made_at) => Event::Restored { made_at, from, to: from, tokens: 0 },
+        None => Event::Recovered { from, to: from },
     })
 }
 
@@ -67,9 +87,8 @@ pub(super) fn delete_changes(draft: &mut ChangeSet<'_>) -> Result<(), Abort> {
     Ok(())
 }
 
-/// Begins the next generation.
-fn begin_generation(draft: &mut ChangeSet<'_>) -> Result<Epoch, Abort> {
-    let epoch = Epoch { generation: draft.cluster.epoch.generation + 1, revision: unused_revision(draft) };
+fn begin_generation(draft: &mut ChangeSet<'_>, generation: u64) -> Result<Epoch, Abort> {
+    let epoch = Epoch { generation, revision: unused_revision(draft) };
     // Changes are never sent across generations.
     delete_changes(draft)?;
     draft.cluster.epoch = epoch;

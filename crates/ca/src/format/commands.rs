@@ -38,6 +38,7 @@ persist_enum!(Command, "command" {
     60 = UseFeature { feature, members, by };
     61 = RegisterManagerWithFeatures { registration, features };
     80 = Service(command);
+    90 = LifeCycle(command);
 });
 
 persist_struct! {

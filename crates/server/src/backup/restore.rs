@@ -316,7 +316,11 @@ async fn begin(
     let state_error = BackupError::StateError;
     // Read before the restore, which removes them.
     let other_managers = other_managers(state, by)?;
-    let restore = Command::Restore { made_at, by: by.clone() };
+    let restore = Command::from(certus_ca::BeginGeneration {
+        backup_made_at: Some(made_at),
+        generation: None,
+        by: by.clone(),
+    });
     let Reply::Restored { epoch, tokens } = state.propose(&restore).await.map_err(state_error)? else {
         return Err(state_error(StateError::Mismatched { request: "restore" }));
     };

@@ -115,7 +115,11 @@ pub fn preview(data_dir: &Path) -> Result<RecoveryPreview, RecoverError> {
 pub async fn recover(data_dir: &Path, clock: Clock) -> Result<Recovered, RecoverError> {
     let stopped = Stopped::open(data_dir)?;
     let preview = stopped.preview()?;
-    let command = Command::Recover { by: preview.manager.clone() };
+    let command = Command::from(certus_ca::BeginGeneration {
+        backup_made_at: None,
+        generation: None,
+        by: preview.manager.clone(),
+    });
     let at = clock().secs();
     let member = stopped.member;
     blocking(|| make_single_voter::<CaMachine>(&stopped.storage, member, at, &command))?;

@@ -75,7 +75,7 @@ async fn i5_a_backup_made_under_load_is_restored_elsewhere_and_known_nodes_go_on
     let serials: Vec<Vec<u8>> = cluster.certs().await.into_iter().map(|c| c.id.unwrap().serial).collect();
     cluster.stop_manager().await;
     let (done, manager) = restored(&cluster, &file, "m2").await;
-    assert_eq!(done.epoch.generation, before.generation + 1);
+    assert!(done.epoch.generation > before.generation);
     assert!(!done.new_issuer);
     eventually("the worker has the new log generation", async || {
         node.credentials().current().epoch() >= done.epoch

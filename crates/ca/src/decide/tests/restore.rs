@@ -205,3 +205,23 @@ fn certificates_of_foreign_issuers_and_clusters_are_not_recorded() {
         assert_eq!(world.apply(&revoke).unwrap_err().code(), expected);
     }
 }
+
+#[test]
+fn i5_a_restore_of_an_older_backup_begins_a_later_generation() {
+    let restore = |world: &mut World, generation| {
+        let begin = crate::BeginGeneration { backup_made_at: Some(START), generation, by: manager() };
+        world.apply(&begin.into()).map(|_| crate::epoch(&world.store).unwrap().generation)
+    };
+    let mut world = World::initialised();
+    let backup = world.store.clone();
+    let first = restore(&mut world, None).unwrap();
+    let second = restore(&mut world, None).unwrap();
+    assert!(second > first, "also within one second");
+
+    world.store = backup;
+    world.wait(certus_pki::Lifetime::from_minutes(1));
+    let third = restore(&mut world, None).unwrap();
+    assert!(third > second);
+    assert!(matches!(restore(&mut world, Some(third)), Err(Refusal::OutOfBounds { .. })));
+    assert_eq!(restore(&mut world, Some(third + 7)), Ok(third + 7));
+}

@@ -57,7 +57,7 @@ async fn i5_the_last_of_three_managers_continues_the_cluster_with_its_state() {
     assert_eq!(preview.others, [(2, "m2:7443".to_owned()), (3, "m3:7443".to_owned())]);
     let recovered = recover(&data_dir, system_clock()).await.unwrap();
     assert_eq!(recovered.preview, preview);
-    assert_eq!(recovered.epoch.generation, preview.epoch.generation + 1);
+    assert!(recovered.epoch.generation > preview.epoch.generation);
     assert!(recovered.epoch.revision > preview.epoch.revision);
 
     let mut options = ManagerOptions::new(data_dir.clone());
