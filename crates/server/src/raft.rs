@@ -45,7 +45,9 @@ pub use self::proposer::Committed;
 pub use self::rpc_server::{Receiving, sender_of};
 pub use self::runtime::seed_elections;
 pub use self::single_voter::SingleVoterError;
-pub(crate) use self::single_voter::{applied_in, group, init_single_voter, make_single_voter};
+pub(crate) use self::single_voter::{
+    applied_in, group, init_single_voter, make_single_voter, read_after_log,
+};
 pub use self::snapshot::{Incoming, Outgoing, SnapshotData, SnapshotError};
 pub(crate) use self::snapshot_reader::{SnapshotEnd, SnapshotRows, SnapshotVerifier};
 pub use self::state_machine::Machine;

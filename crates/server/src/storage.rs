@@ -90,6 +90,18 @@ impl Storage {
         Ok(out)
     }
 
+    /// Runs `change` in a write transaction that is never committed.
+    pub(crate) fn rehearse<T, E: From<StorageError>>(
+        &self,
+        change: impl FnOnce(&mut Pending<'_>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let database = self.state.database()?;
+        let txn = database.begin_write().map_err(|error| self.state.failed("starting to write", error))?;
+        let out = change(&mut Pending::new(&txn, &self.state.file));
+        txn.abort().map_err(|error| self.state.failed("discarding a write to", error))?;
+        out
+    }
+
     /// One more than the highest log index whose effects are durable in the state.
     pub(crate) fn durable_next(&self) -> u64 {
         self.durable_next.load(Ordering::Acquire)

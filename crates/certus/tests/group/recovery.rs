@@ -90,3 +90,20 @@ fn a_cluster_is_not_recovered_while_its_managers_answer() {
     let said = group.world.run(&[&recover[..], &["--abandon", &other]].concat()).ok();
     assert!(said.stderr.contains("two clusters with one name"), "{}", said.stderr);
 }
+
+#[test]
+fn a_joined_manager_is_recovered_from_its_log_after_a_power_loss() {
+    let mut group = Group::of_three();
+    let _worker = group.worker("web-1");
+    // This manager answers only when it has applied the worker's record.
+    let address = group.place("m3").address.clone();
+    group.world.run(&["--manager", &address, "node", "list"]).ok();
+    for id in ["m1", "m2", "m3"] {
+        group.kill(id);
+    }
+    let said = group.world.run(&["cluster", "recover", "--data-dir", "m3", "--yes"]).ok();
+    assert!(said.stderr.contains("lost      m1") && said.stderr.contains("lost      m2"), "{}", said.stderr);
+    group.start("m3");
+    let nodes = group.world.run(&["--manager", &address, "node", "list"]).ok().stdout;
+    assert!(nodes.contains("web-1"), "{nodes}");
+}

@@ -7,18 +7,20 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use certus_ca::store::{StoreError, View};
 use certus_ca::{Command, NodeState};
 use certus_node::api::is_manager_at;
 use certus_node::files::{FileError, NodeDir};
 use certus_node::task::{boxed, join_all};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Epoch, JoinToken, Role, Sha256, SpiffeId, error_code};
+use certus_pki::{Epoch, JoinToken, NodeId, Role, Sha256, SpiffeId, error_code};
 use certus_tls::Clock;
 
 use crate::issuing::keys::{KeysError, ManagerDir};
 use crate::raft::limits::Cadence;
 use crate::raft::{
     FIRST_MEMBER, MemberId, NoPeers, OpenError, Replica, SingleVoterError, group, make_single_voter,
+    read_after_log,
 };
 use crate::state::replicated_state::{CaMachine, ReplicatedState, StateError};
 use crate::storage::{Storage, StorageError, blocking};
@@ -141,58 +143,62 @@ pub async fn recover(data_dir: &Path, clock: Clock) -> Result<Recovered, Recover
 
 /// A stopped manager. Its directory is locked, so that it does not start meanwhile.
 struct Stopped {
-    manager: SpiffeId,
+    /// The ids of the managers that have credentials in the directory.
+    ids: Vec<NodeId>,
     /// Its number in its group.
     member: MemberId,
     storage: Storage,
+    path: PathBuf,
     _dir: NodeDir,
 }
 
 impl Stopped {
     fn open(data_dir: &Path) -> Result<Stopped, RecoverError> {
         let manager_dir = ManagerDir::of(data_dir);
-        let no_data = || RecoverError::NoData { path: manager_dir.path().to_owned() };
+        let path = manager_dir.path().to_owned();
         if !manager_dir.exists().map_err(RecoverError::Keys)? {
-            return Err(no_data());
+            return Err(RecoverError::NoData { path });
         }
         let dir = NodeDir::open(data_dir).map_err(RecoverError::Files)?;
         let ids = dir.enrolled(Role::Manager).map_err(RecoverError::Files)?;
         let storage = Storage::open_existing(&manager_dir.store()).map_err(RecoverError::Storage)?;
-        let view = storage.view().map_err(RecoverError::Storage)?;
-        let cluster = certus_ca::cluster(&view).map_err(RecoverError::Store)?.ok_or_else(no_data)?;
-        let mut manager = None;
-        for id in ids {
-            let identity = SpiffeId { cluster: cluster.name.clone(), role: Role::Manager, id };
-            let record = certus_ca::node(&view, &identity).map_err(RecoverError::Store)?;
-            if record.is_some_and(|record| record.state == NodeState::Active) {
-                manager = Some(identity);
-                break;
-            }
-        }
-        drop(view);
         let member = manager_dir.member().map_err(RecoverError::Keys)?.unwrap_or(FIRST_MEMBER);
-        Ok(Stopped { manager: manager.ok_or_else(no_data)?, member, storage, _dir: dir })
+        Ok(Stopped { ids, member, storage, path, _dir: dir })
     }
 
     fn preview(&self) -> Result<RecoveryPreview, RecoverError> {
         let group = group::<CaMachine>(&self.storage)?;
-        let view = self.storage.view().map_err(RecoverError::Storage)?;
-        let epoch = certus_ca::epoch(&view).map_err(RecoverError::Store)?;
-        let managers = certus_ca::managers(&view).map_err(RecoverError::Store)?;
-        let roots = certus_ca::roots(&view).map_err(RecoverError::Store)?;
-        if group.voters.len() == 1 && group.voters.contains(&self.member) {
-            return Err(SingleVoterError::Already.into());
+        let is_alone = group.voters.len() == 1 && group.voters.contains(&self.member);
+        let read = read_after_log::<CaMachine, _>(&self.storage, |view| {
+            let Some(manager) = self.identity(view)? else { return Ok(None) };
+            let managers = certus_ca::managers(view)?;
+            let roots = certus_ca::roots(view)?;
+            Ok(Some(RecoveryPreview {
+                manager,
+                voters: group.voters.len(),
+                others: group.members.into_iter().filter(|(id, _)| *id != self.member).collect(),
+                names: managers.into_iter().map(|manager| (manager.member, manager.node)).collect(),
+                epoch: certus_ca::epoch(view)?,
+                applied: group.applied,
+                last: group.last,
+                roots: roots.into_iter().filter(|root| root.active).map(|root| root.key_hash).collect(),
+            }))
+        });
+        let preview = read?.map_err(RecoverError::Store)?;
+        let preview = preview.ok_or_else(|| RecoverError::NoData { path: self.path.clone() })?;
+        if is_alone { Err(SingleVoterError::Already.into()) } else { Ok(preview) }
+    }
+
+    /// Returns the identity in the directory that is an active manager on record.
+    fn identity(&self, view: &dyn View) -> Result<Option<SpiffeId>, StoreError> {
+        let Some(cluster) = certus_ca::cluster(view)? else { return Ok(None) };
+        for id in &self.ids {
+            let identity = SpiffeId { cluster: cluster.name.clone(), role: Role::Manager, id: id.clone() };
+            if certus_ca::node(view, &identity)?.is_some_and(|record| record.state == NodeState::Active) {
+                return Ok(Some(identity));
+            }
         }
-        Ok(RecoveryPreview {
-            manager: self.manager.clone(),
-            voters: group.voters.len(),
-            others: group.members.into_iter().filter(|(id, _)| *id != self.member).collect(),
-            names: managers.into_iter().map(|manager| (manager.member, manager.node)).collect(),
-            epoch,
-            applied: group.applied,
-            last: group.last,
-            roots: roots.into_iter().filter(|root| root.active).map(|root| root.key_hash).collect(),
-        })
+        Ok(None)
     }
 }
 
@@ -217,7 +223,7 @@ pub enum RecoverError {
     Storage(#[source] StorageError),
     /// A table is damaged.
     #[error("the manager's store is damaged")]
-    Store(#[source] certus_ca::store::StoreError),
+    Store(#[source] StoreError),
     /// The state of its group does not allow it.
     #[error("this manager cannot be made the only one")]
     Alone(#[from] SingleVoterError),

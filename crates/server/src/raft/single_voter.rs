@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use certus_ca::store::{StoreError, View};
 use openraft::{CommittedLeaderId, Entry, EntryPayload};
 
 use super::binary_format::DecodeError;
@@ -80,6 +81,47 @@ pub(crate) fn group<M: Machine>(storage: &Storage) -> Result<Group, SingleVoterE
     })
 }
 
+/// Calls `read` with the state that results from every entry of the log. Changes nothing.
+///
+/// After a crash the tables lack the entries since the last barrier, which may be all of them.
+pub(crate) fn read_after_log<M: Machine, T>(
+    storage: &Storage,
+    read: impl FnOnce(&dyn View) -> T,
+) -> Result<T, SingleVoterError> {
+    let stored = StoredState::read::<M>(storage)?;
+    storage.rehearse(|pending| {
+        let mut at = pending.at()?;
+        each_entry::<M>(storage, stored.applied, stored.last, |payload| {
+            if let EntryPayload::Normal(batch) = payload {
+                at = at.max(batch.at);
+                for command in &batch.commands {
+                    M::apply(pending, at, command)?;
+                }
+            }
+            Ok(())
+        })?;
+        Ok(read(pending))
+    })
+}
+
+/// Visits the entries after `applied`, up to `last`.
+fn each_entry<M: Machine>(
+    storage: &Storage,
+    applied: Option<LogId>,
+    last: Option<LogId>,
+    mut visit: impl FnMut(EntryPayload<Types<M>>) -> Result<(), SingleVoterError>,
+) -> Result<(), SingleVoterError> {
+    let mut next = applied.map_or(0, |id| id.index + 1);
+    let end = last.map_or(0, |id| id.index + 1);
+    while next < end {
+        for (_, bytes) in storage.entries(next..end.min(next + REPLICATE_ENTRIES))? {
+            visit(codec::decode_entry::<M>(&bytes)?.payload)?;
+        }
+        next += REPLICATE_ENTRIES;
+    }
+    Ok(())
+}
+
 /// Makes `own` the only voter of the group and appends `command` at time `at`. Both are one write, so that
 /// neither exists without the other.
 ///
@@ -153,16 +195,12 @@ impl StoredState {
         let last = last.max(purged).max(applied);
         // A membership is in force from its entry on, whether that is applied or not.
         let mut membership = stored.membership().clone();
-        let mut next = applied.map_or(0, |id| id.index + 1);
-        let end = last.map_or(0, |id| id.index + 1);
-        while next < end {
-            for (_, bytes) in storage.entries(next..end.min(next + REPLICATE_ENTRIES))? {
-                if let EntryPayload::Membership(newer) = codec::decode_entry::<M>(&bytes)?.payload {
-                    membership = newer;
-                }
+        each_entry::<M>(storage, applied, last, |payload| {
+            if let EntryPayload::Membership(newer) = payload {
+                membership = newer;
             }
-            next += REPLICATE_ENTRIES;
-        }
+            Ok(())
+        })?;
         Ok(StoredState { term: vote.map_or(0, |vote| vote.leader_id.term), applied, last, membership })
     }
 }
@@ -190,6 +228,9 @@ pub enum SingleVoterError {
     /// It cannot be decoded.
     #[error("cannot decode the manager's log")]
     Decode(#[from] DecodeError),
+    /// An entry cannot be applied.
+    #[error("cannot apply the manager's log: {0}")]
+    Apply(#[from] StoreError),
 }
 
 #[cfg(test)]
