@@ -233,3 +233,19 @@ fn a_directory_keeps_the_newest_backups_and_every_other_file() {
     let refused = world.run(&["cluster", "backup", "one-file", "--keep", "2", "--data-dir", "m1"]);
     refused.failed(2, "CT-5101");
 }
+
+#[test]
+fn keep_never_removes_the_new_backup_or_a_file_named_by_hand() {
+    let world = World::new();
+    let _manager = world.manager();
+    world.write("pass", "correct horse\n");
+    fs::create_dir(world.path("safe")).unwrap();
+    let by_hand = ["certus-2020-01-01.backup", "certus-before-upgrade.backup"];
+    for name in by_hand.iter().chain(&["certus-2999-01-01T00-00-00Z.backup"]) {
+        world.write(&format!("safe/{name}"), "older");
+    }
+    let backup = ["cluster", "backup", "safe", "--keep", "1", "--json"];
+    let made = world.run(&[&backup[..], &BACKUP[3..]].concat()).ok().json();
+    let new = made["file"].as_str().unwrap().strip_prefix("safe/").unwrap();
+    assert_eq!(names(&world.path("safe")), [by_hand[0], new, by_hand[1]]);
+}

@@ -1,9 +1,10 @@
 //! `certus cluster backup`: writes an encrypted backup and reads it back.
 
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use certus_pki::{Diagnostic, Explain, Passphrase, error_code};
+use certus_pki::{Diagnostic, Explain, Passphrase, UnixTime, error_code};
 use certus_server::backup::{self, BackupOptions, Progress};
 use serde::Serialize;
 
@@ -67,7 +68,7 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
             .compared("an existing directory", args.file.display())
             .hint("create the directory, or leave out --keep"));
     }
-    let file = directory.as_ref().map_or(args.file, |directory| directory.join(dated_name()));
+    let file = directory.as_ref().map_or(args.file, |directory| directory.join(dated_name(format::now())));
     let passphrase = passphrase(context, args.passphrase_file.as_deref(), true)?;
     let mut options = BackupOptions::new(data_dir, file.clone(), passphrase);
     options.force = args.force;
@@ -77,7 +78,7 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
     let made = made.map_err(|error| error.explain())?;
     let took = begin.elapsed();
     let removed = match (&directory, args.keep) {
-        (Some(directory), Some(keep)) => remove_old(directory, keep as usize)?,
+        (Some(directory), Some(keep)) => remove_old(directory, &file, keep as usize)?,
         _ => Vec::new(),
     };
     let report = Report {
@@ -103,26 +104,32 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
 
 const DATED: (&str, &str) = ("certus-", ".backup");
 
-/// The name of a backup made now. Names sort by time.
-fn dated_name() -> String {
+/// The name of a backup made at `time`. Names sort by time.
+fn dated_name(time: UnixTime) -> String {
     let (prefix, suffix) = DATED;
-    format!("{prefix}{}{suffix}", format::now().to_string().replace(':', "-"))
+    format!("{prefix}{}{suffix}", time.to_string().replace(':', "-"))
 }
 
-/// Removes all but the newest `keep` of the backups that were named by their time. Other files stay.
-fn remove_old(directory: &Path, keep: usize) -> Result<Vec<String>, Diagnostic> {
+/// Returns true if [`dated_name`] makes this name.
+fn is_dated(name: &str) -> bool {
+    let time = name.strip_prefix(DATED.0).and_then(|rest| rest.strip_suffix(DATED.1)?.split_once('T'));
+    let time = time.and_then(|(day, time)| format!("{day}T{}", time.replace('-', ":")).parse().ok());
+    time.is_some_and(|time| dated_name(time) == name)
+}
+
+/// Removes backups that were named by their time, until `new` and the latest others are `keep`. Other files stay.
+fn remove_old(directory: &Path, new: &Path, keep: usize) -> Result<Vec<String>, Diagnostic> {
     let failed = |path: &Path, error: std::io::Error| {
         Diagnostic::new(error_code::FILE, format!("cannot remove old backups in {}", path.display()))
             .fact("the system says", error)
     };
     let entries = std::fs::read_dir(directory).map_err(|error| failed(directory, error))?;
-    let is_dated = |path: &PathBuf| {
-        let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        name.starts_with(DATED.0) && name.ends_with(DATED.1)
-    };
-    let mut backups: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(is_dated).collect();
+    // The new one need not have the latest name: a clock may have been ahead.
+    let is_older =
+        |path: &PathBuf| path != new && path.file_name().and_then(OsStr::to_str).is_some_and(is_dated);
+    let mut backups: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(is_older).collect();
     backups.sort_unstable();
-    backups.truncate(backups.len().saturating_sub(keep));
+    backups.truncate((backups.len() + 1).saturating_sub(keep));
     for backup in &backups {
         std::fs::remove_file(backup).map_err(|error| failed(backup, error))?;
     }
