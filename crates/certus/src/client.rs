@@ -1,12 +1,13 @@
 //! The client for the managers' API, with this user's identity. One method for each call.
 
+mod saved;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use certus_node::api::is_dialable;
-use certus_node::{Api, ApiError, NewCredentials, Stored, system_clock};
+use certus_node::{Api, ApiError, Stored, system_clock};
 use certus_pki::{
-    Bundle, Certificate, ClusterName, Csr, Diagnostic, Explain, Grant, Reason, Role, Root, Serial, Sha256,
+    Bundle, Certificate, ClusterName, Diagnostic, Explain, Grant, Reason, Role, Root, Serial, Sha256,
     SpiffeId, TokenId, UnixTime, defaults, error_code, renewal,
 };
 use certus_tls::Credentials;
@@ -19,9 +20,6 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
 /// Removing a manager can need an election before and after.
 const REMOVED_WITHIN: Duration = Duration::from_secs(15);
-
-/// How long a finished command may take to save what it learned; its user waits for the prompt.
-const LEARN_WITHIN: Duration = Duration::from_millis(500);
 
 /// Rows in one reply, the most that a manager returns.
 pub(crate) const PAGE: u32 = 500;
@@ -58,7 +56,8 @@ impl ManagerClient {
         }
     }
 
-    fn under(home: &Home, asked: &[String], stored: Stored) -> CallResult<ManagerClient> {
+    /// The same with the identity `stored`, which is not renewed.
+    pub(crate) fn under(home: &Home, asked: &[String], stored: Stored) -> CallResult<ManagerClient> {
         let cluster = stored.identity.cluster;
         let known = home.known(&cluster)?;
         // Named managers replace the known ones.
@@ -79,57 +78,6 @@ impl ManagerClient {
         let api = Api::new(managers, credentials.clone());
         api.learn(&learned);
         Ok(ManagerClient { api, cluster, credentials })
-    }
-
-    /// Fetches and saves the managers' addresses over the open connection, because the known managers may be
-    /// gone at the next command. Runs at the end of a command and ignores errors.
-    pub(crate) async fn remember(&self, home: &Home) {
-        let now = system_clock()();
-        // No call was answered, so there is no connection.
-        if self.api.working().is_none() {
-            return;
-        }
-        let Ok(Ok(listed)) = tokio::time::timeout(LEARN_WITHIN, self.list()).await else { return };
-        self.keep(home, listed, now).await;
-    }
-
-    /// Saves the trust bundle and the managers' addresses.
-    pub(crate) async fn keep(&self, home: &Home, listed: v1::ManagerList, now: UnixTime) {
-        let _ = tokio::time::timeout(LEARN_WITHIN, self.keep_trust(home, listed.epoch)).await;
-        let Some(working) = self.api.working() else { return };
-        let addresses = listed.managers.into_iter().map(|manager| manager.address);
-        let mut addresses: Vec<String> = addresses.filter(|address| is_dialable(address)).collect();
-        if addresses.is_empty() {
-            return;
-        }
-        // The next command tries the working address first, even if managers advertise others: those may be
-        // unreachable from here, for example behind address translation.
-        addresses.retain(|address| *address != working);
-        addresses.insert(0, working);
-        if let Err(why) = home.learn(&self.cluster, addresses, now) {
-            tracing::debug!(%why, "could not save the managers' addresses");
-        }
-    }
-
-    /// Saves the trust bundle if `epoch` is newer than this user's: the next command must not trust a manager
-    /// that was removed since.
-    pub(crate) async fn keep_trust(&self, home: &Home, epoch: Option<v1::Epoch>) {
-        if let Err(why) = self.update_trust(home, epoch).await {
-            tracing::debug!(%why, "could not save the trust bundle");
-        }
-    }
-
-    /// As [`keep_trust`](Self::keep_trust), for a command that needs the bundle to be saved.
-    pub(crate) async fn update_trust(&self, home: &Home, epoch: Option<v1::Epoch>) -> CallResult<()> {
-        let has = self.credentials.current().epoch();
-        if certus_wire::epoch(epoch.as_ref()) <= has {
-            return Ok(());
-        }
-        let bundle = self.bundle().await?;
-        match bundle.epoch() > has {
-            true => home.identity_dir().store_bundle(&bundle).map_err(|error| error.explain()),
-            false => Ok(()),
-        }
     }
 
     /// The root that signed when this user last used the cluster.
@@ -173,21 +121,6 @@ impl ManagerClient {
                 .fact("because", error)
         })?;
         Ok(SpiffeId { cluster: self.cluster.clone(), role: Role::Manager, id })
-    }
-
-    /// Renews this user's certificate with a new key, and updates the trust bundle.
-    pub(crate) async fn renew(&self, home: &Home) -> CallResult<Stored> {
-        let dir = home.identity_dir();
-        let old = home.require_identity()?;
-        let key = dir.pending_key(Some(&old.leaf.public_key)).map_err(|error| error.explain())?;
-        let csr = Csr::make(&key, old.identity.id.as_str()).map_err(|error| error.explain())?;
-        let answer =
-            self.explained(self.api.node(async |mut c| c.renew(v1::RenewRequest { csr }).await).await)?;
-        let (chain, _) = certus_wire::credentials_from_wire(&answer).map_err(|error| error.explain())?;
-        let bundle = self.bundle().await?;
-        let fresh = NewCredentials { key: &key, chain: &chain, bundle: &bundle };
-        dir.store(&fresh).map_err(|error| error.explain())?;
-        home.require_identity()
     }
 
     pub(crate) async fn status(&self) -> CallResult<v1::ClusterStatus> {
@@ -318,11 +251,48 @@ impl ManagerClient {
 
     pub(crate) async fn revoke(&self, name: &str, reason: Reason) -> CallResult<v1::RevokeReply> {
         let ask = v1::RevokeRequest { name: name.to_owned(), reason: reason.number().into() };
-        match self.api.cluster(async |mut c| c.revoke(ask).await).await {
+        let own = self.own_revocation(name).await?;
+        let answer = self.api.cluster(async |mut c| c.revoke(ask).await).await;
+        // A manager cuts the connection of a revoked user before it answers.
+        if let (Err(_), Some(own)) = (&answer, own)
+            && self.is_revoked().await
+        {
+            return Ok(own);
+        }
+        match answer {
             Err(error) if error.may_be_done() => self.revoked(name).await,
             answer => self
                 .map_change(answer, || format!("run `certus cert info {name}` to see whether it is revoked")),
         }
+    }
+
+    /// Returns the result of revoking `name` if that is this user, whom the managers still accept.
+    async fn own_revocation(&self, name: &str) -> CallResult<Option<v1::RevokeReply>> {
+        let current = self.credentials.current();
+        let Some((own, node)) = current.identity().and_then(|own| Some((own, own.id()?))) else {
+            return Ok(None);
+        };
+        let is_node = [node.id.to_string(), format!("{}/{}", node.role, node.id), node.to_string()]
+            .iter()
+            .any(|own| own == name);
+        if !is_node && name.parse().ok() != Some(own.leaf().serial) {
+            return Ok(None);
+        }
+        let epoch = self.list().await?.epoch;
+        let certs = own.cert_id().map(certus_wire::cert_id_to_wire).into_iter().collect();
+        Ok(Some(v1::RevokeReply {
+            epoch,
+            node: is_node.then(|| node.to_string()),
+            certs,
+            ..Default::default()
+        }))
+    }
+
+    /// Returns whether a manager refuses this user's certificate as revoked.
+    async fn is_revoked(&self) -> bool {
+        self.api.redial();
+        let answer = self.api.cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;
+        answer.is_err_and(|error| error.says_revoked())
     }
 
     /// Returns the result of an earlier revocation whose reply was lost. Nodes that enforce the newest

@@ -16,6 +16,8 @@ Examples:
   certus login certus://10.0.0.7:7443#b8ed0c1f5f4a4a3d9a0c7d2b6e1f0a9c
   certus login
       again, after your certificate has expired
+  certus login certus://10.0.0.9:7443
+      after the cluster was restored at another address: you keep your identity
   certus login certus://10.0.0.7:7443 --token-file ci.token
       without anybody's approval: for machines"
 )]

@@ -98,8 +98,10 @@ impl Context {
     /// Runs after a successful command: saves the managers' current addresses, so that a later command still
     /// finds one if some are gone.
     pub(crate) async fn remember_managers(&self) {
-        if let Some((managers, home)) = self.called.get().zip(self.home.as_ref()) {
-            managers.remember(home).await;
+        if let Some((managers, home)) = self.called.get().zip(self.home.as_ref())
+            && let Some(why) = managers.remember(home).await
+        {
+            self.terminal.note(&format!("{}; {}", why.message, why.hint.unwrap_or_default()));
         }
     }
 }

@@ -11,6 +11,7 @@ use certus_pki::{Diagnostic, Explain, JoinToken, NodeId, PrivateKey, Role, Signe
 use serde::Serialize;
 
 use crate::args::Login;
+use crate::client::ManagerClient;
 use crate::commands::node::join_token::{self, TokenSources};
 use crate::commands::{Context, format, manager_url};
 use crate::home::{self, Home, KnownCluster};
@@ -35,6 +36,9 @@ pub(crate) async fn run(context: &Context, login: Login) -> Result<Exit, Diagnos
     let home = context.home()?;
     let former = home.identity()?.filter(|stored| stored.leaf.not_after < format::now());
     if former.is_none() && !login.force {
+        if let Some(address) = follow_restore(context, home, &login).await {
+            return report(context, home, address);
+        }
         home.refuse_replacing()?;
     }
     let target = target(context, home, &login)?;
@@ -55,7 +59,21 @@ pub(crate) async fn run(context: &Context, login: Login) -> Result<Exit, Diagnos
     let root = bundle.roots().first().map(|root| root.key_hash());
     let root = root.ok_or_else(|| Diagnostic::new(error_code::BAD_MESSAGE, "the manager sent no root"))?;
     home.keep(&fresh, KnownCluster::new(&identity.cluster, address.clone(), root))?;
-    let leaf = home.require_identity()?.leaf;
+    report(context, home, address)
+}
+
+/// Keeps this user's identity if the URL names its cluster after a restore. Returns the address of the manager.
+async fn follow_restore(context: &Context, home: &Home, login: &Login) -> Option<String> {
+    if login.url.is_none() || login.token_file.is_some() || login.id.is_some() {
+        return None;
+    }
+    let stored = home.identity().ok()??;
+    let managers = ManagerClient::under(home, &target(context, home, login).ok()?.managers, stored).ok()?;
+    managers.follow_restore(home).await.ok()?
+}
+
+fn report(context: &Context, home: &Home, address: String) -> Result<Exit, Diagnostic> {
+    let Stored { identity, leaf, .. } = home.require_identity()?;
     let report = Report {
         cluster: identity.cluster.to_string(),
         identity: identity.to_string(),
