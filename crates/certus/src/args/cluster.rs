@@ -92,7 +92,7 @@ pub(crate) struct ClusterAudit {
 #[derive(Args)]
 #[command(after_help = "Examples:
   certus cluster bundle > prod-roots.pem
-  certus cluster bundle --output prod-roots.pem --force
+  certus cluster bundle --output prod-roots.pem
       replaces the file atomically: for a job that keeps it current
   certus cluster bundle --format der --output root.der
   curl --cacert prod-roots.pem https://…")]
@@ -103,7 +103,7 @@ pub(crate) struct Bundle {
     /// Write to this file instead of standard output
     #[arg(long, short, value_name = "FILE")]
     pub(crate) output: Option<PathBuf>,
-    /// Replace an existing file
+    /// Also replace a file that has anything but roots of this cluster
     #[arg(long)]
     pub(crate) force: bool,
 }

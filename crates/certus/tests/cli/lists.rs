@@ -237,7 +237,18 @@ fn roots_are_written_atomically_and_in_formats_of_other_programs() {
     let said = world.run(&["cluster", "bundle", "--output", "roots.pem"]).ok().stdout;
     assert!(said.starts_with("written   roots.pem   1 root of prod"), "{said}");
     assert_eq!(fs::read_to_string(world.path("roots.pem")).unwrap(), printed);
-    world.run(&["cluster", "bundle", "-o", "roots.pem"]).failed(1, "CT-4101");
+    // The emergency step replaces the file with the former root.
+    world.run(&["cluster", "root", "rotate", "--compromised", "--yes"]).ok();
+    world.run(&["cluster", "bundle", "-o", "roots.pem"]).ok();
+    let replaced = fs::read_to_string(world.path("roots.pem")).unwrap();
+    assert!(replaced != printed && replaced == world.run(&["cluster", "bundle"]).ok().stdout);
+    // Not a file that has more.
+    let key = fs::read_to_string(world.path("home/certs/cli/client.key")).unwrap();
+    let chain = fs::read_to_string(world.path("home/certs/cli/client.crt")).unwrap();
+    for more in [key, chain] {
+        world.write("roots.pem", &format!("{replaced}{more}"));
+        world.run(&["cluster", "bundle", "-o", "roots.pem"]).failed(1, "CT-4101");
+    }
     world.run(&["cluster", "bundle", "-o", "roots.pem", "--force"]).ok();
     world.run(&["cluster", "bundle", "--format", "der", "-o", "root.der"]).ok();
     let info = |file: &str| json(&world, &["cert", "info", file])["certificates"][0]["fingerprint"].clone();

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use certus_pki::{Diagnostic, Root, error_code, pem};
+use certus_pki::{Certificate, Diagnostic, Root, error_code, pem};
 use serde::Serialize;
 
 use crate::args::{Bundle, BundleForm};
@@ -52,13 +52,25 @@ pub(crate) async fn run(context: &Context, args: &Bundle) -> Result<Exit, Diagno
         }
         return Ok(Exit::Done);
     };
-    write(context, file, &content, args.force)?;
+    write(context, file, &content, args.force || has_only_roots_of(file, &report.cluster))?;
     let text = || {
         let roots = count(report.roots.len() as u64, "root");
         format!("written   {}   {roots} of {}", file.display(), report.cluster)
     };
     context.terminal.report(&report, text);
     Ok(Exit::Done)
+}
+
+/// Returns whether `file` contains nothing but roots of `cluster`, as an earlier run of this command wrote it.
+fn has_only_roots_of(file: &Path, cluster: &str) -> bool {
+    // Reading a pipe would wait for its writer.
+    let Some(Ok(contents)) = file.is_file().then(|| file_io::contents(file, None)) else { return false };
+    let Ok(certificates) = contents.certificates() else { return false };
+    let uri = format!("spiffe://{cluster}");
+    let is_root = |ca: &Certificate| ca.issuer_der == ca.subject_der && ca.uris.contains(&uri);
+    contents.unusable.is_empty()
+        && contents.blocks.len() == certificates.len()
+        && certificates.iter().all(is_root)
 }
 
 /// Writes with a mode that others can read, because roots are public.
