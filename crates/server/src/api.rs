@@ -98,6 +98,16 @@ pub(crate) fn identity_of(peer: &PeerIdentity) -> Result<SpiffeId, Status> {
     })
 }
 
+/// Ends a call that waits on purpose when the manager stops. Its client repeats it at another manager.
+pub(crate) async fn unless_stopping<T>(
+    context: &ManagerContext,
+    call: impl Future<Output = T>,
+) -> Result<T, Status> {
+    context.stopping.run_until_cancelled(call).await.ok_or_else(|| {
+        refuse(&Diagnostic::new(certus_pki::error_code::UNAVAILABLE, "this manager is stopping"))
+    })
+}
+
 /// The status of an error.
 pub(crate) fn refuse(error: &impl Explain) -> Status {
     certus_wire::status::to_status(&error.explain())

@@ -258,12 +258,14 @@ impl v1::cluster_server::Cluster for Cluster {
         request: Request<v1::RevocationListsRequest>,
     ) -> Answer<v1::RevocationListSet> {
         let is_manager = caller_of(&request)?.role == Role::Manager;
-        let answer = self.context.revocation_lists.answer(request.get_ref(), is_manager).await;
+        let answer = self.context.revocation_lists.answer(request.get_ref(), is_manager);
+        let answer = super::unless_stopping(&self.context, answer).await?;
         answer.map(Response::new).map_err(|error| refuse(&error))
     }
 
     async fn enforcement(&self, request: Request<v1::EnforcementRequest>) -> Answer<v1::EnforcementReply> {
-        enforcement::cluster_wide(&self.context, *request.get_ref()).await.map(Response::new)
+        let answer = enforcement::cluster_wide(&self.context, *request.get_ref());
+        super::unless_stopping(&self.context, answer).await?.map(Response::new)
     }
 
     async fn rotate(&self, request: Request<v1::RotateRequest>) -> Answer<v1::RotateReply> {

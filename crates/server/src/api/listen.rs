@@ -22,8 +22,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::Timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::sync::WaitForCancellationFutureOwned;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected;
+use tower::util::MapFutureLayer;
 use tracing::{info, warn};
 
 use super::{AuthLayer, Caller, routes};
@@ -35,6 +37,9 @@ const ACCEPTED_QUEUED: usize = 64;
 /// for the next clients, and for files.
 const CLOSED_WHEN_EXHAUSTED: usize = 64;
 
+/// The time in which the last answers of a stopping manager are sent.
+const LAST_ANSWERS: Duration = Duration::from_secs(1);
+
 /// Serves the API on `listener` until `context.stopping`.
 pub(crate) async fn serve(
     listener: TcpListener,
@@ -44,6 +49,8 @@ pub(crate) async fn serve(
 ) -> Result<(), tonic::transport::Error> {
     let (accepted, connections) = mpsc::channel(ACCEPTED_QUEUED);
     let stopping = context.stopping.clone();
+    let (calls, closing) = (TaskTracker::new(), CancellationToken::new());
+    let closer = certus_node::task::spawn(close_when_idle(stopping.clone(), calls.clone(), closing.clone()));
     let acceptor = certus_node::task::spawn({
         let (stopping, context) = (stopping.clone(), context.clone());
         async move {
@@ -54,7 +61,7 @@ pub(crate) async fn serve(
                 closed_when_exhausted: CLOSED_WHEN_EXHAUSTED,
             });
             let listener = TcpListeners::new(vec![listener]);
-            let api = ApiListener { tls, metrics, context: context.clone(), accepted };
+            let api = ApiListener { tls, metrics, context: context.clone(), accepted, closing };
             tokio::select! {
                 () = accept_connections(&listener, &limit, &api) => {}
                 () = context.rejections.log_summaries(stopping) => {}
@@ -62,6 +69,7 @@ pub(crate) async fn serve(
         }
     });
     let served = tonic::transport::Server::builder()
+        .layer(MapFutureLayer::new(move |call| calls.track_future(call)))
         .layer(AuthLayer { context: context.clone() })
         .max_concurrent_streams(API_STREAMS_MAX)
         .concurrency_limit_per_connection(API_CALLS_AT_ONCE)
@@ -70,7 +78,18 @@ pub(crate) async fn serve(
         .serve_with_incoming_shutdown(ReceiverStream::new(connections), stopping.cancelled_owned())
         .await;
     acceptor.abort();
+    closer.abort();
     served
+}
+
+/// Cancels `closing` when the manager stops and its calls are answered. A client that keeps its connection, or does
+/// not read, must not delay the stop.
+async fn close_when_idle(stopping: CancellationToken, calls: TaskTracker, closing: CancellationToken) {
+    stopping.cancelled().await;
+    calls.close();
+    calls.wait().await;
+    tokio::time::sleep(LAST_ANSWERS).await;
+    closing.cancel();
 }
 
 /// Authenticates clients and passes their connections to gRPC.
@@ -80,6 +99,8 @@ struct ApiListener {
     metrics: Metrics,
     context: Arc<ManagerContext>,
     accepted: mpsc::Sender<io::Result<Connection>>,
+    /// Closes all connections.
+    closing: CancellationToken,
 }
 
 impl Acceptor for ApiListener {
@@ -117,7 +138,7 @@ impl Acceptor for ApiListener {
 
 impl ApiListener {
     async fn handshake(self, tcp: TcpStream, address: SocketAddr, slot: ConnectionSlot) {
-        let ApiListener { tls, metrics, context, accepted } = self;
+        let ApiListener { tls, metrics, context, accepted, closing } = self;
         let _ = tcp.set_nodelay(true);
         let outcome = tokio::select! {
             outcome = tls.accept(tcp) => outcome,
@@ -147,7 +168,9 @@ impl ApiListener {
             let life = Duration::from_secs(UNAUTHENTICATED_CONNECTION_LIFETIME.secs().into());
             Some(Box::pin(tokio::time::timeout(life, slot.evicted())))
         };
-        let connection = Connection { stream, caller: Caller { peer, address }, closes, _slot: slot };
+        let closing = Box::pin(closing.cancelled_owned());
+        let connection =
+            Connection { stream, caller: Caller { peer, address }, closes, closing, _slot: slot };
         let _ = accepted.send(Ok(connection)).await;
     }
 }
@@ -158,6 +181,8 @@ struct Connection {
     caller: Caller,
     /// When the connection of a client without a certificate is closed.
     closes: Option<Pin<Box<Timeout<WaitForCancellationFutureOwned>>>>,
+    /// When every connection is closed.
+    closing: Pin<Box<WaitForCancellationFutureOwned>>,
     _slot: ConnectionSlot,
 }
 
@@ -175,6 +200,9 @@ impl AsyncRead for Connection {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.closing.as_mut().poll(cx).is_ready() {
+            return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the manager stops")));
+        }
         if let Some(closes) = &mut self.closes
             && closes.as_mut().poll(cx).is_ready()
         {

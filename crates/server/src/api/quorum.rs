@@ -136,7 +136,8 @@ impl v1::quorum_server::Quorum for Quorum {
         &self,
         request: Request<v1::EnforcementRequest>,
     ) -> Answer<v1::EnforcementReply> {
-        Ok(Response::new(enforcement::local(&self.context, request.get_ref()).await))
+        let answer = enforcement::local(&self.context, request.get_ref());
+        super::unless_stopping(&self.context, answer).await.map(Response::new)
     }
 
     async fn roll_call(&self, request: Request<v1::RollCallRequest>) -> Answer<v1::RollCallReply> {
