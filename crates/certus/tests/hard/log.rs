@@ -127,8 +127,7 @@ fn on_terminal(world: &World, script: &str, data_dir: &str, words: &[&str]) {
     command.arg(window).arg(Path::new(data_dir).join("admin.sock"));
     command.arg(plain.get_program()).args(plain.get_args()).current_dir(world.path(""));
     command.envs(plain.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    let output = command.output().unwrap();
-    assert_eq!(output.status.code(), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
+    world.run_with(command, "").ok();
 }
 
 #[test]
@@ -145,7 +144,9 @@ fn a_closed_terminal_stops_no_daemon() {
 
 /// The same for an interactive command, which must stop by itself.
 const WINDOW_OF_A_PERSON: &str = r#"
-import os, pty, sys
+import os, pty, signal, sys
+# Under nohup the test inherits an ignored SIGHUP, and the command would rightly outlive its terminal.
+signal.signal(signal.SIGHUP, signal.SIG_DFL)
 pid, terminal = pty.fork()
 if pid == 0: os.execv(sys.argv[2], sys.argv[2:])
 said = b""

@@ -146,7 +146,9 @@ proptest! {
 
     #[test]
     fn noise_is_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-        decode_any(&bytes);
+        // With the version and a kind of message in front, random bytes can be a message.
+        prop_assume!(!matches!(bytes[..], [1, 9..=14, ..]));
+        prop_assert_eq!(decode_any(&bytes), [false; 6]);
     }
 }
 
