@@ -54,19 +54,8 @@ impl Exit {
     /// Returns the exit code for a service manager: 4 if only an operator can help, so that the service is
     /// not restarted again and again.
     pub(crate) fn service_failure(diagnostic: &Diagnostic) -> u8 {
-        if NEEDS_OPERATOR.contains(&diagnostic.code) || has_expired(diagnostic) {
-            4
-        } else {
-            Exit::failure(diagnostic.code)
-        }
+        if NEEDS_OPERATOR.contains(&diagnostic.code) { 4 } else { Exit::failure(diagnostic.code) }
     }
-}
-
-/// Returns whether the daemon's own certificate has expired, so that managers do not renew it. A certificate
-/// that is not valid yet only needs the right time.
-fn has_expired(diagnostic: &Diagnostic) -> bool {
-    diagnostic.code == error_code::OWN_CERTIFICATE
-        && diagnostic.facts.iter().any(|(label, _)| label == "not after")
 }
 
 /// Errors that neither time nor a restart repairs. Errors of the clock, the disk and the network may pass.
@@ -335,11 +324,10 @@ mod tests {
 
     #[test]
     fn a_service_exits_with_4_if_only_an_operator_can_help() {
-        let of =
-            |code: ErrorCode, fact: &str| Exit::service_failure(&Diagnostic::new(code, "").fact(fact, ""));
-        assert_eq!([of(error_code::REMOVED, ""), of(error_code::OWN_CERTIFICATE, "not after")], [4, 4]);
-        assert_eq!([of(error_code::OWN_CERTIFICATE, "not before"), of(error_code::UNREACHABLE, "")], [1, 1]);
-        assert_eq!(of(error_code::CONFIGURATION, ""), 2);
+        let of = |code: ErrorCode| Exit::service_failure(&Diagnostic::new(code, ""));
+        let codes = [error_code::REMOVED, error_code::OWN_CERTIFICATE, error_code::UNREACHABLE];
+        assert_eq!(codes.map(of), [4, 1, 1]);
+        assert_eq!(of(error_code::CONFIGURATION), 2);
     }
 
     #[test]

@@ -45,7 +45,7 @@ pub async fn connect(address: impl ToSocketAddrs, limit: Duration) -> io::Result
 
 /// Returns the addresses of a name in the order in which to try them.
 pub(crate) async fn resolve(address: impl ToSocketAddrs, limit: Duration) -> io::Result<Vec<SocketAddr>> {
-    let found = timeout(limit, lookup_host(address)).await;
+    let found = timeout(limit, lookup(address)).await;
     let found = interleaved(found.map_err(|_| timed_out("the name was not resolved", limit))??);
     if found.is_empty() {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
@@ -159,12 +159,26 @@ pub(crate) fn unreachable(what: &str, address: &str, error: &io::Error) -> Diagn
     let diagnostic = Diagnostic::new(error_code::PEER_UNREACHABLE, format!("{what} does not answer"))
         .fact("address", address)
         .fact("the system says", error);
-    if is_unresolved(&error.to_string()) { diagnostic.hint(resolve_hint(address)) } else { diagnostic }
+    if is_unresolved(error) { diagnostic.hint(resolve_hint(address)) } else { diagnostic }
 }
 
-/// Returns whether the system's resolver failed. Its errors have a text but no kind.
-pub(crate) fn is_unresolved(why: &str) -> bool {
-    why.contains("failed to lookup address information")
+/// The error of the system's resolver, which has no kind of its own.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct Unresolved(io::Error);
+
+/// Asks the system's resolver. [`is_unresolved`] recognises its failure.
+pub(crate) async fn lookup(address: impl ToSocketAddrs) -> io::Result<impl Iterator<Item = SocketAddr>> {
+    lookup_host(address).await.map_err(|error| match error.kind() {
+        // The text is no address, so the resolver was not asked.
+        io::ErrorKind::InvalidInput => error,
+        kind => io::Error::new(kind, Unresolved(error)),
+    })
+}
+
+/// Returns whether [`lookup`] failed.
+pub(crate) fn is_unresolved(error: &io::Error) -> bool {
+    error.get_ref().is_some_and(|inner| inner.is::<Unresolved>())
 }
 
 /// The hint for a name that does not resolve.

@@ -12,9 +12,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
 use rustix::io::Errno;
-use tokio::net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, ToSocketAddrs};
 
-use crate::connect::{ADDRESSES_MAX, is_unresolved, resolve_hint};
+use crate::connect::{ADDRESSES_MAX, is_unresolved, lookup, resolve_hint};
 use crate::takeover::Inherited;
 
 pub use accept::{Acceptor, accept_connections};
@@ -38,7 +38,7 @@ const PORTS_TRIED: usize = 16;
 /// The system's error for the last address.
 pub async fn listen(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     let mut last = no_address();
-    for address in lookup_host(address).await? {
+    for address in lookup(address).await? {
         match listen_at(address) {
             Ok(listener) => return Ok(listener),
             Err(error) => last = error,
@@ -110,7 +110,7 @@ pub(crate) async fn open_all<S: Socket>(
     inherited: &Inherited,
 ) -> io::Result<Vec<S>> {
     let mut addresses: Vec<SocketAddr> = Vec::new();
-    for address in lookup_host(address).await?.take(ADDRESSES_MAX) {
+    for address in lookup(address).await?.take(ADDRESSES_MAX) {
         if !addresses.contains(&address) {
             addresses.push(address);
         }
@@ -228,7 +228,7 @@ pub fn listen_hint(address: &str, error: &io::Error) -> String {
                 "no interface of this machine has {host}: ip address lists them; 0.0.0.0 or [::] means all"
             )
         }
-        _ if is_unresolved(&error.to_string()) => resolve_hint(address),
+        _ if is_unresolved(error) => resolve_hint(address),
         _ => "ip address shows the machine's addresses, ss -lntup the ports in use".to_owned(),
     }
 }

@@ -5,6 +5,10 @@
 
 use crate::error_code::ErrorCode;
 
+/// The labels of a comparison. They are part of the protocol and of the JSON output.
+const EXPECTED: &str = "expected";
+const ACTUAL: &str = "came";
+
 /// An error that a user understands without further context.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
@@ -44,7 +48,13 @@ impl Diagnostic {
     /// Adds the expected and the actual value of a failed comparison.
     #[must_use]
     pub fn compared(self, expected: impl ToString, actual: impl ToString) -> Diagnostic {
-        self.fact("expected", expected).fact("came", actual)
+        self.fact(EXPECTED, expected).fact(ACTUAL, actual)
+    }
+
+    /// Returns the expected and the actual value of [`Diagnostic::compared`], also after a transmission.
+    pub fn comparison(&self) -> Option<(&str, &str)> {
+        let value = |label: &str| self.facts.iter().find(|(known, _)| known == label);
+        Some((&value(EXPECTED)?.1, &value(ACTUAL)?.1))
     }
 
     /// The former name of [`Diagnostic::compared`].

@@ -16,7 +16,7 @@ pub(crate) fn warnings(config: &Config, now: UnixTime) -> Vec<String> {
         listener_warnings(listener, now, &mut warnings);
     }
     for peer in config.peers.iter().filter(|peer| !peer.plaintext) {
-        tls_warnings(&format!("peer {}", peer.name), &peer.tls, now, &mut warnings);
+        tls_warnings(&format!("peer {}", peer.name), false, &peer.tls, now, &mut warnings);
         if let Some(listen) = peer.listen.as_deref().filter(|listen| !is_loopback(listen)) {
             warnings.push(format!(
                 "peer {} listens on {listen}, not on loopback: callers from other machines use this node's identity",
@@ -50,16 +50,16 @@ fn listener_warnings(listener: &ListenerSpec, now: UnixTime, warnings: &mut Vec<
         if matches!(listener.tls.mtls, Mtls::Permissive { .. }) && !listener.allow.mentions_plaintext() {
             warnings.push(format!("listener {name} is permissive, but its `allow` has no plaintext"));
         }
-        tls_warnings(&format!("listener {name}"), &listener.tls, now, warnings);
+        tls_warnings(&format!("listener {name}"), true, &listener.tls, now, warnings);
     }
 }
 
-fn tls_warnings(owner: &str, tls: &TlsSpec, now: UnixTime, warnings: &mut Vec<String>) {
+fn tls_warnings(owner: &str, is_listener: bool, tls: &TlsSpec, now: UnixTime, warnings: &mut Vec<String>) {
     if let Some(grace) = tls.allow_expired {
         warnings.push(format!("{owner} accepts certificates up to {grace} after their expiry"));
     }
     match tls.mtls {
-        Mtls::Permissive { until } if until <= now && owner.starts_with("listener") => {
+        Mtls::Permissive { until } if until <= now && is_listener => {
             warnings
                 .push(format!("{owner} is no longer permissive: mtls_until was {}", until.relative_to(now)));
         }

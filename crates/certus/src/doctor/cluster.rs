@@ -86,6 +86,7 @@ pub(super) fn status<'a>(
 ) -> Result<&'a v1::ClusterStatus, Check> {
     let not_queried = replies.not_queried.unwrap_or("no manager answered");
     match &replies.status {
+        None if replies.is_expired => Err(Check::skipped(name, "needs a certificate that has not expired")),
         None => Err(Check::skipped(name, not_queried)),
         Some(Ok(status)) => Ok(status),
         Some(Err(why)) if why.code == error_code::PERMISSION_DENIED => {

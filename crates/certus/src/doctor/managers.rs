@@ -11,9 +11,11 @@ use certus_node::api::is_dialable;
 use certus_node::files::StoredInfo;
 use certus_node::task::spawn_with_result;
 use certus_node::{Api, ApiError, system_clock};
-use certus_pki::{Bundle, Diagnostic, Explain, Role, UnixTime, defaults, error_code};
-use certus_tls::{Clock, Identity, Publisher, Snapshot};
+use certus_pki::{Bundle, Diagnostic, Explain, Rejection, Role, UnixTime, defaults};
+use certus_tls::{Clock, HandshakeError, Identity, Publisher, Snapshot};
 use certus_wire::v1;
+use tracing::instrument::WithSubscriber;
+use tracing::subscriber::NoSubscriber;
 
 use super::Targets;
 use crate::client::PAGE;
@@ -38,6 +40,8 @@ pub(super) struct ManagerReply {
 pub(super) struct ManagerReplies {
     /// Why no manager was queried.
     pub(super) not_queried: Option<&'static str>,
+    /// Whether the certificate with which the status would be read has expired.
+    pub(super) is_expired: bool,
     pub(super) answers: Vec<ManagerReply>,
     /// The cluster's status, if the identity is permitted to read it.
     pub(super) status: Option<Result<v1::ClusterStatus, Diagnostic>>,
@@ -50,6 +54,7 @@ impl ManagerReplies {
     pub(super) async fn of(targets: &Targets) -> ManagerReplies {
         let none = |why| ManagerReplies {
             not_queried: Some(why),
+            is_expired: false,
             answers: Vec::new(),
             status: None,
             clients: Vec::new(),
@@ -62,7 +67,9 @@ impl ManagerReplies {
         if targets.addresses.is_empty() {
             return none("the managers' addresses are unknown: add --manager HOST:PORT");
         }
-        let caller = targets.caller().and_then(own).map(Arc::new);
+        // Managers refuse an expired certificate, and the check of the identities reports it.
+        let is_expired = targets.caller().is_some_and(|caller| caller.leaf.not_after < targets.now);
+        let caller = targets.caller().filter(|_| !is_expired).and_then(own).map(Arc::new);
         let query = Query { caller, bundle: Arc::new(roots.bundle.clone()), leaf: Arc::new(Leaf::of(roots)) };
         let mut answers = query.all(&targets.addresses).await;
         let asked: BTreeSet<String> = targets.addresses.iter().cloned().collect();
@@ -80,7 +87,7 @@ impl ManagerReplies {
             }
             status = Some(replied.map_err(|error| error.explain()));
         }
-        ManagerReplies { not_queried: None, answers, status, clients }
+        ManagerReplies { not_queried: None, is_expired, answers, status, clients }
     }
 
     /// Returns the number of managers among the replies: one manager can have several addresses.
@@ -151,22 +158,28 @@ impl Query {
                 let managers = list.await.map(|list| list.managers).unwrap_or_default();
                 ManagerReply { address, info: Ok(info), ahead, managers }
             }
-            Err(why) => {
-                let why = why.explain();
-                let ahead = if is_about_time(&why) { self.clock_alone(&address, &why).await } else { None };
-                ManagerReply { address, info: Err(why), ahead, managers: Vec::new() }
+            Err(error) => {
+                // The failed handshakes have invented times, so they are not logged.
+                let ahead = self.clock_alone(&address, &error).with_subscriber(NoSubscriber::new()).await;
+                ManagerReply { address, info: Err(error.explain()), ahead, managers: Vec::new() }
             }
         }
     }
 
     /// Returns a manager's clock if one of the clocks is so wrong that a certificate looks invalid. Connects
     /// without a certificate, with times at which the manager's may be valid. Only the returned time is used.
-    async fn clock_alone(&self, address: &str, why: &Diagnostic) -> Option<i64> {
+    async fn clock_alone(&self, address: &str, error: &ApiError) -> Option<i64> {
+        let ApiError::Handshake { error, .. } = error else { return None };
+        let first = match error {
+            HandshakeError::Rejected(Rejection::Expired { not_after, .. }) => *not_after,
+            HandshakeError::Rejected(Rejection::NotYetValid { not_before, .. }) => *not_before,
+            // The manager's certificate is valid by this machine's clock.
+            HandshakeError::PeerRejectedUs { .. } => system_clock()(),
+            _ => return None,
+        };
         let Leaf { from, until } = *self.leaf;
         let middle = UnixTime::from_secs(from.secs().midpoint(until.secs()));
-        let bound = why.facts.iter().find(|(label, _)| label == "not before" || label == "not after");
-        let bound = bound.and_then(|(_, at)| at.parse::<UnixTime>().ok());
-        for at in bound.into_iter().chain([until, middle, from]) {
+        for at in [first, until, middle, from] {
             let (_, ahead) = info_and_clock(&self.api(address, false, Arc::new(move || at))).await;
             if ahead.is_some() {
                 return ahead;
@@ -217,14 +230,4 @@ async fn info_and_clock(api: &Api) -> (Result<v1::InfoReply, ApiError>, Option<i
     let middle = before.secs() + clock().secs_since(before) / 2;
     let ahead = info.as_ref().ok().map(|info| info.now - middle);
     (info, ahead)
-}
-
-fn is_about_time(why: &Diagnostic) -> bool {
-    [
-        error_code::EXPIRED,
-        error_code::NOT_YET_VALID,
-        error_code::PEER_REJECTED_US,
-        error_code::OWN_CERTIFICATE,
-    ]
-    .contains(&why.code)
 }

@@ -80,11 +80,6 @@ pub(super) fn is_lost_account(problem: &Problem) -> bool {
     is(problem, "accountDoesNotExist") || is(problem, "unauthorized") && is_deactivated()
 }
 
-/// Whether the CA does not know a nonce any more, and nothing else is wrong.
-pub(super) fn is_lost_nonce(why: &Diagnostic) -> bool {
-    why.facts.iter().any(|(label, value)| label == "error" && value == "badNonce")
-}
-
 pub(super) fn refused(message: &str) -> Diagnostic {
     Diagnostic::new(error_code::ACME, message)
 }

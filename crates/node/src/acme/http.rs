@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,8 +12,9 @@ use certus_tls::Clock;
 use http::header::RETRY_AFTER;
 use http::{HeaderValue, Method, Request, StatusCode};
 use http_body_util::{BodyExt, Full};
-use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient};
+use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 
+use super::error::is;
 use super::schedule::PAUSE_SECS_MAX;
 use crate::https::HttpsClient;
 
@@ -25,6 +26,8 @@ pub(super) struct AcmeHttp {
     https: HttpsClient,
     /// The longest pause that a refusal asked for, in seconds.
     pause: Arc<AtomicU64>,
+    /// Whether the last answer was `badNonce`.
+    has_lost_nonce: Arc<AtomicBool>,
 }
 
 impl AcmeHttp {
@@ -33,7 +36,16 @@ impl AcmeHttp {
     /// # Errors
     /// There is no root.
     pub(super) fn new(ca: Option<&Path>, clock: Clock) -> Result<AcmeHttp, Diagnostic> {
-        Ok(AcmeHttp { https: HttpsClient::new(ca, clock)?, pause: Arc::default() })
+        Ok(AcmeHttp {
+            https: HttpsClient::new(ca, clock)?,
+            pause: Arc::default(),
+            has_lost_nonce: Arc::default(),
+        })
+    }
+
+    /// Returns whether the CA did not know the nonce of the last request, and nothing else is wrong.
+    pub(super) fn has_lost_nonce(&self) -> bool {
+        self.has_lost_nonce.load(Ordering::Relaxed)
     }
 
     /// Returns how long the CA wants to be left alone.
@@ -54,6 +66,12 @@ impl HttpClient for AcmeHttp {
             let is_question = head.method == Method::GET;
             let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
             let response = client.https.send(Request::from_parts(head, body)).await;
+            let refusal = response.as_ref().ok().filter(|response| !response.status().is_success());
+            let problem =
+                refusal.and_then(|response| serde_json::from_slice::<Problem>(response.body()).ok());
+            client
+                .has_lost_nonce
+                .store(problem.is_some_and(|problem| is(&problem, "badNonce")), Ordering::Relaxed);
             let mut response = response.map_err(|error| Error::Other(Box::new(error)))?;
             let is_refusal =
                 matches!(response.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);

@@ -13,7 +13,7 @@ use instant_acme::{
 
 use super::answers::Answers;
 use super::claims::Claims;
-use super::error::{explain, explain_problem, internal, is_busy, is_lost_account, is_lost_nonce, refused};
+use super::error::{explain, explain_problem, internal, is_busy, is_lost_account, refused};
 use super::http::AcmeHttp;
 use super::schedule::Suggestion;
 use super::store::Store;
@@ -61,7 +61,7 @@ impl AcmeClient {
         for _ in 0..NONCE_TRIES {
             match &outcome {
                 // Nothing else is wrong: the order continues where it was.
-                Err(why) if is_lost_nonce(why) => outcome = self.order(&http, current).await,
+                Err(_) if http.has_lost_nonce() => outcome = self.order(&http, current).await,
                 _ => break,
             }
         }
@@ -119,10 +119,7 @@ impl AcmeClient {
             }
         };
         let outcome = self.complete(&mut order, &key).await;
-        if let Err(why) = &outcome
-            && !is_lost_nonce(why)
-            && http.pause().is_none()
-        {
+        if outcome.is_err() && !http.has_lost_nonce() && http.pause().is_none() {
             self.order_tries += 1;
             let is_over = match order.refresh().await.map(|state| state.status) {
                 Ok(OrderStatus::Invalid) => true,

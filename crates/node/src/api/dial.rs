@@ -249,7 +249,7 @@ pub(super) async fn connect_any(
                 tune_manager(&tcp);
                 Ok((address, tcp))
             }
-            Err(error) => Err(Tried { address, cause: Cause::Io(error.to_string()) }),
+            Err(error) => Err(Tried { address, cause: Cause::of_connect(&error) }),
         }
     };
     first_of(addresses.iter().take(DIALLED_AT_ONCE).cloned(), attempt, failed).await

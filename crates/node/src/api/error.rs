@@ -68,11 +68,18 @@ pub struct Tried {
 #[derive(Clone, Debug)]
 pub(super) enum Cause {
     Io(String),
+    /// The name has no address.
+    Unresolved(String),
     Handshake(HandshakeError),
     Cut(Cut),
 }
 
 impl Cause {
+    /// The cause of a TCP connection that was not opened.
+    pub(super) fn of_connect(error: &std::io::Error) -> Cause {
+        if is_unresolved(error) { Cause::Unresolved(error.to_string()) } else { Cause::Io(error.to_string()) }
+    }
+
     /// A connection without a completed handshake counts as unreachable; a refused certificate does not.
     pub(super) fn of(error: HandshakeError) -> Cause {
         match error {
@@ -86,7 +93,7 @@ impl Tried {
     /// The cause in one line.
     pub fn why(&self) -> String {
         match &self.cause {
-            Cause::Io(text) => text.clone(),
+            Cause::Io(text) | Cause::Unresolved(text) => text.clone(),
             Cause::Handshake(error) => error.explain().to_string(),
             Cause::Cut(cut) => cut.explain().to_string(),
         }
@@ -181,7 +188,7 @@ impl Explain for ApiError {
                 let diagnostic = Diagnostic::new(error_code::UNREACHABLE, self.to_string());
                 let diagnostic =
                     tried.iter().fold(diagnostic, |diagnostic, one| diagnostic.fact(&one.address, one.why()));
-                if let Some(name) = tried.iter().find(|one| is_unresolved(&one.why())) {
+                if let Some(name) = tried.iter().find(|one| matches!(one.cause, Cause::Unresolved(_))) {
                     return diagnostic.hint(resolve_hint(&name.address));
                 }
                 diagnostic.hint(

@@ -30,6 +30,20 @@ pub(super) struct Provided {
     pub(super) certificates: String,
 }
 
+/// A failed request.
+pub(super) struct VaultError {
+    pub(super) why: Diagnostic,
+    /// Whether the same request may succeed a little later: the server is not reached, or not ready.
+    pub(super) is_passing: bool,
+}
+
+impl From<Diagnostic> for VaultError {
+    fn from(why: Diagnostic) -> VaultError {
+        let is_passing = matches!(why.code, error_code::UNREACHABLE | error_code::HANDSHAKE_TIMEOUT);
+        VaultError { why, is_passing }
+    }
+}
+
 pub(super) struct VaultClient {
     spec: VaultSpec,
     clock: Clock,
@@ -50,7 +64,7 @@ impl VaultClient {
     }
 
     /// Logs in, asks for what the specification names, and gives the token back.
-    pub(super) async fn obtain(&self) -> Result<Provided, Diagnostic> {
+    pub(super) async fn obtain(&self) -> Result<Provided, VaultError> {
         let session = self.log_in().await?;
         let provided = match &self.spec.secret {
             VaultSecret::Pki { mount, role, names, ttl } => {
@@ -62,7 +76,7 @@ impl VaultClient {
         if !self.has_own_token() {
             // It would end by itself. Until then it counts in the server's lists.
             let revoked = session.call(Method::POST, "auth/token/revoke-self", None).await;
-            if let Err(why) = revoked {
+            if let Err(VaultError { why, .. }) = revoked {
                 tracing::debug!(code = %why.code, %why, "a Vault token was not given back");
             }
         }
@@ -75,14 +89,14 @@ impl VaultClient {
     }
 
     /// Extends the token in the file. Returns the seconds until it ends; 0 if it never does.
-    pub(super) async fn renew_token(&self) -> Result<u64, Diagnostic> {
+    pub(super) async fn renew_token(&self) -> Result<u64, VaultError> {
         let session = self.log_in().await?;
         let answer = session.call(Method::POST, "auth/token/renew-self", Some(json!({}))).await?;
         Ok(answer["auth"]["lease_duration"].as_u64().unwrap_or(0))
     }
 
     /// Reads the files with the roots and the secret each time, because others replace them.
-    async fn log_in(&self) -> Result<Session<'_>, Diagnostic> {
+    async fn log_in(&self) -> Result<Session<'_>, VaultError> {
         let https = HttpsClient::new(self.spec.ca.as_deref(), self.clock.clone())?;
         let mut session = Session { client: self, https, token: None };
         let (mount, body) = match &self.spec.auth {
@@ -100,9 +114,11 @@ impl VaultClient {
             }
         };
         let answer = session.call(Method::POST, &format!("auth/{mount}/login"), Some(body)).await;
-        let answer = answer.map_err(|why| match why.code {
-            error_code::VAULT => Diagnostic { message: "Vault refused the login".to_owned(), ..why },
-            _ => why,
+        let answer = answer.map_err(|mut error| {
+            if error.why.code == error_code::VAULT {
+                "Vault refused the login".clone_into(&mut error.why.message);
+            }
+            error
         })?;
         let token =
             answer["auth"]["client_token"].as_str().ok_or_else(|| refused("a login gave no token"))?;
@@ -125,7 +141,7 @@ impl VaultClient {
 
 impl Session<'_> {
     /// Makes a key, and has a certificate signed for it.
-    async fn sign(&self, path: &str, names: &[AltName], ttl: Option<u32>) -> Result<Provided, Diagnostic> {
+    async fn sign(&self, path: &str, names: &[AltName], ttl: Option<u32>) -> Result<Provided, VaultError> {
         let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
         let first = names.iter().find(|name| matches!(name, AltName::Dns(_)));
         let common_name = first.map(AltName::value).unwrap_or_default();
@@ -153,7 +169,7 @@ impl Session<'_> {
     }
 
     /// Reads certificate, key and roots from the fields of a secret.
-    async fn read(&self, path: &str, fields: [&str; 3]) -> Result<Provided, Diagnostic> {
+    async fn read(&self, path: &str, fields: [&str; 3]) -> Result<Provided, VaultError> {
         let answer = self.call(Method::GET, path, None).await?;
         // Version 2 of the engine has another `data` inside, and beside it what it knows of the version.
         let data = match &answer["data"] {
@@ -161,7 +177,7 @@ impl Session<'_> {
             data => data,
         };
         if data.is_null() {
-            return Err(refused("the secret was deleted").fact("path", path));
+            return Err(refused("the secret was deleted").fact("path", path).into());
         }
         let [cert, key, ca] = fields.map(|field| data[field].as_str().map(str::trim));
         let absent = |field: &str| {
@@ -175,7 +191,7 @@ impl Session<'_> {
         Ok(Provided { key: Zeroizing::new(format!("{key}\n")), certificates })
     }
 
-    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Value, Diagnostic> {
+    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Value, VaultError> {
         // Otherwise the lifetime is the server's own, and being shortened is no surprise.
         let asks_for_ttl = body.as_ref().is_some_and(|body| !body["ttl"].is_null());
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
@@ -193,12 +209,15 @@ impl Session<'_> {
                 next.clone_into(&mut url);
                 continue;
             }
-            let answer = answer(path, response.status(), response.body())?;
+            let status = response.status();
+            let is_passing = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+            let answer =
+                answer(path, status, response.body()).map_err(|why| VaultError { why, is_passing })?;
             let is_expected = |warning: &str| !asks_for_ttl && warning.contains("TTL");
             self.client.log_warnings(path, &answer, is_expected);
             return Ok(answer);
         }
-        Err(refused("the servers send requests in a circle"))
+        Err(refused("the servers send requests in a circle").into())
     }
 
     fn request(&self, method: &Method, url: &str, body: Bytes) -> Result<Request<Bytes>, Diagnostic> {

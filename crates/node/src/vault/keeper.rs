@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::client::VaultClient;
+use super::client::{VaultClient, VaultError};
 use super::store::Store;
 use super::{VaultSecret, VaultSpec};
 use crate::clock::jitter;
@@ -113,13 +113,6 @@ fn silent(address: &str) -> Diagnostic {
     Diagnostic::new(error_code::UNREACHABLE, message).fact("server", address)
 }
 
-/// Whether the same request may succeed a little later: the server is not reached, or not ready.
-fn is_passing(why: &Diagnostic) -> bool {
-    let status = why.facts.iter().find(|(label, _)| label == "status").map(|(_, status)| status.as_str());
-    matches!(why.code, error_code::UNREACHABLE | error_code::HANDSHAKE_TIMEOUT)
-        || status.is_some_and(|status| status.starts_with('5') || status == "429")
-}
-
 /// Returns when a certificate is to be renewed. By our clock its life may begin when it arrives: the server back-dates
 /// it, and one of the clocks may be wrong.
 fn due_at(
@@ -156,8 +149,8 @@ impl KeeperTask {
         loop {
             match self.obtain().await {
                 Ok(()) => return Ok(()),
-                Err((why, _)) if !is_passing(&why) => return Err(why),
-                Err((why, pause)) => {
+                Err((VaultError { why, is_passing: false }, _)) => return Err(why),
+                Err((VaultError { why, .. }, pause)) => {
                     tracing::warn!(code = %why.code, %why, hint = why.hint, "waiting for a certificate from Vault");
                     tokio::time::sleep(pause).await;
                 }
@@ -202,12 +195,12 @@ impl KeeperTask {
     }
 
     /// Asks once. Returns after a failure how long to wait.
-    async fn obtain(&mut self) -> Result<(), (Diagnostic, Duration)> {
+    async fn obtain(&mut self) -> Result<(), (VaultError, Duration)> {
         let obtained = self.client.obtain().await;
         let now = (self.clock)();
         let was_served = obtained.is_ok();
-        let outcome = obtained.and_then(|provided| self.store.keep(&provided, now, self.needs));
-        let Err(why) = outcome else {
+        let outcome = obtained.and_then(|provided| Ok(self.store.keep(&provided, now, self.needs)?));
+        let Err(VaultError { why, is_passing }) = outcome else {
             (self.failures, self.received_at) = (0, Some(now));
             *self.failure.lock() = None;
             return Ok(());
@@ -221,7 +214,7 @@ impl KeeperTask {
         // The source reports it, once for each problem.
         tracing::debug!(code = %why.code, %why, failures = self.failures, "Vault provides no certificate");
         *self.failure.lock() = Some(why.clone());
-        Err((why, pause))
+        Err((VaultError { why, is_passing }, pause))
     }
 
     /// Extends the token that something else provides. Returns when to do it again.
@@ -240,7 +233,7 @@ impl KeeperTask {
                 let longest = TOKEN_INTERVAL_MAX.as_secs();
                 Duration::from_secs(if secs == 0 { longest } else { (secs * 2 / 3).clamp(1, longest) })
             }
-            Err(why) => {
+            Err(VaultError { why, .. }) => {
                 let problem = Some(why.to_string());
                 if self.token_problem != problem {
                     tracing::warn!(code = %why.code, %why, hint = NEW_TOKEN,
@@ -289,7 +282,7 @@ mod tests {
         let begin = Instant::now();
         let started = Keeper::start(&spec, dir.path(), system_clock(), Needs::IDENTITY).await;
         let why = started.err().unwrap();
-        assert!(is_passing(&why), "{why}");
+        assert!(VaultError::from(why.clone()).is_passing, "{why}");
         assert!(begin.elapsed() < FIRST_WAIT + Duration::from_millis(100), "{:?}", begin.elapsed());
     }
 }

@@ -132,9 +132,9 @@ impl Bootstrap {
         let node = SpiffeId { cluster: self.context.identity.cluster.clone(), role, id: id.clone() };
         let known = self.context.state.read(|view| certus_ca::node(view, &node));
         let exists = matches!(known, Ok(Some(known)) if known.state == NodeState::Active);
-        let names_it = format!("--id {id}");
-        if let Some(hint) = diagnostic.hint.as_mut().filter(|hint| exists && hint.ends_with(&names_it)) {
-            hint.push_str(" --replace");
+        let needs_token = [error_code::TOKEN_EXPIRED, error_code::TOKEN_USED_UP, error_code::TOKEN_WRONG_ID];
+        if exists && needs_token.contains(&diagnostic.code) {
+            diagnostic.hint = Some(format!("certus token create --role {role} --id {id} --replace"));
         }
         diagnostic
     }

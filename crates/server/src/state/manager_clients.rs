@@ -27,8 +27,6 @@ use crate::raft::{Member, MemberId, Outgoing, PeerError, Peers};
 
 /// Chunks of a snapshot that are read ahead of the network, a quarter of a MiB each.
 const CHUNKS_QUEUED: usize = 4;
-/// The text of the TLS alert `certificate_revoked`, with which a peer rejects a revoked certificate.
-const REVOKED_ALERT: &str = "it was revoked";
 
 /// The client of another manager.
 pub(crate) type ManagerClient = QuorumClient<Channel>;
@@ -222,7 +220,10 @@ fn peer_error(status: &Status) -> PeerError {
 /// Whether another manager says that the certificate of this one was revoked.
 pub(crate) fn says_revoked(status: &Status) -> bool {
     let revoked = certus_wire::status::from_status(status).code == error_code::REVOKED;
-    revoked || with_causes(status).contains(REVOKED_ALERT)
+    // HTTP/2 keeps only the text of a failed read, so the alert is compared in that form.
+    let alert = rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRevoked);
+    let alert = certus_tls::explain_read_error(&std::io::Error::new(std::io::ErrorKind::InvalidData, alert));
+    revoked || alert.is_some_and(|alert| with_causes(status).contains(&alert.to_string()))
 }
 
 /// The message with those of all sources: tonic says "transport error" and keeps the reason in the source.

@@ -80,34 +80,33 @@ fn steps(step: &str, dir: &CaDir, named: &Path, rotate: &CaRotate, all_new: bool
     let file = |name: &str| named.join(name).display().to_string();
     let (root, bundle) = (dir.root_files().cert, file(&dir.layout().bundle()));
     let ca = options(rotate);
-    let renew = |which: &str| format!("certus cert renew {which} {ca}");
     let deploy = "copy the new certificates to their hosts, and reload the services there";
-    let mut steps = match step {
+    // Nothing is left to renew and deploy if all certificates are new.
+    let if_old = |step: String| (!all_new).then_some(step);
+    let renew = |which: &str| if_old(format!("certus cert renew {which} {ca}"));
+    let steps = match step {
         "prepared" => vec![
-            format!("copy {bundle} to every peer and replace its {root}: it contains both roots"),
-            format!("certus ca rotate {ca} --activate   after every peer has it"),
+            Some(format!("copy {bundle} to every peer and replace its {root}: it contains both roots")),
+            Some(format!("certus ca rotate {ca} --activate   after every peer has it")),
         ],
         "activated" => vec![
             renew("--due"),
-            format!("{deploy}; there is no hurry, because both roots are trusted"),
-            format!("certus ca rotate {ca} --finish   after the hosts have them"),
+            if_old(format!("{deploy}; there is no hurry, because both roots are trusted")),
+            Some(format!("certus ca rotate {ca} --finish   after the hosts have them")),
         ],
         "emergency" => vec![
             renew("--all"),
-            format!("copy {} to every peer now, and replace the old one", file(&root)),
-            deploy.to_owned(),
+            Some(format!("copy {} to every peer now, and replace the old one", file(&root))),
+            if_old(deploy.to_owned()),
         ],
         "unfinished" => vec![
             renew("--due"),
-            deploy.to_owned(),
-            format!("certus ca rotate {ca} --force   only to start another rotation before that"),
+            if_old(deploy.to_owned()),
+            Some(format!("certus ca rotate {ca} --force   only to start another rotation before that")),
         ],
-        _ => vec![format!("copy {bundle} to every peer: it no longer contains the old root")],
+        _ => vec![Some(format!("copy {bundle} to every peer: it no longer contains the old root"))],
     };
-    if all_new {
-        steps.retain(|step| !step.starts_with("certus cert renew") && !step.starts_with(deploy));
-    }
-    steps
+    steps.into_iter().flatten().collect()
 }
 
 /// Returns the options that select the same CA.

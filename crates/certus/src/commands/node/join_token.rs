@@ -103,8 +103,8 @@ fn ask() -> Result<Zeroizing<String>, Diagnostic> {
 
 /// Returns the id for which a refused token is valid.
 pub(crate) fn admitted(why: &Diagnostic) -> Option<NodeId> {
-    let expected = why.facts.iter().find(|(label, _)| label == "expected").map(|(_, value)| value);
-    expected.filter(|_| why.code == error_code::TOKEN_WRONG_ID)?.parse().ok()
+    let (expected, _) = why.comparison().filter(|_| why.code == error_code::TOKEN_WRONG_ID)?;
+    expected.parse().ok()
 }
 
 /// Deletes the pending request of an id that was only tried.

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use certus_pki::Diagnostic;
 
-use super::tool::{StoreError, run, temporary};
+use super::tool::{StoreError, output, run, temporary};
 use super::{Root, TrustStore};
 use crate::args::TrustStoreName;
 
@@ -55,15 +55,10 @@ impl TrustStore for NssStore {
     }
 
     fn has(&self, root: &Root) -> Result<bool, Diagnostic> {
-        match run(self.certutil("-L", root).arg("-a")) {
-            Ok(pem) => {
-                let blocks = certus_pki::pem::decode(&String::from_utf8_lossy(&pem)).unwrap_or_default();
-                Ok(blocks.iter().any(|block| *block.der == *root.certificate.der))
-            }
-            // The tool is missing. Otherwise it fails if there is no certificate of this name.
-            Err(error) if error.message.starts_with("cannot run") => Err(error),
-            Err(_) => Ok(false),
-        }
+        // The tool fails, and prints no certificate, if there is none of this name.
+        let pem = output(self.certutil("-L", root).arg("-a"))?.stdout;
+        let blocks = certus_pki::pem::decode(&String::from_utf8_lossy(&pem)).unwrap_or_default();
+        Ok(blocks.iter().any(|block| *block.der == *root.certificate.der))
     }
 
     fn install(&self, root: &Root) -> Result<(), StoreError> {

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use certus_pki::{Certificate, Diagnostic, error_code};
 use tempfile::NamedTempFile;
@@ -45,21 +45,27 @@ pub(super) fn temporary(certificate: &Certificate) -> Result<NamedTempFile, Stor
 
 /// Runs a tool and returns its standard output.
 pub(super) fn run(command: &mut Command) -> Result<Vec<u8>, Diagnostic> {
+    let output = output(command)?;
+    if output.status.success() {
+        return Ok(output.stdout);
+    }
+    let name = command.get_program().to_string_lossy();
+    let said = [&output.stderr[..], &output.stdout].concat();
+    let said: String = String::from_utf8_lossy(&said).trim().chars().take(OUTPUT_CHARS_MAX).collect();
+    Err(Diagnostic::new(error_code::FILE, format!("{name} failed: {}", output.status)).fact("it says", said))
+}
+
+/// Runs a tool. Fails only if the tool cannot be started.
+pub(super) fn output(command: &mut Command) -> Result<Output, Diagnostic> {
     let name = command.get_program().to_string_lossy().into_owned();
-    let output = command.stdin(Stdio::null()).output().map_err(|error| {
+    command.stdin(Stdio::null()).output().map_err(|error| {
         let diagnostic = Diagnostic::new(error_code::FILE, format!("cannot run {name}"));
         let diagnostic = diagnostic.fact("the system says", &error);
         match (error.kind(), package(&name)) {
             (io::ErrorKind::NotFound, Some(package)) => diagnostic.hint(format!("install {package}")),
             _ => diagnostic,
         }
-    })?;
-    if output.status.success() {
-        return Ok(output.stdout);
-    }
-    let said = [&output.stderr[..], &output.stdout].concat();
-    let said: String = String::from_utf8_lossy(&said).trim().chars().take(OUTPUT_CHARS_MAX).collect();
-    Err(Diagnostic::new(error_code::FILE, format!("{name} failed: {}", output.status)).fact("it says", said))
+    })
 }
 
 /// The package that has a tool.
