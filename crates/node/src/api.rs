@@ -44,7 +44,7 @@ pub(crate) use dial::queue_little;
 pub use error::{ApiError, Tried};
 pub use failover::Failover;
 pub use join::{JoinError, Joined, is_manager_at, join, join_any, join_as_pod};
-pub(crate) use join::{JoinParameters, KeySource, join_first};
+pub(crate) use join::{JoinParameters, KeySource, join_first, successor_root};
 #[allow(deprecated)] // The former name.
 pub use manager_channel::Answers;
 pub use manager_channel::{ExpectedManager, channel_to_any_manager, manager_channel, never_sent};
@@ -197,6 +197,13 @@ impl Api {
         let failover = self.failover(duration(defaults::CALL_TIMEOUT));
         let mut client = v1::bootstrap_client::BootstrapClient::with_origin(failover.clone(), origin());
         within(&failover, client.info(v1::InfoRequest {})).await
+    }
+
+    /// Requests a certificate. The second value is the key of the issuer of the manager that answered.
+    pub(crate) async fn renew(&self, csr: Vec<u8>) -> Result<(v1::Credentials, Option<Sha256>), ApiError> {
+        let failover = self.failover(duration(defaults::CALL_TIMEOUT));
+        let answer = within(&failover, node_client(failover.clone()).renew(v1::RenewRequest { csr })).await?;
+        Ok((answer, failover.call.connection().and_then(|connection| connection.issuer)))
     }
 
     /// Opens the watch stream at the first manager that accepts it.

@@ -3,6 +3,7 @@
 mod trust;
 mod unsaved;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::metrics::Metrics;
 use crate::proxy::StaleGate;
 use crate::readmission;
 use crate::readmission::CertificateRefusals;
-use crate::recovery::Expired;
+use crate::recovery::Recovery;
 use crate::renew::{self, RenewError, Renewed, removed_diagnostic};
 use crate::renewal_schedule::{CHECK_INTERVAL, Schedule, Step};
 use crate::spec::{OnStale, Staleness};
@@ -77,6 +78,8 @@ pub(crate) struct CredentialTask {
     pub(crate) waiters: Vec<oneshot::Sender<Result<(), RenewError>>>,
     /// The request that waits for an operator's approval.
     pub(crate) approval: Option<PendingApproval>,
+    /// The file with the token of the service account, if the node is a pod.
+    pub(crate) pod_token: Option<PathBuf>,
     /// The time of the last contact with a manager.
     pub(crate) contact: UnixTime,
     pub(crate) stale: bool,
@@ -193,23 +196,22 @@ impl CredentialTask {
             self.identity.clone(),
             current,
         );
-        let (events, api) = (self.events.clone(), self.api.clone());
-        let files = (self.dir.clone(), self.ownership.clone());
-        let expired = (identity.leaf().not_after < (self.clock)()).then(|| Expired {
+        let recovery = Recovery {
             identity: self.identity.clone(),
             not_after: identity.leaf().not_after,
-            bundle: Bundle::clone(self.publisher.current().bundle()),
+            bundle: self.publisher.current().bundle().clone(),
             last: self.approval.clone(),
+            pod_token: self.pod_token.clone(),
+            api: self.api.clone(),
+            files: (self.dir.clone(), self.ownership.clone()),
+            enforced: self.enforced.clone(),
             clock: self.clock.clone(),
-        });
+        };
+        let events = self.events.clone();
         spawn_in(&self.tasks, async move {
-            let renewed = match (renewal.await, expired) {
-                (Err(RenewError::Api(refused)), Some(expired))
-                    if !refused.says_revoked() && !refused.is_passing() =>
-                {
-                    expired.ask(api, files, refused).await
-                }
-                (renewed, _) => renewed,
+            let renewed = match renewal.await {
+                Err(RenewError::Api(refused)) => recovery.run(refused).await,
+                renewed => renewed,
             };
             let _ = events.send(CredentialEvent::Renewed(renewed)).await;
         });
@@ -226,6 +228,7 @@ impl CredentialTask {
                 self.record_contact();
                 self.state.send_modify(|state| state.refused.accepted());
                 self.watch_lost = None;
+                self.schedule.manager_answered();
                 tracing::info!(epoch = %self.publisher.current().epoch(), "watching the managers");
             }
             CredentialEvent::Watch(WatchEvent::Heartbeat) => self.record_contact(),
@@ -243,9 +246,10 @@ impl CredentialTask {
             }
             CredentialEvent::Watch(WatchEvent::Bundle(bundle)) => self.apply_bundle(*bundle).await,
             CredentialEvent::Watch(WatchEvent::Delta(delta)) => self.apply_delta(&delta).await,
-            CredentialEvent::Watch(WatchEvent::Closed { error, pause }) => {
-                self.handle_watch_end(&error, pause).await
+            CredentialEvent::Watch(WatchEvent::Closed { error, pause, was_open }) => {
+                self.handle_watch_end(&error, pause, was_open).await
             }
+            CredentialEvent::PodToken(file) => self.pod_token = Some(file),
             CredentialEvent::Renewed(outcome) => self.finish_renewal(outcome).await,
             CredentialEvent::Reconfigured(managers, staleness) => {
                 if !managers.is_empty() {
@@ -315,9 +319,21 @@ impl CredentialTask {
         }
     }
 
-    async fn handle_watch_end(&mut self, error: &ApiError, pause: Duration) {
-        if error.says_revoked() {
+    async fn handle_watch_end(&mut self, error: &ApiError, pause: Duration, was_open: bool) {
+        if error.says_revoked() || self.is_removed() {
             return self.set_removed().await;
+        }
+        if was_open && error.is_passing() {
+            // The next attempt tells whether the managers are gone, or whether this node was revoked.
+            tracing::info!(pause_secs = tenths(pause), "the connection to a manager ended; connecting again");
+            return;
+        }
+        if !error.is_passing() {
+            self.schedule.manager_answered();
+        }
+        // A pod joins again if its renewal is refused too.
+        if error.refuses_certificate() && self.pod_token.is_some() {
+            self.schedule.request();
         }
         let diagnostic = self.explain_expired(RenewError::Api(error.clone())).explain();
         let (why, pause) = (readmission::refusal(error, &self.identity).unwrap_or(diagnostic), tenths(pause));
@@ -379,6 +395,8 @@ impl CredentialTask {
             Err(error) => Err(error),
         };
         let now = (self.clock)();
+        self.schedule
+            .set_awaits_manager(matches!(&outcome, Err(RenewError::Api(error)) if error.is_passing()));
         let outcome = outcome.map_err(|error| self.explain_expired(error));
         match &outcome {
             Ok(leaf) => {
@@ -416,7 +434,7 @@ impl CredentialTask {
                     }
                     _ => pause,
                 });
-                self.log_failed_renewal(&error.explain(), now, pause);
+                self.log_failed_renewal(error, now, pause);
             }
         }
         self.answer_waiters(outcome.map(drop));
@@ -451,13 +469,12 @@ impl CredentialTask {
         }
     }
 
-    fn log_failed_renewal(&self, why: &Diagnostic, now: UnixTime, pause: f64) {
-        let failures = self.schedule.failures();
+    fn log_failed_renewal(&self, error: &RenewError, now: UnixTime, pause: f64) {
+        let (why, failures) = (error.explain(), self.schedule.failures());
         let identity = self.publisher.current().identity().cloned();
         let not_after = identity.map_or(now, |identity| identity.leaf().not_after);
         let ends = not_after.relative_to(now);
-        let waits = why.hint.as_ref().is_some_and(|hint| hint.contains("certus approve"));
-        if waits {
+        if matches!(error, RenewError::NeedsApproval { .. }) {
             tracing::error!(code = %why.code, %why, hint = why.hint, pause_secs = pause, "this node waits for approval");
         } else if let Some(expired) = readmission::expired(&self.identity, not_after, now) {
             tracing::error!(code = %expired.code, hint = expired.hint, failures, pause_secs = pause,
@@ -475,7 +492,10 @@ impl CredentialTask {
     async fn install(&mut self, mut renewed: Renewed) -> Result<Certificate, RenewError> {
         // Its issuer may be newer than what this node trusts.
         if let Some(bundle) = renewed.bundle.take() {
+            let sender = WatchedManager { issuer: renewed.manager_issuer, is_rejected: false };
+            let watched = std::mem::replace(&mut self.manager, sender);
             self.apply_bundle(bundle).await;
+            self.manager = watched;
         }
         let identity = Identity::new(&renewed.key, renewed.chain.clone()).map_err(RenewError::Identity)?;
         let identity = Arc::new(identity);

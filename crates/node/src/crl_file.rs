@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 use certus_pki::defaults::CALL_TIMEOUT;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Crl, error_code};
+use certus_wire::status::is_passing;
 use certus_wire::v1;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio_util::sync::CancellationToken;
@@ -81,7 +82,10 @@ impl CrlFile {
                 Ok(()) => pause = RETRY_FIRST,
                 Err(why) => {
                     let path = self.spec.path.display();
-                    tracing::warn!(code = %why.code, %why, %path, "other programs lack the newest revocation lists");
+                    // A call that waited ends with its manager, or with this node's revocation. The next one tells.
+                    if pause > RETRY_FIRST || !is_passing(&why) {
+                        tracing::warn!(code = %why.code, %why, %path, "other programs lack the newest revocation lists");
+                    }
                     tokio::time::sleep(pause).await;
                     pause = (pause * 2).min(RETRY_MAX);
                 }

@@ -9,10 +9,11 @@ use certus_pki::verify::verify_peer;
 use certus_pki::{
     ErrorCode, JoinToken, KeyType, NodeId, PrivateKey, Purpose, Rejection, Role, UnixTime, error_code,
 };
+use certus_tls::HandshakeError;
 use certus_wire::v1;
 use parking_lot::Mutex;
 
-use crate::api::{Api, JoinError, JoinParameters, Joined, KeySource, dialable, join_first};
+use crate::api::{Api, ApiError, JoinError, JoinParameters, Joined, KeySource, dialable, join_first};
 use crate::files::names::CREDENTIALS;
 use crate::files::{FileError, IdentityDir, NewCredentials, NodeDir, Stored};
 use crate::metrics::Metrics;
@@ -120,6 +121,8 @@ async fn refused_by_managers(
             None
         }
         Ok(Err(error)) if refusal(error, node).is_some() => refusal(error, node),
+        // The token may pin the root that the stored bundle lacks.
+        Ok(Err(error)) if has_other_root(error) => Some(error.explain()),
         Ok(Err(_)) | Err(_) => {
             tracing::warn!(%node,
                 "token not used: the stored certificate is valid, and no manager answered whether it is \
@@ -127,6 +130,15 @@ async fn refused_by_managers(
             None
         }
     }
+}
+
+/// Returns whether a manager answered whose certificate leads to none of the trusted roots.
+fn has_other_root(error: &ApiError) -> bool {
+    let ApiError::Handshake { error: HandshakeError::Rejected(rejection), .. } = error else { return false };
+    matches!(
+        rejection,
+        Rejection::UnknownAuthority { .. } | Rejection::BadSignature | Rejection::WrongCluster { .. }
+    )
 }
 
 /// Continues with refused credentials if the token does not help either: a lagging manager may accept them
@@ -145,12 +157,13 @@ fn continue_refused(
 }
 
 /// The refusals of a token that has done its work: services start again with the token of their first start.
-const SPENT: [ErrorCode; 5] = [
+const SPENT: [ErrorCode; 6] = [
     error_code::UNKNOWN_TOKEN,
     error_code::TOKEN_EXPIRED,
     error_code::TOKEN_USED_UP,
     error_code::TOKEN_REVOKED,
     error_code::ID_IN_USE,
+    error_code::WRONG_PIN,
 ];
 
 /// Continues with an expired certificate if the token does not help: the node renews it, or asks an operator.

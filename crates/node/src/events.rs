@@ -1,5 +1,6 @@
 //! The events that the watch, renewals, the configuration and users send to the credential task.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use certus_pki::{Bundle, CertId, Delta, Epoch, Sha256};
@@ -20,6 +21,8 @@ pub(crate) enum CredentialEvent {
     Reconfigured(Vec<String>, Staleness),
     /// A request for a new certificate now. The sender is answered when it is in force.
     RenewNow(oneshot::Sender<Result<(), RenewError>>),
+    /// The node is a pod, and this file has the token of its service account.
+    PodToken(PathBuf),
     /// The process that took over the data directory ended before it served.
     DirectoryReturned,
 }
@@ -50,6 +53,8 @@ pub(crate) enum WatchEvent {
         error: ApiError,
         /// The time until the next attempt.
         pause: Duration,
+        /// Whether the stream was open. Otherwise the attempt to open it failed.
+        was_open: bool,
     },
 }
 
@@ -64,4 +69,6 @@ pub(crate) struct Enforced {
     pub(crate) rejected: u64,
     /// Raised after a renewal: the stream must be reopened under the new certificate.
     pub(crate) identity: u64,
+    /// Set while the stream must be closed, because a pod joins again.
+    pub(crate) is_paused: bool,
 }

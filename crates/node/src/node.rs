@@ -166,6 +166,7 @@ impl Node {
             renewing: false,
             waiters: Vec::new(),
             approval: None,
+            pod_token: None,
             stale: contact == proxy::NEVER,
             asks_holders: true,
             manager: WatchedManager::default(),

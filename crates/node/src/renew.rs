@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use certus_pki::csr::CsrError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Bundle, Csr, NodeId, PrivateKey, PublicKey, SpiffeId, UnixTime, error_code};
+use certus_pki::{Bundle, Csr, NodeId, PrivateKey, PublicKey, Sha256, SpiffeId, UnixTime, error_code};
 use certus_tls::{IdentityError, PublishError};
-use certus_wire::{credentials_from_wire, v1};
+use certus_wire::credentials_from_wire;
 
 use crate::api::{Api, ApiError, PendingApproval};
 use crate::files::{FileError, IdentityDir};
@@ -19,10 +19,11 @@ pub(crate) struct Renewed {
     pub(crate) chain: Vec<Vec<u8>>,
     /// What to trust, for a node that could not watch the managers before it renewed.
     pub(crate) bundle: Option<Bundle>,
+    /// The key of the issuer of the manager that sent the bundle. It vouches for a root that replaced a compromised one.
+    pub(crate) manager_issuer: Option<Sha256>,
 }
 
-/// Requests a certificate for a new key. The key is stored until the certificate is, if the disk can be
-/// written.
+/// Requests a certificate for a new key. Every attempt has the same key until its certificate is in force.
 pub(crate) async fn renew(
     api: Api,
     (dir, ownership): (IdentityDir, Ownership),
@@ -35,11 +36,10 @@ pub(crate) async fn renew(
     let csr = Csr::make(&key, identity.id.as_str()).map_err(RenewError::Request)?;
     // The kept connection may have been opened under a certificate that was renewed since.
     api.redial();
-    let request = v1::RenewRequest { csr };
-    let answer = api.node(async |mut node| node.renew(request).await).await.map_err(RenewError::Api)?;
+    let (answer, manager_issuer) = api.renew(csr).await.map_err(RenewError::Api)?;
     let (chain, bundle) = credentials_from_wire(&answer)
         .map_err(|malformed| RenewError::Api(ApiError::bad_answer(&malformed)))?;
-    Ok(Renewed { key, chain, bundle })
+    Ok(Renewed { key, chain, bundle, manager_issuer })
 }
 
 /// A failed renewal. The old certificate stays in force.

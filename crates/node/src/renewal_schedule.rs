@@ -49,6 +49,8 @@ pub(crate) struct Schedule {
     requested: bool,
     failures: u32,
     retry_at: Option<Instant>,
+    /// Whether the last attempt failed because no manager could answer.
+    awaits_manager: bool,
 }
 
 /// The next step of the renewal.
@@ -70,6 +72,7 @@ impl Schedule {
             requested: false,
             failures: 0,
             retry_at: None,
+            awaits_manager: false,
         }
     }
 
@@ -104,6 +107,18 @@ impl Schedule {
         pause
     }
 
+    /// Records whether the last attempt failed because no manager could answer.
+    pub(crate) fn set_awaits_manager(&mut self, awaits: bool) {
+        self.awaits_manager = awaits;
+    }
+
+    /// Ends the pause after an attempt that no manager could answer: one has answered now.
+    pub(crate) fn manager_answered(&mut self) {
+        if std::mem::take(&mut self.awaits_manager) {
+            self.retry_at = None;
+        }
+    }
+
     /// Tries again after `pause`, whatever the number of failures.
     pub(crate) fn retry_in(&mut self, pause: Duration, instant: Instant) {
         self.retry_at = Some(instant + pause);
@@ -128,7 +143,15 @@ mod tests {
     fn schedule(life: i64) -> Schedule {
         let issued_at = UnixTime::from_secs(1_000_000);
         let not_after = UnixTime::from_secs(1_000_000 + life);
-        Schedule { issued_at, not_after, jitter: 0, requested: false, failures: 0, retry_at: None }
+        Schedule {
+            issued_at,
+            not_after,
+            jitter: 0,
+            requested: false,
+            failures: 0,
+            retry_at: None,
+            awaits_manager: false,
+        }
     }
 
     fn at(secs: i64) -> UnixTime {

@@ -52,6 +52,10 @@ pub(crate) async fn run(
     let (mut failures, mut attempts) = (0, Attempts::default());
     loop {
         attempts.received = false;
+        tokio::select! {
+            () = stop.cancelled() => return,
+            _ = enforced.wait_for(|enforced| !enforced.is_paused) => {}
+        }
         let ended = tokio::select! {
             () = stop.cancelled() => return,
             ended = watch_once(
@@ -59,7 +63,7 @@ pub(crate) async fn run(
             ) => ended,
         };
         let error = match ended {
-            // Renewed: reopen at once, from the current epoch.
+            // Reopen under the new certificate, from the current epoch.
             StreamEnd::IdentityChanged => continue,
             StreamEnd::ReselectManager => {
                 api.move_on();
@@ -74,7 +78,8 @@ pub(crate) async fn run(
             1 => wait(RECONNECT_SPREAD.as_secs_f64() * f64::from(jitter()) / 255.0),
             _ => wait(backoff_secs(failures, i64::MAX, jitter())).min(RETRY_PAUSE_MAX),
         };
-        if events.send(CredentialEvent::Watch(WatchEvent::Closed { error, pause })).await.is_err() {
+        let closed = WatchEvent::Closed { error, pause, was_open: attempts.received };
+        if events.send(CredentialEvent::Watch(closed)).await.is_err() {
             return;
         }
         tokio::select! {
@@ -232,7 +237,7 @@ async fn watch_once(
                     let why = "the manager sent roots that do not follow from the trusted ones";
                     return StreamEnd::Failed(manager_failed(&stream, why));
                 }
-                if now.identity != reported.identity {
+                if now.identity != reported.identity || now.is_paused {
                     return StreamEnd::IdentityChanged;
                 }
                 reported = now;

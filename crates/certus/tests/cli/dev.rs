@@ -49,6 +49,8 @@ fn dev_runs_until_it_is_stopped_and_leaves_no_files() {
     let revoked = world.run(&["--home", &home, "cert", "revoke", "web-2", "--wait"]).ok().stdout;
     assert!(revoked.contains("enforced  1 of 1"), "{revoked}");
     assert!(!greets(&mut stream), "a revoked node still gets through");
+    dev.wait_for_log("this node was removed from the cluster");
+    assert!(!dev.log().contains("no manager could be reached"), "the manager runs: {}", dev.log());
 
     assert_eq!(dev.end_by(rustix::process::Signal::INT), 0);
     assert!(!std::path::Path::new(&home).exists(), "{home} is still there");

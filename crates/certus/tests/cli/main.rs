@@ -54,4 +54,5 @@ mod urls;
 mod vault;
 mod vault_logins;
 mod watch_ct;
+mod way_back;
 mod words;

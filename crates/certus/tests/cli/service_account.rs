@@ -7,7 +7,7 @@ use certus_pki::{PrivateKey, Signer};
 use serde_json::{Value, json};
 use test_requirements::has_program;
 
-use crate::harness::{Daemon, World, port, until};
+use crate::harness::{Daemon, OtherServer, World, port, until};
 use crate::login::login_url;
 
 /// Shows the file `keys.json` to callers with a token of the cluster, as an API server does.
@@ -49,11 +49,22 @@ fn mount(world: &World, file: &str, account: &str, pod: &str) {
     world.write_secret(file, &format!("{signed}.{signature}"));
 }
 
-/// Creates a cluster whose manager `m1` admits the pods of the service account `shop/web`.
-fn manager(world: &World, api_server: u16) -> Daemon {
+/// Starts an API server, and creates a cluster. Returns the server with its port.
+fn kubernetes(world: &World) -> (OtherServer, u16) {
+    world.run(&["cert", "ca", "--cn", "Kubernetes", "-o", "api"]).ok();
+    world.run(&["cert", "issue", "--role", "server", "127.0.0.1", "--ca", "api"]).ok();
+    world.run(&["key", "new", "--out", "accounts.key", "--key-type", "rsa2048"]).ok();
+    world.write("keys.json", &world.run(&["jwt", "keys", "accounts.key"]).ok().stdout);
+    world.write_secret("manager.jwt", "manager\n");
     let listen = format!("127.0.0.1:{}", port());
     let init = ["cluster", "init", "--name", "prod", "--data-dir", "m1", "--no-start", "--listen", &listen];
     world.run(&init).ok();
+    let api_server = port();
+    (world.python_server("api.py", API_SERVER, api_server), api_server)
+}
+
+/// Starts the manager `m1`, which admits the pods of the service account `shop/web`.
+fn manager(world: &World, api_server: u16) -> Daemon {
     let keys = format!("certus://127.0.0.1:{api_server}?ca-bundle=api/ca.crt&jwt-file=manager.jwt");
     let start = ["manager", "start", "--data-dir", "m1", "--service-account", "shop/web=web.shop.svc"];
     let manager = world.daemon(&[&start[..], &["--service-account-keys", &keys]].concat());
@@ -72,13 +83,7 @@ fn pods_join_with_the_token_of_their_service_account() {
         return;
     }
     let world = World::new();
-    world.run(&["cert", "ca", "--cn", "Kubernetes", "-o", "api"]).ok();
-    world.run(&["cert", "issue", "--role", "server", "127.0.0.1", "--ca", "api"]).ok();
-    world.run(&["key", "new", "--out", "accounts.key", "--key-type", "rsa2048"]).ok();
-    world.write("keys.json", &world.run(&["jwt", "keys", "accounts.key"]).ok().stdout);
-    world.write_secret("manager.jwt", "manager\n");
-    let api_server = port();
-    let _api_server = world.python_server("api.py", API_SERVER, api_server);
+    let (_api_server, api_server) = kubernetes(&world);
     let manager = manager(&world, api_server);
     let url = login_url(&world);
     let runs = |token, volume| {
@@ -132,4 +137,46 @@ fn pods_join_with_the_token_of_their_service_account() {
     mount(&world, "third.jwt", "web", "web-0");
     refused("third.jwt", "w7", "CT-2106");
     assert_eq!(manager.end(), 0);
+}
+
+#[test]
+fn pods_that_a_restored_cluster_does_not_know_join_again() {
+    if !has_program("python3") {
+        return;
+    }
+    let world = World::new();
+    let (_api_server, api_server) = kubernetes(&world);
+    let lost = manager(&world, api_server);
+    let url = login_url(&world);
+    let runs = |name: &str| {
+        let token = format!("{name}.jwt");
+        mount(&world, &token, "web", name);
+        let worker = world.daemon(&pod(&url, &token, name));
+        worker.wait_for_log("watching the managers");
+        worker
+    };
+    let renewed = runs("web-0");
+    world.write_secret("pass", "a passphrase for this test\n");
+    let files = ["backup", "--data-dir", "m1", "--passphrase-file", "pass"];
+    world.run(&[&["cluster", "backup"][..], &files].concat()).ok();
+    let later = runs("web-1");
+    world.run(&["cert", "rotate", "web-0.shop"]).ok();
+    renewed.wait_for_log("renewed with a new key");
+    // Kubelet has replaced the token with which it joined.
+    mount(&world, "next.jwt", "web", "web-0");
+    std::fs::rename(world.path("next.jwt"), world.path("web-0.jwt")).unwrap();
+
+    assert_eq!(lost.end(), 0);
+    std::fs::remove_dir_all(world.path("m1")).unwrap();
+    world.run(&[&["cluster", "restore"][..], &files, &["--listen", &world.manager_address()]].concat()).ok();
+    let _manager = manager(&world, api_server);
+    let is_connected = |id: &str| world.run(&["node", "list", "--connected"]).ok().stdout.contains(id);
+    until("the pod that renewed is connected", || is_connected("web-0.shop"), || renewed.log());
+    // Its next renewal is refused.
+    world.run(&["cert", "rotate", "web-0.shop"]);
+    for (worker, id) in [(later, "web-1.shop"), (renewed, "web-0.shop")] {
+        worker.wait_for_log("joined again with the token of the service account");
+        until("the pod is connected", || is_connected(id), || worker.log());
+        assert_eq!(worker.end(), 0);
+    }
 }

@@ -9,7 +9,7 @@ use crate::harness::{Daemon, World, port, until};
 use crate::login::{login_url, waiting};
 
 /// A cluster whose certificates live for 20 seconds, and the URL for joining it.
-fn short_lived(world: &World) -> (Daemon, String) {
+pub(crate) fn short_lived(world: &World) -> (Daemon, String) {
     let listen = format!("127.0.0.1:{}", port());
     let init = ["cluster", "init", "--name", "prod", "--data-dir", "m1", "--listen", &listen, "--no-start"];
     let made = world.run(&[&init[..], &["--leaf-lifetime", "20s", "--json"]].concat()).ok().json();
@@ -25,13 +25,13 @@ fn worker(world: &World, url: &str) -> Daemon {
 }
 
 /// Approves web-1 as soon as it asks.
-fn approve(world: &World, node: &Daemon, known: bool) {
+pub(crate) fn approve(world: &World, node: &Daemon, known: bool) {
     let asks = || waiting(world).iter().any(|one| one["id"] == "web-1" && one["known"] == known);
     until("it asks", asks, || node.log());
     world.run(&["approve", "web-1", "--yes"]).ok();
 }
 
-fn state(world: &World) -> Value {
+pub(crate) fn state(world: &World) -> Value {
     world.run(&["node", "info", "web-1", "--json"]).ok().json()["state"].clone()
 }
 

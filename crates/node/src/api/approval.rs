@@ -12,8 +12,8 @@ use super::address_book::dialable;
 use super::dial::connect_manager;
 use super::error::ApiError;
 use super::join::{
-    JoinError, JoinParameters, Joined, clock_behind, connect_bootstrap, failed, join_first, timed_out,
-    unreachable,
+    JoinError, JoinParameters, Joined, clock_behind, connect_bootstrap, failed, join_first, not_connected,
+    timed_out, unreachable,
 };
 use crate::clock::duration;
 use crate::task::boxed;
@@ -127,7 +127,7 @@ fn is_busy(error: &JoinError, last: &PendingApproval, address: &str, request: &A
 /// with what the asker has to know.
 ///
 /// # Errors
-/// As [`ask_approval`], if the first attempt fails or an operator refuses.
+/// As [`ask_approval`], if the first attempt fails, an operator refuses, or the pinned root is gone.
 #[boxed]
 pub async fn await_approval(
     addresses: &[String],
@@ -155,6 +155,10 @@ pub async fn await_approval(
                 last = Some(pending);
                 again_in
             }
+            // Waiting does not help: an approval would be of no use.
+            Err(error) if error.is_wrong_pin() => {
+                return Err(JoinError::Api(ApiError::Refused(error.explain().hint(ANOTHER_PIN))));
+            }
             // Managers may be restarted meanwhile.
             Err(error) if last.is_some() && error.another_may_admit() => {
                 failures += 1;
@@ -168,6 +172,9 @@ pub async fn await_approval(
         tokio::time::sleep(pause).await;
     }
 }
+
+const ANOTHER_PIN: &str = "the pin is of another cluster, or of a root that is gone, for example because it was \
+                           compromised. Start again with the URL that `certus cluster status` shows now";
 
 /// The pause while no manager answers.
 const PAUSE: Duration = Duration::from_secs(3);
@@ -192,7 +199,7 @@ async fn ask_at(
 ) -> Result<v1::LoginReply, JoinError> {
     let limit = duration(defaults::CALL_TIMEOUT);
     let asked = tokio::time::timeout(limit, async {
-        let tcp = connect_manager(address).await.map_err(|error| unreachable(address, error.to_string()))?;
+        let tcp = connect_manager(address).await.map_err(|error| not_connected(address, &error))?;
         let (mut client, _) = connect_bootstrap(tcp, address, request.pin, (request.clock)()).await?;
         if code.is_empty() {
             // Before an operator approves a certificate that this machine could not use.

@@ -12,7 +12,7 @@ use certus_pki::token::Pin;
 use certus_pki::verify::verify_peer;
 use certus_pki::{
     Bundle, Certificate, ClusterName, Csr, JoinToken, KeyType, NodeId, PrivateKey, Purpose, Rejection, Role,
-    Signer, SpiffeId, UnixTime, defaults, error_code,
+    Sha256, Signer, SpiffeId, UnixTime, defaults, error_code,
 };
 use certus_tls::{Clock, HandshakeError, connect_pinned};
 use certus_wire::{MESSAGE_BYTES_MAX, credentials_from_wire, v1};
@@ -58,7 +58,7 @@ pub async fn join(
     clock: &Clock,
 ) -> Result<Joined, JoinError> {
     let limit = duration(defaults::CALL_TIMEOUT);
-    let tcp = connect_manager(address).await.map_err(|error| unreachable(address, error.to_string()))?;
+    let tcp = connect_manager(address).await.map_err(|error| not_connected(address, &error))?;
     let (pin, secret) = (token.pin(), &token.secret()[..]);
     join_over(tcp, address, &JoinParameters { pin, secret, role, id, key, clock }, limit, limit).await
 }
@@ -233,6 +233,39 @@ pub async fn is_manager_at(address: &str, pin: Pin, clock: &Clock) -> bool {
     }
 }
 
+/// Returns the pin of the root that replaced the one of `pin`, if the managers do not present that one any more. Only a
+/// manager whose issuer `bundle` accepts can name it; the second value is that issuer. Sends no request.
+pub(crate) async fn successor_root(
+    addresses: &[String],
+    pin: Pin,
+    bundle: &Bundle,
+    clock: &Clock,
+) -> Option<(Pin, Sha256)> {
+    let verify = async |address: &str, pin: Pin| {
+        let handshake = async {
+            let tcp = connect_manager(address).await.ok()?;
+            Some(connect_pinned(tcp, pin, vec![ALPN.to_vec()], clock()).await.map(|(_, manager)| manager))
+        };
+        tokio::time::timeout(DIAL_MAX, handshake).await.ok().flatten()
+    };
+    for address in addresses {
+        let presented = match verify(address, pin).await {
+            Some(Ok(_)) => return None,
+            Some(Err(HandshakeError::NotPinned(PinError::WrongPin { came, .. }))) => {
+                came.first().map(Pin::from)
+            }
+            Some(Err(_)) | None => None,
+        };
+        if let Some(presented) = presented
+            && let Some(Ok(manager)) = verify(address, presented).await
+            && bundle.has_issuer(&manager.peer.cert.issuer)
+        {
+            return Some((presented, manager.peer.cert.issuer));
+        }
+    }
+    None
+}
+
 pub(super) async fn connect_bootstrap(
     tcp: TcpStream,
     address: &str,
@@ -296,6 +329,11 @@ pub(super) fn unreachable(address: &str, words: String) -> JoinError {
     JoinError::Api(ApiError::Unreachable { tried })
 }
 
+pub(super) fn not_connected(address: &str, error: &std::io::Error) -> JoinError {
+    let tried = vec![Tried { address: address.to_owned(), cause: Cause::of_connect(error) }];
+    JoinError::Api(ApiError::Unreachable { tried })
+}
+
 pub(super) fn failed(address: &str, status: &Status) -> JoinError {
     let mut error = of_status(status, Vec::new());
     if let ApiError::Unreachable { tried } = &mut error {
@@ -355,6 +393,12 @@ impl JoinError {
     /// Returns whether another manager, or the same one later, may admit the node.
     pub fn is_passing(&self) -> bool {
         matches!(self, JoinError::Api(error) if error.is_passing())
+    }
+
+    /// Returns whether a manager answered that does not present the pinned root.
+    pub(crate) fn is_wrong_pin(&self) -> bool {
+        let JoinError::Api(ApiError::Handshake { error, .. }) = self else { return false };
+        matches!(error, HandshakeError::NotPinned(PinError::WrongPin { .. }))
     }
 
     /// Returns whether another manager may admit the node.

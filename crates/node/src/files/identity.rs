@@ -1,6 +1,7 @@
 //! The files of one identity: the authoritative credentials file, the PEM files derived from it, and a
 //! pending key.
 
+use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,14 +11,14 @@ use certus_pki::pem;
 use certus_pki::{Bundle, KeyType, PrivateKey, PublicKey, Role, Signer, SpiffeId, error_code};
 use certus_tls::{Clock, Identity, IdentityError, Publisher, Snapshot};
 use certus_wire::{bundle_from_wire, bundle_to_wire, v1};
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use zeroize::Zeroizing;
 
 use super::error::FileError;
 use super::names::{
     BUNDLE, CERTIFICATE, CLIENT_CERTIFICATE, CLIENT_KEY, CREDENTIALS, KEY, MANAGERS, PENDING_KEY, REFUSED,
-    REMOVED, ROOTS,
+    REJOINING_KEY, REMOVED, ROOTS,
 };
 use super::{KeyLock, NewCredentials, atomic, modes, reserve};
 use crate::clock::system_clock;
@@ -27,6 +28,15 @@ use crate::clock::system_clock;
 pub struct IdentityDir {
     path: PathBuf,
     lock: Option<Arc<KeyLock>>,
+    /// New keys that could not be written, by the name of their file.
+    unwritten: Arc<Mutex<HashMap<&'static str, UnwrittenKey>>>,
+}
+
+/// A new key that is in memory only.
+struct UnwrittenKey {
+    /// The key that it is to replace.
+    replaces: PublicKey,
+    pem: Zeroizing<String>,
 }
 
 /// Credentials loaded from disk.
@@ -78,7 +88,7 @@ impl Stored {
 impl IdentityDir {
     /// The files of an identity in any directory, also an operator's in `CERTUS_HOME`.
     pub fn at(path: PathBuf) -> IdentityDir {
-        IdentityDir { path, lock: None }
+        IdentityDir { path, lock: None, unwritten: Arc::default() }
     }
 
     /// As [`at`](IdentityDir::at), with the private key encrypted while `lock` is on.
@@ -164,6 +174,7 @@ impl IdentityDir {
 
     fn remove_pending(&self) -> Result<(), FileError> {
         atomic::remove(&self.path.join(REMOVED))?;
+        atomic::remove(&self.path.join(REJOINING_KEY))?;
         atomic::remove(&self.path.join(PENDING_KEY))
     }
 
@@ -267,20 +278,28 @@ impl IdentityDir {
     ///
     /// It has the type of the current key; without one, P-256.
     pub fn pending_key(&self, current: Option<&PublicKey>) -> Result<PrivateKey, FileError> {
-        self.pending(current, current.map_or(KeyType::P256, PublicKey::key_type))
+        self.pending(PENDING_KEY, current, current.map_or(KeyType::P256, PublicKey::key_type))
     }
 
-    /// The key to join with: the pending one of any type, or else a new one of `key_type`.
+    /// The key to join with: that of an earlier attempt, of any type, or else a new one of `key_type`.
     ///
     /// # Errors
     /// It cannot be created, read or stored.
     pub fn joining_key(&self, key_type: KeyType) -> Result<PrivateKey, FileError> {
-        self.pending(None, key_type)
+        match self.look().ok().flatten() {
+            Some(stored) => self.pending(REJOINING_KEY, Some(&stored.leaf.public_key), key_type),
+            None => self.pending(PENDING_KEY, None, key_type),
+        }
     }
 
-    fn pending(&self, current: Option<&PublicKey>, key_type: KeyType) -> Result<PrivateKey, FileError> {
+    fn pending(
+        &self,
+        name: &str,
+        current: Option<&PublicKey>,
+        key_type: KeyType,
+    ) -> Result<PrivateKey, FileError> {
         modes::make_dir(&self.path)?;
-        let path = self.path.join(PENDING_KEY);
+        let path = self.path.join(name);
         let to_error = |why| FileError::content(&path, why);
         if let Some(text) = read_text(&path)?
             && let Ok(key) = PrivateKey::from_pem_with(&text, self.lock.as_ref().map(|lock| &lock.passphrase))
@@ -294,18 +313,42 @@ impl IdentityDir {
         Ok(key)
     }
 
-    /// The key for a renewal: the pending one. If the disk cannot be written, the key is in memory only. A
-    /// lost answer then costs one unused certificate: the next attempt has another key, and managers let a
-    /// node renew with the certificate before its newest.
+    /// The key for a renewal: the pending one. If the disk cannot be written, this value and its clones keep it in
+    /// memory. It must stay the same: after a lost answer, managers renew an expired certificate only for that key.
     ///
     /// # Errors
     /// The system provides no random numbers.
     pub fn renewal_key(&self, current: &PublicKey) -> Result<PrivateKey, FileError> {
-        self.pending_key(Some(current)).or_else(|error| {
-            tracing::debug!(why = %error.explain(), "the key of this renewal is in memory only");
-            let path = self.path.join(PENDING_KEY);
-            PrivateKey::generate(current.key_type())
-                .map_err(|error| FileError::content(&path, error.explain()))
+        self.pending_or_unwritten(PENDING_KEY, current)
+    }
+
+    /// The same for a running node that joins again.
+    pub(crate) fn rejoining_key(&self, current: &PublicKey) -> Result<PrivateKey, FileError> {
+        self.pending_or_unwritten(REJOINING_KEY, current)
+    }
+
+    /// Deletes that key, after the managers refused it.
+    pub(crate) fn forget_rejoining_key(&self) -> Result<(), FileError> {
+        self.unwritten.lock().remove(REJOINING_KEY);
+        atomic::remove(&self.path.join(REJOINING_KEY))
+    }
+
+    fn pending_or_unwritten(&self, name: &'static str, current: &PublicKey) -> Result<PrivateKey, FileError> {
+        let to_error =
+            |error: certus_pki::key::KeyError| FileError::content(&self.path.join(name), error.explain());
+        let mut unwritten = self.unwritten.lock();
+        unwritten.retain(|_, key| key.replaces == *current);
+        if let Some(key) = unwritten.get(name) {
+            return PrivateKey::from_pem(&key.pem).map_err(to_error);
+        }
+        self.pending(name, Some(current), current.key_type()).or_else(|error| {
+            tracing::debug!(why = %error.explain(), "the new key is in memory only");
+            let key = PrivateKey::generate(current.key_type()).map_err(to_error)?;
+            unwritten.insert(
+                name,
+                UnwrittenKey { replaces: current.clone(), pem: key.to_pem().map_err(to_error)? },
+            );
+            Ok(key)
         })
     }
 
@@ -358,6 +401,7 @@ impl IdentityDir {
     /// Deletes a pending key and the reserved space, after its request was refused for good.
     pub fn forget_pending_key(&self) -> Result<(), FileError> {
         reserve::release(&self.path);
+        atomic::remove(&self.path.join(REJOINING_KEY))?;
         atomic::remove(&self.path.join(PENDING_KEY))
     }
 

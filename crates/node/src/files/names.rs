@@ -42,6 +42,9 @@ pub(crate) const CLIENT_KEY: &str = "client.key";
 pub(crate) const ROOTS: &str = "ca.crt";
 /// The key of a certificate that was requested but not yet issued.
 pub(crate) const PENDING_KEY: &str = "pending.key";
+/// The key with which a node that has credentials joins again. Never the pending key: if the answer to a renewal was
+/// lost, that one has a certificate, and managers admit no key twice.
+pub(crate) const REJOINING_KEY: &str = "rejoining.key";
 /// The fingerprint of a certificate whose node was removed from the cluster.
 pub(crate) const REMOVED: &str = "removed";
 /// The fingerprint of a certificate that the managers refused to renew.

@@ -110,3 +110,15 @@ impl ConfigHandle {
 fn own_material_error(why: Diagnostic) -> ProxyError {
     ProxyError::Material { name: "tls".to_owned(), why }
 }
+
+impl super::Node {
+    /// Names the file with the token of the pod's service account. If the managers refuse the node's certificate, for
+    /// example after a restore, the node joins again with that token. No effect for an agent.
+    #[crate::task::boxed]
+    pub async fn set_service_account_token(&self, file: std::path::PathBuf) {
+        if let Some(member) = &self.member {
+            // Fails only if the credential task has ended, which `Node::failed` reports.
+            let _ = member.events.send(crate::events::CredentialEvent::PodToken(file)).await;
+        }
+    }
+}

@@ -164,6 +164,9 @@ async fn run_node(
     let node = started.map_err(|error| error.explain())?;
     let of_candidates = flags.clone();
     node.reads_by(Box::new(move |text, path| of_candidates.read(text, path)));
+    if let Some(token) = &start.service_account_token {
+        node.set_service_account_token(token.clone()).await;
+    }
     signals.keep(&node.listening().await);
     signals.ready(&format!("{} is ready", node.name()));
     let failure = loop {
