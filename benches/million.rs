@@ -2,7 +2,10 @@
 //! certificate, another manager that joins, and the memory for all of this.
 //!
 //! Compared with a manager that has a thousand. `common::filled` makes the records; the release binary is
-//! measured. `--certificates N` (1,000,000).
+//! measured. `--certificates N` (1,000,000; 0 leaves this part out).
+//!
+//! Before that, `common::history` compares two managers that differ in what has ended: `--history N` (5,000) and ten
+//! times as much.
 #![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
 mod common;
@@ -17,7 +20,7 @@ use certus_wire::v1;
 use certus_wire::v1::bootstrap_client::BootstrapClient;
 use certus_wire::v1::cluster_client::ClusterClient;
 use common::cluster::{self, Cluster, Requests};
-use common::{Failure, filled, median, number_of, quantile};
+use common::{Failure, filled, history, median, number_of, quantile};
 use tonic::transport::Channel;
 
 /// The number of certificates of the other manager.
@@ -50,6 +53,10 @@ async fn drive() -> Result<(), Failure> {
     let count = number_of("--certificates", 1_000_000)?;
     let dir = cluster::on_disk()?;
     println!("load {}", common::load());
+    history::compare(dir.path(), number_of("--history", 5_000)?).await?;
+    if count == 0 {
+        return Ok(());
+    }
     let begin = Instant::now();
     let mut many = filled::fill(&dir.path().join("many"), count).await?;
     println!("{count} certificates recorded in {:.0} s", begin.elapsed().as_secs_f64());

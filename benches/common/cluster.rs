@@ -65,7 +65,7 @@ pub(crate) struct Cluster {
     pub(crate) bundle: Arc<Bundle>,
     publisher: Publisher,
     /// Whether its managers serve ACME and OCSP too.
-    has_public_ports: bool,
+    pub(crate) has_public_ports: bool,
 }
 
 /// One manager; stopped if `process` is `None`.

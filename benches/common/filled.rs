@@ -36,17 +36,7 @@ pub(crate) async fn fill(dir: &Path, count: usize) -> Result<Cluster, Failure> {
     let begin = end.minus(SPREAD);
     let (cluster, operator) = Cluster::init(dir, Arc::new(move || begin)).await?;
     let now = Arc::new(AtomicI64::new(begin.secs()));
-    let clock = Arc::new({
-        let now = now.clone();
-        move || now.load(Ordering::Relaxed)
-    });
-    // The store in the directory of the manager.
-    let storage = Storage::in_directory(&cluster.data_dir("m1").join("manager").join("store"))?;
-    let replica = Replica::<CaMachine>::open(storage, clock).await?;
-    let issuers = certus_ca::issuers(&replica.view()?)?;
-    let issuer = Issuer::from_der(&issuers.first().ok_or("no issuer")?.der)?;
-    let stand_in = StandIn::of(&issuer)?;
-    let filler = Arc::new(Filler { replica, issuer, stand_in, operator: operator.identity });
+    let filler = Arc::new(Filler::open(&cluster, operator.identity, now.clone()).await?);
     let keys: Vec<PublicKey> =
         (0..KEYS).map(|_| Ok::<_, Failure>(key()?.public_key().clone())).collect::<Result<_, _>>()?;
     let keys = Arc::new(keys);
@@ -54,7 +44,7 @@ pub(crate) async fn fill(dir: &Path, count: usize) -> Result<Cluster, Failure> {
         let at =
             begin.secs() + i64::from(SPREAD.secs()) * i64::try_from(batch * KEYS)? / i64::try_from(count)?;
         now.store(at, Ordering::Relaxed);
-        let secret = filler.token(batch).await?;
+        let secret = filler.token(batch, KEYS).await?;
         let numbers: Vec<usize> = (batch * KEYS..((batch + 1) * KEYS).min(count)).collect();
         let mut admitting = tokio::task::JoinSet::new();
         for part in numbers.chunks(KEYS.div_ceil(4)).map(<[usize]>::to_vec) {
@@ -69,16 +59,33 @@ pub(crate) async fn fill(dir: &Path, count: usize) -> Result<Cluster, Failure> {
     Ok(cluster)
 }
 
-struct Filler {
-    replica: Replica<CaMachine>,
+/// Writes to the log of a manager that does not run.
+pub(super) struct Filler {
+    pub(super) replica: Replica<CaMachine>,
     issuer: Issuer,
     stand_in: StandIn,
-    operator: SpiffeId,
+    pub(super) operator: SpiffeId,
 }
 
 impl Filler {
-    /// Creates a token for `KEYS` nodes, and returns the hash of its secret.
-    async fn token(&self, batch: usize) -> Result<Sha256, Failure> {
+    /// Opens the log of the first manager. Its entries get the time in `now`.
+    pub(super) async fn open(
+        cluster: &Cluster,
+        operator: SpiffeId,
+        now: Arc<AtomicI64>,
+    ) -> Result<Filler, Failure> {
+        let clock = Arc::new(move || now.load(Ordering::Relaxed));
+        // The store in the directory of the manager.
+        let storage = Storage::in_directory(&cluster.data_dir("m1").join("manager").join("store"))?;
+        let replica = Replica::<CaMachine>::open(storage, clock).await?;
+        let issuers = certus_ca::issuers(&replica.view()?)?;
+        let issuer = Issuer::from_der(&issuers.first().ok_or("no issuer")?.der)?;
+        let stand_in = StandIn::of(&issuer)?;
+        Ok(Filler { replica, issuer, stand_in, operator })
+    }
+
+    /// Creates a token for `uses` nodes, and returns the hash of its secret.
+    pub(super) async fn token(&self, batch: usize, uses: usize) -> Result<Sha256, Failure> {
         let root = certus_ca::roots(&self.replica.view()?)?.first().ok_or("no root")?.key_hash;
         let mut secret = [7; JoinToken::HALF];
         secret[..8].copy_from_slice(&u64::try_from(batch)?.to_be_bytes());
@@ -90,7 +97,7 @@ impl Filler {
             id: None,
             sans: Vec::new(),
             ttl: Lifetime::from_days(1),
-            uses: u32::try_from(KEYS)?,
+            uses: u32::try_from(uses)?,
             replace: false,
             grant: Grant::None,
             by: self.operator.clone(),
@@ -99,7 +106,7 @@ impl Filler {
         Ok(secret_hash)
     }
 
-    async fn admit_all(
+    pub(super) async fn admit_all(
         &self,
         numbers: &[usize],
         secret_hash: &Sha256,
@@ -110,7 +117,7 @@ impl Filler {
             let mut commands = Vec::with_capacity(some.len());
             for number in some {
                 let id: NodeId = format!("n{number:07}").parse()?;
-                let public_key = keys[number % KEYS].clone();
+                let public_key = keys[number % keys.len()].clone();
                 let ask = JoinRequest { secret_hash: *secret_hash, role: Role::Worker, id, public_key };
                 commands.push(self.command(ask, *number, UnixTime::from_secs(at))?);
             }
