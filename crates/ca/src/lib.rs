@@ -13,6 +13,7 @@ mod command;
 mod decide;
 pub mod format;
 pub mod limits;
+mod list_plan;
 mod plan;
 pub mod read;
 mod record;
@@ -29,6 +30,7 @@ pub use command::{
     check_settings,
 };
 pub use decide::{Decision, Write, apply, apply_from, decide};
+pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use plan::{ServiceDecision, open_service_account, plan_join, plan_renew, plan_service, plan_token};
 pub use read::{
     CertFilter, CertOrder, Cursor, Deltas, Holder, ListingCa, NodeFilter, Page, RestoredCopy, active_issuers,

@@ -31,6 +31,7 @@ use certus_acme::seal::SealKey;
 use certus_acme::{Problem, ProblemKind, Sender, SignedRequest};
 use certus_ca::{AccountId, ServiceAccount, ServiceToken};
 use certus_pki::host_port;
+use parking_lot::Mutex;
 
 use self::answer::Answer;
 use self::downloads::Downloads;
@@ -62,7 +63,7 @@ pub(crate) struct AcmeServer {
     nonces: NonceStore,
     downloads: Downloads,
     rate: RateLimit,
-    seal_key: OnceLock<SealKey>,
+    seal_key: Mutex<Option<Arc<SealKey>>>,
     /// The URL of the directory, as clients reach it; unset while the port is closed.
     pub(crate) directory: OnceLock<String>,
 }
@@ -86,7 +87,7 @@ impl AcmeServer {
             validator: Validator::new(Arc::new(network)),
             downloads: Downloads::default(),
             rate: RateLimit::new(),
-            seal_key: OnceLock::new(),
+            seal_key: Mutex::default(),
             directory: OnceLock::new(),
             managers,
             services,
@@ -98,14 +99,15 @@ impl AcmeServer {
     }
 
     /// The key that protects URLs and nonces.
-    fn seal_key(&self) -> Result<&SealKey, Problem> {
-        if let Some(key) = self.seal_key.get() {
-            return Ok(key);
+    fn seal_key(&self) -> Result<Arc<SealKey>, Problem> {
+        let mut known = self.seal_key.lock();
+        if let Some(key) = known.as_ref() {
+            return Ok(key.clone());
         }
-        let cluster = self.managers.own.cluster.as_str();
-        let secret = self.services.derived("certus acme urls", cluster.as_bytes());
-        let secret = secret.map_err(|error| unavailable(&error))?;
-        Ok(self.seal_key.get_or_init(|| SealKey::new(&secret)))
+        let secret = self.services.derived("certus acme urls", self.managers.own.cluster.as_str().as_bytes());
+        let key = Arc::new(SealKey::new(&*secret.map_err(|error| unavailable(&error))?));
+        *known = Some(key.clone());
+        Ok(key)
     }
 
     fn check_rate(&self, client: ClientAddress) -> Result<(), Problem> {
@@ -157,7 +159,7 @@ impl AcmeServer {
         self.use_nonce(request.nonce.as_deref()).await?;
         match (resource.split_once('/').unwrap_or((resource, "")), client) {
             (("new-account", ""), None) => self.new_account(urls, &request).await,
-            (("revoke", ""), client) => self.revoke(client.as_ref(), &request).await,
+            (("revoke", ""), client) => self.revoke(urls, client.as_ref(), &request).await,
             (_, None) => Err(Problem::malformed("this request must be signed by an account, with `kid`")),
             (("account", id), Some(client)) => self.account(urls, client, id, &request).await,
             (("key-change", ""), Some(client)) => self.change_key(urls, &client, &request).await,

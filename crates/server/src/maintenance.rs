@@ -48,7 +48,7 @@ const TASKS: &[Task] = &[
     },
     |context| Box::pin(async move { context.root_data_key.delete_in_time().await }),
     |context| Box::pin(async move { context.root_rotation.finish_in_time().await }),
-    |context| Box::pin(async move { context.revocation_lists.keep().await }),
+    |context| Box::pin(async move { context.revocation_lists.keep(&context.contact).await }),
     |context| Box::pin(async move { context.revocation_lists.copy().await }),
     |context| Box::pin(async move { context.contact.watch(&context.managers, &context.removed).await }),
     |context| Box::pin(async move { stop_when_removed(&context).await }),

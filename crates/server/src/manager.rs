@@ -488,7 +488,7 @@ impl Handles {
                 root_data_key: root_data_key.clone(),
             },
             unrecorded: Unrecorded::default(),
-            services: Arc::new(ServiceIssuance::new(managers.clone(), dir.clone())),
+            services: Arc::new(ServiceIssuance::new(managers.clone(), dir.clone(), issuance.clone())),
             service_accounts: std::sync::OnceLock::new(),
             acme: std::sync::OnceLock::new(),
             public_port_fault: parking_lot::Mutex::default(),

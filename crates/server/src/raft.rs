@@ -303,6 +303,11 @@ impl<M: Machine> Replica<M> {
         self.inner.progress.revision.subscribe()
     }
 
+    /// One more than the index of the last applied entry. The receiver is notified of every change.
+    pub(crate) fn applied(&self) -> watch::Receiver<u64> {
+        self.inner.progress.applied_next.subscribe()
+    }
+
     /// Returns true if this replica leads, as far as it knows.
     pub fn leads(&self) -> bool {
         self.inner.raft.metrics().borrow().state == ServerState::Leader

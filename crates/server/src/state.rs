@@ -1,5 +1,6 @@
 //! The cluster's replicated state, as this manager reads and changes it, and who is connected to it.
 
+mod changes;
 pub(crate) mod clock_check;
 pub(crate) mod contact;
 pub(crate) mod features;

@@ -1221,6 +1221,9 @@ pub struct RevokeReply {
     /// The managers that cannot sign the revocation list of their issuer now, because they are away.
     #[prost(string, repeated, tag = "5")]
     pub lists_behind: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The removed managers whose retiring issuers signed these certificates. Their lists cannot grow.
+    #[prost(string, repeated, tag = "6")]
+    pub lists_final: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EnforcementRequest {
@@ -1546,8 +1549,15 @@ pub struct RevocationList {
     pub ca: ::prost::alloc::vec::Vec<u8>,
     #[prost(uint64, tag = "2")]
     pub number: u64,
+    /// The long list, for files.
     #[prost(bytes = "vec", tag = "3")]
     pub der: ::prost::alloc::vec::Vec<u8>,
+    /// For managers: the short list with the same entries, which URLs serve.
+    #[prost(bytes = "vec", tag = "4")]
+    pub short_der: ::prost::alloc::vec::Vec<u8>,
+    /// For managers: the issuer's certificate for the key that signs OCSP answers.
+    #[prost(bytes = "vec", tag = "5")]
+    pub responder: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IncompleteRevocationList {
@@ -1559,6 +1569,9 @@ pub struct IncompleteRevocationList {
     /// Whether there is no list at all.
     #[prost(bool, tag = "3")]
     pub missing: bool,
+    /// Whether its manager was removed, so that the list stays as it is.
+    #[prost(bool, tag = "4")]
+    pub retiring: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConnectedRequest {

@@ -41,7 +41,8 @@ impl AcmeServer {
         let by = self.managers.own.clone();
         let (public_key, contacts) = (key.clone(), asked.contacts.clone());
         let command = ServiceCommand::CreateAccount { token, public_key, contacts, by };
-        let reply = self.services.propose(command).await.map_err(|error| of_state(urls, &error))?;
+        let reply =
+            self.services.propose_for_client(command).await.map_err(|error| of_state(urls, &error))?;
         let ServiceReply::Account { account: id, created } = reply else {
             return Err(unavailable(&StateError::Mismatched { request: "request for an account" }));
         };
@@ -85,8 +86,10 @@ impl AcmeServer {
         let contacts = contacts(&payload)?;
         let change = match (is_end, &contacts) {
             (true, _) => AccountChange::Deactivate,
-            (false, Some(contacts)) => AccountChange::Contacts(contacts.clone()),
-            (false, None) => return Ok(document(urls, &client.account, "valid")),
+            (false, Some(contacts)) if *contacts != client.account.contacts => {
+                AccountChange::Contacts(contacts.clone())
+            }
+            (false, _) => return Ok(document(urls, &client.account, "valid")),
         };
         self.change(urls, &client, change).await?;
         let account =
@@ -109,7 +112,8 @@ impl AcmeServer {
 
     async fn change(&self, urls: &Urls, client: &Client, change: AccountChange) -> Result<(), Problem> {
         let (account, by) = (client.id, self.managers.own.clone());
-        let changed = self.services.propose(ServiceCommand::ChangeAccount { account, change, by }).await;
+        let changed =
+            self.services.propose_for_client(ServiceCommand::ChangeAccount { account, change, by }).await;
         changed.map(drop).map_err(|error| of_state(urls, &error))
     }
 }

@@ -10,9 +10,8 @@ use certus_ca::{ServiceCert, ServiceCommand};
 use certus_pki::{CertId, San, pem};
 
 use super::answer::Answer;
-use super::problems::unavailable;
+use super::problems::{of_state, unavailable};
 use super::{AcmeServer, Client, not_found};
-use crate::state::replicated_state::StateError;
 
 /// How often clients look for a new renewal window (RFC 9773 §4.3), and how much earlier at most, so that they do not come
 /// together.
@@ -109,6 +108,7 @@ impl AcmeServer {
     /// (RFC 8555 §7.6).
     pub(super) async fn revoke(
         &self,
+        urls: &Urls,
         client: Option<&Client>,
         request: &SignedRequest,
     ) -> Result<Answer, Problem> {
@@ -132,15 +132,11 @@ impl AcmeServer {
             return Err(Problem::new(ProblemKind::Unauthorized, detail));
         }
         let (reason, account, by) = (asked.reason, client.map(|client| client.id), self.managers.own.clone());
-        let revoked =
-            self.services.propose(ServiceCommand::Revoke { cert: cert.cert, reason, account, by }).await;
-        match revoked {
-            Ok(_) => Ok(Answer::empty(200)),
-            Err(StateError::Refused(refusal @ certus_ca::Refusal::AlreadyRevoked { .. })) => {
-                Err(Problem::new(ProblemKind::AlreadyRevoked, refusal.to_string()))
-            }
-            Err(error) => Err(unavailable(&error)),
-        }
+        let revoked = self
+            .services
+            .propose_for_client(ServiceCommand::Revoke { cert: cert.cert, reason, account, by })
+            .await;
+        revoked.map(|_| Answer::empty(200)).map_err(|error| of_state(urls, &error))
     }
 }
 

@@ -47,13 +47,13 @@ impl AcmeServer {
     /// A nonce for the client's next request.
     pub(super) fn new_nonce(&self) -> Option<String> {
         let key = self.seal_key().ok()?;
-        Some(self.nonces.nonces.lock().issue(key))
+        Some(self.nonces.nonces.lock().issue(&key))
     }
 
     /// Uses up the nonce of a request.
     pub(super) async fn use_nonce(&self, nonce: Option<&str>) -> Result<(), Problem> {
         let text = nonce.ok_or_else(Problem::bad_nonce)?;
-        let nonce = Nonce::open(self.seal_key()?, text).ok_or_else(Problem::bad_nonce)?;
+        let nonce = Nonce::open(&*self.seal_key()?, text).ok_or_else(Problem::bad_nonce)?;
         let is_accepted = match nonce.member == self.nonces.member {
             true => self.nonces.nonces.lock().redeem(&nonce),
             false => self.use_elsewhere(nonce.member, text).await,
@@ -63,7 +63,7 @@ impl AcmeServer {
 
     /// Uses up a nonce that this manager gave out, for another manager.
     pub(crate) fn redeem(&self, text: &str) -> bool {
-        let nonce = self.seal_key().ok().and_then(|key| Nonce::open(key, text));
+        let nonce = self.seal_key().ok().and_then(|key| Nonce::open(&key, text));
         nonce.is_some_and(|nonce| self.nonces.nonces.lock().redeem(&nonce))
     }
 

@@ -112,7 +112,7 @@ impl AcmeServer {
     }
 
     fn open_order(&self, client: &Client, text: &str) -> Result<OrderUrl, Problem> {
-        let order = OrderUrl::open(self.seal_key()?, text);
+        let order = OrderUrl::open(&*self.seal_key()?, text);
         order.filter(|order| order.account == client.id.to_string()).ok_or_else(not_found)
     }
 
@@ -124,7 +124,7 @@ impl AcmeServer {
         cert: Option<CertId>,
     ) -> Result<Answer, Problem> {
         let cert = cert.map(|cert| urls.of(&format!("certificate/{}", CertName::of(&cert))));
-        let (document, location) = order(urls, self.seal_key()?, url, status, cert);
+        let (document, location) = order(urls, &*self.seal_key()?, url, status, cert);
         let answer = Answer::json(document).located(location);
         Ok(if status == OrderStatus::Pending { answer.retry_after(POLL_SECS) } else { answer })
     }
@@ -138,7 +138,7 @@ impl AcmeServer {
     ) -> Result<Answer, Problem> {
         let url = self.open_authorization(client, text)?;
         let state = self.authorization_state(urls, client, &url).await?;
-        let mut document = authorization(urls, self.seal_key()?, &url, &state);
+        let mut document = authorization(urls, &*self.seal_key()?, &url, &state);
         let is_given_up = !request.only_reads()
             && request.payload()?.get("status").is_some_and(|status| status == "deactivated");
         if is_given_up {
@@ -175,13 +175,13 @@ impl AcmeServer {
             }
             state => state,
         };
-        let document = challenge(urls, self.seal_key()?, &url, kind, &state);
+        let document = challenge(urls, &*self.seal_key()?, &url, kind, &state);
         // certbot and lego find the authorization by this link.
-        Ok(Answer::json(document).linked(&urls.authorization(self.seal_key()?, &url), "up"))
+        Ok(Answer::json(document).linked(&urls.authorization(&*self.seal_key()?, &url), "up"))
     }
 
     fn open_authorization(&self, client: &Client, text: &str) -> Result<AuthorizationUrl, Problem> {
-        let url = AuthorizationUrl::open(self.seal_key()?, text);
+        let url = AuthorizationUrl::open(&*self.seal_key()?, text);
         url.filter(|url| url.account == client.id.to_string()).ok_or_else(not_found)
     }
 
@@ -241,7 +241,7 @@ impl AcmeServer {
         kind: ChallengeKind,
     ) -> Result<AuthorizationState, StateError> {
         let key = self.seal_key().map_err(|problem| StateError::Elsewhere { why: problem.detail })?;
-        let token = token(key, url);
+        let token = token(&key, url);
         let expected = key_authorization(&token, &client.account.public_key);
         let checked = self.validator.check(kind, &url.name, &token, &expected).await;
         let (outcome, state) = match checked {
@@ -267,7 +267,7 @@ impl AcmeServer {
         let (account, order, name) = (client.id, OrderId(url.order), url.name.clone());
         let by = self.managers.own.clone();
         let command = ServiceCommand::RecordProof { account, order, name, outcome, by };
-        self.services.propose(command).await.map(drop)
+        self.services.propose_for_client(command).await.map(drop)
     }
 }
 

@@ -244,11 +244,13 @@ impl v1::cluster_server::Cluster for Cluster {
             Some(node) => revoke_tokens_of(&self.context.state, node, reason, &by).await,
             None => 0,
         };
+        let without_signer = self.context.revocation_lists.without_signer(&certs);
         Ok(Response::new(v1::RevokeReply {
             tokens,
             epoch: Some(epoch_to_wire(epoch)),
             node: node.map(|node| node.to_string()),
-            lists_behind: self.context.revocation_lists.without_signer(&certs),
+            lists_behind: without_signer.away,
+            lists_final: without_signer.removed,
             certs: certs.into_iter().map(cert_id_to_wire).collect(),
         }))
     }

@@ -5,55 +5,60 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_ca::ListingCa;
+use certus_pki::Reason;
 use certus_wire::v1;
 
-use super::{RevocationLists, SignedList};
-use crate::state::replicated_state::StateError;
+use super::RevocationLists;
+use super::catalogue::Catalogue;
+use super::store::SignedList;
+use crate::error::MaintenanceError;
 
 /// A list that is being signed takes less than a second to arrive.
 const SETTLED_WITHIN: Duration = Duration::from_secs(2);
 /// The longest time for which an answer waits.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// The present lists.
-pub(crate) struct CurrentLists {
-    /// Those of the CAs that are trusted now.
-    pub(crate) lists: Vec<Arc<SignedList>>,
-    /// The CAs whose list is missing or lacks a revocation.
-    pub(crate) incomplete: Vec<ListingCa>,
-}
-
-impl CurrentLists {
-    /// Whether the root's list exists. Without it, programs that check the whole chain accept nobody.
-    pub(crate) fn has_roots(&self) -> bool {
-        let has = |ca: &ListingCa| self.lists.iter().any(|list| list.ca == ca.key_hash);
-        self.incomplete.iter().filter(|ca| ca.manager.is_none()).all(has)
-    }
-}
-
 impl RevocationLists {
-    /// The lists of all CAs that are trusted now.
-    pub(crate) fn current(&self) -> Result<CurrentLists, StateError> {
-        let now = self.managers.state.now();
-        let cas = self.managers.state.scan(|view| certus_ca::listing_cas(view, now))?;
-        let lists = cas.iter().filter_map(|ca| self.get(&ca.key_hash)).collect();
-        let is_incomplete = |ca: &ListingCa| self.get(&ca.key_hash).is_none_or(|list| !list.is_complete(ca));
-        Ok(CurrentLists { lists, incomplete: cas.into_iter().filter(is_incomplete).collect() })
+    /// Returns the lists of the CAs in the catalogue.
+    pub(super) fn served(&self, catalogue: &Catalogue) -> Vec<Arc<SignedList>> {
+        catalogue.cas.iter().filter_map(|ca| self.store.list(&ca.key_hash)).collect()
     }
 
-    /// The same, after a short wait for lists that are being signed.
-    pub(crate) async fn settled(&self) -> Result<CurrentLists, StateError> {
+    /// Returns the CAs that can still sign, and whose list is missing or lacks a revocation.
+    pub(super) fn awaited<'a>(&self, catalogue: &'a Catalogue) -> impl Iterator<Item = &'a ListingCa> {
+        catalogue.cas.iter().filter(|ca| {
+            let is_complete = |list: Arc<SignedList>| certus_ca::unlisted(ca, &list.long).next().is_none();
+            !self.is_frozen(ca) && !self.store.list(&ca.key_hash).is_some_and(is_complete)
+        })
+    }
+
+    /// Returns the retiring issuers whose list is missing or lacks a revocation. Each lacks the certificate of its own
+    /// manager, which ended with the removal; that does not count.
+    fn outdated<'a>(&self, catalogue: &'a Catalogue) -> impl Iterator<Item = &'a ListingCa> {
+        catalogue.cas.iter().filter(|ca| {
+            let is_complete = |list: Arc<SignedList>| {
+                certus_ca::unlisted(ca, &list.long).all(|revoked| {
+                    revoked.reason == Reason::CessationOfOperation && self.is_of_manager(ca, revoked.serial)
+                })
+            };
+            self.is_frozen(ca)
+                && ca.manager.is_some()
+                && !self.store.list(&ca.key_hash).is_some_and(is_complete)
+        })
+    }
+
+    fn is_of_manager(&self, ca: &ListingCa, serial: certus_pki::Serial) -> bool {
+        let id = certus_pki::CertId { issuer: ca.key_hash, serial };
+        let record = self.managers.state.read(|view| certus_ca::cert(view, &id));
+        record.is_ok_and(|record| record.is_some_and(|record| Some(record.node) == ca.manager))
+    }
+
+    /// Waits a moment for lists that are being signed or copied.
+    pub(crate) async fn settle(&self) {
         let mut changes = self.changes.subscribe();
-        let settled = async {
-            while !self.current()?.incomplete.is_empty() {
-                let _ = changes.changed().await;
-            }
-            Ok::<(), StateError>(())
-        };
-        match tokio::time::timeout(SETTLED_WITHIN, settled).await {
-            Ok(Err(error)) => Err(error),
-            _ => self.current(),
-        }
+        let is_awaited = || self.catalogue().is_ok_and(|catalogue| self.awaited(&catalogue).next().is_some());
+        let settled = async { while is_awaited() && changes.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(SETTLED_WITHIN, settled).await;
     }
 
     /// Answers the call `Cluster/RevocationLists`.
@@ -61,38 +66,53 @@ impl RevocationLists {
         &self,
         request: &v1::RevocationListsRequest,
         is_manager: bool,
-    ) -> Result<v1::RevocationListSet, StateError> {
+    ) -> Result<v1::RevocationListSet, MaintenanceError> {
         let have: HashMap<&[u8], u64> = request.have.iter().map(|list| (&list.ca[..], list.number)).collect();
         let is_newer = |list: &Arc<SignedList>| {
             have.get(&list.ca.as_bytes()[..]).is_none_or(|number| *number < list.number)
         };
-        let current = if request.wait_secs == 0 {
-            self.settled().await?
+        if request.wait_secs == 0 {
+            self.settle().await;
         } else {
             let wait = Duration::from_secs(request.wait_secs.into()).min(WAIT_MAX);
             let mut changes = self.changes.subscribe();
-            let newer = async {
-                while !self.lists.lock().values().any(is_newer) && changes.changed().await.is_ok() {}
+            // Managers of earlier versions drop the list of a former root, and would ask for it without a pause.
+            let ends_wait = |ca: &ListingCa| {
+                let is_former_root = self.is_frozen(ca) && ca.manager.is_none();
+                !is_former_root && self.store.list(&ca.key_hash).is_some_and(|list| is_newer(&list))
             };
-            let _ = tokio::time::timeout(wait, newer).await;
-            self.current()?
-        };
-        let lists = current.lists.iter().filter(|list| is_newer(list)).map(|list| v1::RevocationList {
-            ca: list.ca.as_bytes().to_vec(),
-            number: list.number,
-            der: list.crl.der.clone(),
-        });
-        let incomplete = current.incomplete.iter().map(|ca| v1::IncompleteRevocationList {
+            let has_news =
+                || self.last_catalogue().is_ok_and(|catalogue| catalogue.cas.iter().any(ends_wait));
+            let news = async { while !has_news() && changes.changed().await.is_ok() {} };
+            let _ = tokio::time::timeout(wait, news).await;
+        }
+        let catalogue = self.catalogue()?;
+        let lists = self.served(&catalogue).into_iter().filter(is_newer);
+        let incomplete = self.awaited(&catalogue).chain(self.outdated(&catalogue));
+        let incomplete = incomplete.map(|ca| v1::IncompleteRevocationList {
             ca: ca.key_hash.as_bytes().to_vec(),
             manager: ca.manager.as_ref().map(ToString::to_string).unwrap_or_default(),
-            missing: self.get(&ca.key_hash).is_none(),
+            missing: self.store.list(&ca.key_hash).is_none(),
+            retiring: self.is_frozen(ca),
         });
-        let wants = is_manager && !request.ocsp_key.is_empty();
-        let ocsp_certificates = if wants { self.certify_responder(&request.ocsp_key) } else { Vec::new() };
+        let key_to_certify = if is_manager { &request.ocsp_key[..] } else { &[] };
         Ok(v1::RevocationListSet {
-            lists: lists.collect(),
+            lists: lists.map(|list| self.to_wire(&list, is_manager)).collect(),
             incomplete: incomplete.collect(),
-            ocsp_certificates,
+            ocsp_certificates: self.certify_requested(&catalogue, key_to_certify),
         })
+    }
+
+    /// Only managers get the short list and the responder's certificate.
+    fn to_wire(&self, list: &SignedList, is_manager: bool) -> v1::RevocationList {
+        let short = list.short.as_ref().filter(|_| is_manager);
+        let responder = self.store.responder(&list.ca).filter(|_| is_manager);
+        v1::RevocationList {
+            ca: list.ca.as_bytes().to_vec(),
+            number: list.number,
+            der: list.long.der.clone(),
+            short_der: short.map(|short| short.der.clone()).unwrap_or_default(),
+            responder: responder.map(|responder| responder.der.clone()).unwrap_or_default(),
+        }
     }
 }

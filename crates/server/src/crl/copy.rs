@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Crl, error_code};
+use certus_pki::{CertId, Crl, SpiffeId, error_code};
 use certus_wire::v1;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
-use super::{RevocationLists, SignedList};
+use super::RevocationLists;
+use super::store::SignedList;
 use crate::raft::MemberId;
 
 /// A manager answers at once if it has a newer list, and otherwise after this.
@@ -18,6 +19,15 @@ const WAIT: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How often to look for new managers.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+/// The managers whose lists lack a revocation. Nobody else has the keys of their issuers.
+#[derive(Default)]
+pub(crate) struct WithoutSigner {
+    /// They add it when they are back.
+    pub(crate) away: Vec<String>,
+    /// Their issuers are retiring, and sign no more lists.
+    pub(crate) removed: Vec<String>,
+}
 
 impl RevocationLists {
     /// Takes each new list of the other managers; runs until the manager stops.
@@ -28,7 +38,7 @@ impl RevocationLists {
         loop {
             for other in self.managers.others() {
                 if waiting.insert(other.member) {
-                    asked.push(self.ask(other.member));
+                    asked.push(self.ask(other.member, other.node));
                 }
             }
             tokio::select! {
@@ -41,14 +51,14 @@ impl RevocationLists {
     }
 
     /// Asks one manager once for newer lists.
-    async fn ask(&self, member: MemberId) -> MemberId {
+    async fn ask(&self, member: MemberId, manager: SpiffeId) -> MemberId {
         let client = self.managers.state.clients().and_then(|clients| clients.cluster_client(member));
         let Some(mut client) = client else {
             tokio::time::sleep(RETRY_AFTER).await;
             return member;
         };
         let wait_secs = u32::try_from(WAIT.as_secs()).unwrap_or(u32::MAX);
-        let (ocsp_key, wait_secs) = match self.ocsp_key_for(member) {
+        let (ocsp_key, wait_secs) = match self.key_to_certify(&manager) {
             // Certificates come at once, so that this manager can answer for the other's issuers.
             Some(key) => (key, 1),
             None => (Vec::new(), wait_secs),
@@ -61,52 +71,71 @@ impl RevocationLists {
             return member;
         };
         self.away.lock().remove(&member);
-        let answer = answer.into_inner();
-        self.take_ocsp_certificates(answer.ocsp_certificates);
-        if let Err(why) = self.accept(&answer.lists) {
+        let accepted = self.accept(&answer.into_inner()).await.unwrap_or_else(|why| {
             tracing::warn!(member, code = %why.code, %why, "a manager sent a revocation list that cannot be used");
+            false
+        });
+        if !accepted {
+            // It would send the same again at once.
             tokio::time::sleep(RETRY_AFTER).await;
         }
         member
     }
 
-    /// The managers that issued one of `certs` and cannot sign their revocation list now. Nobody else can.
-    pub(crate) fn without_signer(&self, certs: &[CertId]) -> Vec<String> {
-        let managers = self.managers.state.read(|view| certus_ca::managers(view)).unwrap_or_default();
-        let away = self.away.lock();
-        let of_these = managers
-            .iter()
-            .filter(|one| one.issuers.iter().any(|issuer| certs.iter().any(|cert| cert.issuer == *issuer)));
-        let cannot = of_these.filter(|one| one.removed_at.is_some() || away.contains(&one.member));
-        cannot.map(|one| one.node.to_string()).collect()
+    /// Returns the managers whose issuers signed one of `certs`, and cannot add it to their lists now.
+    pub(crate) fn without_signer(&self, certs: &[CertId]) -> WithoutSigner {
+        let mut without = WithoutSigner::default();
+        let Ok(catalogue) = self.catalogue() else { return without };
+        let (others, away) = (self.managers.others(), self.away.lock().clone());
+        let is_away =
+            |node: &SpiffeId| others.iter().any(|one| one.node == *node && away.contains(&one.member));
+        for ca in catalogue.cas.iter().filter(|ca| certs.iter().any(|cert| cert.issuer == ca.key_hash)) {
+            let names = match &ca.manager {
+                Some(_) if self.is_frozen(ca) => &mut without.removed,
+                Some(manager) if is_away(manager) => &mut without.away,
+                _ => continue,
+            };
+            let name = ca.manager.as_ref().map(ToString::to_string);
+            names.extend(name.filter(|name| !names.contains(name)));
+        }
+        without
     }
 
     fn numbers(&self) -> Vec<v1::RevocationListNumber> {
-        let lists = self.lists.lock();
-        let number = |list: &std::sync::Arc<SignedList>| v1::RevocationListNumber {
-            ca: list.ca.as_bytes().to_vec(),
-            number: list.number,
-        };
-        lists.values().map(number).collect()
+        let lists = self.store.lists().into_iter();
+        lists
+            .map(|list| v1::RevocationListNumber { ca: list.ca.as_bytes().to_vec(), number: list.number })
+            .collect()
     }
 
-    /// Takes lists that a CA of the cluster signed.
-    pub(super) fn accept(&self, lists: &[v1::RevocationList]) -> Result<(), Diagnostic> {
-        if lists.is_empty() {
-            return Ok(());
+    /// Stores what the CAs of the cluster signed. Returns false if a list is of another CA.
+    async fn accept(&self, answer: &v1::RevocationListSet) -> Result<bool, Diagnostic> {
+        if answer.lists.is_empty() && answer.ocsp_certificates.is_empty() {
+            return Ok(true);
         }
-        let now = self.managers.state.now();
-        let cas = self.managers.state.scan(|view| certus_ca::listing_cas(view, now));
-        let cas = cas.map_err(|error| error.explain())?;
-        for list in lists {
-            let crl = Crl::from_der(&list.der).map_err(|error| error.explain())?;
-            // This manager may not have applied the entry that adds the CA.
-            let Some(ca) = cas.iter().find(|ca| crl.names(&ca.certificate)) else { continue };
-            crl.check_signed_by(&ca.certificate).map_err(|error| error.explain())?;
-            let list = SignedList::new(ca.key_hash, crl);
+        // The sender may have applied an entry that adds a CA, or changes the responder's key.
+        self.managers.state.catch_up().await;
+        let catalogue = self.catalogue().map_err(|error| error.explain())?;
+        for der in &answer.ocsp_certificates {
+            self.accept_responder(&catalogue, der);
+        }
+        let mut knows_all = true;
+        for list in &answer.lists {
+            let Some(ca) = catalogue.cas.iter().find(|ca| ca.key_hash.as_bytes()[..] == list.ca) else {
+                knows_all = false;
+                continue;
+            };
+            let verified = |der: &[u8]| {
+                let crl = Crl::from_der(der).map_err(|error| error.explain())?;
+                crl.check_signed_by(&ca.certificate).map_err(|error| error.explain())?;
+                Ok::<Crl, Diagnostic>(crl)
+            };
+            let short = (!list.short_der.is_empty()).then(|| verified(&list.short_der)).transpose()?;
+            let signed = SignedList::new(ca.key_hash, verified(&list.der)?, short);
             let no_number = || Diagnostic::new(error_code::BAD_MESSAGE, "a revocation list without a number");
-            self.put(list.ok_or_else(no_number)?);
+            self.accept_responder(&catalogue, &list.responder);
+            self.store.put_list(signed.ok_or_else(no_number)?);
         }
-        Ok(())
+        Ok(knows_all)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! `/crl/all.pem` has every list, and `/crl/ID.crl` one of them; `/ca/ID.crt` is the certificate of a CA. `ID` is the
 //! hash of the CA's public key, or its first 20 bytes, as in the URLs of certificates. `/ocsp` answers whether a
-//! certificate was revoked (RFC 6960 appendix A).
+//! certificate was revoked (RFC 6960 appendix A). `/` names all paths.
 
 use std::sync::Arc;
 
@@ -15,76 +15,144 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get_service, post_service};
 use base64ct::{Base64, Encoding};
+use certus_ca::ListingCa;
 use certus_pki::Sha256;
 use certus_pki::ocsp::OCSP_REQUEST_BYTES_MAX;
 
 use super::RevocationLists;
+use super::catalogue::Catalogue;
+use crate::context::ManagerContext;
 
 /// How long caches may keep an answer: a revocation is to be known soon.
 const CACHED: &str = "max-age=60";
 /// Key identifiers in certificates have 20 bytes.
 const KEY_ID_DIGITS: usize = 40;
 
+/// The answer to `/crl/all.pem`.
+#[derive(Clone)]
+pub(super) struct AllLists {
+    /// The number of changes that it contains.
+    changes: u64,
+    tag: String,
+    /// `None` without the root's list: programs that check the whole chain would accept nobody.
+    pem: Option<Bytes>,
+}
+
+type Context = State<Arc<ManagerContext>>;
+
 /// The paths of revocation lists and CA certificates.
-pub(crate) fn router(lists: Arc<RevocationLists>) -> Router {
+pub(crate) fn router(context: Arc<ManagerContext>) -> Router {
+    let index = get_service(index.with_state(context.clone()));
     Router::new()
-        .route("/crl/all.pem", get_service(all.with_state(lists.clone())))
-        .route("/crl/{name}", get_service(one.with_state(lists.clone())))
-        .route("/ca/{name}", get_service(certificate.with_state(lists.clone())))
-        .route("/ocsp", post_service(ask.with_state(lists.clone())))
-        .route("/ocsp/{*request}", get_service(ask_by_path.with_state(lists)))
+        .route("/", index.clone())
+        .route("/ca", index.clone())
+        .route("/ca/", index.clone())
+        .route("/crl", index.clone())
+        .route("/crl/", index)
+        .route("/crl/all.pem", get_service(all.with_state(context.clone())))
+        .route("/crl/{name}", get_service(one.with_state(context.clone())))
+        .route("/ca/{name}", get_service(certificate.with_state(context.clone())))
+        .route("/ocsp", post_service(ask.with_state(context.clone())))
+        .route("/ocsp/{*request}", get_service(ask_by_path.with_state(context)))
         .layer(DefaultBodyLimit::max(OCSP_REQUEST_BYTES_MAX))
 }
 
-async fn all(State(lists): State<Arc<RevocationLists>>, headers: HeaderMap) -> Response {
-    let Ok(current) = lists.current() else { return StatusCode::SERVICE_UNAVAILABLE.into_response() };
-    if !current.has_roots() {
-        let why = "the root has not signed a revocation list: certus cluster root bring-online\n";
-        return (StatusCode::SERVICE_UNAVAILABLE, why).into_response();
+/// Names every path.
+async fn index(State(context): Context) -> Response {
+    let Ok(catalogue) = context.revocation_lists.last_catalogue() else { return unavailable() };
+    let mut text = String::from(
+        "/crl/all.pem      every revocation list, as PEM, for the file of nginx, HAProxy or PostgreSQL\n\
+         /ocsp             OCSP, by POST or GET\n\
+         /acme/directory   ACME, over HTTPS only\n",
+    );
+    for ca in &catalogue.cas {
+        let (name, id) = (&ca.certificate.subject, &ca.key_hash.to_string()[..KEY_ID_DIGITS]);
+        text.push_str(&format!("\n{name}\n/ca/{id}.crt\n/crl/{id}.crl\n"));
     }
-    let numbers: Vec<String> = current.lists.iter().map(|list| format!("{:x}", list.number)).collect();
-    let text = current.lists.iter().map(|list| list.crl.to_pem()).collect::<String>();
-    answer(&headers, &numbers.join("-"), "application/x-pem-file", text.into_bytes())
+    ([(CACHE_CONTROL, CACHED)], text).into_response()
 }
 
-async fn one(
-    State(lists): State<Arc<RevocationLists>>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-) -> Response {
-    let list = name.strip_suffix(".crl").and_then(|id| lists.find(|ca| is_named(ca, id)));
-    let Some(list) = list else { return StatusCode::NOT_FOUND.into_response() };
-    answer(&headers, &format!("{:x}", list.number), "application/pkix-crl", list.crl.der.clone())
+async fn all(State(context): Context, headers: HeaderMap) -> Response {
+    match context.revocation_lists.all_lists() {
+        Some(AllLists { tag, pem: Some(pem), .. }) => answer(&headers, &tag, "application/x-pem-file", pem),
+        Some(_) => {
+            let why = "the root has not signed a revocation list: certus cluster root bring-online\n";
+            (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+        }
+        None => unavailable(),
+    }
 }
 
-async fn certificate(
-    State(lists): State<Arc<RevocationLists>>,
-    Path(name): Path<String>,
-    headers: HeaderMap,
-) -> Response {
-    let state = &lists.managers.state;
-    let cas = state.read(|view| certus_ca::listing_cas(view, state.now())).unwrap_or_default();
-    let ca = name.strip_suffix(".crt").and_then(|id| cas.into_iter().find(|ca| is_named(&ca.key_hash, id)));
-    let Some(ca) = ca else { return StatusCode::NOT_FOUND.into_response() };
+impl RevocationLists {
+    /// Returns the long lists of all CAs. They are encoded once after each change.
+    fn all_lists(&self) -> Option<AllLists> {
+        let changes = *self.changes.borrow();
+        let mut cached = self.all.lock();
+        if cached.as_ref().is_none_or(|all| all.changes < changes) {
+            let catalogue = self.last_catalogue().ok()?;
+            let lists = self.served(&catalogue);
+            let has_roots = self
+                .awaited(&catalogue)
+                .all(|ca| ca.manager.is_some() || self.store.list(&ca.key_hash).is_some());
+            let pem: String = lists.iter().map(|list| list.long.to_pem()).collect();
+            let tag = Sha256::of(pem.as_bytes()).to_string();
+            *cached = Some(AllLists { changes, tag, pem: has_roots.then(|| pem.into()) });
+        }
+        cached.clone()
+    }
+}
+
+/// The short list of a CA; the long one if no new short one can be expected.
+async fn one(State(context): Context, Path(name): Path<String>, headers: HeaderMap) -> Response {
+    let lists = &context.revocation_lists;
+    let Ok(catalogue) = lists.last_catalogue() else { return unavailable() };
+    let list = named(&catalogue, &name, ".crl").and_then(|ca| lists.store.list(&ca.key_hash));
+    let Some(list) = list else { return not_found() };
+    let short = list.short.as_ref().filter(|short| {
+        certus_ca::short_list_is_usable(short, context.state.now()) && !catalogue.is_offline_root(&list.ca)
+    });
+    let crl = short.unwrap_or(&list.long);
+    answer(
+        &headers,
+        crl.number.as_deref().unwrap_or_default(),
+        "application/pkix-crl",
+        crl.der.clone().into(),
+    )
+}
+
+async fn certificate(State(context): Context, Path(name): Path<String>, headers: HeaderMap) -> Response {
+    let Ok(catalogue) = context.revocation_lists.last_catalogue() else { return unavailable() };
+    let Some(ca) = named(&catalogue, &name, ".crt") else { return not_found() };
     let tag = ca.certificate.fingerprint().to_string();
-    answer(&headers, &tag, "application/pkix-cert", ca.certificate.der)
+    answer(&headers, &tag, "application/pkix-cert", ca.certificate.der.clone().into())
 }
 
-async fn ask(State(lists): State<Arc<RevocationLists>>, body: Bytes) -> Response {
-    ([(CONTENT_TYPE, "application/ocsp-response")], lists.status(&body)).into_response()
+async fn ask(State(context): Context, body: Bytes) -> Response {
+    let status = context.revocation_lists.status(&body, &context.contact).await;
+    ([(CONTENT_TYPE, "application/ocsp-response")], status).into_response()
 }
 
-async fn ask_by_path(State(lists): State<Arc<RevocationLists>>, Path(request): Path<String>) -> Response {
+async fn ask_by_path(State(context): Context, Path(request): Path<String>) -> Response {
     let request = Base64::decode_vec(&request).unwrap_or_default();
-    let cached = (CACHE_CONTROL, "max-age=60");
-    ([(CONTENT_TYPE, "application/ocsp-response"), cached], lists.status(&request)).into_response()
+    let status = context.revocation_lists.status(&request, &context.contact).await;
+    ([(CONTENT_TYPE, "application/ocsp-response"), (CACHE_CONTROL, CACHED)], status).into_response()
 }
 
-fn is_named(ca: &Sha256, id: &str) -> bool {
-    id.len() >= KEY_ID_DIGITS && ca.to_string().starts_with(id)
+/// Finds the CA of a file name.
+fn named<'a>(catalogue: &'a Catalogue, name: &str, extension: &str) -> Option<&'a ListingCa> {
+    let id = name.strip_suffix(extension).filter(|id| id.len() >= KEY_ID_DIGITS)?;
+    catalogue.cas.iter().find(|ca| ca.key_hash.to_string().starts_with(id))
 }
 
-fn answer(headers: &HeaderMap, tag: &str, kind: &'static str, body: Vec<u8>) -> Response {
+fn not_found() -> Response {
+    (StatusCode::NOT_FOUND, "this manager has no such file: / lists those that exist\n").into_response()
+}
+
+fn unavailable() -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, "this manager cannot read its store: see its log\n").into_response()
+}
+
+fn answer(headers: &HeaderMap, tag: &str, kind: &'static str, body: Bytes) -> Response {
     let tag = format!("\"{tag}\"");
     let is_known = headers.get(IF_NONE_MATCH).is_some_and(|known| known.as_bytes() == tag.as_bytes());
     let common = [(ETAG, tag), (CACHE_CONTROL, CACHED.to_owned())];

@@ -2,18 +2,19 @@
 //!
 //! The next one starts when the current one is due for replacement. Its key is generated and sealed here, and
 //! every bundle contains it long before it signs. So issuing continues for another issuer lifetime without a
-//! root.
+//! root. Both are replaced at once if the cluster's URL or key type changes.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use certus_ca::{ClusterState, Command, Reply, Settings};
+use certus_ca::{ClusterState, Command, Reply};
 use certus_node::renewal_schedule::{retry_after, time_until};
+use certus_pki::defaults::ISSUER_OVER_LEAF;
 use certus_pki::diagnostic::Explain;
 use certus_pki::issue::IssueError;
 use certus_pki::{
-    CaPlan, Epoch, Feature, Issuer, KeyType, PrivateKey, PublicKey, Role, Sha256, Signer, SpiffeId, Subject,
-    UnixTime, Validity,
+    CaPlan, Certificate, Epoch, Feature, Issuer, Lifetime, PrivateKey, PublicKey, PublicUrl, Role, Sha256,
+    Signer, SpiffeId, Subject, UnixTime, Validity,
 };
 use tracing::{info, warn};
 
@@ -28,6 +29,9 @@ use crate::state::trust_updates::TrustUpdates;
 
 /// A new issuer signs when every connected node knows it, or after this.
 const ISSUER_KNOWN_WITHIN: Duration = Duration::from_secs(30);
+/// How long a command waits for the issuer that a new setting needs. Its client waits ten seconds.
+const REPLACED_WITHIN: Duration = Duration::from_secs(4);
+const REPLACED_CHECK: Duration = Duration::from_millis(20);
 /// An issuer is replaced when less than this many lifetimes of the longest-lived certificates that it signs
 /// are left.
 const ISSUER_AHEAD: i64 = 2;
@@ -49,6 +53,7 @@ impl Issuers {
         let mut failures = 0;
         loop {
             let now = self.managers.state.now();
+            let demands = Demands::of(&self.managers.state);
             let wait = match self.keep_at(now).await {
                 Ok(due) => {
                     failures = 0;
@@ -60,8 +65,24 @@ impl Issuers {
                     retry_after(failures, Some(self.current_not_after()), now, 0)
                 }
             };
-            tokio::time::sleep(wait).await;
+            let state = &self.managers.state;
+            let _ = tokio::time::timeout(wait, state.until(|| Demands::of(state) != demands)).await;
         }
+    }
+
+    /// Waits a moment until this manager signs with an issuer that has the cluster's URL and key type.
+    pub(crate) async fn wait_until_current(&self) {
+        let until = Instant::now() + REPLACED_WITHIN;
+        while self.must_follow() && Instant::now() < until {
+            tokio::time::sleep(REPLACED_CHECK).await;
+        }
+    }
+
+    /// Returns true if the current issuer has an earlier URL or key type, and the root can sign another.
+    fn must_follow(&self) -> bool {
+        self.signing_root().is_ok_and(|(cluster, root)| {
+            !root.is_offline() && !is_current(self.issuance.key().issuer.certificate(), &cluster)
+        })
     }
 
     /// Replaces the current issuer if it is due at `now`, and has the next one signed ahead. Returns when the
@@ -76,13 +97,17 @@ impl Issuers {
     /// when the current one is due.
     pub(crate) async fn replace_if_due(&self, now: UnixTime) -> Result<UnixTime, MaintenanceError> {
         let _one_at_a_time = self.changing.lock().await;
+        // After a start the tables may lag behind the log, and have an earlier setting than the issuer.
+        if self.must_follow() && !self.managers.state.catch_up().await {
+            return Err(MaintenanceError::State(StateError::Behind));
+        }
         let (cluster, root) = self.signing_root()?;
-        let due = issuer_due(&self.issuance.key().issuer, &cluster.settings);
-        if now < due {
+        let due = issuer_due(&self.issuance.key().issuer, &cluster);
+        if now < due && !self.must_follow() {
             return Ok(due);
         }
         let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
-        let issuing = match self.signed_ahead(&cluster, now)? {
+        let issuing = match self.signed_ahead(&cluster, &root, now)? {
             Some(next) => {
                 let issuing = self.dir.issuing_key_of(&cluster.name, &cluster_key, next);
                 issuing.map_err(MaintenanceError::Keys)?
@@ -95,7 +120,7 @@ impl Issuers {
         let not_after = issuing.issuer.certificate().not_after;
         self.issuance.replace_key(issuing);
         info!(%not_after, "a new issuer signs");
-        Ok(issuer_due(&self.issuance.key().issuer, &cluster.settings))
+        Ok(issuer_due(&self.issuance.key().issuer, &cluster))
     }
 
     /// Has the next issuer signed, if there is none yet. Does nothing if the root is offline or expires too
@@ -106,9 +131,9 @@ impl Issuers {
         let next = self.dir.next_issuer().map_err(MaintenanceError::Keys)?;
         if let Some(next) = next.filter(|next| next.certificate().not_after > now) {
             return match self.is_active(&next)? {
-                Some(true) => Ok(()),
-                // It was distrusted, and is replaced.
-                Some(false) => self.make_ahead(&cluster, &root, now).await,
+                Some(true) if is_current(next.certificate(), &cluster) => Ok(()),
+                // It was distrusted, or has an earlier URL or key type.
+                Some(_) => self.make_ahead(&cluster, &root, now).await,
                 // The root was replaced after it signed the issuer.
                 None if !is_signed_by(&next, &root) => self.make_ahead(&cluster, &root, now).await,
                 // The manager stopped after it wrote the issuer, and before it was on record.
@@ -124,7 +149,7 @@ impl Issuers {
         root: &SigningRoot,
         now: UnixTime,
     ) -> Result<(), MaintenanceError> {
-        let from = issuer_due(&self.issuance.key().issuer, &cluster.settings).max(now);
+        let from = issuer_due(&self.issuance.key().issuer, cluster).max(now);
         if root.is_offline() {
             return Ok(());
         }
@@ -146,13 +171,15 @@ impl Issuers {
     fn signed_ahead(
         &self,
         cluster: &ClusterState,
+        root: &SigningRoot,
         now: UnixTime,
     ) -> Result<Option<Issuer>, MaintenanceError> {
         let Some(next) = self.dir.next_issuer().map_err(MaintenanceError::Keys)? else { return Ok(None) };
         let certificate = next.certificate();
         // A leaf must expire before its issuer.
         let is_valid = certificate.not_before <= now
-            && certificate.not_after >= now.plus(cluster.settings.leaf_lifetime);
+            && certificate.not_after >= now.plus(cluster.settings.leaf_lifetime)
+            && (root.is_offline() || is_current(certificate, cluster));
         Ok((is_valid && self.is_active(&next)? == Some(true)).then_some(next))
     }
 
@@ -172,6 +199,9 @@ impl Issuers {
         now: UnixTime,
     ) -> Result<IssuingKey, MaintenanceError> {
         let issuing = self.make(cluster, root, now)?;
+        let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
+        // Written first: an issuer on record whose key is lost would never sign its revocation list.
+        self.dir.write_next_issuer(&cluster.name, &cluster_key, &issuing).map_err(MaintenanceError::Keys)?;
         let epoch = self.record(cluster, &issuing.issuer).await?;
         // This manager first: what it signs from here on must verify against the bundle that it sends.
         self.trust.apply()?;
@@ -196,11 +226,12 @@ impl Issuers {
         if validity.not_after > root.not_after {
             validity.not_after = root.not_after;
             // Near the root's expiry, each new issuer would gain only seconds.
-            if root.not_after <= current.plus(cluster.settings.leaf_lifetime) {
+            let is_outdated = !is_current(self.issuance.key().issuer.certificate(), cluster);
+            if root.not_after <= current.plus(cluster.settings.leaf_lifetime) && !is_outdated {
                 return Err(MaintenanceError::RootExpires { root: root.not_after, current });
             }
         }
-        let key_type: KeyType = self.issuance.key().key.public_key().key_type();
+        let key_type = self.issuance.key().key.public_key().key_type();
         let key = PrivateKey::generate(key_type).map_err(MaintenanceError::Key)?;
         let plan = issuer_plan(&self.managers.state, &self.managers.own, validity);
         let plan = plan.map_err(MaintenanceError::State)?;
@@ -237,6 +268,31 @@ impl Issuers {
         let read = self.managers.state.read(|view| signing_root(view));
         read.map_err(MaintenanceError::State)?.ok_or(MaintenanceError::NoIdentity)
     }
+}
+
+/// What the cluster's settings demand of issuers.
+#[derive(PartialEq)]
+pub(super) struct Demands {
+    url: Option<PublicUrl>,
+    longest_lifetime: Lifetime,
+    /// The root that signs, and whether it is offline.
+    root: (Sha256, bool),
+}
+
+impl Demands {
+    pub(super) fn of(state: &ReplicatedState) -> Option<Demands> {
+        let (cluster, root) = state.read(|view| signing_root(view)).ok()??;
+        Some(Demands {
+            longest_lifetime: cluster.settings.lifetime_of(Role::Client),
+            url: cluster.urls.current,
+            root: (root.key_hash, root.is_offline()),
+        })
+    }
+}
+
+/// Returns true if an issuer has the cluster's URL and key type.
+fn is_current(issuer: &Certificate, cluster: &ClusterState) -> bool {
+    PublicUrl::of(issuer) == cluster.urls.current
 }
 
 fn is_signed_by(issuer: &Issuer, root: &SigningRoot) -> bool {
@@ -284,9 +340,13 @@ pub(crate) fn sign_issuer(
     signed.map_err(KeysError::Issuer)
 }
 
-/// When `issuer` is to be replaced. An operator's certificate may live longer than those of nodes.
-pub(crate) fn issuer_due(issuer: &Issuer, settings: &Settings) -> UnixTime {
-    let longest = settings.lifetime_of(Role::Client).max(settings.lifetime_of(Role::Worker));
-    let ahead = ISSUER_AHEAD * i64::from(longest.secs());
-    UnixTime::from_secs(issuer.certificate().not_after.secs() - ahead)
+/// When `issuer` is to be replaced.
+fn issuer_due(issuer: &Issuer, cluster: &ClusterState) -> UnixTime {
+    // A new issuer must not be due at once, whatever lifetime was granted.
+    let longest = cluster
+        .settings
+        .lifetime_of(Role::Client)
+        .secs()
+        .min(cluster.settings.issuer_lifetime.secs() / ISSUER_OVER_LEAF);
+    UnixTime::from_secs(issuer.certificate().not_after.secs() - ISSUER_AHEAD * i64::from(longest))
 }

@@ -2,12 +2,11 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use certus_ca::{ServiceHolder, ServiceProfile, ServiceRequest};
-use certus_node::renewal_schedule::retry_after;
+use certus_node::renewal_schedule::{renewal_due, retry_after, time_until};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Certificate, KeyType, PrivateKey, San, Signer, error_code, host_port, renewal};
+use certus_pki::{CertId, Certificate, KeyType, PrivateKey, San, Signer, UnixTime, error_code, host_port};
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::version::{TLS12, TLS13};
@@ -30,6 +29,7 @@ struct Issued {
     key: PrivateKey,
     cert: CertId,
     chain: Vec<Vec<u8>>,
+    renew_at: UnixTime,
 }
 
 impl PortCertificate {
@@ -50,19 +50,17 @@ impl PortCertificate {
 
     /// Gets the certificate once there is an issuer, and renews it; runs until the manager stops.
     pub(crate) async fn keep(&self) {
-        let (mut issued, mut failures) = (None, 0_u32);
+        let (state, mut issued, mut failures) = (&self.managers.state, None, 0_u32);
         loop {
             self.services.ready().await;
-            let now = self.managers.state.now();
+            let now = state.now();
             match self.renew(issued.take()).await {
                 Ok(current) => {
                     failures = 0;
+                    let has_changed = || self.is_revoked(&current) || self.has_other_chain(&current);
+                    let _ = tokio::time::timeout(time_until(current.renew_at, now), state.until(has_changed))
+                        .await;
                     issued = Some(current);
-                    tokio::select! {
-                        () = self.services.changed.notified() => {}
-                        // Long before it is due, so that a clock that was corrected does no harm.
-                        () = tokio::time::sleep(Duration::from_secs(60)) => {}
-                    }
                 }
                 Err(why) => {
                     failures += 1;
@@ -76,12 +74,9 @@ impl PortCertificate {
     /// Issues a certificate unless the current one is good for a while, and uses the newest chain above it.
     async fn renew(&self, current: Option<Issued>) -> Result<Issued, Diagnostic> {
         let now = self.managers.state.now();
-        let is_due = |issued: &Issued| {
-            let leaf = issued.chain.first().and_then(|leaf| Certificate::from_der(leaf).ok());
-            leaf.is_none_or(|leaf| now >= renewal::renew_at(leaf.not_before, leaf.not_after, 0))
-        };
+        let is_due = |issued: &Issued| now >= issued.renew_at || self.is_revoked(issued);
         let (key, (cert, leaf), before) = match current.filter(|issued| !is_due(issued)) {
-            Some(Issued { key, cert, chain }) => {
+            Some(Issued { key, cert, chain, .. }) => {
                 (key, (cert, chain.first().cloned().unwrap_or_default()), chain)
             }
             None => {
@@ -97,11 +92,23 @@ impl PortCertificate {
                 (key, self.services.issue(request).await.map_err(|error| error.explain())?, Vec::new())
             }
         };
+        let parsed = Certificate::from_der(&leaf).map_err(|error| error.explain())?;
+        let renew_at = renewal_due(&parsed, 0);
         let chain = self.services.chain_of(&cert, leaf).map_err(|error| error.explain())?;
         if chain != before {
             self.acceptor.send_replace(Some(acceptor(&key, &chain)?));
         }
-        Ok(Issued { key, cert, chain })
+        Ok(Issued { key, cert, chain, renew_at })
+    }
+
+    fn is_revoked(&self, issued: &Issued) -> bool {
+        matches!(self.managers.state.read(|view| certus_ca::revocation(view, &issued.cert)), Ok(Some(_)))
+    }
+
+    /// Returns true if another root has signed the issuer, or the cross-certificates have changed.
+    fn has_other_chain(&self, issued: &Issued) -> bool {
+        let leaf = issued.chain.first().cloned().unwrap_or_default();
+        self.services.chain_of(&issued.cert, leaf).is_ok_and(|chain| chain != issued.chain)
     }
 }
 

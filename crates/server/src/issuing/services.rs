@@ -12,8 +12,8 @@ use certus_ca::{
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
-    CertId, CertPlan, Certificate, Feature, Issuer, KeyType, Lifetime, PrivateKey, PublicKey, Sha256, Signer,
-    Subject, TokenId, UnixTime, Validity, error_code,
+    CertId, CertPlan, Certificate, Feature, Issuer, KeyType, Lifetime, PrivateKey, PublicKey, PublicUrl,
+    Sha256, Signer, Subject, TokenId, UnixTime, Validity, error_code,
 };
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -21,15 +21,17 @@ use tracing::{info, warn};
 use zeroize::Zeroizing;
 
 use crate::error::MaintenanceError;
-use crate::issuing::issuance::IssueError;
+use crate::issuing::issuance::{Issuance, IssueError};
+use crate::issuing::issuers::Demands;
 use crate::issuing::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
 use crate::managers::group::Managers;
 use crate::root::{SigningRoot, signing_root};
 use crate::state::replicated_state::StateError;
+use crate::storage::blocking;
 
-/// How often a manager looks whether the cluster serves services by now.
-const UNUSED_CHECK: Duration = Duration::from_secs(1);
-/// How often it looks whether the root was replaced, or the issuer is due.
+/// The pause after a failure.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How often a manager looks whether the issuer is due.
 const CHECK: Duration = Duration::from_secs(10);
 /// An issuer lives so many times as long as one for nodes. It is replaced after half of that, so that issuing continues
 /// for the lifetime of an issuer without the root.
@@ -39,51 +41,58 @@ const LIFETIMES: u32 = 2;
 pub(crate) struct ServiceIssuance {
     managers: Arc<Managers>,
     dir: ManagerDir,
+    /// Has the issuer for nodes.
+    nodes: Arc<Issuance>,
     /// `None` until the cluster serves services, or until the root has signed it.
     key: RwLock<Option<Arc<IssuingKey>>>,
     changing: tokio::sync::Mutex<()>,
-    /// Notified when there is a new issuer, or another chain above it.
-    pub(crate) changed: Notify,
+    /// Notified when there is an issuer.
+    changed: Notify,
+}
+
+/// What an issuer for services lacks.
+enum Need {
+    NewKey,
+    /// Another certificate for this key, from another root or with another URL.
+    Signature(Arc<IssuingKey>),
 }
 
 impl ServiceIssuance {
-    pub(crate) fn new(managers: Arc<Managers>, dir: ManagerDir) -> ServiceIssuance {
+    pub(crate) fn new(managers: Arc<Managers>, dir: ManagerDir, nodes: Arc<Issuance>) -> ServiceIssuance {
         let (key, changing, changed) = (RwLock::default(), tokio::sync::Mutex::default(), Notify::new());
-        ServiceIssuance { managers, dir, key, changing, changed }
+        ServiceIssuance { managers, dir, nodes, key, changing, changed }
     }
 
     /// Makes the issuer once the cluster serves services, and replaces it in time; runs until the manager stops.
     pub(crate) async fn keep(&self) {
-        let mut failures = 0_u32;
+        let (state, mut failures) = (&self.managers.state, 0_u32);
+        state.until(|| state.uses(Feature::Services).unwrap_or(false)).await;
         loop {
-            let is_used = self.managers.state.uses(Feature::Services).unwrap_or(false);
-            if is_used {
-                match self.ensure().await {
-                    Ok(()) => failures = 0,
-                    Err(failed) => {
-                        failures += 1;
-                        // While the root is offline, this lasts.
-                        if failures.is_power_of_two() {
-                            warn!(explanation = %failed.explain(), failures, "the issuer for services could not be made");
-                        }
+            let demands = Demands::of(state);
+            match self.ensure().await {
+                Ok(()) => failures = 0,
+                Err(failed) => {
+                    failures += 1;
+                    // While the root is offline, this lasts.
+                    if failures.is_power_of_two() {
+                        warn!(explanation = %failed.explain(), failures, "the issuer for services could not be made");
                     }
                 }
             }
-            tokio::time::sleep(if is_used && failures == 0 { CHECK } else { UNUSED_CHECK }).await;
+            let pause = if failures == 0 { CHECK } else { RETRY_AFTER };
+            let _ = tokio::time::timeout(pause, state.until(|| Demands::of(state) != demands)).await;
         }
     }
 
-    /// Makes sure that there is an issuer, and that the root that signs now has signed it.
+    /// Makes sure that there is an issuer, with the cluster's URL and key type, signed by the root that signs now.
     ///
     /// # Errors
     /// There is none, and the root's key is offline.
     pub(crate) async fn ensure(&self) -> Result<(), MaintenanceError> {
         let _one_at_a_time = self.changing.lock().await;
-        let state = &self.managers.state;
-        let signing = state.read(|view| signing_root(view)).map_err(MaintenanceError::State)?;
-        let (cluster, root) = signing.ok_or(MaintenanceError::NoIdentity)?;
         if self.key.read().is_none() {
-            let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
+            let (cluster, cluster_key) =
+                (self.cluster()?, self.dir.cluster_key().map_err(MaintenanceError::Keys)?);
             let stored =
                 self.dir.service_issuer(&cluster.name, &cluster_key).map_err(MaintenanceError::Keys)?;
             if let Some(stored) = stored {
@@ -91,26 +100,61 @@ impl ServiceIssuance {
                 self.changed.notify_waiters();
             }
         }
-        let now = state.now();
-        let current = self.key.read().clone();
-        let Some(current) = current else { return self.replace(&cluster, &root, None, now).await };
-        let record = self.record_of(&current).map_err(MaintenanceError::State)?;
-        let certificate = current.issuer.certificate();
+        let state = &self.managers.state;
+        let needed = || {
+            let signing = state.read(|view| signing_root(view)).map_err(MaintenanceError::State)?;
+            let (cluster, root) = signing.ok_or(MaintenanceError::NoIdentity)?;
+            let need = self.need(&cluster, &root, state.now()).map_err(MaintenanceError::State)?;
+            Ok::<_, MaintenanceError>(need.map(|need| (need, cluster, root)))
+        };
+        // After a start the tables may lag behind the log, and lack the issuer.
+        if needed()?.is_some() && !state.catch_up().await {
+            return Err(MaintenanceError::State(StateError::Behind));
+        }
+        match needed()? {
+            None => Ok(()),
+            Some((Need::NewKey, cluster, root)) => self.replace(&cluster, &root, None, state.now()).await,
+            Some((Need::Signature(current), cluster, root)) => {
+                self.replace(&cluster, &root, Some(&current), state.now()).await
+            }
+        }
+    }
+
+    /// Decides what the present issuer lacks.
+    fn need(
+        &self,
+        cluster: &ClusterState,
+        root: &SigningRoot,
+        now: UnixTime,
+    ) -> Result<Option<Need>, StateError> {
+        let Some(current) = self.key.read().clone() else { return Ok(Some(Need::NewKey)) };
+        // The record counts: the manager may have stopped after it wrote another certificate for the same key.
+        let record = self.record_of(&current)?.filter(|record| record.active);
+        let Some(certificate) = record.and_then(|record| Certificate::from_der(&record.der).ok()) else {
+            return Ok(Some(Need::NewKey));
+        };
+        // It signs until it ends, also while the root is offline.
+        if root.is_offline() && certificate.not_after > now.plus(cluster.settings.leaf_lifetime) {
+            return Ok(None);
+        }
         let half = i64::from(cluster.settings.issuer_lifetime.secs()) * i64::from(LIFETIMES) / 2;
         // Near the end of the root a new one would gain nothing.
         let is_due = certificate.not_after.secs_since(now) < half && certificate.not_after < root.not_after;
-        let is_active = record.as_ref().is_some_and(|record| record.active);
-        let is_signed = certificate.authority_key_id.as_deref() == Some(&root.key_hash.as_bytes()[..20])
-            && record.is_some();
-        let replaced = match (is_active && !is_due, is_signed) {
-            (true, true) => return Ok(()),
-            // The same key, signed by the root that signs now.
-            (true, false) => self.replace(&cluster, &root, Some(&current), now).await,
-            (false, _) => self.replace(&cluster, &root, None, now).await,
-        };
-        // It signs until it ends, also while the root is offline.
-        let can_sign = is_active && certificate.not_after > now.plus(cluster.settings.leaf_lifetime);
-        if can_sign && root.is_offline() { Ok(()) } else { replaced }
+        if is_due || certificate.public_key.key_type() != self.key_type() {
+            return Ok(Some(Need::NewKey));
+        }
+        let is_current = certificate.authority_key_id.as_deref() == Some(&root.key_hash.as_bytes()[..20])
+            && PublicUrl::of(&certificate) == cluster.urls.current;
+        Ok((!is_current).then_some(Need::Signature(current)))
+    }
+
+    /// The key type of the cluster, or else that of this manager's issuer for nodes.
+    fn key_type(&self) -> KeyType {
+        match self.nodes.key().key.public_key().key_type() {
+            // Browsers accept no certificate with such a signature.
+            KeyType::Ed25519 => KeyType::P256,
+            key_type => key_type,
+        }
     }
 
     /// Has the root sign an issuer over the key of `current`, or over a new one.
@@ -121,21 +165,24 @@ impl ServiceIssuance {
         current: Option<&IssuingKey>,
         now: UnixTime,
     ) -> Result<(), MaintenanceError> {
+        let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
+        // First, because an RSA key takes seconds, and the root's key may be away for long.
+        let root_key =
+            self.dir.root_key(&cluster.name, &cluster_key, root).map_err(MaintenanceError::Keys)?;
         let key = match current {
             Some(current) => {
                 let document = current.key.to_pkcs8_der().map_err(MaintenanceError::Key)?;
                 PrivateKey::from_pkcs8_der(&document).map_err(MaintenanceError::Key)?
             }
-            None => PrivateKey::generate(KeyType::P256).map_err(MaintenanceError::Key)?,
+            None => blocking(|| PrivateKey::generate(self.key_type())).map_err(MaintenanceError::Key)?,
         };
         let lifetime = cluster.settings.issuer_lifetime.secs().saturating_mul(LIFETIMES);
         let mut validity = Validity::starting(now, Lifetime::from_secs(lifetime));
         validity.not_after = validity.not_after.min(root.not_after);
         let subject = self.subject(cluster, current, key.public_key())?;
-        let issuer = self.sign(cluster, root, &subject, key.public_key(), validity);
+        let issuer = sign(cluster, (root, root_key), &subject, key.public_key(), validity);
         let issuer = issuer.map_err(MaintenanceError::Keys)?;
         let issuing = IssuingKey { issuer, key };
-        let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
         // Written first: an issuer on record whose key is lost would sign nothing.
         let former = self.former(now).map_err(MaintenanceError::State)?;
         let written = self.dir.write_service_issuer(&cluster.name, &cluster_key, &issuing, &former);
@@ -178,22 +225,6 @@ impl ServiceIssuance {
         subject.map_err(|error| MaintenanceError::Keys(KeysError::Issuer(error)))
     }
 
-    fn sign(
-        &self,
-        cluster: &ClusterState,
-        root: &SigningRoot,
-        subject: &Subject,
-        key: &PublicKey,
-        validity: Validity,
-    ) -> Result<Issuer, KeysError> {
-        let cluster_key = self.dir.cluster_key()?;
-        let root_key = self.dir.root_key(&cluster.name, &cluster_key, root)?;
-        let signer = Issuer::from_der(&root.der).map_err(KeysError::Issuer)?;
-        let signer = signer.published_at(cluster.urls.current.clone());
-        let issuer = signer.sign_service_issuer(subject, key, validity, fresh_serial()?, &root_key);
-        issuer.map_err(KeysError::Issuer)
-    }
-
     /// Waits until this manager has an issuer for services.
     pub(crate) async fn ready(&self) {
         loop {
@@ -230,6 +261,8 @@ impl ServiceIssuance {
                 ServiceDecision::Existing { cert, der } => return Ok((cert, der)),
                 ServiceDecision::New(plan) => plan,
             };
+        // The root or a setting may be a moment old. `keep` reports a failure, and the present issuer signs meanwhile.
+        let _ = self.ensure().await;
         let issuing = self.key.read().clone().ok_or_else(|| StateError::Explained(not_ready()))?;
         let serial = fresh_serial()?;
         let issuer = issuing.issuer.clone().published_at(state.public_url()?);
@@ -240,6 +273,17 @@ impl ServiceIssuance {
             ServiceReply::Issued { cert, der, .. } => Ok((cert, der)),
             _ => Err(StateError::Mismatched { request: "request for a certificate" }.into()),
         }
+    }
+
+    /// Proposes a command for an ACME client, unless it would be refused: a refusal in the log makes an audit record,
+    /// and clients repeat their requests without end (I6).
+    pub(crate) async fn propose_for_client(
+        &self,
+        command: ServiceCommand,
+    ) -> Result<ServiceReply, StateError> {
+        let (state, planned) = (&self.managers.state, Command::Service(command.clone()));
+        state.plan(|view| Ok(certus_ca::decide(view, state.now(), &planned)?.reply)).await?;
+        self.propose(command).await
     }
 
     /// Proposes a command about services.
@@ -281,6 +325,11 @@ impl ServiceIssuance {
         self.dir.cluster_key()?.derived_secret(purpose, context).map_err(KeysError::Seal)
     }
 
+    pub(crate) fn cluster(&self) -> Result<ClusterState, MaintenanceError> {
+        let cluster = self.managers.state.read(|view| certus_ca::cluster(view));
+        cluster.map_err(MaintenanceError::State)?.ok_or(MaintenanceError::NoIdentity)
+    }
+
     /// The managers that cannot issue certificates to services yet.
     pub(crate) fn not_ready(&self) -> Result<Vec<String>, StateError> {
         let present = self.managers.present()?;
@@ -290,6 +339,20 @@ impl ServiceIssuance {
         };
         Ok(present.iter().filter(|manager| !is_ready(manager)).map(|one| one.node.id.to_string()).collect())
     }
+}
+
+/// Signs an issuer for services, and drops the root's key.
+fn sign(
+    cluster: &ClusterState,
+    (root, root_key): (&SigningRoot, PrivateKey),
+    subject: &Subject,
+    key: &PublicKey,
+    validity: Validity,
+) -> Result<Issuer, KeysError> {
+    let signer = Issuer::from_der(&root.der).map_err(KeysError::Issuer)?;
+    let signer = signer.published_at(cluster.urls.current.clone());
+    let issuer = signer.sign_service_issuer(subject, key, validity, fresh_serial()?, &root_key);
+    issuer.map_err(KeysError::Issuer)
 }
 
 /// The error of a manager without an issuer.

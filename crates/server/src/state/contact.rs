@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use certus_pki::{Lifetime, UnixTime};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -10,23 +11,39 @@ use crate::managers::group::Managers;
 
 /// How often a manager requests how far the log is committed.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// The same before the first contact, for which revocation lists and OCSP wait.
+const CHECK_AT_START: Duration = Duration::from_millis(200);
 /// Longer than several elections, and shorter than the silence after which a node reconnects.
 const LOST_AFTER: Duration = Duration::from_secs(15);
 
 /// The last contact with a majority.
-pub(crate) struct Contact(Mutex<Instant>);
+pub(crate) struct Contact {
+    started: Instant,
+    /// `None` until the first contact.
+    last: Mutex<Option<Instant>>,
+}
 
 impl Contact {
-    /// A starting manager counts as in contact.
     pub(crate) fn new() -> Contact {
-        Contact(Mutex::new(Instant::now()))
+        Contact { started: Instant::now(), last: Mutex::default() }
     }
 
     /// For how long this manager has not known what the others decide, if that is longer than [`LOST_AFTER`].
-    /// It may be isolated or removed, and must not inform nodes.
+    /// It may be isolated or removed, and must not inform nodes. A starting manager counts as in contact.
     pub(crate) fn lost_since(&self) -> Option<Duration> {
-        let since = self.0.lock().elapsed();
+        let since = self.last.lock().unwrap_or(self.started).elapsed();
         (since > LOST_AFTER).then_some(since)
+    }
+
+    /// Returns true if a majority has confirmed this manager's state since its start, and recently.
+    pub(crate) fn is_current(&self) -> bool {
+        self.last.lock().is_some_and(|last| last.elapsed() <= LOST_AFTER)
+    }
+
+    /// Returns the time of the last contact, on a clock that shows `now`.
+    pub(crate) fn known_at(&self, now: UnixTime) -> Option<UnixTime> {
+        let secs = u32::try_from(self.last.lock().as_ref()?.elapsed().as_secs()).ok()?;
+        Some(now.minus(Lifetime::from_secs(secs)))
     }
 
     /// Checks the contact regularly. Ends and cancels `removed` if another manager says that this one was
@@ -35,7 +52,7 @@ impl Contact {
         let mut lost = false;
         loop {
             if managers.state.catch_up().await {
-                *self.0.lock() = Instant::now();
+                *self.last.lock() = Some(Instant::now());
                 if std::mem::take(&mut lost) {
                     info!("in contact with a majority of the managers again");
                 }
@@ -49,7 +66,8 @@ impl Contact {
                     return;
                 }
             }
-            tokio::time::sleep(CHECK_EVERY).await;
+            let is_starting = !lost && self.last.lock().is_none();
+            tokio::time::sleep(if is_starting { CHECK_AT_START } else { CHECK_EVERY }).await;
         }
     }
 }

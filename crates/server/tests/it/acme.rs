@@ -2,6 +2,8 @@
 //! and `crates/certus/tests` has networks of its own for that.
 
 mod client;
+mod judge;
+mod status;
 
 use axum::http::Request;
 use certus_node::admin;
@@ -305,6 +307,6 @@ async fn the_port_answers_tls_and_plain_http() {
     plain.write_all(b"GET / HTTP/1.1\r\nhost: m1\r\nconnection: close\r\n\r\n").await.unwrap();
     let mut answer = String::new();
     plain.read_to_string(&mut answer).await.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 404 "), "{answer}");
+    assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
     assert!(!answer.to_lowercase().contains("strict-transport-security"), "RFC 6797 7.2");
 }

@@ -111,10 +111,9 @@ async fn lists_are_signed_again_by_time_though_nothing_was_revoked() {
     eventually("all lists are there", async || lists_of(api).await.0.len() == 3).await;
     let (before, _) = lists_of(api).await;
     cluster.today();
-    // That of the root is valid for as long as the root is.
-    eventually("those of both issuers are newer", async || {
+    eventually("all are newer", async || {
         let (lists, _) = lists_of(api).await;
-        lists.iter().filter(|(ca, (number, _))| *number > before[*ca].0).count() == 2
+        lists.iter().filter(|(ca, (number, _))| *number > before[*ca].0).count() == 3
     })
     .await;
 }

@@ -30,6 +30,8 @@ struct Report<'a> {
     tokens: u32,
     /// The managers whose revocation list will lack this until they are back.
     lists_behind: Vec<String>,
+    /// The removed managers whose revocation list will never have this.
+    lists_final: Vec<String>,
     /// Other certificates with the name of the service.
     #[serde(skip_serializing_if = "<[StillValid]>::is_empty")]
     still_valid: &'a [StillValid],
@@ -104,11 +106,12 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
         revision: epoch.revision,
         tokens: reply.tokens,
         lists_behind: reply.lists_behind.iter().map(|manager| format::short_node(manager)).collect(),
+        lists_final: reply.lists_final.iter().map(|manager| format::short_node(manager)).collect(),
         still_valid: &still_valid,
         enforcement: enforcement.as_ref().map(EnforcementData::of),
     };
     context.terminal.report(&report, text);
-    note_lists(context, &report.lists_behind);
+    note_lists(context, &report.lists_behind, &report.lists_final);
     if reply.node.is_none() {
         note_last(context, &managers, &revoke.object).await;
     }
@@ -117,7 +120,7 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
 }
 
 /// Notes which revocation lists cannot be signed now. Nodes do not use them.
-pub(crate) fn note_lists(context: &Context, behind: &[String]) {
+pub(crate) fn note_lists(context: &Context, behind: &[String], removed: &[String]) {
     if !behind.is_empty() {
         context.terminal.note(&format!(
             "only {} can sign the revocation list that names this certificate, and does not answer: nginx and other \
@@ -125,6 +128,18 @@ pub(crate) fn note_lists(context: &Context, behind: &[String]) {
             behind.join(", ")
         ));
     }
+    for manager in removed {
+        context.terminal.note(&final_list(manager));
+    }
+}
+
+/// Explains the list of a removed manager's issuer.
+pub(crate) fn final_list(manager: &str) -> String {
+    format!(
+        "{manager} was removed, so the revocation list of its retiring issuer cannot grow: nginx and other programs \
+         that read such lists accept what was revoked since, until it expires. Nodes and OCSP know the revocation. To \
+         end the issuer with all its certificates: certus manager remove {manager} --compromised"
+    )
 }
 
 /// Notes that a node lost the certificate that it uses: it stops as if it had been removed.

@@ -1,10 +1,13 @@
 //! `certus cluster crl`: prints the revocation lists, for programs that are not nodes.
 
+use std::collections::BTreeSet;
+
 use certus_pki::{Crl, Diagnostic, Explain, Sha256, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 
 use crate::args::ClusterCrl;
+use crate::commands::cert::revoke::final_list;
 use crate::commands::{Context, file_io, format};
 use crate::terminal::{Exit, count};
 
@@ -13,6 +16,8 @@ struct Report {
     lists: Vec<ListData>,
     /// The managers whose list lacks a revocation, because they are away.
     behind: Vec<String>,
+    /// The removed managers whose list lacks a revocation for good.
+    removed: Vec<String>,
     /// The output file.
     file: Option<String>,
 }
@@ -33,10 +38,15 @@ pub(crate) async fn run(context: &Context, args: &ClusterCrl) -> Result<Exit, Di
     refuse_without_root(&answer)?;
     let lists: Vec<ListData> = answer.lists.iter().map(data).collect::<Result<_, _>>()?;
     let file = args.output.as_deref().filter(|file| !file_io::is_stdio(file));
-    let behind = answer.incomplete.iter().filter(|ca| !ca.manager.is_empty());
+    let managers = |retiring: bool| {
+        let cas = answer.incomplete.iter().filter(|ca| !ca.manager.is_empty() && ca.retiring == retiring);
+        let names: BTreeSet<String> = cas.map(|ca| format::short_node(&ca.manager)).collect();
+        Vec::from_iter(names)
+    };
     let report = Report {
         lists,
-        behind: behind.map(|ca| format::short_node(&ca.manager)).collect(),
+        behind: managers(false),
+        removed: managers(true),
         file: file.map(|file| file.display().to_string()),
     };
     let content: String = report.lists.iter().map(|list| list.pem.as_str()).collect();
@@ -56,6 +66,9 @@ pub(crate) async fn run(context: &Context, args: &ClusterCrl) -> Result<Exit, Di
             "the list of {} lacks the last revocations: only that manager can sign it, and it does not answer",
             report.behind.join(", ")
         ));
+    }
+    for manager in &report.removed {
+        context.terminal.note(&final_list(manager));
     }
     Ok(Exit::Done)
 }

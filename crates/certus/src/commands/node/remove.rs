@@ -25,6 +25,8 @@ struct Report {
     tokens: u32,
     /// The managers whose revocation list will lack this until they are back.
     lists_behind: Vec<String>,
+    /// The removed managers whose revocation list will never have this.
+    lists_final: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     enforcement: Option<EnforcementData>,
 }
@@ -64,6 +66,7 @@ pub(crate) async fn run(context: &Context, remove: RemoveNode) -> Result<Exit, D
         revision: epoch.revision,
         tokens: reply.tokens,
         lists_behind: reply.lists_behind.iter().map(|manager| format::short_node(manager)).collect(),
+        lists_final: reply.lists_final.iter().map(|manager| format::short_node(manager)).collect(),
         enforcement: enforcement.as_ref().map(EnforcementData::of),
     };
     context.terminal.report(&report, || {
@@ -74,7 +77,7 @@ pub(crate) async fn run(context: &Context, remove: RemoveNode) -> Result<Exit, D
         }
         text
     });
-    note_lists(context, &report.lists_behind);
+    note_lists(context, &report.lists_behind, &report.lists_final);
     let unfinished = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());
     Ok(if unfinished { Exit::Problems } else { Exit::Done })
 }

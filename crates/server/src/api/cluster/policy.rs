@@ -29,6 +29,8 @@ impl Cluster {
             let used = use_feature(&self.context.managers, Feature::PublicUrl).await;
             used.map_err(|error| refuse(&error))?;
             self.propose(&Command::SetPublicUrl { url, by }).await?;
+            // The operator's next command may renew all nodes.
+            self.context.issuers.wait_until_current().await;
         }
         let url = state.public_url().map_err(|error| refuse(&error))?;
         Ok(policy_to_wire(policy, url.as_ref()))

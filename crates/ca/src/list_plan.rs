@@ -1,0 +1,66 @@
+//! Plans the revocation lists of a CA: their numbers, dates and entries. Decision 0017 has the reasons.
+//!
+//! A CA signs two lists at a time, with the same entries. nginx refuses every client once a list in its file has
+//! expired, so files get the long list. Windows keeps a fetched list until it expires, so URLs get the short one.
+
+use certus_pki::defaults::BACKDATE;
+use certus_pki::{Crl, CrlPlan, Lifetime, RevokedCert, Role, UnixTime};
+
+use crate::read::ListingCa;
+use crate::record::ClusterState;
+
+/// Lists are signed again after this, also if nothing was revoked.
+const SIGNED_EVERY: Lifetime = Lifetime::from_days(1);
+/// How long programs keep the list from a URL. It lasts over a weekend without its manager.
+const SHORT_LIFETIME: Lifetime = Lifetime::from_days(3);
+/// The short list is not served in its last hour, because clocks differ and proxies keep it for a while.
+const SHORT_MARGIN: Lifetime = Lifetime::from_hours(1);
+
+/// The two lists that a CA signs together.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListPlans {
+    /// For the URL in certificates.
+    pub short: CrlPlan,
+    /// For files. It outlives every certificate that the CA signs before its next list, and has the higher number.
+    pub long: CrlPlan,
+}
+
+/// Plans the lists of `ca` at `now`. `previous` is the number of its last long list.
+pub fn plan_lists(ca: &ListingCa, cluster: &ClusterState, previous: Option<u64>, now: UnixTime) -> ListPlans {
+    let long_until = match ca.manager {
+        Some(_) => now.plus(cluster.settings.lifetime_of(Role::Client)).plus(SIGNED_EVERY).plus(SIGNED_EVERY),
+        // The root's key may go offline, or be replaced.
+        None => ca.certificate.not_after.max(now),
+    };
+    // RFC 5280 5.2.3: numbers only grow, also after a restore, which does not know the last one.
+    let number = u64::try_from(now.secs()).unwrap_or(0).max(previous.map_or(0, |previous| previous + 1));
+    let short = CrlPlan {
+        number,
+        previous,
+        this_update: now.minus(BACKDATE),
+        next_update: long_until.min(now.plus(SHORT_LIFETIME)),
+        revoked: ca.revoked.clone(),
+    };
+    let long =
+        CrlPlan { number: number + 1, previous: Some(number), next_update: long_until, ..short.clone() };
+    ListPlans { short, long }
+}
+
+/// Returns true if `ca` must replace its long list `last`: that lacks a revocation, is a day old, or would not
+/// outlive the certificates of the next day.
+pub fn list_is_due(ca: &ListingCa, cluster: &ClusterState, last: &Crl, now: UnixTime) -> bool {
+    let is_old = last.this_update.plus(BACKDATE).plus(SIGNED_EVERY) <= now;
+    let needed = now.plus(cluster.settings.lifetime_of(Role::Client)).plus(SIGNED_EVERY);
+    let ends_early = ca.manager.is_some() && last.next_update.is_none_or(|end| end < needed);
+    is_old || ends_early || unlisted(ca, last).next().is_some()
+}
+
+/// Returns the revocations of `ca` that `list` lacks.
+pub fn unlisted<'a>(ca: &'a ListingCa, list: &'a Crl) -> impl Iterator<Item = &'a RevokedCert> {
+    ca.revoked.iter().filter(|revoked| list.entry(&revoked.serial).is_none())
+}
+
+/// Returns true if a short list may still be served at `now`.
+pub fn short_list_is_usable(short: &Crl, now: UnixTime) -> bool {
+    short.next_update.is_some_and(|end| now.plus(SHORT_MARGIN) < end)
+}

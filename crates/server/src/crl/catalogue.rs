@@ -1,0 +1,118 @@
+//! The CAs that have lists, with their revocations, as they were last read from the tables.
+//!
+//! The tables are walked after a change of trust, and never for the request of a stranger.
+
+use std::sync::Arc;
+
+use certus_ca::store::{StoreError, View};
+use certus_ca::{ClusterState, IssuerRecord, ListingCa, RootRecord, ServiceIssuer};
+use certus_pki::{Sha256, UnixTime};
+use parking_lot::{Mutex, RwLock};
+
+use super::RevocationLists;
+use super::responder::ResponderKeys;
+use crate::error::MaintenanceError;
+
+/// CAs and revocations expire without a change of the tables.
+const FRESH_SECS: u64 = 15;
+
+/// The CAs whose lists are served.
+pub(super) struct Catalogue {
+    pub(super) cas: Vec<ListingCa>,
+    pub(super) responder_keys: ResponderKeys,
+    source: Source,
+    read_at: UnixTime,
+}
+
+/// The few rows on which a catalogue depends. The epoch in `cluster` stands for the revocations.
+#[derive(PartialEq)]
+struct Source {
+    cluster: ClusterState,
+    roots: Vec<RootRecord>,
+    issuers: Vec<IssuerRecord>,
+    services: Vec<ServiceIssuer>,
+}
+
+/// The last catalogue.
+#[derive(Default)]
+pub(super) struct CatalogueCache {
+    last: RwLock<Option<Arc<Catalogue>>>,
+    /// Held while the tables are read, so that an older catalogue never replaces a newer one.
+    reading: Mutex<()>,
+}
+
+impl Catalogue {
+    pub(super) fn cluster(&self) -> &ClusterState {
+        &self.source.cluster
+    }
+
+    pub(super) fn ca(&self, key_hash: &Sha256) -> Option<&ListingCa> {
+        self.cas.iter().find(|ca| ca.key_hash == *key_hash)
+    }
+
+    /// Returns true for a CA on record that needs no list any more.
+    pub(super) fn has_ended(&self, key_hash: &Sha256) -> bool {
+        let Source { roots, issuers, services, .. } = &self.source;
+        let is_on_record = roots.iter().any(|root| root.key_hash == *key_hash)
+            || issuers.iter().any(|issuer| issuer.key_hash == *key_hash)
+            || services.iter().any(|issuer| issuer.key_hash == *key_hash);
+        is_on_record && self.ca(key_hash).is_none()
+    }
+
+    /// Returns true for a root whose key is not in the cluster.
+    pub(super) fn is_offline_root(&self, key_hash: &Sha256) -> bool {
+        self.source.roots.iter().any(|root| root.key_hash == *key_hash && root.is_offline())
+    }
+}
+
+impl Source {
+    fn read(view: &dyn View) -> Result<Option<Source>, StoreError> {
+        let Some(cluster) = certus_ca::cluster(view)? else { return Ok(None) };
+        // It moves with every command.
+        let cluster = ClusterState { last_at: cluster.founded_at, ..cluster };
+        let (issuers, services) = (certus_ca::issuers(view)?, certus_ca::service_issuers(view)?);
+        Ok(Some(Source { cluster, roots: certus_ca::roots(view)?, issuers, services }))
+    }
+}
+
+impl RevocationLists {
+    /// Returns the catalogue for the present state of the tables.
+    pub(super) fn catalogue(&self) -> Result<Arc<Catalogue>, MaintenanceError> {
+        let _one_at_a_time = self.catalogue.reading.lock();
+        let state = &self.managers.state;
+        let now = state.now();
+        let source = state.read(|view| Source::read(view)).map_err(MaintenanceError::State)?;
+        let source = source.ok_or(MaintenanceError::NoIdentity)?;
+        let last = self.catalogue.last.read().clone();
+        let is_fresh = |last: &&Arc<Catalogue>| {
+            last.source == source && now.secs_since(last.read_at).unsigned_abs() < FRESH_SECS
+        };
+        if let Some(last) = last.as_ref().filter(is_fresh) {
+            return Ok(last.clone());
+        }
+        // If the tables changed after `source` was read, the next call reads them again.
+        let cas = state.scan(|view| certus_ca::listing_cas(view, now)).map_err(MaintenanceError::State)?;
+        let responder_keys =
+            ResponderKeys::derive(&self.dir, &source.cluster).map_err(MaintenanceError::Keys)?;
+        let catalogue = Arc::new(Catalogue { cas, responder_keys, source, read_at: now });
+        *self.catalogue.last.write() = Some(catalogue.clone());
+        if last.is_none_or(|last| last.cas != catalogue.cas) {
+            self.changes.send_modify(|count| *count += 1);
+        }
+        Ok(catalogue)
+    }
+
+    /// Returns the last catalogue without reading the tables. [`keep`](Self::keep) replaces it after each change.
+    pub(super) fn last_catalogue(&self) -> Result<Arc<Catalogue>, MaintenanceError> {
+        let last = self.catalogue.last.read().clone();
+        last.map_or_else(|| self.catalogue(), Ok)
+    }
+}
+
+impl RevocationLists {
+    /// Returns true for the issuer of a removed manager.
+    pub(super) fn is_frozen(&self, ca: &ListingCa) -> bool {
+        let (Some(node), Ok(present)) = (&ca.manager, self.managers.present()) else { return false };
+        *node != self.managers.own && present.iter().all(|manager| manager.node != *node)
+    }
+}

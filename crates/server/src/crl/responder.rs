@@ -1,0 +1,131 @@
+//! The key that signs OCSP answers, and its certificates (RFC 6960 4.2.2.2).
+//!
+//! All managers derive the same key. Each issuer certifies it with each list, so every manager answers for an issuer
+//! whose manager is gone. These certificates identify nobody and are accepted for nothing else, so they are on no
+//! record.
+
+use std::time::{Duration, Instant};
+
+use certus_ca::{ClusterState, ListingCa};
+use certus_pki::defaults::BACKDATE;
+use certus_pki::{Certificate, Lifetime, PrivateKey, PublicKey, Signer, SpiffeId, UnixTime, Validity};
+use zeroize::Zeroizing;
+
+use super::RevocationLists;
+use super::catalogue::Catalogue;
+use crate::issuing::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
+
+/// The lifetime of a certificate that another manager requests.
+const REQUESTED_LIFETIME: Lifetime = Lifetime::from_days(30);
+/// An issuer that did not certify the key is asked again after this.
+const ASKED_EVERY: Duration = Duration::from_secs(60);
+/// A PKCS#8 document (RFC 5958) with an ECPrivateKey on P-256 (RFC 5915), up to the 32 bytes of its scalar.
+const P256_DOCUMENT: [u8; 35] = [
+    0x30, 0x41, 0x02, 0x01, 0x00, 0x30, 0x13, 0x06, 0x07, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x02, 0x01, 0x06,
+    0x08, 0x2a, 0x86, 0x48, 0xce, 0x3d, 0x03, 0x01, 0x07, 0x04, 0x27, 0x30, 0x25, 0x02, 0x01, 0x01, 0x04,
+    0x20,
+];
+
+/// The first key of the cluster, and one more for each compromise. A retiring issuer can certify no later key.
+pub(super) struct ResponderKeys {
+    former: Vec<PrivateKey>,
+    current: PrivateKey,
+}
+
+impl ResponderKeys {
+    pub(super) fn derive(dir: &ManagerDir, cluster: &ClusterState) -> Result<ResponderKeys, KeysError> {
+        let cluster_key = dir.cluster_key()?;
+        let derive = || {
+            let scalar =
+                cluster_key.derived_secret("certus ocsp responder", cluster.name.as_str().as_bytes());
+            let mut scalar = scalar.map_err(KeysError::Seal)?;
+            // The order of P-256 begins with 32 ones, so this scalar is below it.
+            scalar[3] &= 0xfe;
+            let document = Zeroizing::new([&P256_DOCUMENT[..], &scalar[..]].concat());
+            PrivateKey::from_pkcs8_der(&document).map_err(KeysError::Key)
+        };
+        Ok(ResponderKeys { former: Vec::new(), current: derive()? })
+    }
+
+    pub(super) fn current(&self) -> &PublicKey {
+        self.current.public_key()
+    }
+
+    /// Returns the key in a certificate, with its number. Later keys have higher numbers.
+    pub(super) fn of(&self, certificate: &Certificate) -> Option<(usize, &PrivateKey)> {
+        let mut keys = self.former.iter().chain([&self.current]).enumerate();
+        keys.find(|(_, key)| *key.public_key() == certificate.public_key)
+    }
+}
+
+/// Certifies a responder's key until `until`, or until the issuer expires.
+pub(super) fn certify(
+    issuing: &IssuingKey,
+    key: &PublicKey,
+    now: UnixTime,
+    until: UnixTime,
+) -> Result<Vec<u8>, KeysError> {
+    let not_after = until.min(issuing.issuer.certificate().not_after);
+    let validity = Validity { not_before: now.minus(BACKDATE), not_after };
+    issuing
+        .issuer
+        .sign_ocsp_responder(key, validity, fresh_serial()?, &issuing.key)
+        .map_err(KeysError::Issuer)
+}
+
+impl RevocationLists {
+    /// Stores a certificate if an issuer of the cluster signed it for one of the responder's keys.
+    pub(super) fn accept_responder(&self, catalogue: &Catalogue, der: &[u8]) {
+        let Ok(certificate) = Certificate::from_der(der) else { return };
+        let keys = &catalogue.responder_keys;
+        let has_signed = |ca: &&ListingCa| {
+            certificate.authority_key_id == ca.certificate.subject_key_id
+                && certificate.verify_signed_by(&ca.certificate)
+        };
+        let Some(ca) = catalogue.cas.iter().find(has_signed) else { return };
+        if keys.of(&certificate).is_some() {
+            let rank = |one: &Certificate| (keys.of(one).map(|(number, _)| number), one.not_after);
+            self.store.put_responder(ca.key_hash, certificate, rank);
+        }
+    }
+
+    /// Returns true for an issuer that has not certified the current key, or whose certificate for it is half over.
+    pub(super) fn lacks_responder(&self, catalogue: &Catalogue, ca: &ListingCa, now: UnixTime) -> bool {
+        let is_good = |one: &Certificate| {
+            let is_young = now.secs_since(one.not_before) < one.not_after.secs_since(now);
+            let lasts = is_young || one.not_after >= ca.certificate.not_after;
+            lasts && one.public_key == *catalogue.responder_keys.current()
+        };
+        ca.manager.is_some() && !self.store.responder(&ca.key_hash).is_some_and(|one| is_good(&one))
+    }
+
+    /// Returns the responder's key if the issuers of `manager` should certify it. Earlier versions send no
+    /// certificate with their lists.
+    pub(super) fn key_to_certify(&self, manager: &SpiffeId) -> Option<Vec<u8>> {
+        let (catalogue, now) = (self.last_catalogue().ok()?, self.managers.state.now());
+        let mut asked = self.asked.lock();
+        asked.retain(|_, at| at.elapsed() < ASKED_EVERY);
+        let mut is_needed = false;
+        for ca in
+            catalogue.cas.iter().filter(|ca| ca.manager.as_ref() == Some(manager) && !self.is_frozen(ca))
+        {
+            if self.lacks_responder(&catalogue, ca, now) && !asked.contains_key(&ca.key_hash) {
+                asked.insert(ca.key_hash, Instant::now());
+                is_needed = true;
+            }
+        }
+        is_needed.then(|| catalogue.responder_keys.current().spki_der().to_vec())
+    }
+
+    /// Certifies another manager's key with each issuer of this one. Managers of earlier versions have a key of their
+    /// own.
+    pub(super) fn certify_requested(&self, catalogue: &Catalogue, spki: &[u8]) -> Vec<Vec<u8>> {
+        let Ok(key) = PublicKey::from_spki_der(spki) else { return Vec::new() };
+        let now = self.managers.state.now();
+        let certified = |ca: &ListingCa| {
+            let issuing = self.key_of(catalogue.cluster(), ca).ok()??;
+            certify(&issuing, &key, now, now.plus(REQUESTED_LIFETIME)).ok()
+        };
+        catalogue.cas.iter().filter(|ca| ca.manager.is_some()).filter_map(certified).collect()
+    }
+}

@@ -1,0 +1,153 @@
+//! The revocation lists and responder certificates of all CAs, in memory and in `manager/lists`.
+//!
+//! The files are durable and part of backups, because nobody can sign those of a removed manager or a former root
+//! again. Their names are the hash of the CA's key and an extension; their content is DER.
+
+use std::collections::HashMap;
+use std::fs;
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use certus_pki::{Certificate, Crl, Sha256};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::issuing::keys::ManagerDir;
+use crate::storage::blocking;
+
+const DIR: &str = "lists";
+const LONG: &str = "crl";
+const SHORT: &str = "short";
+const RESPONDER: &str = "ocsp";
+const UNFINISHED: &str = "new";
+
+/// What the CAs have signed for other programs, by the key of the CA.
+pub(super) struct ListStore {
+    path: PathBuf,
+    lists: Mutex<HashMap<Sha256, Arc<SignedList>>>,
+    responders: Mutex<HashMap<Sha256, Arc<Certificate>>>,
+    /// Held during a change, so that readers do not wait for the disk.
+    writing: Mutex<()>,
+    changes: watch::Sender<u64>,
+}
+
+/// The lists that a CA signed together.
+pub(crate) struct SignedList {
+    /// SHA-256 of the public key of the CA.
+    pub(super) ca: Sha256,
+    /// The number of the long list.
+    pub(super) number: u64,
+    pub(super) long: Crl,
+    /// Earlier versions sign none.
+    pub(super) short: Option<Crl>,
+}
+
+impl SignedList {
+    /// Returns `None` if the long list has no number that fits. Ignores a short list of another pair.
+    pub(super) fn new(ca: Sha256, long: Crl, short: Option<Crl>) -> Option<SignedList> {
+        let number_of = |crl: &Crl| u64::from_str_radix(crl.number.as_deref()?, 16).ok();
+        let number = number_of(&long)?;
+        let short = short.filter(|short| number_of(short) == number.checked_sub(1));
+        Some(SignedList { ca, number, long, short })
+    }
+
+    fn rank(&self) -> (u64, bool) {
+        (self.number, self.short.is_some())
+    }
+}
+
+impl ListStore {
+    /// Reads the files. Damaged ones are ignored, and signed or copied again.
+    pub(super) fn open(dir: &ManagerDir, changes: watch::Sender<u64>) -> ListStore {
+        let path = dir.path().join(DIR);
+        let (mut lists, mut responders) = (HashMap::new(), HashMap::new());
+        let files =
+            fs::read_dir(&path).into_iter().flatten().filter_map(Result::ok).map(|entry| entry.path());
+        for file in files.filter(|file| file.extension().is_some_and(|extension| extension == LONG)) {
+            let ca = file.file_stem().and_then(|stem| stem.to_str()?.parse::<Sha256>().ok());
+            let Some(ca) = ca else { continue };
+            let read = |extension| fs::read(file.with_extension(extension)).ok();
+            let crl = |extension| Crl::from_der(&read(extension)?).ok();
+            let list = crl(LONG).and_then(|long| SignedList::new(ca, long, crl(SHORT)));
+            lists.extend(list.map(|list| (ca, Arc::new(list))));
+            let responder = read(RESPONDER).and_then(|der| Certificate::from_der(&der).ok());
+            responders.extend(responder.map(|responder| (ca, Arc::new(responder))));
+        }
+        let (lists, responders) = (Mutex::new(lists), Mutex::new(responders));
+        ListStore { path, lists, responders, writing: Mutex::default(), changes }
+    }
+
+    pub(super) fn list(&self, ca: &Sha256) -> Option<Arc<SignedList>> {
+        self.lists.lock().get(ca).cloned()
+    }
+
+    /// Returns all lists, also those of CAs that this manager does not know yet.
+    pub(super) fn lists(&self) -> Vec<Arc<SignedList>> {
+        self.lists.lock().values().cloned().collect()
+    }
+
+    pub(super) fn responder(&self, ca: &Sha256) -> Option<Arc<Certificate>> {
+        self.responders.lock().get(ca).cloned()
+    }
+
+    /// Stores a list if it is newer than the present one.
+    pub(super) fn put_list(&self, list: SignedList) {
+        let _one_at_a_time = self.writing.lock();
+        if self.list(&list.ca).is_some_and(|present| present.rank() >= list.rank()) {
+            return;
+        }
+        if let Some(short) = &list.short {
+            self.write(&list.ca, SHORT, &short.der);
+        }
+        self.write(&list.ca, LONG, &list.long.der);
+        self.lists.lock().insert(list.ca, Arc::new(list));
+        self.changes.send_modify(|count| *count += 1);
+    }
+
+    /// Stores a responder certificate if its rank is higher than that of the present one.
+    pub(super) fn put_responder<R: Ord>(
+        &self,
+        ca: Sha256,
+        new: Certificate,
+        rank: impl Fn(&Certificate) -> R,
+    ) {
+        let _one_at_a_time = self.writing.lock();
+        if self.responder(&ca).is_some_and(|present| rank(&present) >= rank(&new)) {
+            return;
+        }
+        self.write(&ca, RESPONDER, &new.der);
+        self.responders.lock().insert(ca, Arc::new(new));
+        self.changes.send_modify(|count| *count += 1);
+    }
+
+    pub(super) fn remove(&self, ca: &Sha256) {
+        let _one_at_a_time = self.writing.lock();
+        self.lists.lock().remove(ca);
+        self.responders.lock().remove(ca);
+        for extension in [RESPONDER, SHORT, LONG] {
+            // A file that stays is not served, because its CA is not in the catalogue.
+            let _ = fs::remove_file(self.path_of(ca, extension));
+        }
+    }
+
+    fn write(&self, ca: &Sha256, extension: &str, der: &[u8]) {
+        let unfinished = self.path_of(ca, UNFINISHED);
+        let write = || -> io::Result<()> {
+            fs::create_dir_all(&self.path)?;
+            let mut file = fs::File::create(&unfinished)?;
+            file.write_all(der)?;
+            file.sync_all()?;
+            fs::rename(&unfinished, self.path_of(ca, extension))?;
+            fs::File::open(&self.path)?.sync_all()
+        };
+        if let Err(error) = blocking(write) {
+            // It is served from memory.
+            tracing::warn!(%error, "a revocation list could not be stored");
+        }
+    }
+
+    fn path_of(&self, ca: &Sha256, extension: &str) -> PathBuf {
+        self.path.join(format!("{ca}.{extension}"))
+    }
+}
