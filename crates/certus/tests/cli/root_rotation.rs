@@ -349,6 +349,10 @@ fn a_key_in_a_file_signs_the_next_root_and_is_never_sent() {
         assert!(!has(line.as_bytes()), "a line of the key's file was sent");
     }
     assert!(!has(b"secret word"), "the passphrase was sent");
+    // An undo would need that key.
+    let said = world.run(&[&offline[..], &["--force"]].concat()).failed(1, "CT-4101").stderr;
+    assert!(said.contains("the only key of the former root"), "{said}");
+    assert_eq!(std::fs::read_to_string(world.path("root.key")).unwrap(), key);
     world.run(&["cluster", "root", "rotate", "--finish"]).ok();
     assert_eq!(manager.end(), 0);
 }

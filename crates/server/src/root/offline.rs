@@ -140,7 +140,14 @@ impl OfflineRoot {
         let key = self.root_key(&cluster, &root).map_err(|error| error.explain())?;
         let pem = blocking(|| key.to_encrypted_pem(passphrase)).map_err(|error| error.explain())?;
         warn!(root = %root.key_hash.short(), "the root's key was exported, encrypted, at the admin socket");
-        Ok(json!({ "root": root.key_hash.to_string(), "key": pem }))
+        // While a rotation can be undone, a file may have the only key of the former root.
+        let former = self.managers.state.read(|view| {
+            let replaced = certus_ca::root_rotation(view)?.and_then(|rotation| rotation.replaced);
+            replaced.map_or(Ok(None), |replaced| certus_ca::root(view, &replaced))
+        });
+        let former = former.map_err(|error| error.explain())?.filter(certus_ca::RootRecord::is_offline);
+        let former = former.map(|former| former.key_hash.to_string());
+        Ok(json!({ "root": root.key_hash.to_string(), "key": pem, "former_offline": former }))
     }
 
     /// Fails if a manager is away that is not in `excepted`: it would not delete its root data key, and its

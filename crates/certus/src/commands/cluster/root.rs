@@ -32,6 +32,9 @@ struct Report {
 struct Exported {
     root: String,
     key: String,
+    /// The root to which a rotation can return, if its key is offline.
+    #[serde(default)]
+    former_offline: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -65,6 +68,9 @@ async fn take_offline(context: &Context, take: TakeOffline) -> Result<Exit, Diag
         .root
         .parse()
         .map_err(|_| Diagnostic::new(error_code::BAD_MESSAGE, "the manager's reply is invalid"))?;
+    if let Some(former) = &exported.former_offline {
+        refuse_former_key(&take.file, &passphrase, root, former)?;
+    }
     file_io::write(context, &take.file, exported.key.as_bytes(), SECRET, take.force)?;
     read_back(&take.file, &passphrase, root)?;
     let order = [&[exported.root][..], &left].concat().join("\n");
@@ -152,7 +158,8 @@ fn refuse_output(file: &Path, data_dir: &Path, force: bool) -> Result<(), Diagno
     }
     if file.exists() && !force {
         let message = format!("{} already exists", file.display());
-        return Err(Diagnostic::new(error_code::ALREADY_EXISTS, message).hint("add --force to replace it"));
+        return Err(Diagnostic::new(error_code::ALREADY_EXISTS, message)
+            .hint("choose another name, or add --force to replace it"));
     }
     let parent = file.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let inside = parent.canonicalize().ok().zip(data_dir.canonicalize().ok());
@@ -162,6 +169,25 @@ fn refuse_output(file: &Path, data_dir: &Path, force: bool) -> Result<(), Diagno
         return Err(diagnostic.compared("a file on another disk or machine", file.display()));
     }
     Ok(())
+}
+
+/// Refuses to replace a file that may have the key of the former root: an undo would return to a root without a key.
+fn refuse_former_key(
+    file: &Path,
+    passphrase: &Passphrase,
+    root: Sha256,
+    former: &str,
+) -> Result<(), Diagnostic> {
+    if !file.exists() || read_back(file, passphrase, root).is_ok() {
+        return Ok(());
+    }
+    let message = format!("{} may have the only key of the former root {}", file.display(), short(former));
+    Err(Diagnostic::new(error_code::ALREADY_EXISTS, message)
+        .fact(
+            "needed",
+            "after `certus cluster root rotate --undo`, which is possible until the rotation finishes",
+        )
+        .hint("keep that file, and choose another name for the key of the new root"))
 }
 
 /// Checks that the file can be decrypted and contains the key that is about to be deleted.
