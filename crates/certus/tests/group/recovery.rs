@@ -92,6 +92,16 @@ fn a_cluster_is_not_recovered_while_its_managers_answer() {
 }
 
 #[test]
+fn a_manager_that_missed_a_new_root_still_finds_the_others() {
+    let mut group = Group::of_three();
+    let left = group.follower();
+    assert_eq!(group.take(&left).end(), 0);
+    group.world.run(&["cluster", "root", "rotate", "--compromised", "--yes"]).ok();
+    let said = group.world.run(&["cluster", "recover", "--data-dir", &left, "--yes"]).failed(1, "CT-4133");
+    assert!(said.stderr.contains("other managers of this cluster answer"), "{}", said.stderr);
+}
+
+#[test]
 fn a_joined_manager_is_recovered_from_its_log_after_a_power_loss() {
     let mut group = Group::of_three();
     let _worker = group.worker("web-1");

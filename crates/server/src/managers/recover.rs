@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{Command, NodeState};
-use certus_node::api::is_manager_at;
+use certus_node::api::is_manager_of;
 use certus_node::files::{FileError, NodeDir};
 use certus_node::task::{boxed, join_all};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Epoch, JoinToken, NodeId, Role, Sha256, SpiffeId, error_code};
+use certus_pki::{Epoch, NodeId, Role, SpiffeId, error_code};
 use certus_tls::Clock;
 
 use crate::issuing::keys::{KeysError, ManagerDir};
@@ -43,8 +43,6 @@ pub struct RecoveryPreview {
     pub applied: Option<u64>,
     /// The last entry of the log. All entries are kept.
     pub last: Option<u64>,
-    /// The hashes of the cluster's root keys.
-    roots: Vec<Sha256>,
 }
 
 impl RecoveryPreview {
@@ -53,13 +51,8 @@ impl RecoveryPreview {
     pub async fn answering(&self, clock: &Clock) -> Vec<MemberId> {
         let probes =
             self.others.iter().filter(|(_, address)| !address.is_empty()).map(async |(id, address)| {
-                for root in &self.roots {
-                    let pin = JoinToken::new([0; JoinToken::HALF], root).pin();
-                    if is_manager_at(address, pin, clock).await {
-                        return Some(*id);
-                    }
-                }
-                None
+                // Not by the root: the others may have replaced it while this manager was away.
+                is_manager_of(address, &self.manager.cluster, clock).await.then_some(*id)
             });
         join_all(probes).await.into_iter().flatten().collect()
     }
@@ -172,7 +165,6 @@ impl Stopped {
         let read = read_after_log::<CaMachine, _>(&self.storage, |view| {
             let Some(manager) = self.identity(view)? else { return Ok(None) };
             let managers = certus_ca::managers(view)?;
-            let roots = certus_ca::roots(view)?;
             Ok(Some(RecoveryPreview {
                 manager,
                 voters: group.voters.len(),
@@ -181,7 +173,6 @@ impl Stopped {
                 epoch: certus_ca::epoch(view)?,
                 applied: group.applied,
                 last: group.last,
-                roots: roots.into_iter().filter(|root| root.active).map(|root| root.key_hash).collect(),
             }))
         });
         let preview = read?.map_err(RecoverError::Store)?;

@@ -47,6 +47,10 @@ pub(crate) async fn run(context: &Context, args: Recover) -> Result<Exit, Diagno
              that reach it use the wrong one"
         ));
     }
+    if args.dry_run {
+        context.terminal.info("\nThis was a dry run: nothing was changed.");
+        return Ok(Exit::Done);
+    }
     if !args.yes && !confirmed(context)? {
         return Err(Diagnostic::new(error_code::USAGE, "nothing was changed")
             .hint("add --yes to continue without a prompt"));
@@ -95,8 +99,7 @@ fn preview_text(preview: &RecoveryPreview) -> String {
     ];
     for (member, address) in &preview.others {
         let address = if address.is_empty() { "no address" } else { address };
-        let name = preview.names.get(member).map_or_else(String::new, |name| format!("{}, ", name.id));
-        lines.push(format!("lost      {name}member {member} ({address})"));
+        lines.push(format!("lost      {} ({address})", preview.name(*member)));
     }
     lines.push("          and what only they had stored: certificates, tokens, revocations".to_owned());
     lines.push(
