@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use certus_pki::NodeId;
 use clap::Args;
 
 /// `certus cluster backup`.
@@ -40,15 +41,18 @@ pub(crate) struct Backup {
 /// `certus cluster restore`.
 #[derive(Args)]
 #[command(
-    after_help = "Creates the only manager of a new generation of the cluster. Known nodes continue: they
-fetch the whole trust bundle and renew. All tokens become invalid. Changes made after the backup
-are lost: repeat later revocations, and create new tokens for nodes that joined later. `certus
-cert list --unknown` lists certificates that are in use but not on record.
+    after_help = "Creates the only manager of a new generation of the cluster. Nodes go on serving, and keep the
+revocations that they know. The issuers of the other managers retire, and all tokens become invalid.
+Once the manager runs, `certus approve --restored` records what happened after the backup.
+
+A dry run restores into a directory below $TMPDIR, and removes it again.
 
 Examples:
   certus cluster restore prod.backup --verify --passphrase-file backup.pass
-      checks every byte and shows the content; changes nothing
-  certus cluster restore prod.backup --data-dir m1 --passphrase-file backup.pass
+      passes only if the restore would, and shows the content; changes nothing
+  certus cluster restore prod.backup --data-dir m1 --passphrase-file backup.pass --dry-run
+  certus cluster restore prod.backup --data-dir m1 --passphrase-file backup.pass --distrust m3
+      m3 was stolen
   certus manager start --data-dir m1"
 )]
 pub(crate) struct Restore {
@@ -58,9 +62,24 @@ pub(crate) struct Restore {
     /// Data directory of the restored manager; must be empty or absent [default: $CERTUS_HOME/manager]
     #[arg(long, value_name = "DIR", conflicts_with = "verify")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Only check the backup and show its content
+    /// A dry run without a data directory, which also shows the backup's content
     #[arg(long)]
     pub(crate) verify: bool,
+    /// Show what the restore would do, and change nothing
+    #[arg(long, conflicts_with = "verify")]
+    pub(crate) dry_run: bool,
+    /// Distrust the issuers of this manager, because it may have been stolen. Repeat the option for each
+    #[arg(long, value_name = "ID")]
+    pub(crate) distrust: Vec<NodeId>,
+    /// Number of the new generation, if a clock was wrong: `cluster status` names it [default: the time in seconds]
+    #[arg(long, value_name = "N")]
+    pub(crate) generation: Option<u64>,
+    /// Bring the offline root's key in this file online; needed if the issuers in the backup are too old
+    #[arg(long, value_name = "FILE")]
+    pub(crate) root_key: Option<PathBuf>,
+    /// File with the passphrase of the root's key [default: $CERTUS_PASSPHRASE, or prompt]
+    #[arg(long, value_name = "FILE", requires = "root_key")]
+    pub(crate) root_passphrase_file: Option<PathBuf>,
     /// Address where the restored manager listens [default: the one in the backup]
     #[arg(long, value_name = "IP:PORT", conflicts_with = "verify")]
     pub(crate) listen: Option<SocketAddr>,
@@ -68,7 +87,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "FILE")]
     pub(crate) passphrase_file: Option<PathBuf>,
     /// File with the manager's unlock key, if autolock was on when the backup was made
-    #[arg(long, value_name = "FILE", conflicts_with = "verify")]
+    #[arg(long, value_name = "FILE")]
     pub(crate) unlock_file: Option<PathBuf>,
 }
 
@@ -84,12 +103,16 @@ certus-manager` there.
 Examples:
   certus cluster recover --data-dir m1
       shows what would be lost, and asks for confirmation
+  certus cluster recover --data-dir m1 --dry-run
   certus cluster recover --data-dir m1 --yes
   certus manager start --data-dir m1")]
 pub(crate) struct Recover {
     /// Data directory of the remaining manager [default: $CERTUS_HOME/manager]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
+    /// Show what the recovery would do, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,

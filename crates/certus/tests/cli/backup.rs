@@ -141,7 +141,7 @@ fn an_invalid_backup_is_refused_with_a_reason() {
     newer[9] = 9;
     fs::write(world.path("newer"), &newer).unwrap();
     let said = verify("newer", "pass").failed(1, "CT-4132").stderr;
-    assert!(said.contains("format 1 or older") && said.contains("hint"), "{said}");
+    assert!(said.contains("format 2 or older") && said.contains("hint"), "{said}");
     verify("pass", "pass").failed(1, "CT-4131");
     verify("nothing", "pass").failed(1, "CT-3101");
     let restored = world.run(&["cluster", "restore", "cut", "--passphrase-file", "pass", "--data-dir", "m3"]);
@@ -248,4 +248,21 @@ fn keep_never_removes_the_new_backup_or_a_file_named_by_hand() {
     let made = world.run(&[&backup[..], &BACKUP[3..]].concat()).ok().json();
     let new = made["file"].as_str().unwrap().strip_prefix("safe/").unwrap();
     assert_eq!(names(&world.path("safe")), [by_hand[0], new, by_hand[1]]);
+}
+
+#[test]
+fn the_next_backup_removes_what_a_killed_one_has_left() {
+    let world = World::new();
+    let _manager = world.manager();
+    world.write("pass", "correct horse\n");
+    fs::create_dir(world.path("safe")).unwrap();
+    let [killed, running] = [1, 2].map(|day| format!("certus-2020-01-0{day}T00-00-00Z.backup.new"));
+    for name in [&killed, &running, "mine.backup.new"] {
+        world.write(&format!("safe/{name}"), "a part");
+    }
+    let held = fs::File::open(world.path("safe").join(&running)).unwrap();
+    held.lock().unwrap();
+    world.run(&[&["cluster", "backup", "safe"], &BACKUP[3..]].concat()).ok();
+    let names = names(&world.path("safe"));
+    assert!(names.len() == 3 && names[0] == running && names[2] == "mine.backup.new", "{names:?}");
 }

@@ -5,13 +5,14 @@ use std::io::{BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
+use axum::http::StatusCode;
 use certus_node::admin::{self, Streamed};
 use certus_node::files::admin_socket;
 use certus_node::task::boxed;
 use certus_pki::Passphrase;
 
 use super::BackupError;
-use super::encryption::{BackupKey, Head};
+use super::encryption::{BACKUP_FORMAT, BackupKey, FIRST_FORMAT, Head};
 use super::read::{self, Backup, Hashing, Progress};
 use super::records::Discard;
 use crate::storage::blocking;
@@ -73,8 +74,23 @@ async fn make(
     temporary: &Path,
     progress: &mut (dyn FnMut(Progress) + Send),
 ) -> Result<Backup, BackupError> {
-    let (head, key) = blocking(|| BackupKey::new(&options.passphrase))?;
-    let (bytes, written) = write(options, temporary, (&head, &key), progress).await?;
+    let writing = |error| BackupError::io("write", temporary, error);
+    // A file left by a crash may have any mode.
+    let _ = fs::remove_file(temporary);
+    let file =
+        OpenOptions::new().create_new(true).write(true).mode(0o600).open(temporary).map_err(writing)?;
+    // Tells `remove_unfinished` that this process lives. Some file systems have no locks; it removes nothing there.
+    let _ = file.try_lock();
+    let mut format = BACKUP_FORMAT;
+    let (key, bytes, written) = loop {
+        let (head, key) = blocking(|| BackupKey::new(&options.passphrase, format))?;
+        match write(options, (&file, temporary), (&head, &key), progress).await? {
+            Some((bytes, written)) => break (key, bytes, written),
+            // The program was upgraded, and the manager still runs the older version.
+            None if format != FIRST_FORMAT => format = FIRST_FORMAT,
+            None => return Err(BackupError::Refused { why: "it cannot decode the request".into() }),
+        }
+    };
     let backup = blocking(|| {
         let (head, input) = read::open(temporary)?;
         read::read_with(&key, head, input, &mut Discard, |rows| progress(Progress::Checking { rows }))
@@ -90,19 +106,15 @@ async fn make(
     Ok(backup)
 }
 
-/// Writes what the manager exports; returns the file's size and hash.
+/// Writes what the manager exports; returns the file's size and hash. `None` if the manager does not know the format.
 async fn write(
     options: &BackupOptions,
-    temporary: &Path,
+    (file, temporary): (&File, &Path),
     (head, key): (&Head, &BackupKey),
     progress: &mut (dyn FnMut(Progress) + Send),
-) -> Result<(u64, String), BackupError> {
+) -> Result<Option<(u64, String)>, BackupError> {
     let writing = |error| BackupError::io("write", temporary, error);
-    // A file left by a crash may have any mode.
-    let _ = fs::remove_file(temporary);
-    let file =
-        OpenOptions::new().create_new(true).write(true).mode(0o600).open(temporary).map_err(writing)?;
-    let mut out = Hashing::new(BufWriter::with_capacity(256 << 10, &file));
+    let mut out = Hashing::new(BufWriter::with_capacity(256 << 10, file));
     let mut ask = zeroize::Zeroizing::new(head.as_bytes().to_vec());
     ask.extend_from_slice(key.reveal());
     let socket = admin_socket(&options.data_dir);
@@ -114,6 +126,7 @@ async fn write(
     match given.await.map_err(BackupError::NoManager)? {
         Streamed::Whole => {}
         Streamed::Stopped(error) => return Err(writing(error)),
+        Streamed::Refused(StatusCode::BAD_REQUEST, _) => return Ok(None),
         Streamed::Refused(_, why) => {
             return Err(BackupError::Refused { why: why.trim().to_owned() });
         }
@@ -127,16 +140,35 @@ async fn write(
         file.sync_all()?;
         // Makes the verification read from the disk instead of the cache. If the system cannot do this, it is
         // no error.
-        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
+        let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::DontNeed);
         Ok(())
     })
     .map_err(writing)?;
     let (bytes, sha256) = out.finish();
-    Ok((bytes, sha256.to_string()))
+    Ok(Some((bytes, sha256.to_string())))
 }
+
+/// Removes the temporary files that killed processes have left in `directory`, of the backups whose name `is_backup`
+/// accepts. A file that a running process writes stays.
+pub fn remove_unfinished(directory: &Path, is_backup: fn(&str) -> bool) {
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        let name = entry.file_name();
+        let is_unfinished =
+            name.to_str().and_then(|name| name.strip_suffix(UNFINISHED)).is_some_and(is_backup);
+        if is_unfinished
+            && OpenOptions::new().write(true).open(entry.path()).is_ok_and(|file| file.try_lock().is_ok())
+        {
+            // The next backup tries again.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+}
+
+/// The suffix of a backup that is being written.
+const UNFINISHED: &str = ".new";
 
 fn temporary(file: &Path) -> PathBuf {
     let mut name = file.as_os_str().to_owned();
-    name.push(".new");
+    name.push(UNFINISHED);
     PathBuf::from(name)
 }

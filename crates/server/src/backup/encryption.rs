@@ -20,7 +20,9 @@ use super::BackupError;
 /// The first bytes of every backup.
 const MAGIC: &[u8; 8] = b"CERTUSBK";
 /// The newest format that this version reads, and the one it writes.
-pub(crate) const BACKUP_FORMAT: u16 = 1;
+pub(crate) const BACKUP_FORMAT: u16 = 2;
+/// The format without revocation lists, the only one that older managers write.
+pub(crate) const FIRST_FORMAT: u16 = 1;
 /// Argon2id, version 1.3: the only key derivation function so far.
 const KDF_ARGON2ID: u8 = 1;
 
@@ -69,20 +71,21 @@ impl BackupKey {
     }
 
     /// The key of a new backup, and the header from which the passphrase derives it again.
-    pub(crate) fn new(passphrase: &Passphrase) -> Result<(Head, BackupKey), BackupError> {
+    pub(crate) fn new(passphrase: &Passphrase, format: u16) -> Result<(Head, BackupKey), BackupError> {
         let mut random = [0; SALT + PREFIX];
         fill(&mut random).map_err(|_| BackupError::NoRandomness)?;
-        BackupKey::with_random(passphrase, &random)
+        BackupKey::with_random(passphrase, format, &random)
     }
 
     /// A key and header with the given random bytes: for reproducible examples.
     pub(crate) fn with_random(
         passphrase: &Passphrase,
+        format: u16,
         random: &[u8; SALT + PREFIX],
     ) -> Result<(Head, BackupKey), BackupError> {
         let mut head = Vec::with_capacity(HEAD);
         head.extend_from_slice(MAGIC);
-        head.extend_from_slice(&BACKUP_FORMAT.to_be_bytes());
+        head.extend_from_slice(&format.to_be_bytes());
         head.push(KDF_ARGON2ID);
         for number in [MEMORY_KIB, PASSES, LANES] {
             head.extend_from_slice(&number.to_be_bytes());
@@ -154,6 +157,10 @@ impl Head {
         &self.0
     }
 
+    pub(crate) fn format(&self) -> u16 {
+        u16::from_be_bytes([self.0[8], self.0[9]])
+    }
+
     /// Parses the first bytes of a backup.
     pub(crate) fn from_bytes(bytes: &[u8]) -> Result<Head, BackupError> {
         if !bytes.starts_with(MAGIC) {
@@ -162,7 +169,7 @@ impl Head {
         let Ok(head) = <[u8; HEAD]>::try_from(bytes) else {
             return Err(BackupError::CutShort { chunks: 0 });
         };
-        let format = u16::from_be_bytes([head[8], head[9]]);
+        let format = Head(head).format();
         if format > BACKUP_FORMAT {
             return Err(BackupError::Newer { found: format, known: BACKUP_FORMAT });
         }
@@ -308,7 +315,7 @@ mod tests {
     }
 
     fn sealed(plain: &[u8]) -> (Head, BackupKey, Vec<u8>) {
-        let (head, key) = BackupKey::new(&passphrase("correct horse")).ok().unwrap();
+        let (head, key) = BackupKey::new(&passphrase("correct horse"), BACKUP_FORMAT).ok().unwrap();
         let mut out = Vec::new();
         let mut sealer = Sealer::new(head.clone(), &key).unwrap();
         for piece in plain.chunks(10_000) {
@@ -388,7 +395,7 @@ mod tests {
         assert_eq!(open(&head, &again, &sealed).unwrap(), b"secret");
         // A backup whose passphrase includes a byte-order mark, as older versions read it from a file.
         let marked = "\u{feff}correct horse";
-        let (older, _) = BackupKey::new(&passphrase(marked)).ok().unwrap();
+        let (older, _) = BackupKey::new(&passphrase(marked), BACKUP_FORMAT).ok().unwrap();
         assert!(BackupKey::of(&older, &Passphrase::from_file_text(marked)).is_ok());
         let mut excessive = *head.as_bytes();
         excessive[11] = 0xff;

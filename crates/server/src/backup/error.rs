@@ -7,7 +7,7 @@ use certus_ca::store::StoreError;
 use certus_node::admin::AdminError;
 use certus_node::files::FileError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{NodeId, error_code};
+use certus_pki::{NodeId, Sha256, error_code};
 
 use crate::issuing::keys::KeysError;
 use crate::raft::{OpenError, SnapshotError};
@@ -151,6 +151,31 @@ pub enum BackupError {
     /// The cluster's rules do not allow it.
     #[error(transparent)]
     StateError(StateError),
+    /// A dry run cannot create its directory.
+    #[error("cannot create a temporary directory in {}", .path.display())]
+    NoScratch {
+        /// The parent directory.
+        path: PathBuf,
+        /// The system's error.
+        #[source]
+        error: io::Error,
+    },
+    /// A manager to be distrusted is none of the backup's other managers.
+    #[error("{id} is none of the other managers in the backup")]
+    UnknownManager {
+        /// Its id.
+        id: NodeId,
+        /// The other managers.
+        known: Vec<NodeId>,
+    },
+    /// The given key is not that of the backup's root.
+    #[error("the file does not hold the key of the backup's root")]
+    AnotherRootKey {
+        /// The hash of the root's key.
+        expected: Sha256,
+        /// That of the given key.
+        actual: Sha256,
+    },
     /// The restored manager got no certificate.
     #[error("{id} got no certificate: {}", .why.message)]
     NoCertificate {
@@ -221,6 +246,25 @@ impl Explain for BackupError {
             BackupError::Keys(error @ KeysError::Locked { .. }) => error.explain().hint(
                 "certus cluster restore FILE --unlock-file FILE: the unlock key at the time of the backup",
             ),
+            BackupError::Keys(error @ (KeysError::RootOffline { .. } | KeysError::RootNotHere { .. })) => {
+                error
+                    .explain()
+                    .fact("needed", "to sign a new issuer, because those in the backup expire too soon")
+                    .hint("use a newer backup, or add --root-key FILE if the root's key was offline")
+            }
+            BackupError::NoScratch { error, .. } => new(error_code::FILE)
+                .fact("the system says", error)
+                .hint("set TMPDIR to a directory with room for a manager's data"),
+            BackupError::UnknownManager { id, known } => {
+                let known: Vec<&str> = known.iter().map(NodeId::as_str).collect();
+                let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
+                new(error_code::UNKNOWN_NODE).compared(known, id).hint(
+                    "for a manager that joined after the backup, restore without it, then: certus approve --restored",
+                )
+            }
+            BackupError::AnotherRootKey { expected, actual } => new(error_code::KEY_MISMATCH)
+                .compared(expected.short(), actual.short())
+                .hint("use the file that `certus cluster root take-offline` wrote before this backup"),
             BackupError::Keys(error) => error.explain(),
             BackupError::Storage(error) => error.explain(),
             BackupError::Store(error) => new(error_code::STORE).fact("because", error),

@@ -22,8 +22,8 @@ use tracing::{info, warn};
 use zeroize::Zeroizing;
 
 use super::BackupError;
-use super::encryption::{BackupKey, HEAD, Head, Sealer};
-use super::records::{self, Kind, Manifest, RECORD_HEAD, is_plain_name};
+use super::encryption::{BackupKey, FIRST_FORMAT, HEAD, Head, Sealer};
+use super::records::{self, Kind, LISTS, Manifest, RECORD_HEAD, is_plain_name};
 use crate::context::ManagerContext;
 use crate::issuing::keys::ManagerDir;
 use crate::raft::{Outgoing, SnapshotRows, SnapshotVerifier};
@@ -96,6 +96,7 @@ impl Export {
         // The secrets come first: an issuer is recorded before its files are written, so the rows read
         // afterwards include every issuer whose key is in the backup.
         let secrets = secrets(&context.dir)?;
+        let lists = if head.format() == FIRST_FORMAT { Vec::new() } else { lists(&context.dir)? };
         let replica = &context.state.replica;
         let view = Arc::new(replica.view().map_err(BackupError::Storage)?);
         let made_at = context.state.now();
@@ -116,6 +117,9 @@ impl Export {
         writer.manifest(&manifest)?;
         for (name, content) in secrets {
             writer.secret(&name, &content)?;
+        }
+        for (name, content) in lists {
+            writer.list(&name, &content)?;
         }
         Ok(Export { writer, rows: Outgoing::new(view), made_at, _slot: slot })
     }
@@ -200,6 +204,10 @@ impl Writer {
         self.record(Kind::Secret, &records::secret(name, content)?)
     }
 
+    pub(crate) fn list(&mut self, name: &str, content: &[u8]) -> Result<(), BackupError> {
+        self.record(Kind::List, &records::secret(name, content)?)
+    }
+
     /// Writes a chunk of the snapshot.
     pub(crate) fn chunk(&mut self, chunk: &[u8]) -> Result<(), BackupError> {
         match self.verifier.take(chunk).map_err(BackupError::Rows)? {
@@ -274,4 +282,29 @@ fn secrets_once(dir: &ManagerDir) -> Result<Option<Secrets>, BackupError> {
     }
     secrets.sort_by(|(one, _), (other, _)| one.cmp(other));
     Ok(Some(secrets))
+}
+
+/// Reads the files of the revocation lists. After a restore nobody can sign those of the other managers again.
+fn lists(dir: &ManagerDir) -> Result<Vec<(String, Vec<u8>)>, BackupError> {
+    let path = dir.path().join(LISTS);
+    let entries = match std::fs::read_dir(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(|error| BackupError::io("read", &path, error))?,
+    };
+    let mut lists = Vec::new();
+    for entry in entries {
+        let entry = entry.map_err(|error| BackupError::io("read", &path, error))?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        if name.ends_with(".new") || !is_plain_name(&name) {
+            continue;
+        }
+        match std::fs::read(entry.path()) {
+            Ok(content) => lists.push((name, content)),
+            // Its CA has ended meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(BackupError::io("read", &entry.path(), error)),
+        }
+    }
+    lists.sort_unstable();
+    Ok(lists)
 }

@@ -1,6 +1,7 @@
 //! The content of a backup: records, each with a kind, a length and its bytes.
 //!
-//! Their order: the manifest, the manager's secret files, the rows of the state as in a snapshot, the totals.
+//! Their order: the manifest, the manager's secret files, its revocation lists, the rows of the state as in a
+//! snapshot, the totals.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -25,6 +26,8 @@ pub(crate) enum Kind {
     Rows = 3,
     /// The [`Totals`] as JSON, as the last record.
     End = 4,
+    /// A file with a revocation list or a responder certificate, encoded like a secret. Since format 2.
+    List = 5,
 }
 
 /// The size of kind and length in bytes.
@@ -33,6 +36,9 @@ pub(crate) const RECORD_HEAD: usize = 5;
 const RECORD_BYTES_MAX: u32 = 512 << 20;
 /// A manager's directory contains about five files.
 const SECRETS_MAX: usize = 64;
+
+/// The folder of the revocation lists in a manager's directory.
+pub(crate) const LISTS: &str = "lists";
 
 /// The description of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -65,6 +71,10 @@ pub(crate) struct Totals {
 pub(crate) trait Sink {
     /// Called for each secret file, before any row.
     fn secret(&mut self, name: &str, content: &[u8]) -> Result<(), BackupError>;
+    /// Called for each file of the revocation lists, before any row.
+    fn list(&mut self, _name: &str, _content: &[u8]) -> Result<(), BackupError> {
+        Ok(())
+    }
     /// Called for each chunk of rows of one table, in order.
     fn rows(&mut self, rows: &SnapshotRows<'_>) -> Result<(), BackupError>;
     /// Called after all rows were received and verified.
@@ -127,6 +137,9 @@ pub(crate) fn read<R: Read>(
             secrets += 1;
             let (name, content) = named(&bytes)?;
             sink.secret(name, content)?;
+        } else if kind == Kind::List as u8 && tables.is_empty() {
+            let (name, content) = named(&bytes)?;
+            sink.list(name, content)?;
         } else if kind == Kind::Rows as u8 && ended.is_none() {
             match verifier.take(&bytes).map_err(BackupError::Rows)? {
                 None => {

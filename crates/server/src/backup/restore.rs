@@ -1,36 +1,34 @@
 //! Restores a manager's directory from a backup, as the first manager of a new generation, completely or not
 //! at all.
 //!
-//! Everything is written to `manager.unfinished`, which is renamed at the end, as for a new cluster.
+//! Everything is written to `manager.unfinished`, which is renamed at the end, as for a new cluster. A dry run
+//! does the same in a temporary directory, which it removes.
+
+mod generation;
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::net::SocketAddr;
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use certus_ca::store::Store;
-use certus_ca::{Command, IssueDecision, RenewRequest, Reply};
 use certus_node::files::{NewCredentials, NodeDir};
 use certus_node::task::boxed;
-use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{
-    Bundle, Epoch, Issuer, KeyType, Passphrase, PrivateKey, Role, Root, Signer, SpiffeId, UnixTime, Validity,
-    error_code,
-};
-use certus_tls::{Clock, Identity, Snapshot};
+use certus_pki::{Epoch, NodeId, Passphrase, PrivateKey, Role, Root, SpiffeId};
+use certus_tls::Clock;
 
+use self::generation::{NewGeneration, begin};
 use super::BackupError;
 use super::encryption::BackupKey;
 use super::read::{self, Backup, Progress};
-use super::records::{Discard, Sink};
-use crate::issuing::issuers::{issuer_plan, sign_issuer};
-use crate::issuing::keys::{IssuingKey, KeysError, ManagerDir, StoredKey};
+use super::records::{Discard, LISTS, Sink};
+use crate::issuing::keys::{CLUSTER_KEY, KeysError, ManagerDir, StoredKey, fresh_serial};
+use crate::issuing::sealing::SealingKey;
 use crate::raft::limits::Cadence;
 use crate::raft::{FIRST_MEMBER, NoPeers, Replica, SnapshotEnd, SnapshotRows, init_single_voter};
-use crate::root::active_root;
-use crate::state::replicated_state::{CaMachine, ReplicatedState, StateError};
+use crate::state::replicated_state::{CaMachine, ReplicatedState};
 use crate::storage::{Durability, Storage, StorageError, blocking};
 
 /// Chunks of rows written in one transaction: they are held in memory until then.
@@ -50,12 +48,30 @@ pub struct RestoreOptions {
     pub listen: Option<SocketAddr>,
     /// The unlock key of the manager, if autolock was on when the backup was made.
     pub unlock: Option<Arc<Passphrase>>,
+    /// The new generation; by default the time in seconds.
+    pub generation: Option<u64>,
+    /// The managers whose issuers are distrusted. Those of the others retire.
+    pub distrust: Vec<NodeId>,
+    /// The key of an offline root, which is brought online.
+    pub root_key: Option<Arc<PrivateKey>>,
+    /// If set, the restore happens in a new directory below this one, which is removed again.
+    pub dry_run_in: Option<PathBuf>,
 }
 
 impl RestoreOptions {
     /// Options for a manager that listens on the same address as the one in the backup.
     pub fn new(file: PathBuf, passphrase: Passphrase, data_dir: PathBuf) -> RestoreOptions {
-        RestoreOptions { file, passphrase, data_dir, listen: None, unlock: None }
+        RestoreOptions {
+            file,
+            passphrase,
+            data_dir,
+            listen: None,
+            unlock: None,
+            generation: None,
+            distrust: Vec::new(),
+            root_key: None,
+            dry_run_in: None,
+        }
     }
 }
 
@@ -73,6 +89,8 @@ pub struct Restored {
     pub tokens_voided: u64,
     /// Whether it got a new issuer, because the one in the backup could not sign any more.
     pub new_issuer: bool,
+    /// Whether the root's key was offline, and is in the cluster now.
+    pub root_brought_online: bool,
     /// The address on which it will listen.
     pub listen: Option<SocketAddr>,
     /// The other managers of the backup. They are no members of the new group and have to join again.
@@ -107,43 +125,90 @@ async fn restore_with_progress(
     let checking = |rows| progress(Progress::Checking { rows });
     let backup = blocking(|| read::read_with(&key, head, input, &mut Discard, checking))?;
 
+    let by: SpiffeId = backup.manager.parse().map_err(|_| BackupError::record("a manager's name", 1))?;
+
+    if let Some(parent) = &options.dry_run_in {
+        let scratch = Scratch::create(parent)?;
+        let unfinished = ManagerDir::unfinished(&scratch.0);
+        let started = build(options, (&backup, &by), key, &unfinished, clock, progress).await?;
+        return Ok(Restored::new(backup, by, started, &unfinished));
+    }
     let node_dir = NodeDir::open(&options.data_dir).map_err(BackupError::Files)?;
     // Checked again under the lock, in case another restore was faster.
     refuse_used(&options.data_dir)?;
     let unfinished = ManagerDir::unfinished(&options.data_dir);
     discard(unfinished.path())?;
-    unfinished.create().map_err(BackupError::Keys)?;
-    write_content(options, &backup, &key, &unfinished, progress)?;
-    drop(key);
-
-    open_cluster_key(&unfinished, options.unlock.as_deref())?;
-    let by: SpiffeId = backup.manager.parse().map_err(|_| BackupError::record("a manager's name", 1))?;
-    let state = open_state(&unfinished, clock).await?;
-    let started = begin(&state, &unfinished, &by, backup.made_at).await;
-    let closed = state.replica.shutdown().await;
-    let started = started?;
-    closed.map_err(BackupError::Storage)?;
+    let started = build(options, (&backup, &by), key, &unfinished, clock, progress).await?;
     let fresh = NewCredentials { key: &started.key, chain: &started.chain, bundle: &started.bundle };
     node_dir.identity(Role::Manager, &by.id).store(&fresh).map_err(BackupError::Files)?;
-    if let Some(listen) = options.listen {
-        unfinished.write_listen(listen).map_err(BackupError::Keys)?;
-        let advertise = crate::managers::announce::dialable(listen);
-        unfinished.write_advertise(&advertise).map_err(BackupError::Keys)?;
-    }
     let manager_dir = ManagerDir::of(&options.data_dir);
     // The restore takes effect with this rename.
     let moved = unfinished.rename_to(&manager_dir);
     moved.map_err(|error| BackupError::io("put in place", manager_dir.path(), error))?;
-    Ok(Restored {
-        backup,
-        manager: by,
-        epoch: started.epoch,
-        tokens_voided: started.tokens,
-        new_issuer: started.new_issuer,
-        listen: manager_dir.listen().ok(),
-        other_managers: started.other_managers,
-        roots: started.bundle.roots().to_vec(),
-    })
+    Ok(Restored::new(backup, by, started, &manager_dir))
+}
+
+impl Restored {
+    fn new(backup: Backup, manager: SpiffeId, started: NewGeneration, dir: &ManagerDir) -> Restored {
+        Restored {
+            backup,
+            manager,
+            epoch: started.epoch,
+            tokens_voided: started.tokens,
+            new_issuer: started.new_issuer,
+            root_brought_online: started.root_brought_online,
+            listen: dir.listen().ok(),
+            other_managers: started.other_managers,
+            roots: started.bundle.roots().to_vec(),
+        }
+    }
+}
+
+/// Builds the manager `by` in a new directory.
+async fn build(
+    options: &RestoreOptions,
+    (backup, by): (&Backup, &SpiffeId),
+    key: BackupKey,
+    dir: &ManagerDir,
+    clock: Clock,
+    progress: &mut (dyn FnMut(Progress) + Send),
+) -> Result<NewGeneration, BackupError> {
+    dir.create().map_err(BackupError::Keys)?;
+    write_content(options, backup, &key, dir, progress)?;
+    drop(key);
+    if dir.cluster_key().is_err() {
+        open_cluster_key(dir, options.unlock.as_deref())?;
+    }
+    let state = open_state(dir, clock).await?;
+    let started = begin(&state, dir, options, (by, backup.made_at)).await;
+    let closed = state.replica.shutdown().await;
+    let started = started?;
+    closed.map_err(BackupError::Storage)?;
+    if let Some(listen) = options.listen {
+        dir.write_listen(listen).map_err(BackupError::Keys)?;
+        dir.write_advertise(&crate::managers::announce::dialable(listen)).map_err(BackupError::Keys)?;
+    }
+    Ok(started)
+}
+
+/// The private directory of a dry run. Dropping it removes it.
+struct Scratch(PathBuf);
+
+impl Scratch {
+    fn create(parent: &Path) -> Result<Scratch, BackupError> {
+        let path = parent.join(format!("certus-restore-{}", fresh_serial().map_err(BackupError::Keys)?));
+        match fs::DirBuilder::new().mode(0o700).create(&path) {
+            Ok(()) => Ok(Scratch(path)),
+            Err(error) => Err(BackupError::NoScratch { path: parent.to_owned(), error }),
+        }
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        // What stays has no key in plaintext.
+        let _ = fs::remove_dir_all(&self.0);
+    }
 }
 
 /// Opens the cluster key of the backup, like a manager at its start.
@@ -202,7 +267,9 @@ fn write_content(
     blocking(|| {
         let storage = Storage::in_directory(&manager_dir.store()).map_err(BackupError::Storage)?;
         let (head, input) = read::open(&options.file)?;
-        let mut sink = RestoreSink { manager_dir, storage: &storage, queued: Vec::new(), end: None };
+        let is_dry_run = options.dry_run_in.is_some();
+        let mut sink =
+            RestoreSink { manager_dir, is_dry_run, storage: &storage, queued: Vec::new(), end: None };
         let of = checked.rows;
         let seen = |rows| progress(Progress::Restoring { rows, of });
         let filled = read::read_with(key, head, input, &mut sink, seen)?;
@@ -226,6 +293,7 @@ fn write_content(
 /// Writes the content of a backup to a new manager's directory.
 struct RestoreSink<'a> {
     manager_dir: &'a ManagerDir,
+    is_dry_run: bool,
     storage: &'a Storage,
     /// Rows to be written in one transaction.
     queued: Vec<QueuedRows>,
@@ -264,6 +332,12 @@ impl From<StorageError> for BackupError {
 
 impl Sink for RestoreSink<'_> {
     fn secret(&mut self, name: &str, content: &[u8]) -> Result<(), BackupError> {
+        // A dry run that is killed must not leave the key that decrypts all others.
+        if self.is_dry_run && name == CLUSTER_KEY && content.len() == SealingKey::BYTES {
+            let key = SealingKey::from_bytes(content).map_err(KeysError::Seal).map_err(BackupError::Keys)?;
+            self.manager_dir.hold(key);
+            return Ok(());
+        }
         let path = self.manager_dir.path().join(name);
         let written = OpenOptions::new()
             .create_new(true)
@@ -272,6 +346,12 @@ impl Sink for RestoreSink<'_> {
             .open(&path)
             .and_then(|mut file| file.write_all(content).and_then(|()| file.sync_all()));
         written.map_err(|error| BackupError::io("write", &path, error))
+    }
+
+    fn list(&mut self, name: &str, content: &[u8]) -> Result<(), BackupError> {
+        let dir = self.manager_dir.path().join(LISTS);
+        fs::create_dir_all(&dir).map_err(|error| BackupError::io("create", &dir, error))?;
+        self.secret(&format!("{LISTS}/{name}"), content)
     }
 
     fn rows(&mut self, rows: &SnapshotRows<'_>) -> Result<(), BackupError> {
@@ -293,148 +373,4 @@ async fn open_state(manager_dir: &ManagerDir, clock: Clock) -> Result<Replicated
     let seconds = Arc::new(move || seconds().secs());
     let replica = Replica::<CaMachine>::join_group(storage, seconds, Cadence::default(), own, NoPeers).await;
     Ok(ReplicatedState::alone(replica.map_err(|error| BackupError::Open(Box::new(error)))?, clock))
-}
-
-/// The result of beginning the new generation.
-struct NewGeneration {
-    epoch: Epoch,
-    tokens: u64,
-    key: PrivateKey,
-    chain: Vec<Vec<u8>>,
-    bundle: Bundle,
-    new_issuer: bool,
-    other_managers: Vec<SpiffeId>,
-}
-
-/// Begins the new generation, and issues what the manager needs in order to serve.
-async fn begin(
-    state: &ReplicatedState,
-    manager_dir: &ManagerDir,
-    by: &SpiffeId,
-    made_at: UnixTime,
-) -> Result<NewGeneration, BackupError> {
-    let state_error = BackupError::StateError;
-    // Read before the restore, which removes them.
-    let other_managers = other_managers(state, by)?;
-    let restore = Command::from(certus_ca::BeginGeneration {
-        backup_made_at: Some(made_at),
-        generation: None,
-        by: by.clone(),
-    });
-    let Reply::Restored { epoch, tokens } = state.propose(&restore).await.map_err(state_error)? else {
-        return Err(state_error(StateError::Mismatched { request: "restore" }));
-    };
-    distrust_other_issuers(state, by).await?;
-    let (issuing, new_issuer) = issuer(state, manager_dir, by).await?;
-    let (key, chain) = certificate(state, &issuing, by).await?;
-    let bundle = state.read(|view| certus_ca::bundle(view)).map_err(state_error)?;
-    let bundle = bundle.ok_or(state_error(StateError::Mismatched { request: "restore" }))?;
-    let usable = Identity::new(&key, chain.clone()).map_err(|error| error.explain()).and_then(|identity| {
-        let snapshot = Snapshot::new(Some(Arc::new(identity)), Arc::new(bundle.clone()));
-        snapshot.check(state.now()).map_err(|error| error.explain())
-    });
-    usable.map_err(|why| no_certificate(by, why))?;
-    Ok(NewGeneration { epoch, tokens, key, chain, bundle, new_issuer, other_managers })
-}
-
-/// Distrusts the issuers of the backup's other managers before any node learns of the new generation. Each of
-/// them may have been distrusted after the backup was made; this manager cannot know. The usual grace period
-/// for a removed manager's issuers would give an attacker with such a key a minute of access.
-async fn distrust_other_issuers(state: &ReplicatedState, by: &SpiffeId) -> Result<(), BackupError> {
-    let managers = state.read(|view| certus_ca::managers(view)).map_err(BackupError::StateError)?;
-    for former in managers.into_iter().filter(|manager| manager.removed_at.is_some()) {
-        let strike = Command::DistrustIssuers { member: former.member, by: by.clone() };
-        state.propose(&strike).await.map_err(BackupError::StateError)?;
-    }
-    Ok(())
-}
-
-fn no_certificate(by: &SpiffeId, why: Diagnostic) -> BackupError {
-    BackupError::NoCertificate { id: by.id.clone(), why }
-}
-
-/// The issuer of the backup, or a new one if that expires within the lifetime of a certificate.
-async fn issuer(
-    state: &ReplicatedState,
-    manager_dir: &ManagerDir,
-    by: &SpiffeId,
-) -> Result<(IssuingKey, bool), BackupError> {
-    let state_error = BackupError::StateError;
-    let read = state.read(|view| Ok((certus_ca::cluster(view)?, certus_ca::issuers(view)?)));
-    let (cluster, issuers) = read.map_err(state_error)?;
-    let cluster = cluster.ok_or(state_error(StateError::Mismatched { request: "restore" }))?;
-    let cluster_key = manager_dir.cluster_key().map_err(BackupError::Keys)?;
-    let own = manager_dir.issuing_key(&cluster.name, &cluster_key);
-    let needed = state.now().plus(cluster.settings.lifetime_of(Role::Client));
-    let mut key_type = KeyType::P256;
-    if let Ok(own) = own {
-        let hash = own.issuer.key_hash();
-        key_type = own.key.public_key().key_type();
-        let signs = |issuer: &certus_ca::IssuerRecord| {
-            issuer.active && issuer.key_hash == hash && issuer.not_after >= needed
-        };
-        if issuers.iter().any(signs) {
-            return Ok((own, false));
-        }
-    }
-    let key = PrivateKey::generate(key_type).map_err(|error| no_certificate(by, error.explain()))?;
-    let issuer = signed_issuer(state, manager_dir, &cluster, &key, by)?;
-    let der = issuer.certificate().der.clone();
-    state.propose(&Command::AddIssuer { der, by: by.clone() }).await.map_err(state_error)?;
-    let issuing = IssuingKey { issuer, key };
-    manager_dir.write_issuer(&cluster.name, &cluster_key, &issuing, &[]).map_err(BackupError::Keys)?;
-    Ok((issuing, true))
-}
-
-/// Signs an issuer's certificate with the root, which is opened for this one signature.
-fn signed_issuer(
-    state: &ReplicatedState,
-    manager_dir: &ManagerDir,
-    cluster: &certus_ca::ClusterState,
-    key: &PrivateKey,
-    by: &SpiffeId,
-) -> Result<Issuer, BackupError> {
-    let root = state.read(|view| active_root(view)).map_err(BackupError::StateError)?;
-    let no_root = || Diagnostic::new(error_code::ISSUER_TOO_SHORT, "the backup holds no active root");
-    let root = root.ok_or_else(|| no_certificate(by, no_root()))?;
-    let mut validity = Validity::starting(state.now(), cluster.settings.issuer_lifetime);
-    validity.not_after = validity.not_after.min(root.not_after);
-    let plan = issuer_plan(state, by, validity).map_err(BackupError::StateError)?;
-    sign_issuer(manager_dir, cluster, &root, &plan, key.public_key()).map_err(BackupError::Keys)
-}
-
-/// Issues a new key and certificate to the manager, through the log like all others.
-async fn certificate(
-    state: &ReplicatedState,
-    issuing: &IssuingKey,
-    by: &SpiffeId,
-) -> Result<(PrivateKey, Vec<Vec<u8>>), BackupError> {
-    let state_error = BackupError::StateError;
-    let newest = state.read(|view| certus_ca::latest_cert(view, by)).map_err(state_error)?;
-    let unknown = || certus_ca::Refusal::UnknownNode { node: by.clone() }.explain();
-    let newest = newest.ok_or_else(|| no_certificate(by, unknown()))?;
-    let key = PrivateKey::generate(KeyType::P256).map_err(|error| no_certificate(by, error.explain()))?;
-    let ask = RenewRequest { node: by.clone(), from: newest.cert, public_key: key.public_key().clone() };
-    let planned_at = state.now();
-    let plan =
-        match state.plan(|view| certus_ca::plan_renew(view, planned_at, &ask)).await.map_err(state_error)? {
-            IssueDecision::New(plan) => plan,
-            IssueDecision::Existing { .. } => {
-                return Err(state_error(StateError::Mismatched { request: "renewal" }));
-            }
-        };
-    let url = state.public_url().map_err(state_error)?;
-    let der = issuing.sign(&plan, url).map_err(BackupError::Keys)?;
-    let reply =
-        state.propose(&Command::Renew { request: ask, planned_at, der }).await.map_err(state_error)?;
-    let Reply::Renewed(issued) = reply else {
-        return Err(state_error(StateError::Mismatched { request: "renewal" }));
-    };
-    Ok((key, vec![issued.der, issuing.issuer.certificate().der.clone()]))
-}
-
-fn other_managers(state: &ReplicatedState, by: &SpiffeId) -> Result<Vec<SpiffeId>, BackupError> {
-    let managers = state.read(|view| certus_ca::managers(view)).map_err(BackupError::StateError)?;
-    let others = managers.into_iter().filter(|manager| manager.removed_at.is_none() && manager.node != *by);
-    Ok(others.map(|manager| manager.node).collect())
 }

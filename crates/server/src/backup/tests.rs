@@ -7,7 +7,7 @@ use certus_pki::{Explain, Passphrase, error_code};
 use redb::backends::InMemoryBackend;
 
 use super::BackupError;
-use super::encryption::{BackupKey, CHUNK, HEAD, Head, TAG};
+use super::encryption::{BACKUP_FORMAT, BackupKey, CHUNK, HEAD, Head, TAG};
 use super::export::Writer;
 use super::read::{self, Backup, Hashing};
 use super::records::{Manifest, Sink};
@@ -16,13 +16,15 @@ use crate::storage::{Durability, MetaRow, Storage, StorageError};
 
 /// A backup written by the first version that had them.
 const GOLDEN: &str = include_str!("../../tests/golden/backup-1.hex");
+/// One with revocation lists.
+const NEWEST: &str = include_str!("../../tests/golden/backup-2.hex");
 
 fn passphrase() -> Passphrase {
     Passphrase::new("golden".to_owned())
 }
 
 fn fixed() -> (Head, BackupKey) {
-    BackupKey::with_random(&passphrase(), &[0x5a; 23]).ok().unwrap()
+    BackupKey::with_random(&passphrase(), BACKUP_FORMAT, &[0x5a; 23]).ok().unwrap()
 }
 
 fn manifest() -> Manifest {
@@ -62,6 +64,7 @@ fn written(storage: &Storage, head: Head, key: &BackupKey) -> Vec<u8> {
     writer.manifest(&manifest()).unwrap();
     writer.secret("cluster.key", &[7; 32]).unwrap();
     writer.secret("issuer.crt", b"issuer").unwrap();
+    writer.list("00.crl", b"list").unwrap();
     let mut outgoing = Outgoing::new(storage.view().unwrap().into());
     while let Some(chunk) = outgoing.next_chunk().unwrap() {
         writer.chunk(&chunk).unwrap();
@@ -192,7 +195,7 @@ fn the_first_backup_format_can_be_read() {
 fn a_new_backup_matches_the_newest_example() {
     let (head, key) = fixed();
     let today = hex(&written(&storage(&FIRST, 2, 3), head, &key));
-    assert!(today == GOLDEN.trim(), "backup-1.hex would now be:\n{today}");
+    assert!(today == NEWEST.trim(), "backup-2.hex would now be:\n{today}");
 }
 
 fn hex(bytes: &[u8]) -> String {

@@ -27,7 +27,7 @@ use zeroize::Zeroizing;
 use crate::admin::key_wrap::{Argon2Cost, LockError, WrappedKey};
 use crate::issuing::sealing::{Purpose, SealError, SealingKey};
 
-const CLUSTER_KEY: &str = "cluster.key";
+pub(crate) const CLUSTER_KEY: &str = "cluster.key";
 const ROOT_DATA_KEY: &str = "root-data-key.sealed";
 /// The data key of a new root, until that one signs.
 const NEXT_ROOT_DATA_KEY: &str = "root-data-key-next.sealed";

@@ -72,6 +72,10 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
     let passphrase = passphrase(context, args.passphrase_file.as_deref(), true)?;
     let mut options = BackupOptions::new(data_dir, file.clone(), passphrase);
     options.force = args.force;
+    if let Some(directory) = &directory {
+        // First, because they may fill the disk.
+        backup::remove_unfinished(directory, is_dated);
+    }
     let begin = Instant::now();
     let made = backup::backup(&options, show_progress(context.terminal)).await;
     context.terminal.progress("");

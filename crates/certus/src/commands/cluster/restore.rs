@@ -1,17 +1,18 @@
 //! `certus cluster restore`: checks a backup, or creates a manager from it.
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
 use certus_node::system_clock;
-use certus_pki::{Bundle, Diagnostic, Epoch, Explain, Root};
+use certus_pki::{Bundle, Diagnostic, Epoch, Explain, PrivateKey, Root};
 use certus_server::backup::{self, RestoreOptions, Restored};
 use serde::Serialize;
 
 use crate::args::Restore;
 use crate::commands::cluster::backup::{BackupData, passphrase, show_progress, what};
 use crate::commands::format;
-use crate::commands::{Context, file_io};
+use crate::commands::{Context, file_io, secret};
 use crate::terminal::{Exit, count, table, thousands};
 
 #[derive(Serialize)]
@@ -23,12 +24,14 @@ struct Checked {
 
 #[derive(Serialize)]
 struct Report {
+    dry_run: bool,
     data_dir: String,
     manager: String,
     generation: u64,
     revision: u64,
     tokens_voided: u64,
     new_issuer: bool,
+    root_brought_online: bool,
     listen: Option<String>,
     other_managers: Vec<String>,
     backup: BackupData,
@@ -75,24 +78,29 @@ impl RootReplaced {
 pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagnostic> {
     let passphrase = passphrase(context, args.passphrase_file.as_deref(), false)?;
     let progress = show_progress(context.terminal);
-    if args.verify {
-        let checked = backup::verify(&args.file, &passphrase, progress);
-        context.terminal.progress("");
-        let checked = checked.map_err(|error| error.explain())?;
-        let report = Checked { file: args.file.display().to_string(), backup: BackupData::of(&checked) };
-        context.terminal.report(&report, || contents(&report.file, &checked));
-        return Ok(Exit::Done);
-    }
-    let data_dir = context.data_dir(args.data_dir, "manager")?;
-    let mut options = RestoreOptions::new(args.file, passphrase, data_dir.clone());
+    // No directory has the empty path, so `--verify` finds none in use.
+    let data_dir = if args.verify { PathBuf::new() } else { context.data_dir(args.data_dir, "manager")? };
+    let mut options = RestoreOptions::new(args.file.clone(), passphrase, data_dir.clone());
     options.listen = args.listen;
+    options.generation = args.generation;
+    options.distrust = args.distrust;
+    options.dry_run_in = (args.verify || args.dry_run).then(std::env::temp_dir);
     if let Some(file) = &args.unlock_file {
         options.unlock = Some(Arc::new(file_io::passphrase(file)?));
+    }
+    if let Some(file) = &args.root_key {
+        options.root_key = Some(Arc::new(root_key(context, file, args.root_passphrase_file.as_deref())?));
     }
     let begin = Instant::now();
     let restored = backup::restore(&options, system_clock(), progress).await;
     context.terminal.progress("");
     let restored = restored.map_err(|error| error.explain())?;
+    if args.verify {
+        let report =
+            Checked { file: args.file.display().to_string(), backup: BackupData::of(&restored.backup) };
+        context.terminal.report(&report, || contents(&report.file, &restored.backup));
+        return Ok(Exit::Done);
+    }
     let took = begin.elapsed();
     // An operator's machine may know more than the backup. Without an identity there, nothing is known.
     let own = context.home().ok().and_then(|home| home.identity().ok().flatten());
@@ -100,12 +108,14 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     let made_at = Epoch { generation: restored.backup.generation, revision: restored.backup.revision };
     let is_replaced = |own: &Bundle| RootReplaced::find(own, made_at, &restored.roots, restored.new_issuer);
     let report = Report {
+        dry_run: args.dry_run,
         data_dir: data_dir.display().to_string(),
         manager: restored.manager.to_string(),
         generation: restored.epoch.generation,
         revision: restored.epoch.revision,
         tokens_voided: restored.tokens_voided,
         new_issuer: restored.new_issuer,
+        root_brought_online: restored.root_brought_online,
         listen: restored.listen.map(|address| address.to_string()),
         other_managers: restored.other_managers.iter().map(ToString::to_string).collect(),
         backup: BackupData::of(&restored.backup),
@@ -119,11 +129,26 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
             &format::duration(u64::try_from(took.as_micros()).unwrap_or(u64::MAX)),
         )
     });
+    if args.dry_run {
+        context.terminal.info("\nThis was a dry run: nothing was changed.");
+        return Ok(Exit::Done);
+    }
     context.terminal.info(&format!(
         "\nnext      certus manager start --data-dir {}",
         certus_node::files::in_shell(report.data_dir.as_ref())
     ));
     Ok(Exit::Done)
+}
+
+fn root_key(
+    context: &Context,
+    file: &Path,
+    passphrase_file: Option<&Path>,
+) -> Result<PrivateKey, Diagnostic> {
+    let text = zeroize::Zeroizing::new(file_io::read_text(file)?);
+    let passphrase = secret::given_or_prompt(context, passphrase_file, "passphrase of the root's key:");
+    let passphrase = passphrase.map_err(|why| why.hint("add --root-passphrase-file FILE"))?;
+    PrivateKey::from_pem_with(&text, Some(&passphrase)).map_err(|error| error.explain())
 }
 
 fn contents(file: &str, backup: &backup::Backup) -> String {
@@ -149,6 +174,10 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
     ];
     if report.new_issuer {
         lines.push("issuer    replaced, because that of the backup would have expired soon".to_owned());
+    }
+    if report.root_brought_online {
+        let again = "when the other managers have joined: certus cluster root take-offline FILE";
+        lines.push(format!("root key  online again; {again}"));
     }
     lines.extend(report.root_replaced.map(|replaced| format!("root      {}", replaced.text())));
     for other in &report.other_managers {

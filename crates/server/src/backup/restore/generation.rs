@@ -1,0 +1,207 @@
+//! Begins the new generation in a restored state, and issues what the manager needs in order to serve.
+
+use std::sync::Arc;
+
+use certus_ca::{BeginGeneration, ClusterState, Command, IssueDecision, RenewRequest, Reply};
+use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::{
+    Bundle, Epoch, Issuer, KeyType, NodeId, PrivateKey, Role, Sha256, Signer, SpiffeId, UnixTime, Validity,
+    error_code,
+};
+use certus_tls::{Identity, Snapshot};
+
+use super::RestoreOptions;
+use crate::backup::BackupError;
+use crate::issuing::issuers::{issuer_plan, sign_issuer};
+use crate::issuing::keys::{IssuingKey, KeysError, ManagerDir};
+use crate::issuing::sealing::{Purpose, SealingKey};
+use crate::root::active_root;
+use crate::state::replicated_state::{ReplicatedState, StateError};
+
+/// The result of beginning the new generation.
+pub(super) struct NewGeneration {
+    pub(super) epoch: Epoch,
+    pub(super) tokens: u64,
+    pub(super) key: PrivateKey,
+    pub(super) chain: Vec<Vec<u8>>,
+    pub(super) bundle: Bundle,
+    pub(super) new_issuer: bool,
+    pub(super) root_brought_online: bool,
+    pub(super) other_managers: Vec<SpiffeId>,
+}
+
+pub(super) async fn begin(
+    state: &ReplicatedState,
+    manager_dir: &ManagerDir,
+    options: &RestoreOptions,
+    (by, made_at): (&SpiffeId, UnixTime),
+) -> Result<NewGeneration, BackupError> {
+    let state_error = BackupError::StateError;
+    // Read before the restore, which removes them.
+    let other_managers = other_managers(state, by)?;
+    let restore =
+        BeginGeneration { backup_made_at: Some(made_at), generation: options.generation, by: by.clone() };
+    let Reply::Restored { epoch, tokens } = state.propose(&restore.into()).await.map_err(state_error)? else {
+        return Err(state_error(StateError::Mismatched { request: "restore" }));
+    };
+    for command in distrust(state, &options.distrust, by)? {
+        state.propose(&command).await.map_err(state_error)?;
+    }
+    let root_brought_online = match &options.root_key {
+        Some(key) => bring_root_online(state, manager_dir, key, by).await?,
+        None => false,
+    };
+    let (issuing, new_issuer) = issuer(state, manager_dir, by).await?;
+    let (key, chain) = certificate(state, &issuing, by).await?;
+    let bundle = state.read(|view| certus_ca::bundle(view)).map_err(state_error)?;
+    let bundle = bundle.ok_or(state_error(StateError::Mismatched { request: "restore" }))?;
+    let usable = Identity::new(&key, chain.clone()).map_err(|error| error.explain()).and_then(|identity| {
+        let snapshot = Snapshot::new(Some(Arc::new(identity)), Arc::new(bundle.clone()));
+        snapshot.check(state.now()).map_err(|error| error.explain())
+    });
+    usable.map_err(|why| no_certificate(by, why))?;
+    Ok(NewGeneration { epoch, tokens, key, chain, bundle, new_issuer, root_brought_online, other_managers })
+}
+
+/// Returns the commands that distrust the issuers of these managers before any node learns of the new generation.
+fn distrust(state: &ReplicatedState, ids: &[NodeId], by: &SpiffeId) -> Result<Vec<Command>, BackupError> {
+    let mut others = state.read(|view| certus_ca::managers(view)).map_err(BackupError::StateError)?;
+    others.retain(|manager| manager.node != *by);
+    if let Some(id) = ids.iter().find(|id| others.iter().all(|manager| manager.node.id != **id)) {
+        let known = others.into_iter().map(|manager| manager.node.id).collect();
+        return Err(BackupError::UnknownManager { id: id.clone(), known });
+    }
+    let named = others.iter().filter(|manager| ids.contains(&manager.node.id));
+    Ok(named.map(|manager| Command::DistrustIssuers { member: manager.member, by: by.clone() }).collect())
+}
+
+/// Takes the key of an offline root into the cluster. Returns false if the backup has it already.
+async fn bring_root_online(
+    state: &ReplicatedState,
+    manager_dir: &ManagerDir,
+    key: &PrivateKey,
+    by: &SpiffeId,
+) -> Result<bool, BackupError> {
+    let root = state.read(|view| active_root(view)).map_err(BackupError::StateError)?;
+    let root = root.ok_or(BackupError::StateError(StateError::Mismatched { request: "restore" }))?;
+    let (expected, actual) = (root.key_hash, key.public_key().hash());
+    if expected != actual {
+        return Err(BackupError::AnotherRootKey { expected, actual });
+    }
+    if !root.is_offline() {
+        return Ok(false);
+    }
+    let seal = || {
+        let data_key = SealingKey::generate().map_err(KeysError::Seal)?;
+        let document = key.to_pkcs8_der().map_err(KeysError::Key)?;
+        manager_dir.write_root_data_key(&by.cluster, &manager_dir.cluster_key()?, &expected, &data_key)?;
+        data_key.seal(Purpose::RootKey, &by.cluster, &expected, &document).map_err(KeysError::Seal)
+    };
+    let key_sealed = seal().map_err(BackupError::Keys)?;
+    let bring = Command::BringRootOnline { root: expected, key_sealed, by: by.clone() };
+    state.propose(&bring).await.map_err(BackupError::StateError)?;
+    Ok(true)
+}
+
+fn no_certificate(by: &SpiffeId, why: Diagnostic) -> BackupError {
+    BackupError::NoCertificate { id: by.id.clone(), why }
+}
+
+/// Returns the first issuer that outlives a certificate: that of the backup, the one signed ahead, or a new one. The
+/// flag is true for a new one, which nodes do not know.
+async fn issuer(
+    state: &ReplicatedState,
+    manager_dir: &ManagerDir,
+    by: &SpiffeId,
+) -> Result<(IssuingKey, bool), BackupError> {
+    let state_error = BackupError::StateError;
+    let read = state.read(|view| Ok((certus_ca::cluster(view)?, certus_ca::issuers(view)?)));
+    let (cluster, mut valid) = read.map_err(state_error)?;
+    let cluster = cluster.ok_or(state_error(StateError::Mismatched { request: "restore" }))?;
+    let cluster_key = manager_dir.cluster_key().map_err(BackupError::Keys)?;
+    let now = state.now();
+    valid.retain(|issuer| issuer.active && issuer.not_after >= now);
+    // Their keys go on signing revocation lists.
+    let former: Vec<Sha256> = valid.iter().map(|issuer| issuer.key_hash).collect();
+    let needed =
+        now.plus(cluster.settings.lifetime_of(Role::Client).max(cluster.settings.lifetime_of(Role::Worker)));
+    let signs = |issuer: &Issuer| {
+        let certificate = issuer.certificate();
+        former.contains(&issuer.key_hash())
+            && certificate.not_before <= now
+            && certificate.not_after >= needed
+    };
+    let mut key_type = KeyType::P256;
+    if let Ok(own) = manager_dir.issuing_key(&cluster.name, &cluster_key) {
+        key_type = own.key.public_key().key_type();
+        if signs(&own.issuer) {
+            return Ok((own, false));
+        }
+    }
+    if let Some(next) = manager_dir.next_issuer().map_err(BackupError::Keys)?.filter(signs) {
+        let next =
+            manager_dir.issuing_key_of(&cluster.name, &cluster_key, next).map_err(BackupError::Keys)?;
+        manager_dir.write_issuer(&cluster.name, &cluster_key, &next, &former).map_err(BackupError::Keys)?;
+        return Ok((next, false));
+    }
+    let key = PrivateKey::generate(key_type).map_err(|error| no_certificate(by, error.explain()))?;
+    let issuer = signed_issuer(state, manager_dir, &cluster, &key, by)?;
+    let der = issuer.certificate().der.clone();
+    state.propose(&Command::AddIssuer { der, by: by.clone() }).await.map_err(state_error)?;
+    let issuing = IssuingKey { issuer, key };
+    manager_dir.write_issuer(&cluster.name, &cluster_key, &issuing, &former).map_err(BackupError::Keys)?;
+    Ok((issuing, true))
+}
+
+/// Signs an issuer's certificate with the root, which is opened for this one signature.
+fn signed_issuer(
+    state: &ReplicatedState,
+    manager_dir: &ManagerDir,
+    cluster: &ClusterState,
+    key: &PrivateKey,
+    by: &SpiffeId,
+) -> Result<Issuer, BackupError> {
+    let root = state.read(|view| active_root(view)).map_err(BackupError::StateError)?;
+    let no_root = || Diagnostic::new(error_code::ISSUER_TOO_SHORT, "the backup holds no active root");
+    let root = root.ok_or_else(|| no_certificate(by, no_root()))?;
+    let mut validity = Validity::starting(state.now(), cluster.settings.issuer_lifetime);
+    validity.not_after = validity.not_after.min(root.not_after);
+    let plan = issuer_plan(state, by, validity).map_err(BackupError::StateError)?;
+    sign_issuer(manager_dir, cluster, &root, &plan, key.public_key()).map_err(BackupError::Keys)
+}
+
+/// Issues a new key and certificate to the manager, through the log like all others.
+async fn certificate(
+    state: &ReplicatedState,
+    issuing: &IssuingKey,
+    by: &SpiffeId,
+) -> Result<(PrivateKey, Vec<Vec<u8>>), BackupError> {
+    let state_error = BackupError::StateError;
+    let newest = state.read(|view| certus_ca::latest_cert(view, by)).map_err(state_error)?;
+    let unknown = || certus_ca::Refusal::UnknownNode { node: by.clone() }.explain();
+    let newest = newest.ok_or_else(|| no_certificate(by, unknown()))?;
+    let key = PrivateKey::generate(KeyType::P256).map_err(|error| no_certificate(by, error.explain()))?;
+    let ask = RenewRequest { node: by.clone(), from: newest.cert, public_key: key.public_key().clone() };
+    let planned_at = state.now();
+    let plan =
+        match state.plan(|view| certus_ca::plan_renew(view, planned_at, &ask)).await.map_err(state_error)? {
+            IssueDecision::New(plan) => plan,
+            IssueDecision::Existing { .. } => {
+                return Err(state_error(StateError::Mismatched { request: "renewal" }));
+            }
+        };
+    let url = state.public_url().map_err(state_error)?;
+    let der = issuing.sign(&plan, url).map_err(BackupError::Keys)?;
+    let reply =
+        state.propose(&Command::Renew { request: ask, planned_at, der }).await.map_err(state_error)?;
+    let Reply::Renewed(issued) = reply else {
+        return Err(state_error(StateError::Mismatched { request: "renewal" }));
+    };
+    Ok((key, vec![issued.der, issuing.issuer.certificate().der.clone()]))
+}
+
+fn other_managers(state: &ReplicatedState, by: &SpiffeId) -> Result<Vec<SpiffeId>, BackupError> {
+    let managers = state.read(|view| certus_ca::managers(view)).map_err(BackupError::StateError)?;
+    let others = managers.into_iter().filter(|manager| manager.removed_at.is_none() && manager.node != *by);
+    Ok(others.map(|manager| manager.node).collect())
+}
