@@ -8,7 +8,10 @@ use certus_pki::diagnostic::Diagnostic;
 use certus_pki::renewal::backoff_secs;
 use certus_pki::{CertId, Delta, Epoch, Feature, Features, UnixTime, defaults, error_code};
 use certus_tls::{Credentials, Holder};
-use certus_wire::{HOLDERS_AT_ONCE, Malformed, bundle_from_wire, cert_id_to_wire, epoch_to_wire, v1};
+use certus_wire::{
+    HOLDERS_AT_ONCE, KEPT_AT_ONCE, Malformed, bundle_from_wire, cert_id_to_wire, epoch_to_wire, kept_to_wire,
+    v1,
+};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -142,7 +145,10 @@ async fn watch_once(
         installation: installation.to_vec(),
         ..v1::WatchReport::default()
     };
-    let first = v1::WatchReport { understands: Features::own_names(), ..report(reported.epoch, 0) };
+    let kept_now = || credentials.current().bundle().kept().live(credentials.now(), KEPT_AT_ONCE);
+    let mut reported_kept = kept_now();
+    let kept = (!reported_kept.is_empty()).then(|| kept_to_wire(&reported_kept));
+    let first = v1::WatchReport { understands: Features::own_names(), kept, ..report(reported.epoch, 0) };
     if reports.send(first).await.is_err() {
         return StreamEnd::TaskEnded;
     }
@@ -229,7 +235,9 @@ async fn watch_once(
                 }
                 if now.epoch > reported.epoch || now.cut > reported.cut {
                     let cut = u32::try_from(now.cut - reported.cut).unwrap_or(u32::MAX);
-                    if reports.send(report(now.epoch, cut)).await.is_err() {
+                    let before = std::mem::replace(&mut reported_kept, kept_now());
+                    let kept = (before != reported_kept).then(|| kept_to_wire(&reported_kept));
+                    if reports.send(v1::WatchReport { kept, ..report(now.epoch, cut) }).await.is_err() {
                         return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
                     }
                 }

@@ -1,8 +1,11 @@
 //! The trust bundle of a node: roots, issuers, revocations, and an epoch that only grows.
 
+mod kept;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+pub use self::kept::KeptTrust;
 use crate::cert::Certificate;
 use crate::hash::Sha256;
 use crate::name::{ClusterName, SpiffeId};
@@ -15,7 +18,7 @@ use crate::trusted_roots::TrustedRoots;
 /// grows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch {
-    /// The number of restores from a backup.
+    /// Grows with each restore or recovery.
     pub generation: u64,
     /// The revision of the last change.
     pub revision: u64,
@@ -50,6 +53,7 @@ pub struct Bundle {
     /// know them.
     distrusted: BTreeSet<IssuerRef>,
     revoked: BTreeMap<CertId, Revocation>,
+    kept: KeptTrust,
 }
 
 impl Bundle {
@@ -69,6 +73,7 @@ impl Bundle {
             issuers: issuers.into_iter().collect(),
             distrusted: BTreeSet::new(),
             revoked: revoked.into_iter().map(|revocation| (revocation.cert, revocation)).collect(),
+            kept: KeptTrust::default(),
         }
     }
 
@@ -87,6 +92,7 @@ impl Bundle {
             issuers: BTreeSet::new(),
             distrusted: BTreeSet::new(),
             revoked: revoked.into_iter().map(|revocation| (revocation.cert, revocation)).collect(),
+            kept: KeptTrust::default(),
         }
     }
 
@@ -211,7 +217,7 @@ impl Bundle {
     }
 
     /// Adds the distrusted issuers of `former` that this bundle does not know. After a restore from a backup,
-    /// only the nodes know the issuers that were distrusted since.
+    /// only the nodes know the issuers that were distrusted since. [`Bundle::succeeding`] keeps more.
     pub fn remember_distrusted(&mut self, former: &Bundle) {
         let said = |issuer: &&IssuerRef| self.issuers.contains(issuer) || self.distrusted.contains(issuer);
         let forgotten: Vec<IssuerRef> =
@@ -226,10 +232,13 @@ impl Bundle {
         }
         self.epoch = delta.epoch;
         for change in &delta.changes {
+            self.kept.settle(change);
             match change {
                 Change::Revoked(revocation) => {
                     self.revoked.insert(revocation.cert, *revocation);
                 }
+                // Restored managers do not know that it was distrusted.
+                Change::IssuerAdded(issuer) if self.kept.distrusts(&issuer.key_hash) => {}
                 Change::IssuerAdded(issuer) => {
                     self.distrusted.remove(issuer);
                     self.issuers.insert(*issuer);
@@ -258,6 +267,7 @@ impl Bundle {
         let now = now.min(newest);
         self.revoked.retain(|_, revocation| revocation.not_after >= now);
         self.distrusted.retain(|issuer| issuer.not_after >= now);
+        self.kept = self.kept.live(now, usize::MAX);
     }
 }
 

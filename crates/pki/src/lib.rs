@@ -70,7 +70,7 @@ pub mod verify;
 pub use accept::{AcceptPolicy, AgentProof, Allow, Caller, KeyPolicy, Verdict};
 pub use agent::{AgentId, AgentIdError};
 pub use alt_name::{AltName, Names, San};
-pub use bundle::{Bundle, Change, Delta, Directive, Epoch, IssuerRef, Root};
+pub use bundle::{Bundle, Change, Delta, Directive, Epoch, IssuerRef, KeptTrust, Root};
 pub use cert::Certificate;
 pub use chain::{
     AcceptedChain, ChainQuery, ChainRejection, VerifiedChain, accept_chain, verify_chain, verify_public_chain,

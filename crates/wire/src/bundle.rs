@@ -2,7 +2,8 @@
 
 use certus_pki::cert::CertificateError;
 use certus_pki::{
-    Bundle, Certificate, Change, Delta, Directive, IssuerRef, Revocation, Root, TrustedRoots, UnixTime,
+    Bundle, Certificate, Change, Delta, Directive, IssuerRef, KeptTrust, Revocation, Root, TrustedRoots,
+    UnixTime,
 };
 
 use crate::convert::{
@@ -21,7 +22,26 @@ pub fn bundle_to_wire(bundle: &Bundle) -> v1::Bundle {
         struck: bundle.distrusted().map(issuer_to_wire).collect(),
         intermediates: ders(&bundle.trusted_roots().intermediates),
         adopted: root_ders(bundle.adopted()),
+        kept: (!bundle.kept().is_empty()).then(|| kept_to_wire(bundle.kept())),
     }
+}
+
+/// Converts what a node has kept to a message.
+pub fn kept_to_wire(kept: &KeptTrust) -> v1::KeptTrust {
+    v1::KeptTrust {
+        revocations: kept.revocations.iter().map(revocation_to_wire).collect(),
+        distrusted: kept.distrusted.iter().map(issuer_to_wire).collect(),
+        accepted: kept.accepted.iter().map(issuer_to_wire).collect(),
+    }
+}
+
+/// Converts and validates a message with what a node has kept.
+pub fn kept_from_wire(kept: &v1::KeptTrust) -> Result<KeptTrust, Malformed> {
+    Ok(KeptTrust {
+        revocations: kept.revocations.iter().map(revocation_from_wire).collect::<Result<_, _>>()?,
+        distrusted: kept.distrusted.iter().map(issuer_from_wire).collect::<Result<_, _>>()?,
+        accepted: kept.accepted.iter().map(issuer_from_wire).collect::<Result<_, _>>()?,
+    })
 }
 
 /// Converts and validates a message with a bundle.
@@ -35,6 +55,7 @@ pub fn bundle_from_wire(bundle: &v1::Bundle) -> Result<Bundle, Malformed> {
         bundle.revocations.iter().map(revocation_from_wire).collect::<Result<Vec<_>, _>>()?,
     )
     .with_intermediates(trusted.intermediates)
+    .with_kept(bundle.kept.as_ref().map(kept_from_wire).transpose()?.unwrap_or_default())
     .with_adopted(roots_from_wire(&bundle.adopted)?)
     .with_distrusted(bundle.struck.iter().map(issuer_from_wire).collect::<Result<Vec<_>, _>>()?))
 }

@@ -8,7 +8,7 @@ mod convert;
 pub mod rpc;
 pub mod status;
 
-pub use bundle::{bundle_from_wire, bundle_to_wire, credentials_from_wire};
+pub use bundle::{bundle_from_wire, bundle_to_wire, credentials_from_wire, kept_from_wire, kept_to_wire};
 pub use convert::{
     Malformed, cert_id, cert_id_to_wire, csr_of, epoch, epoch_to_wire, hash, identity, parsed, reason,
     secret_hash, serial, token_id,
@@ -47,6 +47,9 @@ pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 
 /// The number of certificates whose holders a node can request in one report, and receive in one update.
 pub const HOLDERS_AT_ONCE: usize = 256;
+
+/// The number of entries of each kind in a [`v1::KeptTrust`] that is sent. With more, a request could exceed its limit.
+pub const KEPT_AT_ONCE: usize = 200;
 
 /// The path of every call, `/certus.v1.Service/Method`, in the order of the protocol.
 ///

@@ -132,6 +132,19 @@ pub struct Bundle {
     /// Roots of CAs outside the cluster. Their certificates never prove the identity of a node.
     #[prost(bytes = "vec", repeated, tag = "8")]
     pub adopted: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Only in the file of a node.
+    #[prost(message, optional, tag = "9")]
+    pub kept: ::core::option::Option<KeptTrust>,
+}
+/// The part of a node's bundle that the managers' record lacks since a restore or a recovery.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeptTrust {
+    #[prost(message, repeated, tag = "1")]
+    pub revocations: ::prost::alloc::vec::Vec<Revocation>,
+    #[prost(message, repeated, tag = "2")]
+    pub distrusted: ::prost::alloc::vec::Vec<Issuer>,
+    #[prost(message, repeated, tag = "3")]
+    pub accepted: ::prost::alloc::vec::Vec<Issuer>,
 }
 /// The roots that are trusted from now on.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -275,6 +288,9 @@ pub struct WatchReport {
     /// Certificates of peers whose holders' current certificates the node requests.
     #[prost(message, repeated, tag = "5")]
     pub holders: ::prost::alloc::vec::Vec<CertId>,
+    /// What the node knows and the managers do not: in the first report, and after each change.
+    #[prost(message, optional, tag = "6")]
+    pub kept: ::core::option::Option<KeptTrust>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchUpdate {
@@ -400,6 +416,12 @@ pub struct ClusterStatus {
     pub adopted: ::core::option::Option<Authority>,
     #[prost(message, optional, tag = "76")]
     pub policy: ::core::option::Option<Policy>,
+    /// When the last backup was made, at any manager; zero if none is on record. Missing if the cluster cannot record it.
+    #[prost(int64, optional, tag = "90")]
+    pub last_backup_at: ::core::option::Option<i64>,
+    /// The number of revocations and distrusted issuers that nodes report and that are not on record.
+    #[prost(uint32, tag = "91")]
+    pub kept: u32,
 }
 /// What operators can change while the cluster runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -913,6 +935,9 @@ pub struct NodeRecord {
     /// Set if it calls but its certificate is rejected.
     #[prost(message, optional, tag = "9")]
     pub refused: ::core::option::Option<RefusedNode>,
+    /// Set if it is in a later generation than the cluster, and so ignores every change of trust.
+    #[prost(uint64, optional, tag = "20")]
+    pub later_generation: ::core::option::Option<u64>,
 }
 /// Begins with the fields of ListRequest, which the first version used here.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1257,6 +1282,9 @@ pub struct EnforcementReply {
     /// Nodes in `pending` whose manager was removed and that have not connected to another one yet.
     #[prost(string, repeated, tag = "8")]
     pub moving: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Nodes in `pending` that are in a later generation, and so ignore every change of trust.
+    #[prost(message, repeated, tag = "9")]
+    pub ahead: ::prost::alloc::vec::Vec<Presence>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Offline {

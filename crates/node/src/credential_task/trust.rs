@@ -32,7 +32,7 @@ impl CredentialTask {
     }
 
     /// Applies a complete bundle. Its cluster must be the one in force, and its roots must follow from those.
-    pub(super) async fn apply_bundle(&mut self, mut bundle: Bundle) {
+    pub(super) async fn apply_bundle(&mut self, bundle: Bundle) {
         self.record_contact();
         let current = self.publisher.current();
         if bundle.cluster() != current.bundle().cluster() {
@@ -44,8 +44,7 @@ impl CredentialTask {
             return;
         }
         if bundle.epoch() > current.epoch() {
-            bundle.remember_distrusted(current.bundle());
-            bundle.forget_expired((self.clock)());
+            let bundle = bundle.succeeding(current.bundle(), (self.clock)());
             let published = self.publisher.publish_bundle(Arc::new(bundle));
             self.finish_trust_change(published).await;
         }

@@ -59,6 +59,39 @@ fn i10_distrusted_issuers_are_kept_if_a_new_bundle_does_not_know_them() {
     assert!(!named.has_distrusted(&key_hash(&late.issuer)));
 }
 
+#[test]
+fn i10_a_restore_adds_to_what_a_node_knows() {
+    use certus_pki::Change;
+    let prod = World::new("prod");
+    let [stolen, late] = [(); 2].map(|()| World::under(prod.root.clone()));
+    let apply = |bundle: &mut certus_pki::Bundle, changes| {
+        let epoch = certus_pki::Epoch { revision: bundle.epoch().revision + 1, ..bundle.epoch() };
+        bundle.apply(&certus_pki::Delta { epoch, changes });
+    };
+    let cert = CertId { issuer: key_hash(&prod.issuer), serial: Serial::from_random([1; 16]) };
+    let not_after = NOW.plus(Lifetime::from_days(9));
+    let revocation = Revocation { cert, at: NOW, reason: Reason::KeyCompromise, not_after };
+    let backup = bundle(&[&prod.root], &[&prod.issuer, &stolen.issuer], []);
+    let mut known = bundle(&[&prod.root], &[&prod.issuer, &stolen.issuer, &late.issuer], [revocation]);
+    let (stolen, late) = (key_hash(&stolen.issuer), key_hash(&late.issuer));
+    apply(&mut known, vec![Change::IssuerRemoved(stolen)]);
+
+    // Also after a second whole bundle, and if the managers announce the stolen issuer again.
+    let mut node = backup.clone().succeeding(&backup.clone().succeeding(&known, NOW), NOW);
+    apply(&mut node, backup.issuers().copied().map(Change::IssuerAdded).collect());
+    assert!(node.revocation(&cert).is_some() && node.has_issuer(&late));
+    assert!(node.has_distrusted(&stolen) && !node.has_issuer(&stolen));
+    let kept = node.kept();
+    assert_eq!(
+        (&kept.revocations[..], kept.distrusted.len(), kept.accepted.len()),
+        (&[revocation][..], 1, 1)
+    );
+
+    let confirmed = [Change::Revoked(revocation), Change::IssuerRemoved(stolen), Change::IssuerRemoved(late)];
+    apply(&mut node, confirmed.to_vec());
+    assert!(node.kept().is_empty() && node.has_distrusted(&late));
+}
+
 /// A clock that was a year ahead for a moment makes no revoked peer valid again.
 #[test]
 fn i10_entries_expire_by_the_clusters_time() {

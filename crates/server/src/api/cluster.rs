@@ -108,6 +108,8 @@ impl v1::cluster_server::Cluster for Cluster {
             undecided: undecided.as_ref().map(certus_wire::status::explanation_to_wire),
             refused: seen.refused.into_values().take(NAMED_MAX).collect(),
             offline,
+            last_backup_at: None,
+            kept: 0,
             rotation: rotation.map(|rotation| followers.shown_in(rotation)),
             adopted: adopted.map(|adopted| authority(&adopted.root_der)),
             policy: Some(policy_to_wire(policy, cluster.urls.current.as_ref())),

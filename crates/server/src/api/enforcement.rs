@@ -42,9 +42,17 @@ pub(super) async fn cluster_wide(
     all.pending.extend(all.moving.iter().cloned());
     all.pending.truncate(NAMED_MAX);
     let connected = context.view.connected_everywhere().await;
+    let generation = certus_wire::epoch(request.epoch.as_ref()).generation;
+    let ahead = connected.values().filter(|node| later_generation(node, generation).is_some());
+    all.ahead = ahead.take(NAMED_MAX).cloned().collect();
     all.offline = offline(context, &connected)?;
     all.offline.retain(|offline| !all.moving.contains(&offline.node));
     Ok(all)
+}
+
+/// Returns the generation of a connected node if it is later than that of the cluster.
+pub(super) fn later_generation(node: &v1::Presence, cluster: u64) -> Option<u64> {
+    node.enforced.map(|enforced| enforced.generation).filter(|generation| *generation > cluster)
 }
 
 async fn from_every_manager(
@@ -82,6 +90,7 @@ pub(super) async fn local(
         connected: u32::try_from(seen.enforced + seen.pending.len()).unwrap_or(u32::MAX),
         pending: named(seen.pending),
         offline: Vec::new(),
+        ahead: Vec::new(),
         cut: seen.cut,
         cut_after_us: seen.cut_after.map(micros),
         took_us: seen.took.map(micros),

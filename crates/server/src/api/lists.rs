@@ -11,6 +11,7 @@ use certus_wire::{cert_id_to_wire, parsed};
 use tonic::Status;
 
 use super::cluster::Cluster;
+use super::enforcement::later_generation;
 use super::page::{cursor, page_of};
 use super::refuse;
 use super::resolve_name::Named;
@@ -216,6 +217,10 @@ fn node_record(
         newest: newest.map(|cert| certificate(cert, true, without_der)),
         copied: seen.copied.get(&node.identity.to_string()).cloned(),
         refused: seen.refused.get(&node.identity.to_string()).cloned(),
+        later_generation: seen
+            .connected
+            .get(&node.identity)
+            .and_then(|node| later_generation(node, seen.generation)),
     }
 }
 

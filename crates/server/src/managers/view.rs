@@ -24,6 +24,8 @@ pub(crate) struct Seen {
     pub(crate) copied: BTreeMap<String, v1::Copied>,
     /// Nodes that call, are not connected anywhere, and whose certificates are rejected.
     pub(crate) refused: BTreeMap<String, v1::RefusedNode>,
+    /// The generation of the cluster.
+    pub(crate) generation: u64,
 }
 
 /// Combines what this manager knows of nodes with what the others know.
@@ -69,6 +71,9 @@ impl ClusterView {
                 connected.insert(node, presence);
             }
         }
-        Seen { connected, copied, refused }
+        // If the state cannot be read, the caller's own read fails.
+        let generation =
+            self.managers.state.read(|view| certus_ca::epoch(view)).unwrap_or_default().generation;
+        Seen { connected, copied, refused, generation }
     }
 }

@@ -56,7 +56,8 @@ impl State {
     }
 
     fn all_enforce(&self, epoch: Epoch) -> bool {
-        self.levels.first_key_value().is_none_or(|(least, _)| *least >= epoch)
+        let ends = [self.levels.first_key_value(), self.levels.last_key_value()];
+        ends.into_iter().flatten().all(|(level, _)| includes(*level, epoch))
     }
 
     /// Until when nodes may reconnect that were between two streams at `commit`. A node that disconnected
@@ -67,6 +68,12 @@ impl State {
         let (left, _) = self.leavers.iter().rev().find(is_away)?;
         Some(*left + RECONNECTED_WITHIN).filter(|back| *back > Instant::now())
     }
+}
+
+/// Returns true if a node that reports `enforced` has the change of `epoch`. A node in a later generation has not: it
+/// ignores what these managers send.
+fn includes(enforced: Epoch, epoch: Epoch) -> bool {
+    enforced.generation == epoch.generation && enforced.revision >= epoch.revision
 }
 
 struct Connected {
@@ -196,7 +203,7 @@ impl Presence {
         let mut pending: Vec<SpiffeId> = state
             .connected
             .iter()
-            .filter(|(_, connected)| connected.enforced < epoch)
+            .filter(|(_, connected)| !includes(connected.enforced, epoch))
             .map(|(node, _)| node.clone())
             .collect();
         pending.sort();
@@ -333,12 +340,21 @@ mod tests {
     }
 
     #[test]
+    fn i10_a_node_in_a_later_generation_does_not_enforce() {
+        let presence = Presence::new();
+        presence.arrived(&node("a"), AT, ONE, true);
+        presence.arrived(&node("b"), AT, Epoch { generation: 1, revision: 9 }, true);
+        assert!(!presence.lock().all_enforce(ONE));
+        assert_eq!(presence.enforcement(ONE).pending, [node("b")]);
+    }
+
+    #[test]
     fn i6_reported_numbers_cause_no_overflow() {
         let presence = Presence::new();
         let streams = ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default(), true));
         presence.committed(ONE);
         presence.reported(&node("a"), streams[0], ONE, u32::MAX);
-        presence.reported(&node("b"), streams[1], Epoch { generation: u64::MAX, revision: u64::MAX }, 7);
+        presence.reported(&node("b"), streams[1], Epoch { revision: u64::MAX, ..ONE }, 7);
         let seen = presence.enforcement(ONE);
         assert_eq!((seen.enforced, seen.cut), (2, u32::MAX));
     }

@@ -14,7 +14,7 @@ use crate::args::Revoke;
 use crate::client::ManagerClient;
 use crate::commands::Context;
 use crate::commands::format;
-use crate::commands::node::state::NodeState;
+use crate::commands::node::state::{NodeState, ahead};
 use crate::terminal::{Exit, count};
 
 /// The longest wait of one call, shorter than the managers' limit.
@@ -193,8 +193,12 @@ pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
             .map_or_else(String::new, |after| format!(" after {}", format::duration(after.into())));
         lines.push(format!("cut       {}{after}", count(reply.cut.into(), "live connection")));
     }
+    if let Some([nodes, remedy]) = ahead(&reply.ahead, 0) {
+        lines.extend([format!("pending   {nodes}"), format!("          {remedy}")]);
+    }
+    let pending = reply.pending.iter().filter(|node| reply.ahead.iter().all(|ahead| ahead.node != **node));
     let (moving, silent): (Vec<&String>, Vec<&String>) =
-        reply.pending.iter().partition(|node| reply.moving.contains(node));
+        pending.partition(|node| reply.moving.contains(node));
     let why = [
         (silent, "connected, but has not confirmed the revocation yet"),
         (

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::commands::cert::revoke::away;
 use crate::commands::cluster::autolock::plaintext_managers;
 use crate::commands::format;
-use crate::commands::node::state::{NodeState, refusal};
+use crate::commands::node::state::{NodeState, ahead, refusal};
 use crate::commands::{Context, login_url};
 use crate::doctor::expiring_root;
 use crate::terminal::{Exit, count};
@@ -104,6 +104,7 @@ struct Authority {
 struct Connected {
     node: String,
     since: String,
+    generation: u64,
     revision: u64,
 }
 
@@ -183,13 +184,17 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     let behind: Vec<String> = status
         .connected
         .iter()
-        .filter(|node| node.enforced.unwrap_or_default().revision < epoch.revision)
+        .filter(|node| certus_wire::epoch(node.enforced.as_ref()) < certus_wire::epoch(Some(&epoch)))
         .map(|node| {
             format!("{} (at {})", format::short_node(&node.node), node.enforced.unwrap_or_default().revision)
         })
         .collect();
     if !behind.is_empty() {
         line("behind", behind.join(", "));
+    }
+    if let Some([nodes, remedy]) = ahead(&status.connected, epoch.generation) {
+        line("alert", nodes);
+        line("", remedy);
     }
     for node in &status.overdue {
         let (id, due) = (format::short_node(&node.node), format::at(node.renew_by).relative_to(now));
@@ -307,6 +312,7 @@ impl Report {
         let connected = |node: &v1::Presence| Connected {
             node: node.node.clone(),
             since: format::rfc3339(node.since),
+            generation: node.enforced.unwrap_or_default().generation,
             revision: node.enforced.unwrap_or_default().revision,
         };
         let overdue = |node: &v1::OverdueNode| Overdue {

@@ -25,6 +25,8 @@ pub(crate) enum NodeState {
     InUseTwice,
     /// It connects, but the managers reject its certificate.
     Refused,
+    /// It is in a later generation than the cluster, and ignores every change of trust.
+    LaterGeneration,
     /// It was revoked or removed.
     Revoked,
 }
@@ -34,6 +36,9 @@ impl NodeState {
     pub(crate) fn of(node: &v1::NodeRecord, now: UnixTime) -> NodeState {
         if node.revoked {
             return NodeState::Revoked;
+        }
+        if node.later_generation.is_some() {
+            return NodeState::LaterGeneration;
         }
         if node.refused.is_some() {
             return NodeState::Refused;
@@ -63,6 +68,7 @@ impl NodeState {
             NodeState::CertificateRevoked => "certificate revoked",
             NodeState::InUseTwice => "in use twice",
             NodeState::Refused => "refused",
+            NodeState::LaterGeneration => "later generation",
             NodeState::Revoked => "revoked",
         }
     }
@@ -83,6 +89,9 @@ impl NodeState {
             NodeState::Overdue => {
                 Some("check the node's log for the reason of each failed renewal".to_owned())
             }
+            NodeState::LaterGeneration => {
+                Some("it ignores every revocation: `certus cluster status` shows the remedy".to_owned())
+            }
             NodeState::InUseTwice => Some("stop the copy".to_owned()),
             NodeState::Expired if format::role(node) == "worker" => Some(format!(
                 "start it: it renews by itself; if it is too late for that, certus approve {}",
@@ -91,6 +100,21 @@ impl NodeState {
             NodeState::Expired | NodeState::CertificateRevoked | NodeState::Refused => back(),
         }
     }
+}
+
+/// Formats the connected nodes that are in a later generation than `cluster`, and the remedy. `None` if there are none.
+pub(crate) fn ahead(connected: &[v1::Presence], cluster: u64) -> Option<[String; 2]> {
+    let generation = |node: &v1::Presence| node.enforced.unwrap_or_default().generation;
+    let ahead: Vec<&v1::Presence> = connected.iter().filter(|node| generation(node) > cluster).collect();
+    let latest = ahead.iter().map(|node| generation(node)).max()?;
+    let names: Vec<String> = ahead.iter().map(|node| format::short_node(&node.node)).collect();
+    Some([
+        format!("{}: in a later generation, so every revocation is ignored there", names.join(", ")),
+        format!(
+            "make a backup, stop the managers, then: certus cluster restore FILE --generation {}",
+            latest.saturating_add(1)
+        ),
+    ])
 }
 
 /// Formats why a node is rejected, on one line.
