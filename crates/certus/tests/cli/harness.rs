@@ -18,6 +18,9 @@ use test_requirements::skipped;
 /// Longer than anything takes on a busy machine; waiting usually ends much earlier.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
+/// The limit for one command. Some wait for a minute on purpose.
+const COMMAND_MAX: Duration = Duration::from_secs(300);
+
 /// The output and exit code of a command.
 pub(crate) struct Said {
     pub(crate) code: i32,
@@ -53,12 +56,23 @@ pub(crate) struct World {
     dir: tempfile::TempDir,
     said: Mutex<String>,
     daemons: AtomicUsize,
+    /// Variables for every command.
+    environment: Vec<(&'static str, PathBuf)>,
 }
 
 impl World {
     pub(crate) fn new() -> World {
         let dir = tempfile::Builder::new().prefix("certus-cli-").tempdir().unwrap();
-        World { dir, said: Mutex::default(), daemons: AtomicUsize::new(0) }
+        World { dir, said: Mutex::default(), daemons: AtomicUsize::new(0), environment: Vec::new() }
+    }
+
+    /// Moves the clock of all later commands by `secs`. Returns false, with a message, without a C compiler.
+    #[allow(dead_code, reason = "not every program that shares this file moves clocks")]
+    pub(crate) fn shift_clock(&mut self, secs: i64) -> bool {
+        let Some(library) = preloaded(self, "shift", SHIFT) else { return false };
+        fs::write(self.path("clock"), secs.to_ne_bytes()).unwrap();
+        self.environment = vec![("LD_PRELOAD", library), ("TEST_CLOCK_SHIFT", self.path("clock"))];
+        true
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -103,6 +117,7 @@ impl World {
             command.env_remove(name);
         }
         command.env("HOME", self.path("user")).env("CERTUS_HOME", self.path("home"));
+        command.envs(self.environment.iter().cloned());
         command.env("USER", "ann").args(words).current_dir(self.dir.path()).stdin(Stdio::null());
         command
     }
@@ -123,9 +138,17 @@ impl World {
     pub(crate) fn run_with(&self, mut command: Command, input: &str) -> Said {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
-        // A command that does not read its input may exit before the input is written.
-        let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
-        let output = child.wait_with_output().unwrap();
+        let (pid, input) = (rustix::process::Pid::from_child(&child), input.to_owned());
+        let (sender, ended) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            // A command that does not read its input may exit before the input is written.
+            let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+            let _ = sender.send(child.wait_with_output().unwrap());
+        });
+        let Ok(output) = ended.recv_timeout(COMMAND_MAX) else {
+            let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
+            panic!("never ended: {command:?}");
+        };
         let said = Said {
             code: output.status.code().unwrap_or(-1),
             stdout: String::from_utf8(output.stdout).unwrap(),
@@ -300,6 +323,38 @@ impl Drop for Daemon {
     }
 }
 
+/// A library that moves the clock by the seconds in the file `TEST_CLOCK_SHIFT`.
+#[allow(dead_code, reason = "not every program that shares this file moves clocks")]
+pub(crate) const SHIFT: &str = r#"
+#define _GNU_SOURCE
+#include <fcntl.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+static volatile long *shift;
+__attribute__((constructor)) static void find(void) {
+    const char *path = getenv("TEST_CLOCK_SHIFT");
+    int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+    if (file < 0) return;
+    void *seen = mmap(0, sizeof(long), PROT_READ, MAP_SHARED, file, 0);
+    if (seen != MAP_FAILED) shift = seen;
+    close(file);
+}
+int clock_gettime(clockid_t id, struct timespec *at) {
+    int failed = syscall(SYS_clock_gettime, id, at);
+    if (!failed && id == CLOCK_REALTIME && shift) at->tv_sec += *shift;
+    return failed;
+}
+time_t time(time_t *out) {
+    struct timespec at;
+    clock_gettime(CLOCK_REALTIME, &at);
+    if (out) *out = at.tv_sec;
+    return at.tv_sec;
+}
+"#;
+
 /// Builds a small C library for `LD_PRELOAD`. Returns `None`, with a message, if it cannot be built.
 #[allow(dead_code, reason = "for the tests of hardening and with other programs, which share this file")]
 pub(crate) fn preloaded(world: &World, name: &str, source: &str) -> Option<PathBuf> {
@@ -316,6 +371,7 @@ pub(crate) fn preloaded(world: &World, name: &str, source: &str) -> Option<PathB
 /// Returns the reply of a daemon's admin socket.
 pub(crate) fn ask(data_dir: &Path, path: &str) -> String {
     let Ok(mut stream) = UnixStream::connect(data_dir.join("admin.sock")) else { return String::new() };
+    stream.set_read_timeout(Some(DEADLINE)).unwrap();
     let _ = write!(stream, "GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     let mut answer = String::new();
     let _ = stream.read_to_string(&mut answer);
@@ -374,6 +430,9 @@ pub(crate) fn is_reached(port: u16) -> bool {
 pub(crate) fn answers(stream: &mut TcpStream) -> bool {
     let expected = "HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello";
     let mut answer = vec![0; expected.len()];
+    if stream.read_timeout().is_ok_and(|limit| limit.is_none()) {
+        let _ = stream.set_read_timeout(Some(DEADLINE));
+    }
     stream.write_all(b"GET / HTTP/1.1\r\nHost: web\r\n\r\n").is_ok()
         && stream.read_exact(&mut answer).is_ok()
         && answer == expected.as_bytes()

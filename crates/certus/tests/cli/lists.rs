@@ -42,6 +42,7 @@ fn paged(world: &World, words: &[&str], field: &str, key: &str) -> Vec<String> {
         let words: Vec<&str> = words.iter().copied().chain(["--limit", "1"]).chain(cursor).collect();
         let page = json(world, &words);
         found.extend(ids(&page, field, key));
+        assert!(found.len() < 1_000, "the pages never end");
         assert_eq!(page["more"], page["next"].is_string());
         match page["next"].as_str() {
             Some(next) => after = Some(next.to_owned()),

@@ -9,7 +9,9 @@ use super::harness::{DEADLINE, World, port};
 /// Waits for a message with this line.
 #[track_caller]
 fn heard(socket: &UnixDatagram, line: &str) -> String {
+    let begin = std::time::Instant::now();
     loop {
+        assert!(begin.elapsed() < DEADLINE, "never came: {line}");
         let mut bytes = [0; 1024];
         let count = socket.recv(&mut bytes).unwrap_or_else(|error| panic!("never came: {line}: {error}"));
         let text = String::from_utf8(bytes[..count].to_vec()).unwrap();

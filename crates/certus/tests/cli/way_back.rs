@@ -76,12 +76,6 @@ fn a_worker_that_expired_in_an_outage_renews_when_the_manager_is_back() {
     let _manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
     until("it renews", || renewals() > before, || node.log());
     assert!(!node.log().contains("waits for approval"), "{}", node.log());
-
-    // The operator has expired too. No clock is wrong.
-    let said = world.run(&["doctor"]);
-    let all = format!("{}{}", said.stdout, said.stderr);
-    assert!(said.code == 3 && all.contains("certus login"), "{all}");
-    assert!(!all.contains("date -u") && !all.contains("WARN"), "{all}");
 }
 
 #[test]

@@ -19,7 +19,9 @@ fn watches_at(group: &Group, worker: &str) -> Option<String> {
 /// Starts a worker until it is connected to `manager`: it chooses one at random.
 fn worker_at(group: &Group, id: &str, manager: &str) -> Daemon {
     let mut worker = group.worker(id);
+    let begin = std::time::Instant::now();
     loop {
+        assert!(begin.elapsed() < crate::harness::DEADLINE, "{id} never watches at {manager}");
         worker.wait_for_log("watching the managers");
         if watches_at(group, id).as_deref() == Some(manager) {
             return worker;

@@ -114,7 +114,9 @@ impl Fleet {
             peer.tls.lifecycle.on_expiry = Action::Keep;
             options.peers.push(peer);
         }
+        let begin = Instant::now();
         loop {
+            assert!(begin.elapsed() < RETRIES_MAX, "n{number} never starts");
             match Node::start(options.clone()).await.map_err(|error| certus_pki::Explain::explain(&error)) {
                 Ok(node) => return node,
                 // All nodes share an address, which may make 20 calls a second, so the start is spread out.
@@ -127,11 +129,16 @@ impl Fleet {
     }
 }
 
+/// How long a start or a first connection is repeated. A thousand nodes need minutes.
+const RETRIES_MAX: Duration = Duration::from_secs(600);
+
 /// Uses one connection until it is told to stop.
 async fn keep_talking(at: SocketAddr, seen: Arc<Seen>, stop: Arc<AtomicBool>, pause: Duration) {
     let mut byte = [0];
     // All connect at once, more than the limit of handshakes: a connection counts from its first reply.
+    let begin = Instant::now();
     let mut tcp = loop {
+        assert!(begin.elapsed() < RETRIES_MAX, "{at} never answers");
         let mut tcp = TcpStream::connect(at).await.unwrap();
         let answered = async { tcp.write_all(b"x").await.is_ok() && tcp.read_exact(&mut byte).await.is_ok() };
         if tokio::time::timeout(Duration::from_secs(30), answered).await == Ok(true) {

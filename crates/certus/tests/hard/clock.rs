@@ -8,32 +8,8 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::harness::{Daemon, Said, World, until};
+use crate::harness::{Daemon, SHIFT, Said, World, until};
 use crate::process::{number, preloaded};
-
-const SHIFT: &str = r#"
-#define _GNU_SOURCE
-#include <fcntl.h>
-#include <stdlib.h>
-#include <sys/mman.h>
-#include <sys/syscall.h>
-#include <time.h>
-#include <unistd.h>
-static volatile long *shift;
-__attribute__((constructor)) static void find(void) {
-    const char *path = getenv("TEST_CLOCK_SHIFT");
-    int file = path ? open(path, O_RDONLY | O_CLOEXEC) : -1;
-    if (file < 0) return;
-    void *seen = mmap(0, sizeof(long), PROT_READ, MAP_SHARED, file, 0);
-    if (seen != MAP_FAILED) shift = seen;
-    close(file);
-}
-int clock_gettime(clockid_t id, struct timespec *at) {
-    int failed = syscall(SYS_clock_gettime, id, at);
-    if (!failed && id == CLOCK_REALTIME && shift) at->tv_sec += *shift;
-    return failed;
-}
-"#;
 
 /// Processes with clocks of their own.
 pub(crate) struct Clocks {
@@ -221,4 +197,16 @@ fn a_running_worker_reports_when_its_clock_becomes_wrong_and_right_again() {
     worker.wait_for_log("renewed with a new key");
     assert_eq!(worker.end(), 0);
     assert_eq!(manager.end(), 0);
+}
+
+#[test]
+fn doctor_blames_no_clock_for_an_expired_operator() {
+    let Some(clocks) = Clocks::new() else { return };
+    assert_eq!(clocks.world.manager().end(), 0);
+    let manager = clocks.daemon(200 * DAY, &["manager", "start", "--data-dir", "m1", "--accept-clock"]);
+    manager.ready(&clocks.world.path("m1"));
+    let said = clocks.run(200 * DAY, &["doctor"]);
+    let all = format!("{}{}", said.stdout, said.stderr);
+    assert!(said.code == 3 && all.contains("certus login") && all.contains("1 failed"), "{all}");
+    assert!(!all.contains("date -u") && !all.contains("WARN"), "{all}");
 }

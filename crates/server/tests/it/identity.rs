@@ -12,7 +12,7 @@ use certus_wire::{cert_id_to_wire, v1};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::idle::Idle;
+use crate::idle::{Idle, next_change};
 
 /// The shortest lifetime that is permitted: several renewals fit into a test.
 const SHORT: Lifetime = Lifetime::from_secs(10);
@@ -139,7 +139,7 @@ async fn a_node_receives_only_the_features_that_it_declares() {
         reports.send(v1::WatchReport { holders, ..Default::default() }).await.unwrap();
         let mut answers = Vec::new();
         while is_new && answers.is_empty() {
-            if let Some(Kind::Holders(error)) = updates.message().await.unwrap().unwrap().kind {
+            if let Kind::Holders(error) = next_change(&mut updates).await {
                 answers.extend(error.holders);
             }
         }
@@ -150,9 +150,9 @@ async fn a_node_receives_only_the_features_that_it_declares() {
             let request = v1::RevokeRequest { name, reason: 0 };
             cluster.operator().api().cluster(async |mut c| c.revoke(request).await).await.unwrap();
             loop {
-                match updates.message().await.unwrap().unwrap().kind {
-                    Some(Kind::Holders(error)) => answers.extend(error.holders),
-                    Some(Kind::Delta(delta)) if !delta.changes.is_empty() => break,
+                match next_change(&mut updates).await {
+                    Kind::Holders(error) => answers.extend(error.holders),
+                    Kind::Delta(delta) if !delta.changes.is_empty() => break,
                     _ => {}
                 }
             }

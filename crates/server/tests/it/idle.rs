@@ -9,6 +9,7 @@ use certus_testkit::cluster::Cluster;
 use certus_tls::{Identity, Publisher, Snapshot};
 use certus_wire::v1;
 use certus_wire::v1::node_client::NodeClient;
+use certus_wire::v1::watch_update::Kind;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -44,4 +45,19 @@ impl Idle {
         let updates = NodeClient::new(channel).watch(ReceiverStream::new(outgoing)).await.unwrap();
         (reports, updates.into_inner())
     }
+}
+
+/// Returns the next update of a watch stream that is no heartbeat. Heartbeats would keep a failing test waiting.
+pub(crate) async fn next_change(updates: &mut certus_wire::rpc::Incoming<v1::WatchUpdate>) -> Kind {
+    let next = async {
+        loop {
+            match updates.message().await.unwrap().unwrap().kind {
+                Some(Kind::Heartbeat(_)) | None => {}
+                Some(kind) => return kind,
+            }
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(60), next)
+        .await
+        .expect("an update comes within a minute")
 }

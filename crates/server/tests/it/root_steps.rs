@@ -12,7 +12,7 @@ use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
 use certus_wire::v1::watch_update::Kind;
 
-use crate::idle::Idle;
+use crate::idle::{Idle, next_change};
 
 fn request(step: Step) -> v1::RotateRootRequest {
     let overlap_secs = defaults::ROOT_OVERLAP.secs();
@@ -149,13 +149,13 @@ async fn a_node_of_an_older_version_goes_on_after_a_rotation() {
     let finished = certus_wire::epoch(finished.epoch.as_ref());
     let mut has = Epoch::default();
     while has < finished {
-        match updates.message().await.unwrap().unwrap().kind {
-            Some(Kind::Bundle(bundle)) => {
+        match next_change(&mut updates).await {
+            Kind::Bundle(bundle) => {
                 assert_eq!(bundle.roots, [own.bundle().roots()[0].der().to_vec()]);
                 assert!(bundle.intermediates.is_empty());
                 has = certus_wire::epoch(bundle.epoch.as_ref());
             }
-            Some(Kind::Delta(delta)) => {
+            Kind::Delta(delta) => {
                 let delta = Delta::try_from(&delta).unwrap();
                 assert!(!delta.changes.iter().any(|change| matches!(change, Change::RootsReplaced(_))));
                 has = delta.epoch;

@@ -21,7 +21,9 @@ impl Manager {
     /// Reads messages until one has this line.
     #[track_caller]
     fn hears(&mut self, line: &str) {
+        let begin = std::time::Instant::now();
         loop {
+            assert!(begin.elapsed() < crate::harness::DEADLINE, "never came: {line}");
             let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(8))];
             let (mut control, mut bytes) = (RecvAncillaryBuffer::new(&mut space), [0; 1024]);
             let received = recvmsg(
