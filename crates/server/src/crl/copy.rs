@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Crl, SpiffeId, error_code};
+use certus_pki::{CertId, Crl, Feature, SpiffeId, error_code};
 use certus_wire::v1;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -57,6 +57,13 @@ impl RevocationLists {
             tokio::time::sleep(RETRY_AFTER).await;
             return member;
         };
+        // The first released version has no lists, and would log each call as refused.
+        let is_upgraded = self.managers.state.uses(Feature::LifeCycle).unwrap_or_default();
+        if !is_upgraded && !self.managers.knows(member, Feature::PublicUrl).await {
+            self.away.lock().insert(member);
+            tokio::time::sleep(RETRY_AFTER).await;
+            return member;
+        }
         let wait_secs = u32::try_from(WAIT.as_secs()).unwrap_or(u32::MAX);
         let (ocsp_key, wait_secs) = match self.key_to_certify(&manager) {
             // Certificates come at once, so that this manager can answer for the other's issuers.

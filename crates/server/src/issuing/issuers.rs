@@ -242,6 +242,7 @@ impl Issuers {
 
     /// Puts an issuer on record. Returns the first epoch that accepts it.
     async fn record(&self, cluster: &ClusterState, issuer: &Issuer) -> Result<Epoch, MaintenanceError> {
+        require_signing_root(&self.managers.state, issuer).await.map_err(MaintenanceError::State)?;
         let (der, by) = (issuer.certificate().der.clone(), self.managers.own.clone());
         let reply = self.managers.state.propose(&Command::AddIssuer { der, by }).await;
         match reply.map_err(MaintenanceError::State)? {
@@ -293,6 +294,15 @@ impl Demands {
 /// Returns true if an issuer has the cluster's URL and key type.
 fn is_current(issuer: &Certificate, cluster: &ClusterState) -> bool {
     PublicUrl::of(issuer) == cluster.urls.current
+}
+
+/// Fails if the root that signed `issuer` was replaced meanwhile, or before this manager learned of it. The log would
+/// refuse the issuer; the next attempt has the new root.
+pub(super) async fn require_signing_root(state: &ReplicatedState, issuer: &Issuer) -> Result<(), StateError> {
+    // If it cannot catch up, the proposal tells why.
+    state.catch_up().await;
+    let signs = state.read(|view| signing_root(view))?.is_some_and(|(_, root)| is_signed_by(issuer, &root));
+    if signs { Ok(()) } else { Err(StateError::Behind) }
 }
 
 fn is_signed_by(issuer: &Issuer, root: &SigningRoot) -> bool {

@@ -22,7 +22,7 @@ use zeroize::Zeroizing;
 
 use crate::error::MaintenanceError;
 use crate::issuing::issuance::{Issuance, IssueError};
-use crate::issuing::issuers::Demands;
+use crate::issuing::issuers::{Demands, require_signing_root};
 use crate::issuing::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
 use crate::managers::group::Managers;
 use crate::root::{SigningRoot, signing_root};
@@ -182,6 +182,7 @@ impl ServiceIssuance {
         let subject = self.subject(cluster, current, key.public_key())?;
         let issuer = sign(cluster, (root, root_key), &subject, key.public_key(), validity);
         let issuer = issuer.map_err(MaintenanceError::Keys)?;
+        require_signing_root(&self.managers.state, &issuer).await.map_err(MaintenanceError::State)?;
         let issuing = IssuingKey { issuer, key };
         // Written first: an issuer on record whose key is lost would sign nothing.
         let former = self.former(now).map_err(MaintenanceError::State)?;

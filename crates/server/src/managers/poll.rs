@@ -8,7 +8,7 @@ use std::time::Duration;
 use certus_ca::ManagerRecord;
 use certus_node::task::join_all;
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Features, Lifetime, SpiffeId, UnixTime, error_code};
+use certus_pki::{Feature, Features, Lifetime, SpiffeId, UnixTime, error_code};
 use certus_wire::v1;
 
 use crate::managers::group::Managers;
@@ -142,6 +142,15 @@ impl Managers {
             away.last_contact = of_it.map(|contact| UnixTime::from_secs(contact.at)).max();
         }
         Ok(poll)
+    }
+
+    /// Returns whether the manager with this number answers, and knows `feature`.
+    pub(crate) async fn knows(&self, member: MemberId, feature: Feature) -> bool {
+        let Some(manager) = self.others().into_iter().find(|manager| manager.member == member) else {
+            return false;
+        };
+        let reply = self.poll_one(&manager, 0).await;
+        reply.is_some_and(|reply| Features::of_names(&reply.understands).contains(feature))
     }
 
     /// The answer to another manager's poll.

@@ -51,6 +51,8 @@ struct State {
     /// Managers that reported a new address: their address on record at that time, and the new one.
     moved: HashMap<SpiffeId, (String, String)>,
     channels: HashMap<MemberId, (KnownManager, Channel)>,
+    /// Set while this manager leaves: it begins no further call.
+    is_silent: bool,
 }
 
 /// The identity and address of a manager, as far as they are known.
@@ -118,6 +120,11 @@ impl ManagerClients {
         state.known.values().filter(|known| !known.address.is_empty()).cloned().collect()
     }
 
+    /// Stops or resumes giving out clients. A manager that leaves must not call with its revoked certificate.
+    pub(crate) fn set_silent(&self, is_silent: bool) {
+        self.inner.state.lock().is_silent = is_silent;
+    }
+
     /// Drops every connection. The next calls connect again, with the current certificate.
     pub(crate) fn reconnect(&self) {
         self.inner.state.lock().channels.clear();
@@ -146,7 +153,7 @@ impl ManagerClients {
         if let Some(address) = address.filter(|address| known.address.is_empty() && !address.is_empty()) {
             address.clone_into(&mut known.address);
         }
-        if known.address.is_empty() {
+        if known.address.is_empty() || state.is_silent {
             return None;
         }
         if let Some((peer, channel)) = state.channels.get(&member)

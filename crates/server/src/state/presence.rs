@@ -29,6 +29,8 @@ pub(crate) struct Presence {
 #[derive(Default)]
 struct State {
     streams: u64,
+    /// Until when this manager cuts no connection.
+    cuts_from: Option<Instant>,
     connected: HashMap<SpiffeId, Connected>,
     /// The number of connected nodes that enforce each epoch. A waiting command reads this at every report.
     /// Reading 10,000 nodes at each of their 10,000 reports would take seconds.
@@ -112,6 +114,20 @@ impl Presence {
     /// No node is connected yet.
     pub(crate) fn new() -> Presence {
         Presence { state: Mutex::default(), changed: watch::Sender::new(0) }
+    }
+
+    /// Delays the cuts at this manager, so that an answer reaches a caller whom it revokes. Calls are still authorised
+    /// by the record, and watchers get the change at once.
+    pub(crate) fn delay_cuts(&self, delay: Duration) {
+        self.lock().cuts_from = Some(Instant::now() + delay);
+    }
+
+    /// Returns when that delay is over.
+    pub(crate) async fn cuts_allowed(&self) {
+        let from = self.lock().cuts_from.take();
+        if let Some(from) = from {
+            tokio::time::sleep_until(from.into()).await;
+        }
     }
 
     /// A node opened a watch stream, which replaces an older one of the same node. Returns its number.

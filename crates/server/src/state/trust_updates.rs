@@ -45,6 +45,7 @@ impl TrustUpdates {
     pub(crate) async fn follow(&self) {
         let mut revision = self.state.replica.revision();
         loop {
+            self.presence.cuts_allowed().await;
             revision.mark_unchanged();
             let applied = self.apply();
             if let Err(failed) = &applied {

@@ -38,6 +38,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(200);
 const SLOW_MESSAGE: Duration = Duration::from_millis(1_500);
 /// A follower answers a warning from memory.
 const WARNED_WITHIN: Duration = Duration::from_secs(1);
+/// The leader commits the removal of a manager that leaves, and answers it, before it cuts its connection.
+const ANSWERED_WITHIN: Duration = Duration::from_millis(500);
 /// A follower learns what is committed with the next heartbeat.
 const APPLIED_WITHIN: Duration = Duration::from_secs(2);
 
@@ -217,6 +219,9 @@ impl Removal {
             let request = retire_request(node, compromised, by);
             announce_removal(&self.managers, &self.presence, manager, request).await;
         }
+        if by == node && !compromised {
+            self.presence.delay_cuts(ANSWERED_WITHIN);
+        }
         let proposed = state.propose(&command).await;
         if let Some(member) = member {
             self.under_way.lock().remove(&member);
@@ -380,8 +385,12 @@ impl Removal {
         for manager in others {
             let clients = state.clients();
             let client = clients.and_then(|clients| clients.client(manager.member, Some(&manager.address)));
-            let Some(mut client) = client else { continue };
-            match tokio::time::timeout(DONE_WITHIN, client.retire(request.clone())).await {
+            let (Some(clients), Some(mut client)) = (clients, client) else { continue };
+            let leaves = node == own && by == own;
+            clients.set_silent(leaves);
+            let reply = tokio::time::timeout(DONE_WITHIN, client.retire(request.clone())).await;
+            clients.set_silent(leaves && matches!(reply, Ok(Ok(_))));
+            match reply {
                 Ok(Ok(reply)) => {
                     let reply = reply.into_inner();
                     // A manager that was removed does not receive the entry, and does not need it.
@@ -391,7 +400,7 @@ impl Removal {
                     let RetireReply { revision, certs, .. } = reply;
                     return Attempt::Done(Removed { revision, certs, removed_at: None });
                 }
-                // Its own removal cuts the connection before the answer arrives. This error confirms it.
+                // Its own removal may cut the connection before the answer arrives. This error confirms it.
                 Ok(Err(status)) if node == own && says_revoked(&status) => {
                     let revision = *state.replica.revision().borrow();
                     return Attempt::Done(Removed { revision, certs: 0, removed_at: None });
