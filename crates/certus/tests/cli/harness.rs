@@ -8,7 +8,6 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -55,7 +54,8 @@ impl Said {
 pub(crate) struct World {
     dir: tempfile::TempDir,
     said: Mutex<String>,
-    daemons: AtomicUsize,
+    /// The data directory of each daemon that was started.
+    daemons: Mutex<Vec<String>>,
     /// Variables for every command.
     environment: Vec<(&'static str, PathBuf)>,
 }
@@ -63,7 +63,7 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new() -> World {
         let dir = tempfile::Builder::new().prefix("certus-cli-").tempdir().unwrap();
-        World { dir, said: Mutex::default(), daemons: AtomicUsize::new(0), environment: Vec::new() }
+        World { dir, said: Mutex::default(), daemons: Mutex::default(), environment: Vec::new() }
     }
 
     /// Moves the clock of all later commands by `secs`. Returns false, with a message, without a C compiler.
@@ -164,7 +164,12 @@ impl World {
     }
 
     pub(crate) fn daemon_with(&self, mut command: Command) -> Daemon {
-        let number = self.daemons.fetch_add(1, Ordering::Relaxed);
+        let data_dir = command.get_args().skip_while(|word| *word != "--data-dir").nth(1).unwrap_or_default();
+        let number = {
+            let mut daemons = self.daemons.lock().unwrap();
+            daemons.push(data_dir.to_string_lossy().into_owned());
+            daemons.len() - 1
+        };
         let (out, log) =
             (self.path(&format!("daemon-{number}.out")), self.path(&format!("daemon-{number}.log")));
         command.stdout(File::create(&out).unwrap()).stderr(File::create(&log).unwrap());
@@ -180,12 +185,19 @@ impl World {
     /// Returns everything on standard error so far.
     pub(crate) fn everything_said(&self) -> String {
         let mut said = self.said.lock().unwrap().clone();
-        for number in 0..self.daemons.load(Ordering::Relaxed) {
+        for number in 0..self.daemons.lock().unwrap().len() {
             for kind in ["out", "log"] {
                 said.push_str(&fs::read_to_string(self.path(&format!("daemon-{number}.{kind}"))).unwrap());
             }
         }
         said
+    }
+
+    /// Returns the data directory and the log of each daemon that was started.
+    #[allow(dead_code, reason = "for the tests of groups, which share this file")]
+    pub(crate) fn logs_by_data_dir(&self) -> Vec<(String, String)> {
+        let log = |number| fs::read_to_string(self.path(&format!("daemon-{number}.log"))).unwrap();
+        self.daemons.lock().unwrap().iter().cloned().zip((0..).map(log)).collect()
     }
 
     /// Initialises a cluster `prod` in `m1` and runs its manager.

@@ -9,14 +9,13 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use certus_node::system_clock;
-use certus_pki::{Lifetime, UnixTime};
-use rustix::process::Signal;
 
+use crate::harness::until;
 use crate::load::Load;
-use crate::refusals::{times_of_distrust, unexplained};
+use crate::refusals::{Events, Kind};
 use crate::sleepers::Sleepers;
 use crate::stage::Group;
-use crate::traffic::{Interruption, Traffic};
+use crate::traffic::Traffic;
 use crate::witness::renew_all;
 
 const YEARS: usize = 3;
@@ -33,8 +32,6 @@ const LEFT: Duration = Duration::from_secs(20);
 const OVERLAP: &str = "30s";
 /// The time for new issuers of all managers, and for the end of the rotation.
 const YEAR_MAX: Duration = Duration::from_secs(420);
-/// The phase in which connections may end: the restored cluster distrusts the issuers of the lost managers.
-const LOSS: &str = "after the managers were lost";
 
 #[test]
 #[ignore = "takes a quarter of an hour: .ci/nightly life"]
@@ -46,47 +43,37 @@ fn a_cluster_lives_for_three_years() {
     let mut group = Group::of(3, older, &LIFETIMES);
     group.binary = None;
     group.world.write("pass", "correct horse\n");
-    let traffic = Traffic::start(&group);
-    let mut sleepers = Sleepers::join(&group, seed, LEFT + RECOVER_WITHIN);
+    let (traffic, events) = (Traffic::start(&group), Events::default());
+    let mut sleepers = Sleepers::join(&group, &events, seed, LEFT + RECOVER_WITHIN);
     // The upgrade, if the managers began with an older version.
     for id in ["m1", "m2", "m3"] {
-        assert_eq!(group.take(id).end(), 0);
-        group.start(id);
-        group.voters(3);
+        events.during(Kind::ManagerChanges, id, || {
+            assert_eq!(group.take(id).end(), 0);
+            group.start(id);
+            group.voters(3);
+        });
     }
     let recover_within = format!("{}s", RECOVER_WITHIN.as_secs());
     group.world.run(&["cluster", "set", "--recover-within", &recover_within]).ok();
-    let mut loss = UnixTime::default()..UnixTime::default();
     for year in 1..=YEARS {
         traffic.begin(&format!("while the root of year {year} is replaced"));
         replace_root(&group);
         sleepers.turn(&group);
         traffic.begin(&format!("while the managers of year {year} are replaced"));
-        replace_managers(&mut group, &mut sleepers, year);
+        replace_managers(&mut group, &events, &mut sleepers, year);
         traffic.begin(&format!("in the rest of year {year}"));
         pass_year(&group, &mut sleepers);
         if year == RESTORED_IN {
-            traffic.begin(LOSS);
-            loss.start = system_clock()();
-            restore(&mut group, &traffic, &sleepers);
-            traffic.begin("after the restore");
-            // Nodes without connections renew when it is due.
-            loss.end = system_clock()().plus(Lifetime::from_secs(90));
+            traffic.begin("while the managers are lost and restored");
+            restore(&mut group, &events, &sleepers);
         }
     }
     sleepers.all_on(&group);
     traffic.begin("at the end");
     let (exchanges, interruptions) = traffic.stop();
-    let mut distrust = times_of_distrust(&group);
-    let is_expected =
-        |one: &Interruption| one.phase == LOSS || distrust.iter().any(|time| one.is_end_within(time));
-    let (expected, others): (Vec<_>, Vec<_>) = interruptions.into_iter().partition(is_expected);
-    println!("{exchanges} exchanges, {} expected interruptions:", expected.len());
-    expected.iter().for_each(|one| println!("{one}"));
-    assert!(others.is_empty(), "{others:#?}");
-    let nodes = sleepers.ids().chain(["web-1", "web-2"]);
-    distrust.push(loss);
-    let refusals = unexplained(&group, nodes, &distrust);
+    println!("{exchanges} exchanges");
+    let refusals = events.unexplained(&group, sleepers.ids().chain(["web-1", "web-2"]));
+    assert!(interruptions.is_empty(), "{interruptions:#?}\n{refusals:#?}");
     assert!(refusals.is_empty(), "{} refusals without a reason: {refusals:#?}", refusals.len());
 }
 
@@ -100,21 +87,22 @@ fn replace_root(group: &Group) {
 }
 
 /// Replaces each manager by one on another machine.
-fn replace_managers(group: &mut Group, sleepers: &mut Sleepers, year: usize) {
+fn replace_managers(group: &mut Group, events: &Events, sleepers: &mut Sleepers<'_>, year: usize) {
     let former: Vec<String> = group.places.iter().map(|place| place.id.clone()).collect();
     for (number, leaves) in former.into_iter().enumerate() {
-        group.join(&format!("m{year}-{number}"));
-        group.voters(4);
+        join(group, events, &format!("m{year}-{number}"));
         sleepers.turn(group);
-        group.world.run(&["manager", "leave", "--data-dir", &leaves]).ok();
-        assert_eq!(group.take(&leaves).ended(), 0);
-        group.places.retain(|place| place.id != leaves);
-        group.voters(3);
+        events.during(Kind::ManagerChanges, &leaves, || {
+            group.world.run(&["manager", "leave", "--data-dir", &leaves]).ok();
+            assert_eq!(group.take(&leaves).ended(), 0);
+            group.places.retain(|place| place.id != leaves);
+            group.voters(3);
+        });
     }
 }
 
 /// Waits until the rotation has finished by itself, and every manager has replaced its issuer because of its age.
-fn pass_year(group: &Group, sleepers: &mut Sleepers) {
+fn pass_year(group: &Group, sleepers: &mut Sleepers<'_>) {
     let begin = Instant::now();
     loop {
         sleepers.turn(group);
@@ -130,25 +118,43 @@ fn pass_year(group: &Group, sleepers: &mut Sleepers) {
     }
 }
 
-/// Loses every manager, restores the first one from a backup, and joins others.
-fn restore(group: &mut Group, traffic: &Traffic, sleepers: &Sleepers) {
+/// Joins a manager, and waits until it votes.
+fn join(group: &mut Group, events: &Events, id: &str) {
+    events.during(Kind::ManagerChanges, id, || {
+        group.join(id);
+        group.voters(group.places.len());
+    });
+}
+
+/// Loses every manager, restores the first one from a backup, and joins others. The nodes run all the time.
+fn restore(group: &mut Group, events: &Events, sleepers: &Sleepers<'_>) {
     let id = group.places[0].id.clone();
     let with_passphrase = ["--data-dir", &id, "--passphrase-file", "pass"];
-    // What a node renews after the backup would not be on record.
-    let signal = |signal| traffic.nodes.iter().chain(sleepers.running()).for_each(|node| node.signal(signal));
-    signal(Signal::STOP);
     group.world.run(&[&["cluster", "backup", "backup"][..], &with_passphrase].concat()).ok();
-    let managers: Vec<String> = group.places.iter().map(|place| place.id.clone()).collect();
-    for manager in managers {
-        group.kill(&manager);
-        fs::remove_dir_all(group.world.path(&manager)).unwrap();
+    // At least this certificate is not in the backup.
+    group.world.run(&["cert", "rotate", "web-1"]).ok();
+    let lost_at = system_clock()();
+    events.during(Kind::ManagerChanges, &id, || {
+        let managers: Vec<String> = group.places.iter().map(|place| place.id.clone()).collect();
+        for manager in managers {
+            group.kill(&manager);
+            fs::remove_dir_all(group.world.path(&manager)).unwrap();
+        }
+        group.places.truncate(1);
+        let listen = ["--listen", &group.places[0].address];
+        group.world.run(&[&["cluster", "restore", "backup"][..], &with_passphrase, &listen].concat()).ok();
+        group.start(&id);
+    });
+    let running: Vec<&str> = sleepers.running().chain(["web-1", "web-2"]).collect();
+    let are_known = || {
+        let connected = group.world.run(&["node", "list", "--connected"]).stdout;
+        running.iter().all(|id| connected.contains(id))
+    };
+    until("all nodes have found the restored manager", are_known, || group.logs());
+    group.world.run(&["approve", "--restored", "--yes"]).ok();
+    for id in running {
+        events.since(lost_at, Kind::IsUnknown, id);
     }
-    signal(Signal::CONT);
-    group.places.truncate(1);
-    let listen = ["--listen", &group.places[0].address];
-    group.world.run(&[&["cluster", "restore", "backup"][..], &with_passphrase, &listen].concat()).ok();
-    group.start(&id);
-    group.join("after-1");
-    group.join("after-2");
-    group.voters(3);
+    join(group, events, "after-1");
+    join(group, events, "after-2");
 }

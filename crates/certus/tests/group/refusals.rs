@@ -1,124 +1,157 @@
-//! Every refusal in the logs and audit trails of a cluster, and why it belongs to a life with these events.
+//! Every refusal in the logs and audit trails of a cluster must belong to an event that the test caused: to its node,
+//! and to its time.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::RangeInclusive;
+use std::sync::Mutex;
 
+use certus_node::system_clock;
 use certus_pki::{Lifetime, UnixTime};
 use serde_json::Value;
 
 use crate::stage::Group;
 
-/// The codes of refused peers, tokens and calls, and of nodes that were removed or sent other roots.
-const REFUSALS: [&str; 5] = ["CT-11", "CT-21", "CT-22", "CT-3109", "CT-3110"];
+/// The codes of refused peers, tokens and calls, of cut connections, and of nodes that were removed or sent other roots.
+const REFUSALS: [&str; 7] =
+    ["CT-11", "CT-21", "CT-22", "CT-3109", "CT-3110", "CT-4126", "cut a live connection"];
+/// Others notice an event, and log it, within this time.
+const NOTICED_WITHIN: Lifetime = Lifetime::from_secs(2);
+/// A manager counts repeated refusals, and logs their number after a minute.
+const COUNTED: (&str, Lifetime) = ("more clients were rejected", Lifetime::from_secs(70));
 
-/// Refusals with one of these codes and this text are expected.
-struct Explained {
-    codes: &'static [&'static str],
-    text: &'static str,
-    /// Only after issuers were distrusted, until the nodes have renewed.
-    after_distrust: bool,
-    because: &'static str,
+/// What happens to a node, and may cause refusals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Kind {
+    /// A worker starts with an expired certificate, until it is back.
+    WakesExpired,
+    /// Its process ends, perhaps in the middle of a handshake.
+    Ends,
+    /// A manager starts, stops, joins or leaves, and sends its callers to another one.
+    ManagerChanges,
+    /// A restored cluster does not know its certificate, until an operator approves it.
+    IsUnknown,
 }
 
-const fn always(codes: &'static [&'static str], text: &'static str, because: &'static str) -> Explained {
-    Explained { codes, text, after_distrust: false, because }
+/// Who reports a refusal.
+#[derive(Clone, Copy)]
+enum Reporter {
+    /// The node of the event, or anybody who names it.
+    AboutNode,
+    /// The other end of a failed handshake, which knows only an address.
+    Handshake,
+    /// Whoever called a manager, or a manager without a leader.
+    Anybody,
 }
 
-const EXPLAINED: [Explained; 13] = [
-    always(&["CT-1102"], "must renew first", "a worker was off until its certificate had expired"),
-    always(&["CT-1102"], "a TLS handshake failed", "a worker was off for too long, and waits for approval"),
-    always(&["CT-1102"], "more clients were rejected", "the same, counted without a line each"),
-    always(&["CT-1114"], "expired", "the same, as the worker sees it"),
-    always(&["CT-1105", "CT-2201", "CT-2202"], "manager/", "a manager joined or was replaced a moment ago"),
-    always(
-        &["CT-1105"],
-        "revoked (cessation-of-operation)",
-        "a manager that leaves calls the others until it ends",
-    ),
-    always(
-        &["CT-2213"],
-        "Cluster/RevocationLists",
-        "during the upgrade, older managers have no revocation lists",
-    ),
-    always(&["CT-1115", "CT-1116"], "", "a process ended in the middle of a handshake"),
-    always(&["CT-2212"], "", "a manager that starts or ends sends its callers to another one"),
-    always(&["CT-2208"], "issuer", "a root signed an issuer, and was replaced before that was on record"),
-    always(
-        &["CT-4126"],
-        "root_rotation_finished",
-        "two managers led one after the other, and both finished it",
-    ),
-    Explained {
-        codes: &["CT-3105"],
-        text: "which is no longer trusted",
-        after_distrust: true,
-        because: "a node cuts the connections that it opened with a certificate of a distrusted issuer",
-    },
-    Explained {
-        codes: &["CT-1105", "CT-1106", "CT-1114", "CT-2201", "CT-2202", "CT-2203", "CT-2204"],
-        text: "",
-        after_distrust: true,
-        because: "the issuers of lost or removed managers are distrusted, and nodes renew",
-    },
-];
-
-/// The seconds in which nodes learn that the issuers of a removed manager are distrusted. They then cut the connections
-/// that were opened with its certificates.
-pub(crate) fn times_of_distrust(group: &Group) -> Vec<Range<UnixTime>> {
-    let said = group.world.everything_said();
-    let lines = said.lines().filter(|line| line.contains("the issuers of a removed manager are distrusted"));
-    let times = lines.map(|line| line.rsplit_once("at=").unwrap().1.parse::<UnixTime>().unwrap());
-    times.map(|at| at..at.plus(Lifetime::from_secs(5))).collect()
+impl Kind {
+    /// The refusals that belong to the event.
+    fn refusals(self) -> &'static [(&'static str, Reporter)] {
+        use Reporter::{AboutNode, Anybody, Handshake};
+        match self {
+            Kind::WakesExpired => &[
+                ("CT-1102", AboutNode),
+                ("CT-1114", AboutNode),
+                ("CT-2204", AboutNode),
+                ("CT-1102", Handshake),
+            ],
+            Kind::Ends => &[("CT-1115", Handshake), ("CT-1116", Handshake)],
+            Kind::ManagerChanges => &[("CT-2212", Anybody), ("CT-1115", Handshake), ("CT-1116", Handshake)],
+            Kind::IsUnknown => &[("CT-2204", AboutNode)],
+        }
+    }
 }
 
-/// Returns the refusals that nothing explains, and prints how often the others occurred. In the times of `distrust`,
-/// nodes still use certificates of issuers that were distrusted.
-pub(crate) fn unexplained<'a>(
-    group: &Group,
-    nodes: impl Iterator<Item = &'a str>,
-    distrust: &[Range<UnixTime>],
-) -> Vec<String> {
-    let mut refusals: Vec<String> = Vec::new();
-    // Each line of a log begins with its time.
-    let said = group.world.everything_said();
-    let of_daemons = said.lines().filter(|line| line.starts_with("20") && code(line).is_some());
-    refusals.extend(of_daemons.map(str::to_owned));
-    let audit = group.world.run(&["cluster", "audit", "--refused", "--all", "--json"]).ok().json();
-    refusals.extend(entries(&audit["entries"]));
-    for id in nodes {
-        let audit = group.world.run(&["node", "audit", "--data-dir", id, "--last", "100000", "--json"]).ok();
-        refusals.extend(entries(&audit.json()["events"]));
+struct Event {
+    kind: Kind,
+    node: String,
+    time: RangeInclusive<UnixTime>,
+}
+
+/// A refusal, and the node in whose log or audit trail it is.
+struct Refusal {
+    source: String,
+    at: UnixTime,
+    line: String,
+}
+
+impl Event {
+    fn explains(&self, Refusal { source, at, line }: &Refusal) -> bool {
+        let is_count = line.contains(COUNTED.0);
+        let end = self.time.end().plus(if is_count { COUNTED.1 } else { NOTICED_WITHIN });
+        let names_node = line.split(|c: char| !c.is_alphanumeric() && c != '-').any(|word| word == self.node);
+        let matches = |(code, reporter): &(&str, Reporter)| {
+            line.contains(code)
+                && match reporter {
+                    _ if is_count => true,
+                    Reporter::AboutNode => *source == self.node || names_node,
+                    Reporter::Handshake => line.contains("TLS handshake"),
+                    Reporter::Anybody => true,
+                }
+        };
+        (*self.time.start()..=end).contains(at) && self.kind.refusals().iter().any(matches)
+    }
+}
+
+/// The events of a test.
+#[derive(Default)]
+pub(crate) struct Events(Mutex<Vec<Event>>);
+
+impl Events {
+    /// Records an event of `node` that lasts as long as `cause` runs.
+    pub(crate) fn during<T>(&self, kind: Kind, node: &str, cause: impl FnOnce() -> T) -> T {
+        let begin = system_clock()();
+        let result = cause();
+        self.since(begin, kind, node);
+        result
     }
 
-    let distrust: Vec<_> =
-        distrust.iter().map(|time| [time.start, time.end].map(|at| at.to_string())).collect();
-    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    refusals.retain(|line| {
-        let after_distrust =
-            distrust.iter().any(|[from, to]| (seconds(from)..=seconds(to)).contains(&seconds(line)));
-        let explained = EXPLAINED.iter().find(|one| {
-            let has_code = one.codes.iter().any(|code| line.contains(code));
-            has_code && line.contains(one.text) && (after_distrust || !one.after_distrust)
+    /// Records an event of `node` that began at `begin`, and ends now.
+    pub(crate) fn since(&self, begin: UnixTime, kind: Kind, node: &str) {
+        self.0.lock().unwrap().push(Event { kind, node: node.to_owned(), time: begin..=system_clock()() });
+    }
+
+    /// Returns the refusals that no event explains, and prints how many each kind of event caused. `workers` have
+    /// audit trails.
+    pub(crate) fn unexplained<'a>(
+        &self,
+        group: &Group,
+        workers: impl Iterator<Item = &'a str>,
+    ) -> Vec<String> {
+        let mut refusals = Vec::new();
+        for (source, log) in group.world.logs_by_data_dir() {
+            for line in log.lines().filter(|line| REFUSALS.iter().any(|code| line.contains(code))) {
+                // A line of a log begins with its time. A final error has none, and no event explains it.
+                let at = line.get(..19).and_then(|time| format!("{time}Z").parse().ok()).unwrap_or_default();
+                refusals.push(Refusal { source: source.clone(), at, line: line.to_owned() });
+            }
+        }
+        let audit = group.world.run(&["cluster", "audit", "--refused", "--all", "--json"]).ok().json();
+        refusals.extend(entries("the cluster", &audit["entries"]));
+        for id in workers {
+            let audit =
+                group.world.run(&["node", "audit", "--data-dir", id, "--last", "100000", "--json"]).ok();
+            refusals.extend(entries(id, &audit.json()["events"]));
+        }
+
+        let (events, mut counts) = (self.0.lock().unwrap(), BTreeMap::<Kind, usize>::new());
+        refusals.retain(|refusal| {
+            let event = events.iter().find(|event| event.explains(refusal));
+            event.inspect(|event| *counts.entry(event.kind).or_default() += 1).is_none()
         });
-        explained.inspect(|one| *counts.entry(one.because).or_default() += 1).is_none()
-    });
-    for (because, count) in counts {
-        println!("{count} refusals: {because}");
+        println!("refusals by event: {counts:?}");
+        if !refusals.is_empty() {
+            for Event { kind, node, time } in events.iter() {
+                println!("{} to {}: {node} {kind:?}", time.start(), time.end());
+            }
+        }
+        refusals.into_iter().map(|refusal| format!("{}: {}", refusal.source, refusal.line)).collect()
     }
-    refusals
 }
 
-/// The code of a refusal in this line, if there is one.
-fn code(line: &str) -> Option<&'static str> {
-    REFUSALS.into_iter().find(|code| line.contains(code))
-}
-
-/// The entries of an audit trail as lines that begin with their time.
-fn entries(audit: &Value) -> impl Iterator<Item = String> {
-    audit.as_array().unwrap().iter().map(|entry| format!("{} {entry}", entry["at"].as_str().unwrap()))
-}
-
-/// The time up to the second, which sorts like a number.
-fn seconds(time: &str) -> &str {
-    time.get(..19).unwrap_or(time)
+fn entries(source: &str, audit: &Value) -> impl Iterator<Item = Refusal> {
+    audit.as_array().unwrap().iter().map(move |entry| Refusal {
+        source: source.to_owned(),
+        at: entry["at"].as_str().unwrap().parse().unwrap(),
+        line: entry.to_string(),
+    })
 }

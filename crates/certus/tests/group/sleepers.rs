@@ -2,11 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use certus_node::{IdentityDir, system_clock};
 use certus_testkit::rng::SeededRng;
 use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::harness::{Daemon, until};
+use crate::refusals::{Events, Kind};
 use crate::stage::Group;
 
 const SLEEPERS: u64 = 5;
@@ -15,7 +17,8 @@ const ON: (u64, u64) = (20, 90);
 const OFF: (u64, u64) = (10, 240);
 
 /// The workers, each with a schedule that the seed determines.
-pub(crate) struct Sleepers {
+pub(crate) struct Sleepers<'a> {
+    events: &'a Events,
     /// A worker that was off for at most this long must come back without an operator.
     back_alone: Duration,
     all: Vec<Sleeper>,
@@ -31,8 +34,8 @@ struct Sleeper {
     due: Instant,
 }
 
-impl Sleepers {
-    pub(crate) fn join(group: &Group, seed: u64, back_alone: Duration) -> Sleepers {
+impl<'a> Sleepers<'a> {
+    pub(crate) fn join(group: &Group, events: &'a Events, seed: u64, back_alone: Duration) -> Sleepers<'a> {
         let now = Instant::now();
         let all = (1..=SLEEPERS).map(|number| {
             let id = format!("asleep-{number}");
@@ -40,7 +43,7 @@ impl Sleepers {
             let due = now + between(&mut rng, ON);
             Sleeper { node: Some(group.worker(&id)), id, rng, off_since: now, due }
         });
-        Sleepers { back_alone, all: all.collect() }
+        Sleepers { events, back_alone, all: all.collect() }
     }
 
     /// Switches those off or on whose time has come.
@@ -51,12 +54,12 @@ impl Sleepers {
                 Some(node) => {
                     // Some machines lose their power.
                     let signal = if sleeper.rng.once_in(3) { Signal::KILL } else { Signal::TERM };
-                    node.end_by(signal);
+                    self.events.during(Kind::Ends, &sleeper.id, || node.end_by(signal));
                     sleeper.off_since = Instant::now();
                     OFF
                 }
                 None => {
-                    sleeper.switch_on(group, self.back_alone);
+                    sleeper.switch_on(group, self.events, self.back_alone);
                     ON
                 }
             };
@@ -68,7 +71,7 @@ impl Sleepers {
     #[track_caller]
     pub(crate) fn all_on(&mut self, group: &Group) {
         for sleeper in self.all.iter_mut().filter(|sleeper| sleeper.node.is_none()) {
-            sleeper.switch_on(group, self.back_alone);
+            sleeper.switch_on(group, self.events, self.back_alone);
         }
     }
 
@@ -77,18 +80,20 @@ impl Sleepers {
         self.all.iter().map(|sleeper| &sleeper.id[..])
     }
 
-    /// Those that are on.
-    pub(crate) fn running(&self) -> impl Iterator<Item = &Daemon> {
-        self.all.iter().filter_map(|sleeper| sleeper.node.as_ref())
+    /// The ids of those that are on.
+    pub(crate) fn running(&self) -> impl Iterator<Item = &str> {
+        self.all.iter().filter(|sleeper| sleeper.node.is_some()).map(|sleeper| &sleeper.id[..])
     }
 }
 
 impl Sleeper {
     /// Starts it, and waits until it is connected. If it was off for too long, an operator approves it.
     #[track_caller]
-    fn switch_on(&mut self, group: &Group, back_alone: Duration) {
+    fn switch_on(&mut self, group: &Group, events: &Events, back_alone: Duration) {
         let (slept, id) = (self.off_since.elapsed(), &self.id[..]);
-        let addresses = group.addresses();
+        let (addresses, begin) = (group.addresses(), system_clock()());
+        let files = IdentityDir::at(group.world.path(&format!("{id}/certs/worker-{id}")));
+        let not_after = files.look().unwrap().unwrap().leaf.not_after;
         let node =
             group.world.daemon(&["--manager", &addresses, "worker", "start", "--id", id, "--data-dir", id]);
         let mut approved = false;
@@ -99,6 +104,9 @@ impl Sleeper {
             node.log().contains("watching the managers")
         };
         until(&format!("{id} is back after {} s", slept.as_secs()), is_back, || node.log());
+        if not_after < system_clock()() {
+            events.since(begin, Kind::WakesExpired, id);
+        }
         println!(
             "{id} was off for {} s{}",
             slept.as_secs(),

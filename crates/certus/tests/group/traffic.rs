@@ -1,15 +1,12 @@
 //! Traffic between two workers over every transport, for as long as a test lasts.
 
-use std::fmt;
 use std::net::TcpStream;
-use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use certus_node::system_clock;
-use certus_pki::UnixTime;
 
 use crate::harness::{DEADLINE, Daemon, answers, port, service, until};
 use crate::stage::Group;
@@ -20,7 +17,7 @@ const PACE: Duration = Duration::from_millis(100);
 
 /// `web-2` forwards to `web-1`, which forwards to a service.
 pub(crate) struct Traffic {
-    pub(crate) nodes: [Daemon; 2],
+    nodes: [Daemon; 2],
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -31,32 +28,8 @@ struct Shared {
     /// The exchanges over each transport.
     exchanges: [AtomicUsize; 4],
     phase: Mutex<String>,
-    interruptions: Mutex<Vec<Interruption>>,
-}
-
-/// A connection that ended, or that was not accepted.
-#[derive(Clone, Debug)]
-pub(crate) struct Interruption {
-    pub(crate) phase: String,
-    at: UnixTime,
-    transport: &'static str,
-    what: &'static str,
-}
-
-const ENDED: &str = "an open connection ended";
-
-impl Interruption {
-    /// Returns true if a connection that was open ended in this time. Over `h2` and `quic` a new one is a stream of
-    /// an open one, and ends with it.
-    pub(crate) fn is_end_within(&self, time: &Range<UnixTime>) -> bool {
-        (self.what == ENDED || matches!(self.transport, "h2" | "quic")) && time.contains(&self.at)
-    }
-}
-
-impl fmt::Display for Interruption {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}: {}", self.phase, self.transport, self.what)
-    }
+    /// Connections that ended, or were not accepted.
+    interruptions: Mutex<Vec<String>>,
 }
 
 impl Traffic {
@@ -103,7 +76,7 @@ impl Traffic {
     }
 
     /// Stops, and returns the number of exchanges and what interrupted them.
-    pub(crate) fn stop(mut self) -> (usize, Vec<Interruption>) {
+    pub(crate) fn stop(mut self) -> (usize, Vec<String>) {
         self.shared.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
             thread.join().unwrap();
@@ -126,14 +99,13 @@ impl Shared {
         let mut open = connect(entrance);
         while !self.stop.load(Ordering::Relaxed) {
             let phase = self.phase.lock().unwrap().clone();
-            let interrupted = |what| {
-                let (phase, at) = (phase.clone(), system_clock()());
-                let interruption = Interruption { phase, at, transport: TRANSPORTS[number], what };
+            let interrupted = |what: &str| {
+                let interruption = format!("{}, {phase}: {}: {what}", system_clock()(), TRANSPORTS[number]);
                 self.interruptions.lock().unwrap().push(interruption);
             };
             let continues = open.as_mut().is_some_and(answers);
             if !continues {
-                interrupted(ENDED);
+                interrupted("an open connection ended");
                 open = connect(entrance);
             }
             let accepted = connect(entrance).as_mut().is_some_and(answers);
