@@ -550,6 +550,11 @@ pub enum Reply {
     },
     /// The reply to a [`ServiceCommand`].
     Service(ServiceReply),
+    /// A [`LifeCycleCommand`] was carried out. [`preview`](crate::preview) tells its effects.
+    Done {
+        /// The revision after it.
+        revision: u64,
+    },
 }
 
 /// A recorded certificate, which may be sent (I4).

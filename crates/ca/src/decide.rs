@@ -8,6 +8,7 @@ mod adopt;
 mod change_set;
 mod feature;
 mod genesis;
+mod life_cycle;
 mod manager;
 mod policy;
 mod restore;
@@ -17,6 +18,7 @@ mod root;
 mod root_rotation;
 mod service;
 mod token;
+mod withdraw;
 
 use std::net::IpAddr;
 
@@ -24,7 +26,7 @@ use certus_pki::{Certificate, UnixTime};
 
 pub(crate) use change_set::ChangeSet;
 
-use crate::command::{Command, LifeCycleCommand, Reply, Target};
+use crate::command::{Command, Reply, Target};
 use crate::plan::{Abort, initialised_cluster, separate_refusal};
 use crate::record::Event;
 use crate::refusal::Refusal;
@@ -75,7 +77,7 @@ fn decide_from(
     command: &Command,
     from: Option<IpAddr>,
 ) -> Result<Decision, StoreError> {
-    match separate_refusal(carried_out(view, at, command, from))? {
+    match separate_refusal(carried_out(view, at, command, from, false))? {
         Ok((reply, writes)) => Ok(Decision { reply: Ok(reply), writes }),
         Err(refusal) => {
             let writes = refused(view, at, command, from, &refusal)?;
@@ -117,17 +119,19 @@ pub fn apply_from(
     Ok(decision.reply)
 }
 
-fn carried_out(
+pub(crate) fn carried_out(
     view: &dyn View,
     at: UnixTime,
     command: &Command,
     from: Option<IpAddr>,
+    is_preview: bool,
 ) -> Result<(Reply, Vec<Write>), Abort> {
     if let Command::Genesis(genesis) = command {
         return genesis::genesis(view, at, genesis);
     }
     let mut draft = ChangeSet::new(view, at, initialised_cluster(view)?)?;
     draft.from = from;
+    draft.is_preview = is_preview;
     let reply = match command {
         Command::Genesis(_) => return Err(Refusal::NotInitialised.into()),
         Command::CreateToken(create) => token::create(&mut draft, create)?,
@@ -164,14 +168,14 @@ fn carried_out(
         Command::SetGrant { node, grant, by } => policy::set_grant(&mut draft, node, *grant, by)?,
         Command::Restore { made_at, by } => restore::begin_next(&mut draft, Some(*made_at), by)?,
         Command::Recover { by } => restore::begin_next(&mut draft, None, by)?,
-        Command::LifeCycle(LifeCycleCommand::BeginGeneration(begin)) => restore::begin(&mut draft, begin)?,
+        Command::LifeCycle(command) => life_cycle::carry_out(&mut draft, command)?,
         Command::Resume { by } => resume::resume(&mut draft, by)?,
         Command::RevokeUnrecorded { cert, reason, by } => {
             restore::revoke_unrecorded(&mut draft, cert, *reason, by)?
         }
         Command::Service(command) => service::carry_out(&mut draft, command)?,
     };
-    Ok((reply, draft.finish()))
+    Ok((reply, draft.finish()?))
 }
 
 /// The audit record of a refused command.
@@ -225,9 +229,7 @@ fn refused(
         Command::SetGrant { node, grant, .. } => Event::GrantChanged { node: node.clone(), grant: *grant },
         Command::Restore { made_at, .. } => restore::refused(view, Some(*made_at))?,
         Command::Recover { .. } => restore::refused(view, None)?,
-        Command::LifeCycle(LifeCycleCommand::BeginGeneration(begin)) => {
-            restore::refused(view, begin.backup_made_at)?
-        }
+        Command::LifeCycle(command) => life_cycle::event(view, command)?,
         Command::Resume { .. } => {
             let from = crate::read::epoch(view)?;
             Event::Resumed { from, to: from }

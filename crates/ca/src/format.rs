@@ -13,7 +13,7 @@ mod services;
 
 use std::net::IpAddr;
 
-pub(crate) use codec::{Persist, Reader, Writer, persist_enum, persist_struct};
+pub(crate) use codec::{Persist, Reader, Writer, documents, persist_enum, persist_struct};
 
 use crate::command::{Command, Reply};
 use crate::record::{

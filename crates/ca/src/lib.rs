@@ -12,6 +12,7 @@
 mod command;
 mod decide;
 pub mod format;
+mod life_cycle;
 pub mod limits;
 mod list_plan;
 mod plan;
@@ -30,16 +31,25 @@ pub use command::{
     check_settings,
 };
 pub use decide::{Decision, Write, apply, apply_from, decide};
+pub use life_cycle::{
+    Acceptance, Effect, Effects, Notice, Outcome, Presence, RenewReason, Standing, Standings, Subject,
+    finish_waits_for, next_steps, preview, standing,
+};
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use plan::{ServiceDecision, open_service_account, plan_join, plan_renew, plan_service, plan_token};
 pub use read::{
-    CertFilter, CertOrder, Cursor, Deltas, Holder, ListingCa, NodeFilter, Page, RestoredCopy, active_issuers,
-    active_nodes, adopted_ca, adopted_cert, adopted_certs, after_audit_record, audit, audit_end, audit_hash,
-    before_last, bundle, cert, certs, certs_by_serial, certs_like, cluster, deltas_since, due, epoch,
-    features, find_adopted_certs, find_node, holder, is_forgotten, issuer, issuers, last_certs, latest_cert,
-    listing_cas, live_certs, manager, managers, newest_of_issuer, node, nodes, outdated_tokens, policy,
-    public_url, recovery_window, restored_copy, revision, revocation, root, root_rotation, roots,
-    roots_changed_since, signing_root, state_hash, token, tokens, tokens_before_revocation,
+    AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit, all_issuers,
+    compromise, grant_to_admit, holders, node_holder, open_tokens, permits, terms,
+};
+pub use read::{
+    CertFilter, CertOrder, Cursor, Deltas, ListingCa, NodeFilter, Page, RestoredCopy, Successor,
+    active_issuers, active_nodes, adopted_ca, adopted_cert, adopted_certs, after_audit_record, audit,
+    audit_end, audit_hash, before_last, bundle, cert, certs, certs_by_serial, certs_like, cluster,
+    deltas_since, due, epoch, features, find_adopted_certs, find_node, is_forgotten, issuer, issuers,
+    last_certs, latest_cert, listing_cas, live_certs, manager, managers, newest_of_issuer, node, nodes,
+    outdated_tokens, policy, public_url, recovery_window, restored_copy, revision, revocation, root,
+    root_rotation, roots, roots_changed_since, signing_root, state_hash, successor, token, tokens,
+    tokens_before_revocation,
 };
 pub use read::{
     ServiceCertFilter, find_service_certs, is_revoked_service_key, name_proof, service_account,
@@ -54,4 +64,5 @@ pub use record::{
     AdoptedCa, AdoptedCert, AuditRecord, CertRecord, ClusterState, DueNode, Event, IssueReason, IssuerRecord,
     ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
 };
+pub use record::{Compromise, LifeCycleEvent, LifeCycleState, Selection, Terms};
 pub use refusal::{Refusal, RenewalDenied, ServiceRefusal};

@@ -64,3 +64,16 @@ pub const CONTACT_BYTES_MAX: usize = 256;
 
 /// The longest reason of a failed proof of a name: some sentences.
 pub const PROOF_ERROR_BYTES_MAX: usize = 512;
+
+/// The most changes that watchers receive as one delta: at 80 bytes each, they fit into one message. After a command
+/// with more, watchers receive the whole bundle.
+pub const CHANGES_AT_ONCE: usize = 2 * CERTS_PER_NODE_MAX as usize;
+
+/// The most commands in one batch of [`next_steps`](crate::next_steps). Each is an entry in the log.
+pub const STEPS_AT_ONCE: usize = 200;
+
+/// A new leader forgets nobody for this long: nodes could not renew while no manager led.
+pub const FORGETS_AFTER_LEADING: Lifetime = Lifetime::from_hours(1);
+
+/// RFC 5280 3.3: a revoked certificate stays in the list until the one that is issued after its expiry.
+pub const LISTED_AFTER_EXPIRY: Lifetime = Lifetime::from_days(2);

@@ -4,7 +4,7 @@
 //! expired, so files get the long list. Windows keeps a fetched list until it expires, so URLs get the short one.
 
 use certus_pki::defaults::BACKDATE;
-use certus_pki::{Crl, CrlPlan, Lifetime, RevokedCert, Role, UnixTime};
+use certus_pki::{Crl, CrlPlan, Lifetime, RevokedCert, UnixTime};
 
 use crate::read::ListingCa;
 use crate::record::ClusterState;
@@ -28,7 +28,7 @@ pub struct ListPlans {
 /// Plans the lists of `ca` at `now`. `previous` is the number of its last long list.
 pub fn plan_lists(ca: &ListingCa, cluster: &ClusterState, previous: Option<u64>, now: UnixTime) -> ListPlans {
     let long_until = match ca.manager {
-        Some(_) => now.plus(cluster.settings.lifetime_of(Role::Client)).plus(SIGNED_EVERY).plus(SIGNED_EVERY),
+        Some(_) => now.plus(cluster.longest_lifetime()).plus(SIGNED_EVERY).plus(SIGNED_EVERY),
         // The root's key may go offline, or be replaced.
         None => ca.certificate.not_after.max(now),
     };
@@ -50,7 +50,7 @@ pub fn plan_lists(ca: &ListingCa, cluster: &ClusterState, previous: Option<u64>,
 /// outlive the certificates of the next day.
 pub fn list_is_due(ca: &ListingCa, cluster: &ClusterState, last: &Crl, now: UnixTime) -> bool {
     let is_old = last.this_update.plus(BACKDATE).plus(SIGNED_EVERY) <= now;
-    let needed = now.plus(cluster.settings.lifetime_of(Role::Client)).plus(SIGNED_EVERY);
+    let needed = now.plus(cluster.longest_lifetime()).plus(SIGNED_EVERY);
     let ends_early = ca.manager.is_some() && last.next_update.is_none_or(|end| end < needed);
     is_old || ends_early || unlisted(ca, last).next().is_some()
 }

@@ -11,14 +11,14 @@ use certus_pki::{CertId, Grant, LeafPlan, NodeId, PublicKey, Role, San, SpiffeId
 use crate::command::{IssueDecision, JoinRequest, RenewRequest};
 use crate::limits::CERTS_PER_NODE_MAX;
 use crate::read;
-use crate::record::{CertRecord, ClusterState, NodeRecord, NodeState, TokenRecord};
+use crate::record::{CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord};
 use crate::refusal::{Refusal, RenewalDenied, ServiceRefusal};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, get_required, key};
 
-pub(crate) use grants::check_not_last;
 pub use grants::plan_token;
-pub(crate) use service::{PlannedService, charge, open_account, service};
+pub(crate) use grants::{check_not_last, require_grant};
+pub(crate) use service::{PlannedService, charge, existing_account, open_account, service};
 pub use service::{ServiceDecision, open_service_account, plan_service};
 
 /// Plans the certificate of a joining node at `at`.
@@ -26,8 +26,8 @@ pub use service::{ServiceDecision, open_service_account, plan_service};
 /// The token determines role, names and grant, and the id if it names one. If the same token and key were
 /// used before, the reply is the certificate issued then, as long as it is valid, even if the token has
 /// expired or has no uses left. A revoked key is refused with every token, and a token for a node that was
-/// revoked after its creation does not admit that node again (I10). Nor does a token replace an operator who
-/// may do more than its creator by now.
+/// revoked after its creation does not admit that node again (I10). Nor does a token give more than its
+/// creator may give by now.
 pub fn plan_join(
     view: &dyn View,
     at: UnixTime,
@@ -37,8 +37,8 @@ pub fn plan_join(
         // What is checked here is not checked when the entry is applied: what an older version has admitted
         // stays admitted (I2).
         let token = token_with_secret(view, request)?;
-        if let Some(at) = read::outdated_since(view, &cluster.name, &token)?
-            && token.revoked_at.is_none()
+        if token.revoked_at.is_none()
+            && let Some(at) = read::AnyToken::Node(token.clone()).withdrawn_since(view)?
         {
             return Err(Refusal::TokenRevoked { token: token.token, at }.into());
         }
@@ -64,7 +64,8 @@ pub fn plan_join(
 /// key renew, one of them is therefore refused at its next renewal and is noticed.
 ///
 /// The certificate may have expired within [`read::recovery_window`]: a node that was off for long must be able to
-/// return. Managers authenticate it by its recorded key ([`crate::last_certs`]).
+/// return. Managers authenticate it by its recorded key ([`crate::last_certs`]). The previous certificate renews
+/// no more once it has expired, so that an old copy cannot put the real node out.
 ///
 /// The key must be new. With the key of the newest certificate, the reply is that certificate.
 pub fn plan_renew(
@@ -72,7 +73,13 @@ pub fn plan_renew(
     at: UnixTime,
     request: &RenewRequest,
 ) -> Result<Result<IssueDecision, Refusal>, StoreError> {
-    let planned = initialised_cluster(view).and_then(|cluster| renew(view, &cluster, at, at, request));
+    let planned = initialised_cluster(view).and_then(|cluster| {
+        let renewal = renew(view, &cluster, at, at, request)?;
+        if let Renewal::New(new) = &renewal {
+            check_expired_is_newest(view, &new.node, &request.from, at)?;
+        }
+        Ok(renewal)
+    });
     separate_refusal(planned.map(|renewal| match renewal {
         Renewal::New(renewal) => IssueDecision::New(renewal.plan),
         Renewal::Existing(record) => IssueDecision::Existing { der: record.der },
@@ -89,6 +96,8 @@ pub(crate) enum Join {
 pub(crate) struct NewJoin {
     pub(crate) plan: LeafPlan,
     pub(crate) token: TokenRecord,
+    /// The token whose terms apply.
+    pub(crate) origin: TokenId,
     pub(crate) grant: Grant,
     /// The node that it replaces.
     pub(crate) replaces: Option<NodeRecord>,
@@ -125,14 +134,16 @@ pub(crate) fn join(
     }
     check_token(&token, at, request.role, &request.id)?;
     let holder = read::node(view, &node)?;
-    if let Some(holder) = &holder {
+    let is_free = holder.is_none() || (cluster.life_cycle.is_some() && read::is_forgotten(view, &node)?);
+    if let Some(holder) = holder.as_ref().filter(|_| !is_free) {
         check_replacement(view, holder, &token, &request.public_key)?;
     }
     check_key_not_revoked(view, &node, &request.public_key)?;
     let grant = if request.role == Role::Client { token.grant } else { Grant::None };
-    let sans: Vec<San> = token.sans.clone();
-    let plan = cluster.settings.plan(node, request.public_key.clone(), sans, planned_at);
-    Ok(Join::New(Box::new(NewJoin { plan, token, grant, replaces: holder })))
+    let origin = read::origin(view, &token.token)?;
+    let (terms, sans) = terms_and_names(view, Some(origin), &token.sans)?;
+    let plan = cluster.plan(node, request.public_key.clone(), sans, &terms, planned_at);
+    Ok(Join::New(Box::new(NewJoin { plan, token, origin, grant, replaces: holder })))
 }
 
 /// Decides on a renewal at `at`; its certificate is planned for `planned_at`.
@@ -148,6 +159,13 @@ pub(crate) fn renew(
     let node = read::node(view, &request.node)?.ok_or_else(unknown)?;
     let deny = |why| Refusal::RenewalRefused { node: request.node.clone(), why };
     if let NodeState::Revoked { at, reason } = node.state {
+        // Nobody has withdrawn anything from a forgotten worker: it may ask for approval.
+        if cluster.life_cycle.is_some()
+            && read::is_forgotten(view, &node.identity)?
+            && let Some(newest) = read::cert(view, &node.newest)?.filter(|newest| newest.revoked.is_none())
+        {
+            return Err(deny(RenewalDenied::CertExpired { not_after: newest.not_after }).into());
+        }
         return Err(deny(RenewalDenied::NodeRevoked { at, reason }).into());
     }
     let from = read::cert(view, &request.from)?.ok_or_else(|| deny(RenewalDenied::NotOnRecord))?;
@@ -173,20 +191,58 @@ pub(crate) fn renew(
         return Err(deny(RenewalDenied::KeyReused).into());
     }
     check_key_not_revoked(view, &request.node, &request.public_key)?;
+    if cluster.life_cycle.is_some() {
+        check_expired_is_newest(view, &node, &request.from, at)?;
+    }
     if node.window_count >= CERTS_PER_NODE_MAX && !window_is_over(&node, cluster, at) {
-        let lifetime = cluster.settings.lifetime_of(node.identity.role);
+        let lifetime = cluster.lifetime_of(node.identity.role);
         let allowed = format!("at most {CERTS_PER_NODE_MAX} in {lifetime}");
         let actual = format!("already {}", node.window_count);
         return Err(Refusal::out_of_bounds("number of certificates for one node", allowed, actual).into());
     }
-    let (identity, sans) = (node.identity.clone(), node.sans.clone());
-    let plan = cluster.settings.plan(identity, request.public_key.clone(), sans, planned_at);
+    let (terms, sans) = terms_and_names(view, node.admitted_by, &node.sans)?;
+    let plan = cluster.plan(node.identity.clone(), request.public_key.clone(), sans, &terms, planned_at);
     Ok(Renewal::New(Box::new(NewRenewal { plan, node })))
+}
+
+/// The terms of `token`, and its names if they can have been changed. Otherwise the names are `known`.
+fn terms_and_names(
+    view: &dyn View,
+    token: Option<TokenId>,
+    known: &[San],
+) -> Result<(Terms, Vec<San>), StoreError> {
+    if let Some(id) = token
+        && let Some(terms) = read::terms(view, &id)?
+        && let Some(token) = read::token(view, &id)?
+    {
+        return Ok((terms, token.sans));
+    }
+    Ok((Terms::default(), known.to_vec()))
+}
+
+/// Refuses a worker's expired certificate if a newer one was issued since, which is still valid. Managers are exempt:
+/// nobody could approve them if all of them had lost an answer.
+fn check_expired_is_newest(
+    view: &dyn View,
+    node: &NodeRecord,
+    from: &CertId,
+    at: UnixTime,
+) -> Result<(), Abort> {
+    if *from == node.newest || node.identity.role != Role::Worker {
+        return Ok(());
+    }
+    let from: CertRecord = get_required(view, Table::Certs, &key::cert(from))?;
+    let newest: CertRecord = get_required(view, Table::Certs, &key::cert(&node.newest))?;
+    if from.not_after < at && newest.is_live(at) {
+        let why = RenewalDenied::OutdatedCert { newest_at: newest.issued_at };
+        return Err(Refusal::RenewalRefused { node: node.identity.clone(), why }.into());
+    }
+    Ok(())
 }
 
 /// Returns true if a new period begins at `at` for the node's number of certificates.
 pub(crate) fn window_is_over(node: &NodeRecord, cluster: &ClusterState, at: UnixTime) -> bool {
-    at >= node.window_from.plus(cluster.settings.lifetime_of(node.identity.role))
+    at >= node.window_from.plus(cluster.lifetime_of(node.identity.role))
 }
 
 /// Reads the cluster; refuses if it is not initialised.

@@ -3,19 +3,28 @@
 //! Every function reads from one consistent [`View`].
 
 mod adopted;
+mod credential;
 mod crl;
 mod holder;
+mod issuers;
 mod list;
+mod population;
 mod service;
 
 pub use adopted::{adopted_ca, adopted_cert, adopted_certs, find_adopted_certs};
+pub use credential::{AnyToken, Credential, Permit, grant_to_admit, open_tokens, permits, terms};
+pub(crate) use credential::{grant_of, origin, suspended_since};
+pub(crate) use crl::former_roots;
 pub use crl::{ListingCa, active_issuers, listing_cas, revocation};
-pub use holder::{Holder, holder};
+pub use holder::{Successor, successor};
+pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers};
 pub use list::{
     CertFilter, CertOrder, Cursor, NodeFilter, Page, active_nodes, after_audit_record, audit, audit_end,
     audit_hash, before_last, certs, certs_by_serial, certs_like, due, find_node, newest_of_issuer, nodes,
     tokens,
 };
+pub use population::{Holder, HolderKind, holders, node_holder};
+pub(crate) use population::{accounts, active_of_role, joining_managers, live_service_certs};
 
 pub use service::{
     ServiceCertFilter, find_service_certs, is_revoked_service_key, name_proof, service_account,
@@ -26,20 +35,21 @@ pub use service::{
 use std::ops::Bound;
 
 use certus_pki::{
-    Bundle, CertId, Change, ClusterName, Delta, Epoch, Feature, IssuerRef, Lifetime, PublicUrl, Revocation,
-    Role, Root, Sha256, SpiffeId, TokenId, TrustedRoots, UnixTime,
+    Bundle, CertId, Change, Delta, Epoch, Feature, IssuerRef, Lifetime, PublicUrl, Revocation, Role, Root,
+    Sha256, SpiffeId, TokenId, TrustedRoots, UnixTime,
 };
 
 use crate::format::Document;
 use crate::limits::CHUNK;
 use crate::record::{
-    CertRecord, ClusterState, IssuerRecord, ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls,
-    RootRecord, RootRotation, TokenRecord,
+    CertRecord, ClusterState, Compromise, IssuerRecord, ManagerRecord, NodeRecord, NodeState, Policy,
+    PublicUrls, RootRecord, RootRotation, TokenRecord,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
-    ClusterConstants, Counters, FeaturesInUse, META_CONSTANTS, META_COUNTERS, META_FEATURES, META_POLICY,
-    META_PUBLIC_URLS, META_RESUMED, META_ROOT_ROTATION, decode, get, get_required, key, walk,
+    ClusterConstants, Counters, FeaturesInUse, META_CONSTANTS, META_COUNTERS, META_FEATURES, META_LIFE_CYCLE,
+    META_POLICY, META_PUBLIC_URLS, META_RESUMED, META_REVOCATION, META_ROOT_ROTATION, decode, get,
+    get_required, key, walk, walk_meta,
 };
 
 /// The cluster; `None` before it is initialised.
@@ -55,6 +65,7 @@ pub fn cluster(view: &dyn View) -> Result<Option<ClusterState>, StoreError> {
         founded_at: constants.founded_at,
         epoch: counters.epoch,
         last_at: counters.last_at,
+        life_cycle: get(view, Table::Meta, META_LIFE_CYCLE)?,
     }))
 }
 
@@ -114,18 +125,37 @@ pub fn bundle(view: &dyn View) -> Result<Option<Bundle>, StoreError> {
         |issuer: IssuerRecord| IssuerRef { key_hash: issuer.key_hash, not_after: issuer.not_after };
     let distrusted = inactive.into_iter().filter(|issuer| issuer.not_after >= cluster.last_at).map(reference);
     let active = active.into_iter().map(reference);
-    let mut revoked = Vec::new();
-    walk(view, Table::Revoked, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
-        let revocation = decode::<Revocation>(Table::Revoked, &value)?;
-        revoked.extend((revocation.not_after >= cluster.last_at).then_some(revocation));
-        Ok(true)
-    })?;
+    let revoked = revocations_from(view, &cluster, cluster.last_at)?;
     let bundle = Bundle::new(cluster.name, cluster.epoch, trusted.roots, active, revoked);
     let bundle = bundle.with_intermediates(trusted.intermediates).with_distrusted(distrusted);
     Ok(Some(match adopted_ca(view)? {
         Some(adopted) => bundle.with_adopted(vec![Root::from_der(&adopted.root_der).map_err(broken_root)?]),
         None => bundle,
     }))
+}
+
+/// The revocations of certificates that expire at `from` or later.
+pub(crate) fn revocations_from(
+    view: &dyn View,
+    cluster: &ClusterState,
+    from: UnixTime,
+) -> Result<Vec<Revocation>, StoreError> {
+    let mut revoked = Vec::new();
+    let add = |(_, value): crate::store::Row| {
+        let revocation = decode::<Revocation>(Table::Revoked, &value)?;
+        revoked.extend((revocation.not_after >= from).then_some(revocation));
+        Ok(true)
+    };
+    match cluster.life_cycle {
+        Some(_) => walk_meta(view, META_REVOCATION, &key::time(from), add)?,
+        None => walk(view, Table::Revoked, Bound::Unbounded, Bound::Unbounded, CHUNK, add)?,
+    }
+    Ok(revoked)
+}
+
+/// The response to the compromise of the manager `node`, unless it was admitted again since.
+pub fn compromise(view: &dyn View, node: &SpiffeId) -> Result<Option<Compromise>, StoreError> {
+    get(view, Table::Meta, &key::compromise(node))
 }
 
 /// The roots that nodes trust.
@@ -259,54 +289,36 @@ pub fn token(view: &dyn View, id: &TokenId) -> Result<Option<TokenRecord>, Store
     get(view, Table::Tokens, &key::token(id))
 }
 
-/// The valid tokens for `node` that were created before it was revoked. They must not admit it again and have
-/// to be revoked ([`Command::RevokeToken`](crate::Command::RevokeToken)). Empty if the node is active.
+/// The open tokens for `node` that were created before it was revoked. Empty if the node is active.
 ///
-/// Revoking the node does not revoke them, because managers of all versions must make the same decision (I2).
+/// They must not admit it again. Without the feature `life-cycle`, its revocation leaves them open, and each needs a
+/// [`Command::RevokeToken`](crate::Command::RevokeToken).
 pub fn tokens_before_revocation(
     view: &dyn View,
     node: &NodeRecord,
     now: UnixTime,
 ) -> Result<Vec<TokenId>, StoreError> {
     let NodeState::Revoked { at: revoked_at, .. } = node.state else { return Ok(Vec::new()) };
-    let mut before = Vec::new();
-    walk(view, Table::Tokens, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
-        let token: TokenRecord = decode(Table::Tokens, &value)?;
-        let is_before = token.created_at <= revoked_at && token.is_live(now);
-        before.extend((is_before && token.names(&node.identity)).then_some(token.token));
-        Ok(true)
-    })?;
-    Ok(before)
-}
-
-/// All tokens that [`plan_join`](crate::plan_join) refuses because their node was revoked after they were
-/// created.
-pub fn outdated_tokens(view: &dyn View, now: UnixTime) -> Result<Vec<TokenId>, StoreError> {
-    let Some(cluster) = cluster(view)? else { return Ok(Vec::new()) };
-    let mut outdated = Vec::new();
-    walk(view, Table::Tokens, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
-        let token: TokenRecord = decode(Table::Tokens, &value)?;
-        if token.is_live(now) && outdated_since(view, &cluster.name, &token)?.is_some() {
-            outdated.push(token.token);
+    let before = |token| match token {
+        AnyToken::Node(token) if token.created_at <= revoked_at && token.names(&node.identity) => {
+            Some(token.token)
         }
-        Ok(true)
-    })?;
-    Ok(outdated)
+        _ => None,
+    };
+    Ok(open_tokens(view, now)?.into_iter().filter_map(before).collect())
 }
 
-/// When the node that `token` names was revoked, if that was after the token was created. Within the same
-/// second the order is unknown, and the token may be meant to admit the node again.
-pub(crate) fn outdated_since(
-    view: &dyn View,
-    cluster: &ClusterName,
-    token: &TokenRecord,
-) -> Result<Option<UnixTime>, StoreError> {
-    let Some(id) = token.id.clone() else { return Ok(None) };
-    let named = SpiffeId { cluster: cluster.clone(), role: token.role, id };
-    Ok(node(view, &named)?.and_then(|node| match node.state {
-        NodeState::Revoked { at, .. } if token.created_at < at => Some(at),
-        _ => None,
-    }))
+/// The open tokens for nodes that [`plan_join`](crate::plan_join) refuses because their reason is gone.
+pub fn outdated_tokens(view: &dyn View, now: UnixTime) -> Result<Vec<TokenId>, StoreError> {
+    let mut outdated = Vec::new();
+    for token in open_tokens(view, now)? {
+        if let Credential::Token(id) = token.credential()
+            && token.withdrawn_since(view)?.is_some()
+        {
+            outdated.push(id);
+        }
+    }
+    Ok(outdated)
 }
 
 /// The issuer with this key.
@@ -371,14 +383,13 @@ pub fn state_hash(view: &dyn View) -> Result<Sha256, StoreError> {
     Ok(hash)
 }
 
-/// The node's certificates that are neither revoked nor expired at `at`, oldest first. `lifetime` is the
-/// longest lifetime of any of them.
-pub fn live_certs(
-    view: &dyn View,
-    identity: &SpiffeId,
-    lifetime: certus_pki::Lifetime,
-    at: UnixTime,
-) -> Result<Vec<CertRecord>, StoreError> {
+/// The node's certificates that are neither revoked nor expired at `at`, oldest first.
+pub fn live_certs(view: &dyn View, identity: &SpiffeId, at: UnixTime) -> Result<Vec<CertRecord>, StoreError> {
+    let Some(cluster) = cluster(view)? else { return Ok(Vec::new()) };
+    let lifetime = match cluster.life_cycle {
+        Some(_) => cluster.longest_lifetime(),
+        None => cluster.lifetime_of(identity.role),
+    };
     let since = at.minus(lifetime).minus(crate::limits::PLAN_TOLERANCE);
     let from = key::by_node_from(identity, since);
     let to = key::after_prefix(&key::by_node_prefix(identity));

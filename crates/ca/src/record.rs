@@ -9,8 +9,11 @@ use certus_pki::{
 
 use crate::command::Settings;
 
+mod life_cycle;
 mod service;
 
+pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since};
+pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, Selection, Terms};
 pub use service::{
     AccountId, AccountIdError, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent,
     ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
@@ -31,6 +34,8 @@ pub struct ClusterState {
     pub epoch: Epoch,
     /// The time of the last change. Later commands never get an earlier time.
     pub last_at: UnixTime,
+    /// `None` until the cluster uses the feature `life-cycle`.
+    pub life_cycle: Option<LifeCycleState>,
 }
 
 /// Where the cluster publishes what other programs need to check its certificates.
@@ -539,4 +544,6 @@ pub enum Event {
     },
     /// A change concerning services.
     Service(ServiceEvent),
+    /// An event that needs the feature `life-cycle`.
+    LifeCycle(LifeCycleEvent),
 }

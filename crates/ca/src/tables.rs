@@ -66,6 +66,19 @@ pub(crate) const META_SERVICE_EXPIRY: &[u8] = b"service expiry/";
 /// Followed by the key of an issuer for services.
 pub(crate) const META_SERVICE_ISSUER: &[u8] = b"service issuer/";
 
+/// Exists once the cluster uses the feature `life-cycle`, like all rows below.
+pub(crate) const META_LIFE_CYCLE: &[u8] = b"life cycle";
+/// Followed by the end and the id of a token of either kind that is neither used up nor closed.
+pub(crate) const META_OPEN_TOKEN: &[u8] = b"open token/";
+/// Followed by the end of a revoked certificate, its issuer and its serial.
+pub(crate) const META_REVOCATION: &[u8] = b"revocation/";
+/// Followed by the end of a revoked pod's last certificate, and the pod.
+pub(crate) const META_REVOKED_POD: &[u8] = b"revoked pod/";
+/// Followed by the key of a root that was replaced or undone by plan.
+pub(crate) const META_FORMER_ROOT: &[u8] = b"former root/";
+/// Followed by the id of a suspended ACME account.
+pub(crate) const META_SUSPENDED: &[u8] = b"suspended/";
+
 /// Reads and decodes the value of `key`.
 pub(crate) fn get<T: Document>(view: &dyn View, table: Table, key: &[u8]) -> Result<Option<T>, StoreError> {
     view.get(table, key)?.map(|bytes| decode(table, &bytes)).transpose()
@@ -106,6 +119,18 @@ pub(crate) fn walk(
             return Ok(());
         }
     }
+}
+
+/// Calls `each` for the rows of [`Table::Meta`] whose keys begin with `prefix` and are not before `from`, until it
+/// returns false.
+pub(crate) fn walk_meta(
+    view: &dyn View,
+    prefix: &[u8],
+    from: &[u8],
+    each: impl FnMut(Row) -> Result<bool, StoreError>,
+) -> Result<(), StoreError> {
+    let (from, to) = ([prefix, from].concat(), key::after_prefix(prefix));
+    walk(view, Table::Meta, Bound::Included(&from), Bound::Excluded(&to), crate::limits::CHUNK, each)
 }
 
 /// The encoding of keys.
@@ -218,6 +243,51 @@ pub(crate) mod key {
 
     fn account_bytes(account: &AccountId) -> Vec<u8> {
         [&account.token.as_bytes()[..], &account.number.to_be_bytes()].concat()
+    }
+
+    pub(crate) fn open_token(expires_at: UnixTime, token: &TokenId) -> Vec<u8> {
+        [META_OPEN_TOKEN, &time(expires_at), token.as_bytes()].concat()
+    }
+
+    pub(crate) fn revocation(not_after: UnixTime, id: &CertId) -> Vec<u8> {
+        [META_REVOCATION, &by_expiry(not_after, id)].concat()
+    }
+
+    pub(crate) fn revoked_pod(not_after: UnixTime, id: &SpiffeId) -> Vec<u8> {
+        [META_REVOKED_POD, &due(not_after, id)].concat()
+    }
+
+    pub(crate) fn former_root(key_hash: &Sha256) -> Vec<u8> {
+        [META_FORMER_ROOT, key_hash.as_bytes()].concat()
+    }
+
+    pub(crate) fn suspended(account: &AccountId) -> Vec<u8> {
+        [META_SUSPENDED, &account_bytes(account)].concat()
+    }
+
+    pub(crate) fn terms(token: &TokenId) -> Vec<u8> {
+        [&b"terms/"[..], token.as_bytes()].concat()
+    }
+
+    pub(crate) fn origin(token: &TokenId) -> Vec<u8> {
+        [&b"origin/"[..], token.as_bytes()].concat()
+    }
+
+    pub(crate) fn issuer_end(key_hash: &Sha256) -> Vec<u8> {
+        [&b"issuer end/"[..], key_hash.as_bytes()].concat()
+    }
+
+    /// The common prefix of an issuer's certificates. The serial follows.
+    pub(crate) fn issuer_certs(key_hash: &Sha256) -> Vec<u8> {
+        [&b"issuer cert/"[..], key_hash.as_bytes(), b"/"].concat()
+    }
+
+    pub(crate) fn chain_root(id: &CertId) -> Vec<u8> {
+        [&b"chain root/"[..], &cert(id)].concat()
+    }
+
+    pub(crate) fn compromise(id: &SpiffeId) -> Vec<u8> {
+        [&b"compromise/"[..], &node(id)].concat()
     }
 
     pub(crate) fn resumed(revision: u64) -> Vec<u8> {

@@ -1,12 +1,111 @@
 //! Commands of the feature [`LifeCycle`](Feature::LifeCycle).
 
-use certus_pki::{Feature, SpiffeId, UnixTime};
+use certus_pki::{CertId, Feature, KeyType, Lifetime, Reason, San, Sha256, SpiffeId, TokenId, UnixTime};
+
+use super::{Command, CreateToken, Settings};
+use crate::record::{AccountId, Selection, Terms};
 
 /// An event in the life of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LifeCycleCommand {
     /// Begins a new generation, in which the requesting manager is the only one.
     BeginGeneration(BeginGeneration),
+    /// Ends the trust in a retiring issuer whose certificates have all expired.
+    RetireIssuer {
+        /// Its key.
+        issuer: Sha256,
+        /// The leader.
+        by: SpiffeId,
+    },
+    /// Distrusts an issuer in a manager's name whose key that manager does not have: a compromised one has added it.
+    DisownIssuer {
+        /// Its key.
+        issuer: Sha256,
+        /// The manager.
+        by: SpiffeId,
+    },
+    /// Reports a removed manager as compromised. Distrusts its issuers, and withdraws what it may have created.
+    ReportCompromise {
+        /// The manager.
+        node: SpiffeId,
+        /// See [`LifeCycleState::salts`](crate::LifeCycleState::salts).
+        salt: Sha256,
+        /// The certificate of the request. Any other one in the reporter's name may be forged.
+        cert: CertId,
+        /// The reporter, the only operator that remains.
+        by: SpiffeId,
+    },
+    /// Removes an operator whose key others may have, or reports a removed one. Withdraws what she created or changed.
+    ReportOperator {
+        /// The operator.
+        node: SpiffeId,
+        /// The reporter.
+        by: SpiffeId,
+    },
+    /// Lets suspended accounts order again.
+    Confirm {
+        /// One account.
+        account: Option<AccountId>,
+        /// All accounts that were neither created nor changed at this time or later.
+        unchanged_since: Option<UnixTime>,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
+    /// Forgets a node whose time has come, which frees its name.
+    Forget {
+        /// The node.
+        node: SpiffeId,
+        /// A manager.
+        by: SpiffeId,
+    },
+    /// Creates a token that replaces a node by itself, as an approval does. The node keeps the token that admitted it
+    /// first, and so its terms.
+    Readmit(CreateToken),
+    /// Replaces the terms and the names of a token of either kind. They apply at the next renewal.
+    SetTerms {
+        /// The token.
+        token: TokenId,
+        /// All its terms.
+        terms: Terms,
+        /// All its names.
+        names: Vec<San>,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
+    /// Replaces the cluster's settings.
+    SetSettings {
+        /// The lifetimes of leaves and issuers.
+        settings: Settings,
+        /// See [`LifeCycleState::operator_lifetime`](crate::LifeCycleState::operator_lifetime).
+        operator_lifetime: Option<Lifetime>,
+        /// See [`LifeCycleState::key_type`](crate::LifeCycleState::key_type).
+        key_type: Option<KeyType>,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
+    /// Revokes several holders, and ends the token or account that selects them.
+    RevokeAll {
+        /// The holders.
+        selection: Selection,
+        /// The reason.
+        reason: Reason,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
+    /// Asks several holders to renew now.
+    RenewAll {
+        /// The holders.
+        selection: Selection,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
+    /// Lets the rotation of the root finish as soon as no certificate needs the former root.
+    FinishSoon {
+        /// The root that signs. Refused if another one does by then.
+        signing: Sha256,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
 }
 
 impl LifeCycleCommand {
@@ -15,13 +114,26 @@ impl LifeCycleCommand {
         match self {
             // Only the manager that proposes it remains, so the command itself takes the feature into use.
             LifeCycleCommand::BeginGeneration(_) => None,
+            _ => Some(Feature::LifeCycle),
         }
     }
 
     /// The requesting identity.
     pub(crate) fn by(&self) -> &SpiffeId {
         match self {
-            LifeCycleCommand::BeginGeneration(BeginGeneration { by, .. }) => by,
+            LifeCycleCommand::BeginGeneration(BeginGeneration { by, .. })
+            | LifeCycleCommand::Readmit(CreateToken { by, .. })
+            | LifeCycleCommand::RetireIssuer { by, .. }
+            | LifeCycleCommand::DisownIssuer { by, .. }
+            | LifeCycleCommand::ReportCompromise { by, .. }
+            | LifeCycleCommand::ReportOperator { by, .. }
+            | LifeCycleCommand::Confirm { by, .. }
+            | LifeCycleCommand::Forget { by, .. }
+            | LifeCycleCommand::SetTerms { by, .. }
+            | LifeCycleCommand::SetSettings { by, .. }
+            | LifeCycleCommand::RevokeAll { by, .. }
+            | LifeCycleCommand::RenewAll { by, .. }
+            | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }
 }
@@ -38,8 +150,14 @@ pub struct BeginGeneration {
     pub by: SpiffeId,
 }
 
-impl From<BeginGeneration> for super::Command {
-    fn from(begin: BeginGeneration) -> super::Command {
-        super::Command::LifeCycle(LifeCycleCommand::BeginGeneration(begin))
+impl From<LifeCycleCommand> for Command {
+    fn from(command: LifeCycleCommand) -> Command {
+        Command::LifeCycle(command)
+    }
+}
+
+impl From<BeginGeneration> for Command {
+    fn from(begin: BeginGeneration) -> Command {
+        LifeCycleCommand::BeginGeneration(begin).into()
     }
 }

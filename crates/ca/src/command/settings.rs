@@ -5,7 +5,7 @@ use certus_pki::{LeafPlan, Lifetime, PublicKey, Role, San, SpiffeId, UnixTime, V
 
 use crate::refusal::Refusal;
 
-/// The lifetimes of a cluster's certificates, fixed when it is initialised.
+/// The lifetimes of a cluster's certificates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The lifetime of managers' and workers' certificates.

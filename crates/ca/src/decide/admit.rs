@@ -3,7 +3,7 @@
 use certus_pki::renewal::overdue_at;
 use certus_pki::{CertId, Certificate, LeafPlan, Reason, Role, UnixTime};
 
-use super::ChangeSet;
+use super::{ChangeSet, withdraw};
 use crate::command::{Issued, JoinRequest, RenewRequest, Reply};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{self, Abort, Join, NewJoin, NewRenewal, Renewal, window_is_over};
@@ -25,7 +25,7 @@ pub(super) fn admit(
     };
     let record = checked(draft, &join.plan, planned_at, der, IssueReason::Joined)?;
     let replaced = replace(draft, &join)?;
-    let NewJoin { plan, token, grant, .. } = join;
+    let NewJoin { plan, token, origin, grant, .. } = join;
     let node = NodeRecord {
         identity: plan.identity,
         grant,
@@ -34,12 +34,12 @@ pub(super) fn admit(
         newest: record.cert,
         previous: None,
         admitted_at: draft.at,
-        admitted_by: Some(token.token),
+        admitted_by: Some(origin),
         window_from: draft.at,
         window_count: 1,
     };
     let token = TokenRecord { used: token.used + 1, ..token };
-    draft.put(Table::Tokens, key::token(&token.token), &token);
+    draft.put_token(&token);
     draft.put(Table::ByKey, key::by_key(&token.secret_hash, &record.key_hash), &record.cert);
     issue(draft, &record, &node);
     let event = Event::Joined { node: node.identity, token: token.token, cert: record.cert, replaced };
@@ -58,10 +58,11 @@ pub(super) fn renew(
         Renewal::Existing(record) => return Ok(Reply::Renewed(existing(*record))),
     };
     let record = checked(draft, &renewal.plan, planned_at, der, IssueReason::Renewed)?;
-    let NewRenewal { node, .. } = renewal;
+    let NewRenewal { node, plan } = renewal;
     delete_deadline(draft, &node)?;
     let new_window = window_is_over(&node, &draft.cluster, draft.at);
     let node = NodeRecord {
+        sans: plan.sans,
         newest: record.cert,
         previous: Some(request.from),
         window_from: if new_window { draft.at } else { node.window_from },
@@ -100,8 +101,14 @@ fn replace(draft: &mut ChangeSet<'_>, join: &NewJoin) -> Result<u32, Abort> {
     if read::is_forgotten(draft.view, &former.identity)? {
         draft.delete(Table::Meta, key::forgotten(&former.identity));
     }
-    let lifetime = draft.cluster.settings.lifetime_of(former.identity.role);
-    let live = read::live_certs(draft.view, &former.identity, lifetime, draft.at)?;
+    if draft.has_life_cycle() {
+        withdraw::tokens_above(draft, &former.identity, join.grant)?;
+        draft.delete(Table::Meta, key::compromise(&former.identity));
+        if let Some(newest) = read::cert(draft.view, &former.newest)? {
+            draft.delete(Table::Meta, key::revoked_pod(newest.not_after, &former.identity));
+        }
+    }
+    let live = read::live_certs(draft.view, &former.identity, draft.at)?;
     for cert in &live {
         draft.revoke(cert, Reason::Superseded);
     }

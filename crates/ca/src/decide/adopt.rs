@@ -41,14 +41,14 @@ pub(super) fn adopt(draft: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<Reply,
         // of the cluster's root signs after that was replaced.
         let cert = CertId { issuer: adopted_key, serial: cross.serial };
         let (at, reason, not_after) = (draft.at, Reason::Unspecified, cross.not_after);
-        revoked(draft, Revocation { cert, at, reason, not_after });
+        draft.put_revocation(Revocation { cert, at, reason, not_after });
         present(draft, &signing, cross)?;
     }
     for cert in &adopt.certs {
         draft.put(Table::Meta, key::adopted_cert(&cert.cert), cert);
         if let Some((at, reason)) = cert.revoked {
             let (cert, not_after) = (cert.cert, cert.not_after);
-            revoked(draft, Revocation { cert, at, reason, not_after });
+            draft.put_revocation(Revocation { cert, at, reason, not_after });
         }
     }
     draft.audit(Some(adopt.by.clone()), adopted(adopt), None);
@@ -100,7 +100,7 @@ pub(super) fn revoke(
     }
     let (at, not_after) = (draft.at, record.not_after);
     draft.put(Table::Meta, key::adopted_cert(cert), &AdoptedCert { revoked: Some((at, reason)), ..record });
-    revoked(draft, Revocation { cert: *cert, at, reason, not_after });
+    draft.put_revocation(Revocation { cert: *cert, at, reason, not_after });
     draft.audit(Some(by.clone()), Event::CertRevoked { cert: *cert, reason }, None);
     Ok(Some(Reply::AdoptedCertRevoked { cert: *cert, revision: draft.next_revision() }))
 }
@@ -181,9 +181,4 @@ fn present(draft: &mut ChangeSet<'_>, signing: &RootRecord, cross: Certificate) 
 fn replace(draft: &mut ChangeSet<'_>, rotation: &RootRotation) {
     draft.put(Table::Meta, META_ROOT_ROTATION.to_vec(), rotation);
     draft.change(Change::RootsReplaced(rotation.trusted.clone()));
-}
-
-fn revoked(draft: &mut ChangeSet<'_>, revocation: Revocation) {
-    draft.put(Table::Revoked, key::cert(&revocation.cert), &revocation);
-    draft.change(Change::Revoked(revocation));
 }

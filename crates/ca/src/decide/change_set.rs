@@ -1,18 +1,24 @@
 //! Collects the changes of one decision: rows, changes for watchers, and its audit record.
 
 use std::net::IpAddr;
+use std::ops::Bound;
 
-use certus_pki::{CertId, Change, Delta, Epoch, ErrorCode, Reason, Revocation, Role, SpiffeId, UnixTime};
+use certus_pki::{
+    CertId, Change, Delta, Epoch, ErrorCode, Reason, Revocation, Role, SpiffeId, TokenId, UnixTime,
+};
 
 use super::Write;
 use crate::format::Document;
-use crate::limits::CHANGES_KEPT;
+use crate::limits::{CHANGES_AT_ONCE, CHANGES_KEPT, CHUNK};
 use crate::plan::Abort;
 use crate::read;
-use crate::record::{AuditRecord, CertRecord, ClusterState, Event, NodeRecord, NodeState};
+use crate::record::{
+    AuditRecord, CertRecord, ClusterState, Event, LifeCycleState, NodeRecord, NodeState, ServiceToken,
+    TokenRecord,
+};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
-use crate::tables::{AuditHead, Counters, META_AUDIT, META_COUNTERS, get, key};
+use crate::tables::{AuditHead, Counters, META_AUDIT, META_COUNTERS, META_LIFE_CYCLE, get, key, walk};
 
 /// Collects the writes of one command. Reads always return the state before the command.
 pub(crate) struct ChangeSet<'a> {
@@ -24,6 +30,8 @@ pub(crate) struct ChangeSet<'a> {
     pub(crate) cluster: ClusterState,
     /// The address from which the command was requested, for its audit record.
     pub(crate) from: Option<IpAddr>,
+    /// The decision is for a dry run, whose command has no signatures of keys that are offline.
+    pub(crate) is_preview: bool,
     audit: AuditHead,
     changes: Vec<Change>,
     rows: Vec<Write>,
@@ -43,6 +51,7 @@ impl<'a> ChangeSet<'a> {
             at: at.max(cluster.last_at),
             cluster,
             from: None,
+            is_preview: false,
             audit,
             changes: Vec::new(),
             rows: Vec::new(),
@@ -115,16 +124,71 @@ impl<'a> ChangeSet<'a> {
         let revocation = Revocation { cert, at, reason, not_after };
         let record = CertRecord { revoked: Some((at, reason)), ..record.clone() };
         self.put(Table::Certs, key::cert(&cert), &record);
-        self.put(Table::Revoked, key::cert(&cert), &revocation);
         self.put(Table::ByKey, key::revoked_key(&record.key_hash), &cert);
-        self.change(Change::Revoked(revocation));
+        self.put_revocation(revocation);
         cert
     }
 
+    /// Records the revocation of a certificate of any kind, also for watchers.
+    pub(crate) fn put_revocation(&mut self, revocation: Revocation) {
+        self.put(Table::Revoked, key::cert(&revocation.cert), &revocation);
+        if self.has_life_cycle() {
+            self.put(Table::Meta, key::revocation(revocation.not_after, &revocation.cert), &revocation);
+        }
+        self.change(Change::Revoked(revocation));
+    }
+
+    /// Writes a token for nodes.
+    pub(crate) fn put_token(&mut self, token: &TokenRecord) {
+        self.put(Table::Tokens, key::token(&token.token), token);
+        self.index_token(token.expires_at, &token.token, token.is_live(self.at));
+    }
+
+    /// Writes a token for ACME accounts.
+    pub(crate) fn put_service_token(&mut self, token: &ServiceToken) {
+        self.put(Table::Meta, key::service_token(&token.token), token);
+        self.index_token(token.expires_at, &token.token, token.is_open(self.at));
+    }
+
+    /// Keeps the index of open tokens, so that no event reads all tokens ever made.
+    pub(crate) fn index_token(&mut self, expires_at: UnixTime, token: &TokenId, is_open: bool) {
+        match (self.has_life_cycle(), is_open) {
+            (false, _) => {}
+            (true, true) => self.mark(Table::Meta, key::open_token(expires_at, token)),
+            (true, false) => self.delete(Table::Meta, key::open_token(expires_at, token)),
+        }
+    }
+
+    /// Returns true if the cluster uses the feature `life-cycle`. Without it, every decision is that of the versions
+    /// before it (I2).
+    pub(crate) fn has_life_cycle(&self) -> bool {
+        self.cluster.life_cycle.is_some()
+    }
+
+    /// Changes the state of that feature, which is in use.
+    pub(crate) fn change_life_cycle(&mut self, change: impl FnOnce(&mut LifeCycleState)) {
+        if let Some(mut state) = self.cluster.life_cycle.take() {
+            change(&mut state);
+            self.put(Table::Meta, META_LIFE_CYCLE.to_vec(), &state);
+            self.cluster.life_cycle = Some(state);
+        }
+    }
+
+    /// Deletes all changes. A node that lacks one of them receives the whole bundle.
+    pub(crate) fn delete_changes(&mut self) -> Result<(), StoreError> {
+        walk(self.view, Table::Changes, Bound::Unbounded, Bound::Unbounded, CHUNK, |(key, _)| {
+            self.rows.push(Write::Delete { table: Table::Changes, key });
+            Ok(true)
+        })
+    }
+
     /// Returns all writes, including the updated counters.
-    pub(crate) fn finish(mut self) -> Vec<Write> {
+    pub(crate) fn finish(mut self) -> Result<Vec<Write>, StoreError> {
         let mut epoch = self.cluster.epoch;
-        if !self.changes.is_empty() {
+        if self.has_life_cycle() && self.changes.len() > CHANGES_AT_ONCE {
+            epoch.revision += 1;
+            self.delete_changes()?;
+        } else if !self.changes.is_empty() {
             epoch.revision += 1;
             let delta = Delta { epoch, changes: std::mem::take(&mut self.changes) };
             self.put(Table::Changes, key::number(epoch.revision), &delta);
@@ -138,7 +202,7 @@ impl<'a> ChangeSet<'a> {
         }
         let mut rows = std::mem::take(&mut self.rows);
         rows.extend(self.into_audit_only());
-        rows
+        Ok(rows)
     }
 
     /// Returns only the audit record's writes, for a refusal.

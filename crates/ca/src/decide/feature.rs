@@ -3,16 +3,17 @@
 //! A manager would stop at the first command that it cannot decode. So no feature is used before all managers
 //! support it, and no manager without it can join afterwards (`docs/internals/decisions/0011-features.md`).
 
-use certus_pki::SpiffeId;
+use certus_pki::{Feature, SpiffeId};
 
-use super::ChangeSet;
+use super::{ChangeSet, withdraw};
 use crate::command::Reply;
+use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::plan::Abort;
-use crate::read;
-use crate::record::Event;
+use crate::read::{self, AnyToken};
+use crate::record::{Event, LifeCycleState};
 use crate::refusal::Refusal;
 use crate::store::Table;
-use crate::tables::{FeaturesInUse, META_FEATURES};
+use crate::tables::{FeaturesInUse, META_FEATURES, META_LIFE_CYCLE, key};
 
 /// `members` are the managers that confirmed the feature. One that joined since did not.
 pub(super) fn use_feature(
@@ -43,6 +44,34 @@ pub(super) fn take_into_use(draft: &mut ChangeSet<'_>, feature: &str) -> Result<
     names.push(feature.to_owned());
     names.sort_unstable();
     draft.put(Table::Meta, META_FEATURES.to_vec(), &FeaturesInUse { names });
+    if feature == Feature::LifeCycle.name() { begin_life_cycle(draft) } else { Ok(()) }
+}
+
+/// Writes the rows that the feature `life-cycle` keeps from now on, for what exists already.
+fn begin_life_cycle(draft: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    let revocations =
+        read::revocations_from(draft.view, &draft.cluster, draft.cluster.last_at.minus(LISTED_AFTER_EXPIRY))?;
+    let longest_lifetime = draft.cluster.longest_lifetime();
+    let state =
+        LifeCycleState { operator_lifetime: None, key_type: None, longest_lifetime, salts: Vec::new() };
+    draft.put(Table::Meta, META_LIFE_CYCLE.to_vec(), &state);
+    draft.cluster.life_cycle = Some(state);
+    for revocation in revocations {
+        draft.put(Table::Meta, key::revocation(revocation.not_after, &revocation.cert), &revocation);
+    }
+    for token in read::open_tokens(draft.view, draft.at)? {
+        match token {
+            _ if token.withdrawn_since(draft.view)?.is_some() => withdraw::token(draft, token),
+            AnyToken::Node(token) => draft.index_token(token.expires_at, &token.token, true),
+            AnyToken::Service(token) => draft.index_token(token.expires_at, &token.token, true),
+        }
+    }
+    let Some(rotation) = read::root_rotation(draft.view)? else { return Ok(()) };
+    let before = rotation.before.into_iter().flat_map(|before| before.intermediates);
+    for issuer in rotation.trusted.intermediates.into_iter().chain(before).filter(|ca| ca.path_len == Some(0))
+    {
+        withdraw::remember_issuer_cert(draft, &issuer);
+    }
     Ok(())
 }
 

@@ -53,6 +53,7 @@ pub(super) fn genesis(
         founded_at: at,
         epoch,
         last_at: at,
+        life_cycle: None,
     };
     let mut draft = ChangeSet::new(view, at, cluster)?;
     let constants =
@@ -65,7 +66,7 @@ pub(super) fn genesis(
     }
     let event = Event::Initialised { cluster: genesis.cluster.clone(), root: root.key_hash() };
     draft.audit(Some(operator.node), event, None);
-    Ok((Reply::Initialised { epoch }, draft.finish()))
+    Ok((Reply::Initialised { epoch }, draft.finish()?))
 }
 
 /// Verifies one of the first two certificates and returns its record.

@@ -2,16 +2,16 @@
 //!
 //! These records determine the members; the Raft membership follows them, never the reverse.
 
-use certus_pki::{Change, Reason, Role, Sha256, SpiffeId, host_port};
+use certus_pki::{Change, Grant, Reason, Role, Sha256, SpiffeId, host_port};
 
 use super::genesis::{acceptable_issuer, put_issuer};
-use super::revoke::{active_node, revoke_with_certs};
-use super::{ChangeSet, feature, service};
+use super::revoke::active_node;
+use super::{ChangeSet, feature, service, withdraw};
 use crate::command::{RegisterManager, Reply};
-use crate::limits::{ADDRESS_BYTES_MAX, MANAGERS_MAX};
+use crate::limits::{ADDRESS_BYTES_MAX, MANAGERS_MAX, PAGE_MAX};
 use crate::plan::{Abort, check_not_last};
 use crate::read;
-use crate::record::{Event, IssuerRecord, ManagerRecord};
+use crate::record::{Compromise, Event, IssuerRecord, ManagerRecord};
 use crate::refusal::Refusal;
 use crate::store::Table;
 use crate::tables::key;
@@ -30,6 +30,13 @@ pub(super) fn register(
         return Err(Refusal::NotAManager { node: node.identity }.into());
     }
     check_address(&registration.address)?;
+    if draft.has_life_cycle()
+        && let Some(since) = read::Holder::of_node(draft.view, node)?.forgotten_from(draft.view)?
+        && since < draft.at
+    {
+        let why = format!("its token expired at {since}, before it became a member");
+        return Err(Refusal::NotPermitted { by: registration.node.clone(), why }.into());
+    }
     let all = read::managers(draft.view)?;
     let present = all.iter().filter(|manager| manager.removed_at.is_none());
     if present.clone().filter(|manager| manager.node != registration.node).count() >= MANAGERS_MAX {
@@ -118,10 +125,14 @@ pub(super) fn remove(
     let record = active_node(draft, node)?;
     check_not_last(draft.view, &record)?;
     let reason = if compromised { Reason::KeyCompromise } else { Reason::CessationOfOperation };
-    let certs = revoke_with_certs(draft, &record, reason)?;
+    let certs = withdraw::node(draft, &record, reason)?;
     let manager = read::manager(draft.view, node)?;
+    if compromised && draft.has_life_cycle() {
+        let compromise = contain(draft, node, by)?;
+        draft.put(Table::Meta, key::compromise(node), &compromise);
+    }
     if let Some(manager) = &manager {
-        if compromised {
+        if compromised && !draft.has_life_cycle() {
             distrust(draft, &manager.issuers)?;
             service::distrust_issuers(draft, node, draft.at)?;
         }
@@ -131,6 +142,29 @@ pub(super) fn remove(
     draft.audit(Some(by.clone()), event, None);
     let member = manager.map(|manager| manager.member);
     Ok(Reply::ManagerRemoved { member, certs, revision: draft.next_revision() })
+}
+
+/// Withdraws what the compromised manager `node` has, and what it may have created. It could write in any name, so
+/// only the reporter `by` remains an operator. Workers stay: otherwise the response would stop all traffic.
+pub(super) fn contain(
+    draft: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    by: &SpiffeId,
+) -> Result<Compromise, Abort> {
+    let has_numbers = !read::managers(draft.view)?.is_empty();
+    withdraw::issuers(draft, |issuer| issuer.manager.as_ref().map_or(has_numbers, |owner| owner == node))?;
+    let mut operators = read::active_of_role(draft.view, Role::Client)?;
+    operators.retain(|operator| operator.grant != Grant::None && operator.identity != *by);
+    withdraw::nodes(draft, &operators, Reason::PrivilegeWithdrawn)?;
+    withdraw::joining_managers(draft, Some(node))?;
+    let tokens = withdraw::tokens(draft, |_| true)?;
+    withdraw::accounts(draft, |_| true)?;
+    Ok(Compromise {
+        at: draft.at,
+        is_complete: false,
+        tokens: u32::try_from(tokens).unwrap_or(u32::MAX),
+        operators: operators.into_iter().take(PAGE_MAX).map(|operator| operator.identity).collect(),
+    })
 }
 
 /// Fails for current managers: they would continue to sign certificates that no node accepts.
@@ -150,8 +184,12 @@ pub(super) fn distrust_issuers(
     let present = all.iter().filter(|manager| manager.removed_at.is_none());
     let kept: Vec<Sha256> = present.flat_map(|manager| manager.issuers.iter().copied()).collect();
     let mine: Vec<Sha256> = removed.issuers.iter().copied().filter(|key| !kept.contains(key)).collect();
-    let issuers = distrust(draft, &mine)?;
-    service::distrust_issuers(draft, &removed.node, removed.removed_at.unwrap_or(draft.at))?;
+    let issuers = if draft.has_life_cycle() {
+        withdraw::issuers(draft, |issuer| issuer.member == Some(member))?
+    } else {
+        service::distrust_issuers(draft, &removed.node, removed.removed_at.unwrap_or(draft.at))?;
+        distrust(draft, &mine)?
+    };
     if !issuers.is_empty() {
         draft.audit(Some(by.clone()), Event::IssuersDistrusted { member }, None);
     }

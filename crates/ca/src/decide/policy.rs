@@ -66,6 +66,7 @@ pub(super) fn set_grant(
         check_not_last(draft.view, &record)?;
     }
     draft.put(Table::Nodes, key::node(node), &NodeRecord { grant, ..record });
+    super::withdraw::tokens_above(draft, node, grant)?;
     draft.audit(Some(by.clone()), Event::GrantChanged { node: node.clone(), grant }, None);
     Ok(Reply::PolicyChanged)
 }

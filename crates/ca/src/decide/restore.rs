@@ -5,8 +5,7 @@ use std::ops::Bound;
 
 use certus_pki::{Epoch, Feature, Reason, SpiffeId, UnixTime};
 
-use super::revoke::revoke_with_certs;
-use super::{ChangeSet, feature, service};
+use super::{ChangeSet, feature, withdraw};
 use crate::command::{BeginGeneration, Reply, UnrecordedCert};
 use crate::limits::CHUNK;
 use crate::plan::Abort;
@@ -45,13 +44,16 @@ fn enter(
     draft.require_manager(by)?;
     let from = draft.cluster.epoch;
     remove_other_managers(draft, by)?;
+    if draft.has_life_cycle() {
+        withdraw::joining_managers(draft, Some(by))?;
+    }
     let to = begin_generation(draft, generation)?;
     let Some(made_at) = backup_made_at else {
         draft.audit(Some(by.clone()), Event::Recovered { from, to }, None);
         return Ok(Reply::Recovered { epoch: to });
     };
     let tokens = revoke_all_tokens(draft)?;
-    service::close_tokens(draft)?;
+    withdraw::tokens(draft, |token| matches!(token, read::AnyToken::Service(_)))?;
     draft.audit(Some(by.clone()), Event::Restored { made_at, from, to, tokens }, None);
     Ok(Reply::Restored { epoch: to, tokens })
 }
@@ -74,23 +76,10 @@ pub(super) fn unused_revision(draft: &ChangeSet<'_>) -> u64 {
     draft.cluster.epoch.revision.max(seconds) + 1
 }
 
-/// Deletes all changes. A node that lacks one of them receives the whole bundle.
-pub(super) fn delete_changes(draft: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let mut changes = Vec::new();
-    walk(draft.view, Table::Changes, Bound::Unbounded, Bound::Unbounded, CHUNK, |(key, _)| {
-        changes.push(key);
-        Ok(true)
-    })?;
-    for key in changes {
-        draft.delete(Table::Changes, key);
-    }
-    Ok(())
-}
-
 fn begin_generation(draft: &mut ChangeSet<'_>, generation: u64) -> Result<Epoch, Abort> {
     let epoch = Epoch { generation, revision: unused_revision(draft) };
     // Changes are never sent across generations.
-    delete_changes(draft)?;
+    draft.delete_changes()?;
     draft.cluster.epoch = epoch;
     // Written even if nothing else is.
     draft.put(Table::Meta, META_COUNTERS.to_vec(), &Counters { epoch, last_at: draft.at });
@@ -106,7 +95,7 @@ fn remove_other_managers(draft: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(),
         }
         let active = read::node(draft.view, &manager.node)?.filter(|node| node.state == NodeState::Active);
         if let Some(node) = active {
-            revoke_with_certs(draft, &node, Reason::CessationOfOperation)?;
+            withdraw::node(draft, &node, Reason::CessationOfOperation)?;
         }
         let record = ManagerRecord { removed_at: Some(draft.at), ..manager };
         draft.put(Table::Managers, key::number(record.member), &record);
@@ -124,8 +113,7 @@ fn revoke_all_tokens(draft: &mut ChangeSet<'_>) -> Result<u64, Abort> {
     })?;
     let count = live.len() as u64;
     for token in live {
-        let record = TokenRecord { revoked_at: Some(draft.at), ..token };
-        draft.put(Table::Tokens, key::token(&record.token), &record);
+        draft.put_token(&TokenRecord { revoked_at: Some(draft.at), ..token });
     }
     Ok(count)
 }

@@ -11,7 +11,7 @@ use std::ops::Bound;
 use certus_pki::{Delta, SpiffeId};
 
 use super::ChangeSet;
-use super::restore::{delete_changes, unused_revision};
+use super::restore::unused_revision;
 use crate::command::Reply;
 use crate::limits::CHUNK;
 use crate::plan::Abort;
@@ -24,7 +24,7 @@ pub(super) fn resume(draft: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<Reply, 
     let from = draft.cluster.epoch;
     let to = certus_pki::Epoch { revision: unused_revision(draft), ..from };
     // Only later changes are sent as deltas. A node that lacks an earlier one receives the whole bundle.
-    delete_changes(draft)?;
+    draft.delete_changes()?;
     draft.put(Table::Changes, key::number(to.revision), &Delta { epoch: to, changes: Vec::new() });
     delete_oldest_gaps(draft)?;
     let before = Counters { epoch: from, last_at: draft.cluster.last_at };

@@ -2,7 +2,7 @@
 
 use certus_pki::{CertId, Change, Directive, Feature, Reason, Role, SpiffeId};
 
-use super::{ChangeSet, adopt, service};
+use super::{ChangeSet, adopt, service, withdraw};
 use crate::command::{Reply, Target};
 use crate::plan::{Abort, check_not_last};
 use crate::read;
@@ -33,34 +33,14 @@ fn revoke_node(
 ) -> Result<Reply, Abort> {
     let record = active_node(draft, node)?;
     check_not_last(draft.view, &record)?;
-    let certs = revoke_with_certs(draft, &record, reason)?;
-    // Managers revoke a node by themselves only if the policy forgets it. Those without the feature know no
-    // such policy, and would not write this row.
-    if by.role == Role::Manager && read::uses(draft.view, Feature::ClusterPolicy)? {
+    let certs = withdraw::node(draft, &record, reason)?;
+    // Before the command `Forget`, managers forgot a node by revoking it.
+    if by.role == Role::Manager && !draft.has_life_cycle() && read::uses(draft.view, Feature::ClusterPolicy)?
+    {
         draft.mark(Table::Meta, key::forgotten(node));
     }
     draft.audit(Some(by.clone()), Event::NodeRevoked { node: node.clone(), reason }, None);
     Ok(Reply::Revoked { node: node.clone(), certs, revision: draft.next_revision() })
-}
-
-/// Revokes a node with all its certificates, and notifies it.
-pub(super) fn revoke_with_certs(
-    draft: &mut ChangeSet<'_>,
-    record: &NodeRecord,
-    reason: Reason,
-) -> Result<Vec<CertId>, Abort> {
-    let node = &record.identity;
-    let lifetime = draft.cluster.settings.lifetime_of(node.role);
-    let live = read::live_certs(draft.view, node, lifetime, draft.at)?;
-    let certs = live.iter().map(|cert| draft.revoke(cert, reason)).collect();
-    if let Some(newest) = read::cert(draft.view, &record.newest)? {
-        draft.delete(Table::Due, key::due(newest.renew_by, node));
-    }
-    let state = NodeState::Revoked { at: draft.at, reason };
-    let ended = NodeRecord { state, ..record.clone() };
-    draft.put(Table::Nodes, key::node(node), &ended);
-    draft.change(Change::Direct { node: node.clone(), directive: Directive::Removed });
-    Ok(certs)
 }
 
 fn revoke_cert(
@@ -85,6 +65,7 @@ fn revoke_cert(
         check_not_last(draft.view, &node)?;
     }
     let certs = vec![draft.revoke(&record, reason)];
+    withdraw::stolen_keys(draft, &[record.key_hash], reason, &[])?;
     draft.audit(Some(by.clone()), Event::CertRevoked { cert: *cert, reason }, None);
     Ok(Reply::Revoked { node: record.node, certs, revision: draft.next_revision() })
 }

@@ -3,20 +3,18 @@
 //! The manager that proposes the command has signed the certificates. Everything is checked here again,
 //! because every node trusts the result.
 
-use std::ops::Bound;
-
 use certus_pki::{Certificate, Change, Root, Sha256, SpiffeId, TrustedRoots};
 
-use super::ChangeSet;
 use super::admit::{is_issuer, parse_certificate};
+use super::{ChangeSet, withdraw};
 use crate::command::{Reply, RotateRoot};
-use crate::limits::{CHUNK, CROSS_CERTIFICATES_MAX, FORMER_ROOTS_MAX, ROOT_KEY_SEALED_MAX};
+use crate::limits::{CROSS_CERTIFICATES_MAX, FORMER_ROOTS_MAX, ROOT_KEY_SEALED_MAX};
 use crate::plan::Abort;
-use crate::read;
-use crate::record::{Event, IssuerRecord, RootRecord, RootRotation, TokenRecord};
+use crate::read::{self, AnyToken};
+use crate::record::{Event, IssuerRecord, RootRecord, RootRotation};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table};
-use crate::tables::{META_ROOT_ROTATION, decode, key, walk};
+use crate::tables::{META_ROOT_ROTATION, key};
 
 /// A new root signs from now on. Unless the current one is compromised, it stays trusted until the rotation
 /// is finished.
@@ -48,6 +46,7 @@ pub(super) fn begin(draft: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Result<Re
     let before = current.as_ref().map(|rotation| rotation.trusted.without_expired(draft.at));
     let before = before.as_ref();
     let mut intermediates = issuers_signed_anew(draft, rotate)?;
+    intermediates.iter().for_each(|issuer| withdraw::remember_issuer_cert(draft, issuer));
     match &rotate.cross {
         Some(cross) => {
             intermediates.push(parse_certificate("cross-certificate", cross)?);
@@ -79,7 +78,7 @@ pub(super) fn begin(draft: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Result<Re
             retire(draft, record);
         }
     } else {
-        if !trusted.follow_from(std::slice::from_ref(&former_root), draft.at) {
+        if !draft.is_preview && !trusted.follow_from(std::slice::from_ref(&former_root), draft.at) {
             let expected = "a signature of the root that it replaces";
             return Err(Refusal::mismatch("cross-certificate", expected, "another or none").into());
         }
@@ -100,7 +99,11 @@ pub(super) fn begin(draft: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Result<Re
     let (der, not_after) = (root.der().to_vec(), root.not_after());
     let key_sealed = rotate.key_sealed.clone();
     put_root(draft, &RootRecord { key_hash: signing, der, not_after, active: true, key_sealed });
-    let tokens = if compromised { revoke_tokens(draft, |pinned| *pinned != signing)? } else { 0 };
+    let tokens = match compromised {
+        true if draft.has_life_cycle() => contain(draft)?,
+        true => revoke_tokens(draft, |pinned| *pinned != signing)?,
+        false => 0,
+    };
     replace(draft, rotation);
     let event = Event::RootReplaced { from: former.key_hash, to: signing, compromised };
     draft.audit(Some(rotate.by.clone()), event, None);
@@ -116,10 +119,18 @@ pub(super) fn finish(draft: &mut ChangeSet<'_>, signing: &Sha256, by: &SpiffeId)
     rotation.trusted = rotation.trusted.without_expired(draft.at);
     rotation.trusted.roots.retain(|root| root.key_hash() == signing);
     (rotation.replaced, rotation.before) = (None, None);
-    retire(draft, former);
+    retire_by_plan(draft, former);
     replace(draft, rotation);
     draft.audit(Some(by.clone()), Event::RootRotationFinished { root: signing }, None);
     Ok(Reply::RootsReplaced { signing, revision: draft.next_revision(), tokens: 0 })
+}
+
+/// Makes the rotation due. The leader finishes it once no certificate needs the former root.
+pub(super) fn finish_soon(draft: &mut ChangeSet<'_>, signing: &Sha256) -> Result<(), Abort> {
+    let (rotation, _) = unfinished(draft, signing)?;
+    let rotation = RootRotation { finish_at: rotation.finish_at.min(draft.at), ..rotation };
+    draft.put(Table::Meta, META_ROOT_ROTATION.to_vec(), &rotation);
+    Ok(())
 }
 
 /// The former root signs again, and the new one is no longer trusted. Issuers that it signed stay valid
@@ -142,7 +153,7 @@ pub(super) fn undo(draft: &mut ChangeSet<'_>, signing: &Sha256, by: &SpiffeId) -
     let from = std::mem::replace(&mut rotation.signing, former.key_hash);
     rotation.replaced = None;
     let tokens = revoke_tokens(draft, |pinned| *pinned == from)?;
-    undone.into_iter().for_each(|root| retire(draft, root));
+    undone.into_iter().for_each(|root| retire_by_plan(draft, root));
     replace(draft, rotation);
     draft.audit(Some(by.clone()), Event::RootRotationUndone { root: from }, None);
     Ok(Reply::RootsReplaced { signing: former.key_hash, revision: draft.next_revision(), tokens })
@@ -307,19 +318,24 @@ fn replace(draft: &mut ChangeSet<'_>, rotation: RootRotation) {
     draft.change(Change::RootsReplaced(rotation.trusted));
 }
 
-/// Revokes the tokens whose pinned root matches. Returns their number.
+/// Closes the tokens for nodes whose pinned root matches. Returns their number.
 fn revoke_tokens(draft: &mut ChangeSet<'_>, matches: impl Fn(&Sha256) -> bool) -> Result<u64, Abort> {
-    let mut live = Vec::new();
-    let at = draft.at;
-    walk(draft.view, Table::Tokens, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
-        let token: TokenRecord = decode(Table::Tokens, &value)?;
-        live.extend((token.is_live(at) && matches(&token.root)).then_some(token));
-        Ok(true)
-    })?;
-    let count = live.len() as u64;
-    for token in live {
-        let record = TokenRecord { revoked_at: Some(at), ..token };
-        draft.put(Table::Tokens, key::token(&record.token), &record);
+    withdraw::tokens(draft, |token| matches!(token, AnyToken::Node(token) if matches(&token.root)))
+}
+
+/// Records that a root is no longer trusted by plan. Programs may still trust it, so its list is served on.
+fn retire_by_plan(draft: &mut ChangeSet<'_>, record: RootRecord) {
+    if draft.has_life_cycle() {
+        draft.mark(Table::Meta, key::former_root(&record.key_hash));
     }
-    Ok(count)
+    retire(draft, record);
+}
+
+/// Withdraws what is left after a compromised root. Former roots lead to it, so their lists end too.
+fn contain(draft: &mut ChangeSet<'_>) -> Result<u64, Abort> {
+    for root in read::roots(draft.view)? {
+        draft.delete(Table::Meta, key::former_root(&root.key_hash));
+    }
+    withdraw::joining_managers(draft, None)?;
+    withdraw::tokens(draft, |_| true)
 }

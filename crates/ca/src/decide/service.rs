@@ -2,30 +2,27 @@
 //!
 //! Managers check the requests of clients before they propose a command, and name themselves as its sender.
 
-use std::ops::Bound;
-
 use certus_pki::defaults::{FAILED_PROOFS_MAX, TOKEN_TTL_MAX, TOKEN_USES_MAX};
 use certus_pki::renewal::overdue_at;
 use certus_pki::{
-    CertId, Certificate, Change, Issuer, Lifetime, PublicKey, Reason, Revocation, San, Sha256, SpiffeId,
-    TokenId, UnixTime,
+    CertId, Certificate, Issuer, Lifetime, PublicKey, Reason, San, Sha256, SpiffeId, TokenId, UnixTime,
 };
 
-use super::ChangeSet;
 use super::admit::{is_issuer, parse_certificate};
+use super::{ChangeSet, withdraw};
 use crate::command::{
     AccountChange, CreateServiceToken, ProofOutcome, Reply, ServiceCommand, ServiceReply, ServiceRequest,
 };
-use crate::limits::{CHUNK, CONTACT_BYTES_MAX, CONTACTS_MAX, PLAN_TOLERANCE, PROOF_ERROR_BYTES_MAX};
-use crate::plan::{self, Abort, PlannedService, charge, open_account};
+use crate::limits::{CONTACT_BYTES_MAX, CONTACTS_MAX, PLAN_TOLERANCE, PROOF_ERROR_BYTES_MAX};
+use crate::plan::{self, Abort, PlannedService, charge, existing_account, open_account};
 use crate::read;
 use crate::record::{
-    AccountId, Event, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent,
+    AccountId, ChainRoot, Event, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent,
     ServiceHolder, ServiceIssuer, ServiceToken,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
 use crate::store::{StoreError, Table};
-use crate::tables::{META_SERVICE_TOKEN, decode, key, walk};
+use crate::tables::key;
 
 /// Older failures are forgotten: the owner has read them, or has given up.
 const FAILURES_KEPT: Lifetime = Lifetime::from_hours(1);
@@ -128,7 +125,7 @@ fn create_token(draft: &mut ChangeSet<'_>, create: &CreateServiceToken) -> Resul
         revoked_at: None,
         by: create.by.clone(),
     };
-    draft.put(Table::Meta, key::service_token(&token), &record);
+    draft.put_service_token(&record);
     audit(draft, &create.by, token_created(create));
     Ok(ServiceReply::TokenCreated { token, expires_at })
 }
@@ -144,26 +141,9 @@ pub(super) fn revoke_token(
         return Err(Refusal::TokenRevoked { token: *token, at }.into());
     }
     let record = ServiceToken { revoked_at: Some(draft.at), ..record };
-    draft.put(Table::Meta, key::service_token(token), &record);
+    draft.put_service_token(&record);
     draft.audit(Some(by.clone()), Event::TokenRevoked { token: *token }, None);
     Ok(Some(Reply::TokenRevoked { token: *token }))
-}
-
-/// After a restore no token admits further accounts. Those that exist stay, like nodes.
-pub(super) fn close_tokens(draft: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let (mut open, at) = (Vec::new(), draft.at);
-    let to = key::after_prefix(META_SERVICE_TOKEN);
-    let (from, to) = (Bound::Included(META_SERVICE_TOKEN), Bound::Excluded(&to[..]));
-    walk(draft.view, Table::Meta, from, to, CHUNK, |(_, value)| {
-        let token: ServiceToken = decode(Table::Meta, &value)?;
-        open.extend(token.is_open(at).then_some(token));
-        Ok(true)
-    })?;
-    for token in open {
-        let record = ServiceToken { expires_at: at, ..token };
-        draft.put(Table::Meta, key::service_token(&record.token), &record);
-    }
-    Ok(())
 }
 
 fn add_issuer(draft: &mut ChangeSet<'_>, der: &[u8], by: &SpiffeId) -> Result<ServiceReply, Abort> {
@@ -181,6 +161,9 @@ fn add_issuer(draft: &mut ChangeSet<'_>, der: &[u8], by: &SpiffeId) -> Result<Se
     if is_taken || read::issuer(draft.view, &key_hash)?.is_some() {
         return Err(Refusal::AlreadyExists { what: format!("issuer {}", key_hash.short()) }.into());
     }
+    if let Some(known) = known.as_ref().filter(|_| draft.has_life_cycle()) {
+        remember_chains(draft, &parse_certificate("issuer", &known.der)?)?;
+    }
     let record = ServiceIssuer {
         manager: by.clone(),
         key_hash,
@@ -192,6 +175,20 @@ fn add_issuer(draft: &mut ChangeSet<'_>, der: &[u8], by: &SpiffeId) -> Result<Se
     draft.put(Table::Meta, key::service_issuer(&key_hash), &record);
     audit(draft, by, ServiceEvent::IssuerAdded { fingerprint: Sha256::of(der) });
     Ok(ServiceReply::IssuerAdded { key_hash })
+}
+
+/// An issuer gets another certificate. Its services go on presenting `former` until they renew.
+fn remember_chains(draft: &mut ChangeSet<'_>, former: &Certificate) -> Result<(), Abort> {
+    withdraw::remember_issuer_cert(draft, former);
+    let root = ChainRoot { root_id: former.authority_key_id.clone().unwrap_or_default() };
+    let issuer = former.key_hash();
+    for cert in read::live_service_certs(draft.view, draft.at)? {
+        let row = key::chain_root(&cert.cert);
+        if cert.cert.issuer == issuer && draft.view.get(Table::Meta, &row)?.is_none() {
+            draft.put(Table::Meta, row, &root);
+        }
+    }
+    Ok(())
 }
 
 /// Nothing is signed any more with the issuers that a manager had until it was removed: others may have their keys.
@@ -241,7 +238,7 @@ fn create_account(
         day_from: draft.at,
         day_count: 0,
     };
-    draft.put(Table::Meta, key::service_token(token), &record);
+    draft.put_service_token(&record);
     draft.put(Table::Meta, key::service_account(&id), &account);
     draft.put(Table::Meta, key::service_account_key(&key_hash), &id);
     audit(draft, by, ServiceEvent::AccountCreated { token: *token, account: Some(id) });
@@ -251,7 +248,7 @@ fn create_account(
 /// The account with this key, unless it has ended.
 fn open_account_with(draft: &ChangeSet<'_>, key_hash: &Sha256) -> Result<Option<AccountId>, Abort> {
     let Some(id) = read::service_account_by_key(draft.view, key_hash)? else { return Ok(None) };
-    match open_account(draft.view, &id) {
+    match existing_account(draft.view, &id) {
         Ok(_) => Ok(Some(id)),
         Err(Abort::Refused(_)) => Ok(None),
         Err(damaged) => Err(damaged),
@@ -265,7 +262,13 @@ fn change_account(
     by: &SpiffeId,
 ) -> Result<ServiceReply, Abort> {
     draft.require_active(by)?;
-    let (mut account, _) = open_account(draft.view, id)?;
+    let (mut account, _) = match change {
+        AccountChange::Deactivate => existing_account(draft.view, id)?,
+        _ => open_account(draft.view, id)?,
+    };
+    if draft.has_life_cycle() && *change != AccountChange::Deactivate {
+        account = charge(account, draft.at)?;
+    }
     match change {
         AccountChange::Key(public_key) => {
             if let Some(account) = open_account_with(draft, &public_key.hash())? {
@@ -471,18 +474,11 @@ pub(super) fn revoke(
 }
 
 fn revoke_record(draft: &mut ChangeSet<'_>, record: ServiceCert, reason: Reason) -> Result<(), Abort> {
-    let (cert, at, not_after) = (record.cert, draft.at, record.not_after);
+    let (cert, key_hash) = (record.cert, record.key_hash);
     if let Some((since, reason)) = record.revoked {
         let what = format!("certificate {}", cert.serial);
         return Err(Refusal::AlreadyRevoked { what, since, reason }.into());
     }
-    if reason == Reason::KeyCompromise {
-        draft.put(Table::Meta, key::service_revoked_key(&record.key_hash), &cert);
-    }
-    let revocation = Revocation { cert, at, reason, not_after };
-    let record = ServiceCert { revoked: Some((at, reason)), ..record };
-    draft.put(Table::Meta, key::service_cert(&cert), &record);
-    draft.put(Table::Revoked, key::cert(&cert), &revocation);
-    draft.change(Change::Revoked(revocation));
-    Ok(())
+    withdraw::service_cert(draft, record, reason);
+    withdraw::stolen_keys(draft, &[key_hash], reason, &[cert])
 }

@@ -5,16 +5,17 @@ use certus_pki::{Grant, Role, San, SpiffeId, TokenId};
 
 use super::{ChangeSet, service};
 use crate::command::{CreateToken, Reply};
-use crate::plan::Abort;
+use crate::plan::{Abort, require_grant};
 use crate::read;
 use crate::record::{Event, NodeRecord, TokenRecord};
 use crate::refusal::Refusal;
-use crate::store::Table;
-use crate::tables::key;
 
 pub(super) fn create(draft: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply, Abort> {
     let creator = draft.require_active(&create.by)?;
     check_grant(&creator, create)?;
+    if draft.has_life_cycle() {
+        require_grant(draft.view, &create.by, read::grant_to_admit(create.role))?;
+    }
     check_bounds(create)?;
     if !read::root(draft.view, &create.root)?.is_some_and(|root| root.active) {
         return Err(Refusal::RootNotActive { actual: create.root }.into());
@@ -40,7 +41,7 @@ pub(super) fn create(draft: &mut ChangeSet<'_>, create: &CreateToken) -> Result<
         replace: create.replace,
         grant: create.grant,
     };
-    draft.put(Table::Tokens, key::token(&token), &record);
+    draft.put_token(&record);
     draft.audit(Some(create.by.clone()), created(create), None);
     Ok(Reply::TokenCreated { token, expires_at })
 }
@@ -100,7 +101,7 @@ pub(super) fn revoke(draft: &mut ChangeSet<'_>, token: &TokenId, by: &SpiffeId) 
         return Err(Refusal::TokenRevoked { token: *token, at }.into());
     }
     let record = TokenRecord { revoked_at: Some(draft.at), ..record };
-    draft.put(Table::Tokens, key::token(token), &record);
+    draft.put_token(&record);
     draft.audit(Some(by.clone()), Event::TokenRevoked { token: *token }, None);
     Ok(Reply::TokenRevoked { token: *token })
 }

@@ -231,6 +231,17 @@ macro_rules! persist_enum {
 }
 pub(crate) use persist_enum;
 
+/// Implements [`Document`](super::Document) for types, each with its kind.
+macro_rules! documents {
+    ($($type:ty = $kind:literal;)*) => {$(
+        impl $crate::format::Document for $type {
+            const KIND: u8 = $kind;
+        }
+    )*};
+}
+
+pub(crate) use documents;
+
 persist_struct! {
     CertId { issuer, serial }
     SpiffeId { cluster, role, id }

@@ -82,6 +82,7 @@ persist_enum!(Reply, "reply" {
     53 = Resumed { epoch };
     60 = FeatureUsed { feature };
     80 = Service(reply);
+    90 = Done { revision };
 });
 
 persist_enum!(Refusal, "refusal" {

@@ -1,12 +1,87 @@
 //! The persisted encoding of everything that needs the feature `life-cycle`. Tags are never reused.
 
-use super::{persist_enum, persist_struct};
+use certus_pki::KeyType;
+
+use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::command::{BeginGeneration, LifeCycleCommand};
+use crate::record::{
+    ChainRoot, Compromise, IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, Origin, Selection, Since,
+    Terms,
+};
 
 persist_enum!(LifeCycleCommand, "command of the life cycle" {
     1 = BeginGeneration(begin);
+    2 = RetireIssuer { issuer, by };
+    3 = DisownIssuer { issuer, by };
+    4 = ReportCompromise { node, salt, cert, by };
+    5 = ReportOperator { node, by };
+    6 = Confirm { account, unchanged_since, by };
+    7 = Forget { node, by };
+    8 = Readmit(create);
+    9 = SetTerms { token, terms, names, by };
+    10 = SetSettings { settings, operator_lifetime, key_type, by };
+    11 = RevokeAll { selection, reason, by };
+    12 = RenewAll { selection, by };
+    13 = FinishSoon { signing, by };
 });
+
+persist_enum!(LifeCycleEvent, "event of the life cycle" {
+    1 = IssuerEnded { issuer, distrusted };
+    2 = CompromiseReported { node };
+    3 = AccountsConfirmed { account, unchanged_since };
+    4 = Forgotten { node };
+    5 = TermsChanged { token, terms, names };
+    6 = SettingsChanged { leaf_lifetime, issuer_lifetime, operator_lifetime, key_type };
+    7 = AllRevoked { selection, reason, certs };
+    8 = AllAskedToRenew { selection };
+    9 = FinishRequested { root };
+});
+
+persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });
 
 persist_struct! {
     BeginGeneration { backup_made_at, generation, by }
+    LifeCycleState { operator_lifetime, key_type, longest_lifetime, salts }
+    Terms { leaf_lifetime, forget_after, profiles }
+    IssuerEnd { at, distrusted }
+    IssuerCert { root_id, serial, not_after }
+    Compromise { at, is_complete, tokens, operators }
+    Since { at }
+    Origin { token }
+    ChainRoot { root_id }
+}
+
+impl Persist for KeyType {
+    fn write(&self, out: &mut Writer) {
+        match self {
+            KeyType::P256 => out.byte(1),
+            KeyType::P384 => out.byte(2),
+            KeyType::Ed25519 => out.byte(3),
+            KeyType::Rsa(bits) => {
+                out.byte(4);
+                bits.write(out);
+            }
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        match from.byte("a key type")? {
+            1 => Ok(KeyType::P256),
+            2 => Ok(KeyType::P384),
+            3 => Ok(KeyType::Ed25519),
+            4 => Ok(KeyType::Rsa(u16::read(from)?)),
+            actual => Err(Malformed::UnknownTag { what: "key type", actual }),
+        }
+    }
+}
+
+documents! {
+    LifeCycleState = 0x50;
+    Terms = 0x51;
+    IssuerEnd = 0x52;
+    IssuerCert = 0x53;
+    Compromise = 0x54;
+    Since = 0x55;
+    Origin = 0x56;
+    ChainRoot = 0x57;
 }

@@ -5,7 +5,7 @@ use certus_pki::{
     CertId, Certificate, Change, Delta, Directive, ErrorCode, IssuerRef, Revocation, Root, TrustedRoots,
 };
 
-use super::{Document, Malformed, Persist, Reader, Writer, persist_enum, persist_struct};
+use super::{Document, Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::record::{
     AdoptedCa, AdoptedCert, CertRecord, Event, IssueReason, IssuerRecord, ManagerRecord, NodeRecord,
     NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
@@ -83,6 +83,7 @@ persist_enum!(Event, "event" {
     54 = PublicUrlChanged { url };
     60 = FeatureUsed { feature };
     80 = Service(event);
+    90 = LifeCycle(event);
 });
 
 /// Lists of certificates, the roots first.
@@ -131,14 +132,6 @@ impl Persist for ErrorCode {
 /// Issuer and serial of a certificate, as the value of index rows.
 impl Document for CertId {
     const KIND: u8 = 0x10;
-}
-
-macro_rules! documents {
-    ($($type:ty = $kind:literal;)*) => {$(
-        impl Document for $type {
-            const KIND: u8 = $kind;
-        }
-    )*};
 }
 
 documents! {

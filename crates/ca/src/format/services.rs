@@ -1,6 +1,6 @@
 //! The persisted encoding of everything about services. Tags are never reused.
 
-use super::{Document, Malformed, Persist, Reader, Writer, persist_enum, persist_struct};
+use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::command::{
     AccountChange, CreateServiceToken, ProofOutcome, ServiceCommand, ServiceReply, ServiceRequest,
 };
@@ -65,6 +65,8 @@ persist_enum!(ServiceRefusal, "refusal about services" {
     7 = KeyRevoked;
     8 = OrderClosed;
     9 = TooManyRecords { account, again_at };
+    10 = AccountSuspended { account, since };
+    11 = ProfileNotPermitted { profile, permitted };
 });
 
 persist_enum!(ServiceEvent, "event about services" {
@@ -87,14 +89,6 @@ impl Persist for OrderId {
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
         Ok(OrderId(from.array("an order's id")?))
     }
-}
-
-macro_rules! documents {
-    ($($type:ty = $kind:literal;)*) => {$(
-        impl Document for $type {
-            const KIND: u8 = $kind;
-        }
-    )*};
 }
 
 documents! {

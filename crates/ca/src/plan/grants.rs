@@ -13,13 +13,15 @@ use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{decode, walk};
 
-/// Decides whether `create` may be proposed. Refuses a token that replaces an operator who may do more than its
+/// Decides whether `create` may be proposed. Only an admin admits operators and managers. Refuses a token that
+/// replaces an operator who may do more than its
 /// creator, or the last admin by somebody who may do less.
 ///
 /// [`plan_join`](crate::plan_join) checks it again, because grants may change before the token is used. The log itself
 /// accepts such tokens: an older version has created some (I2).
 pub fn plan_token(view: &dyn View, create: &CreateToken) -> Result<Result<(), Refusal>, StoreError> {
     let planned = initialised_cluster(view).and_then(|cluster| {
+        require_grant(view, &create.by, read::grant_to_admit(create.role))?;
         let Some(id) = create.id.clone().filter(|_| create.replace) else { return Ok(()) };
         match read::node(view, &SpiffeId { cluster: cluster.name, role: create.role, id })? {
             Some(holder) => check_replaced(view, &holder, create.grant, &create.by),
@@ -30,7 +32,7 @@ pub fn plan_token(view: &dyn View, create: &CreateToken) -> Result<Result<(), Re
 }
 
 /// Refuses to replace `holder` by a node with `grant`, if the token's creator may do less than `holder`. A manager
-/// may replace anybody. A removed operator counts with the grant that it had last, as its other tokens do.
+/// may replace anybody.
 pub(crate) fn check_replaced(
     view: &dyn View,
     holder: &NodeRecord,
@@ -40,15 +42,22 @@ pub(crate) fn check_replaced(
     if holder.state != NodeState::Active || holder.grant == Grant::None {
         return Ok(());
     }
-    let has = match creator.role {
-        Role::Manager => Grant::Admin,
-        _ => read::node(view, creator)?.map_or(Grant::None, |creator| creator.grant),
-    };
+    let has = read::grant_of(view, creator)?;
     if has < holder.grant {
         let why = format!("{} has the grant {}, and this operator has {has}", holder.identity, holder.grant);
         return Err(Refusal::NotPermitted { by: creator.clone(), why }.into());
     }
     if grant < holder.grant { check_not_last(view, holder) } else { Ok(()) }
+}
+
+/// Refuses `by` if it has less than the grant `needed` now.
+pub(crate) fn require_grant(view: &dyn View, by: &SpiffeId, needed: Grant) -> Result<(), Abort> {
+    let has = read::grant_of(view, by)?;
+    if has >= needed {
+        return Ok(());
+    }
+    let why = format!("it takes the grant {needed}, and this operator has {has}");
+    Err(Refusal::NotPermitted { by: by.clone(), why }.into())
 }
 
 /// Refuses to revoke the last manager or the last admin: the cluster could not be repaired without one.

@@ -10,7 +10,7 @@ use super::{Abort, initialised_cluster, separate_refusal};
 use crate::command::ServiceRequest;
 use crate::read;
 use crate::record::{
-    AccountId, ClusterState, ServiceAccount, ServiceCert, ServiceHolder, ServiceProfile, ServiceToken,
+    AccountId, ClusterState, ServiceAccount, ServiceCert, ServiceHolder, ServiceProfile, ServiceToken, Terms,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
 use crate::store::{StoreError, View};
@@ -68,6 +68,7 @@ pub(crate) fn service(
 ) -> Result<PlannedService, Abort> {
     let at = at.max(cluster.last_at);
     let key_hash = request.public_key.hash();
+    let mut terms = Terms::default();
     let account = match &request.holder {
         ServiceHolder::Account { account, order } => {
             let (account, token) = open_account(view, account)?;
@@ -77,6 +78,11 @@ pub(crate) fn service(
                     true => Ok(PlannedService::Existing(Box::new(record))),
                     false => Err(ServiceRefusal::OrderClosed.into()),
                 };
+            }
+            terms = read::terms(view, &token.token)?.unwrap_or_default();
+            if !terms.profiles.is_empty() && !terms.profiles.contains(&request.profile) {
+                let (profile, permitted) = (request.profile, terms.profiles);
+                return Err(ServiceRefusal::ProfileNotPermitted { profile, permitted }.into());
             }
             check_names(view, &account.id, &token, &request.names, at)?;
             Some(Box::new(charge(account, at)?))
@@ -91,7 +97,7 @@ pub(crate) fn service(
     if read::is_revoked_service_key(view, &key_hash)? {
         return Err(ServiceRefusal::KeyRevoked.into());
     }
-    let leaf_lifetime = cluster.settings.leaf_lifetime;
+    let leaf_lifetime = terms.leaf_lifetime.unwrap_or(cluster.settings.leaf_lifetime);
     let (usage, lifetime) = match request.profile {
         ServiceProfile::Server => (Usage::SERVER, leaf_lifetime),
         ServiceProfile::Mutual => (Usage::ANY, leaf_lifetime),
@@ -117,7 +123,7 @@ pub(crate) fn service(
     Ok(PlannedService::New { plan: CertPlan::new(subject, names, usage, validity), account })
 }
 
-/// Reads an ACME account and its token. Refuses one that has ended.
+/// Reads an ACME account and its token. Refuses one that has ended or is suspended.
 pub fn open_service_account(
     view: &dyn View,
     id: &AccountId,
@@ -125,8 +131,20 @@ pub fn open_service_account(
     separate_refusal(open_account(view, id))
 }
 
-/// Reads an account and its token. Refuses one that has ended.
+/// Reads an account and its token. Refuses one that has ended or is suspended.
 pub(crate) fn open_account(view: &dyn View, id: &AccountId) -> Result<(ServiceAccount, ServiceToken), Abort> {
+    let found = existing_account(view, id)?;
+    match read::suspended_since(view, id)? {
+        Some(since) => Err(ServiceRefusal::AccountSuspended { account: *id, since }.into()),
+        None => Ok(found),
+    }
+}
+
+/// Reads an account and its token. Refuses one that has ended.
+pub(crate) fn existing_account(
+    view: &dyn View,
+    id: &AccountId,
+) -> Result<(ServiceAccount, ServiceToken), Abort> {
     let unknown = || ServiceRefusal::UnknownAccount { account: *id };
     let account = read::service_account(view, id)?.ok_or_else(unknown)?;
     let token = read::service_token(view, &id.token)?.ok_or_else(unknown)?;

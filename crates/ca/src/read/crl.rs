@@ -1,20 +1,14 @@
 //! What the revocation lists of the cluster's CAs must contain.
 
-use std::ops::Bound;
-
 use certus_pki::cert::CertificateError;
-use certus_pki::{
-    CertId, Certificate, Lifetime, Reason, Revocation, RevokedCert, Serial, Sha256, SpiffeId, UnixTime,
-};
+use certus_pki::{CertId, Certificate, Reason, Revocation, RevokedCert, Sha256, SpiffeId, UnixTime};
 
-use super::{cluster, issuers, managers, service_issuers, trusted_roots};
-use crate::limits::CHUNK;
-use crate::record::{IssuerRecord, ManagerRecord};
+use super::issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, further_certs};
+use super::{cluster, revocations_from, roots, trusted_roots};
+use crate::limits::LISTED_AFTER_EXPIRY;
+use crate::record::RootRecord;
 use crate::store::{StoreError, Table, View};
-use crate::tables::{decode, get, key, walk};
-
-/// RFC 5280 3.3: a certificate stays in the list until the one that is issued after its expiry.
-const LISTED_AFTER_EXPIRY: Lifetime = Lifetime::from_days(2);
+use crate::tables::{get, key};
 
 /// A CA of the cluster, with the certificates that it issued and that were revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,15 +23,16 @@ pub struct ListingCa {
     pub for_services: bool,
     /// Its revoked certificates that have not expired long ago.
     pub revoked: Vec<RevokedCert>,
+    /// No manager has its key any more, so its last list is served and cannot grow: a former root or a retiring issuer.
+    pub is_frozen: bool,
+    /// It is a root.
+    pub is_root: bool,
 }
 
 /// The issuers whose certificates are accepted at `at`: their certificates.
 pub fn active_issuers(view: &dyn View, at: UnixTime) -> Result<Vec<Certificate>, StoreError> {
-    let active = issuers(view)?.into_iter().filter(|issuer| issuer.active && issuer.not_after >= at);
-    let services =
-        service_issuers(view)?.into_iter().filter(|issuer| issuer.active && issuer.not_after >= at);
-    let ders = active.map(|issuer| issuer.der).chain(services.map(|issuer| issuer.der));
-    ders.map(|der| parse(Table::Issuers, &der)).collect()
+    let trusted = all_issuers(view, at)?.into_iter().filter(|issuer| issuer.state.is_trusted());
+    trusted.map(|issuer| parse(Table::Issuers, &issuer.der)).collect()
 }
 
 /// The revocation of a certificate, also of one that is on no record.
@@ -45,70 +40,82 @@ pub fn revocation(view: &dyn View, cert: &CertId) -> Result<Option<Revocation>, 
     get(view, Table::Revoked, &key::cert(cert))
 }
 
-/// The CAs that need a revocation list at `at`: the trusted roots, and the issuers whose certificates are
-/// accepted. Empty before the cluster is initialised.
+/// The CAs that need a revocation list at `at`: the trusted roots, the former ones that programs may still trust, and
+/// the issuers whose certificates are accepted. Empty before the cluster is initialised.
 pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, StoreError> {
     let Some(cluster) = cluster(view)? else { return Ok(Vec::new()) };
-    let (issuers, managers, services) = (issuers(view)?, managers(view)?, service_issuers(view)?);
-    let manager_of =
-        |issuer: &IssuerRecord| managers.iter().find(|one| one.issuers.contains(&issuer.key_hash));
+    let issuers = all_issuers(view, at)?;
+    let ended = ended_issuer_certs(view, &issuers, at)?;
+    let trusted = trusted_roots(view)?.roots.into_iter().map(|root| (root.der().to_vec(), false));
+    let former = former_roots(view, at)?.into_iter().map(|root| (root.der, true));
     let mut cas = Vec::new();
-    for root in trusted_roots(view)?.roots {
-        let root_key = root.key_hash();
-        let signer = &root_key.as_bytes()[..20];
-        let mut revoked = Vec::new();
-        for issuer in issuers.iter().filter(|issuer| !issuer.active && issuer.not_after >= at) {
-            let certificate = parse(Table::Issuers, &issuer.der)?;
-            if certificate.authority_key_id.as_deref() == Some(signer) {
-                let removed_at = manager_of(issuer).and_then(|manager: &ManagerRecord| manager.removed_at);
-                let at = removed_at.unwrap_or(cluster.last_at);
-                revoked.push(RevokedCert { serial: certificate.serial, at, reason: Reason::Unspecified });
-            }
-        }
-        for issuer in services.iter().filter(|issuer| !issuer.active && issuer.not_after >= at) {
-            let certificate = parse(Table::Meta, &issuer.der)?;
-            if certificate.authority_key_id.as_deref() == Some(signer) {
-                let reason = Reason::KeyCompromise;
-                revoked.push(RevokedCert { serial: certificate.serial, at: cluster.last_at, reason });
-            }
-        }
-        let certificate = parse(Table::Roots, root.der())?;
-        let (key_hash, manager, for_services) = (root.key_hash(), None, false);
-        cas.push(ListingCa { key_hash, certificate, manager, for_services, revoked });
+    for (der, is_frozen) in trusted.chain(former) {
+        let certificate = parse(Table::Roots, &der)?;
+        let key_hash = certificate.key_hash();
+        let of_root = ended.iter().filter(|(root_id, _)| root_id[..] == key_hash.as_bytes()[..20]);
+        let revoked = of_root.map(|(_, revoked)| *revoked).collect();
+        cas.push(ListingCa {
+            key_hash,
+            certificate,
+            manager: None,
+            for_services: false,
+            revoked,
+            is_frozen,
+            is_root: true,
+        });
     }
-    for issuer in issuers.iter().filter(|issuer| issuer.active && issuer.not_after >= at) {
+    let revocations = revocations_from(view, &cluster, at.minus(LISTED_AFTER_EXPIRY))?;
+    for issuer in issuers.into_iter().filter(|issuer| issuer.state.is_trusted()) {
+        let of_issuer = revocations.iter().filter(|revocation| revocation.cert.issuer == issuer.key_hash);
+        let listed =
+            |one: &Revocation| RevokedCert { serial: one.cert.serial, at: one.at, reason: one.reason };
+        let mut revoked: Vec<RevokedCert> = of_issuer.map(listed).collect();
+        revoked.sort_unstable_by_key(|revoked| revoked.serial);
         cas.push(ListingCa {
             key_hash: issuer.key_hash,
             certificate: parse(Table::Issuers, &issuer.der)?,
-            manager: manager_of(issuer).map(|manager| manager.node.clone()),
-            for_services: false,
-            revoked: revoked_of(view, &issuer.key_hash, at)?,
-        });
-    }
-    for issuer in services.into_iter().filter(|issuer| issuer.active && issuer.not_after >= at) {
-        cas.push(ListingCa {
-            key_hash: issuer.key_hash,
-            certificate: parse(Table::Meta, &issuer.der)?,
-            revoked: revoked_of(view, &issuer.key_hash, at)?,
-            manager: Some(issuer.manager),
-            for_services: true,
+            manager: issuer.manager,
+            for_services: issuer.purpose == IssuerPurpose::Services,
+            revoked,
+            is_frozen: issuer.state != IssuerState::Signing,
+            is_root: false,
         });
     }
     Ok(cas)
 }
 
-fn revoked_of(view: &dyn View, issuer: &Sha256, at: UnixTime) -> Result<Vec<RevokedCert>, StoreError> {
-    let from = issuer.as_bytes().to_vec();
-    // Greater than every serial.
-    let to = [&from[..], &[0xff; Serial::BYTES_MAX + 1]].concat();
-    let mut revoked = Vec::new();
-    walk(view, Table::Revoked, Bound::Included(&from), Bound::Excluded(&to), CHUNK, |(_, value)| {
-        let Revocation { cert, at: since, reason, not_after } = decode(Table::Revoked, &value)?;
-        let is_listed = not_after.plus(LISTED_AFTER_EXPIRY) >= at;
-        revoked.extend(is_listed.then_some(RevokedCert { serial: cert.serial, at: since, reason }));
-        Ok(true)
-    })?;
-    Ok(revoked)
+/// The roots that were replaced or undone by plan, and have not expired at `at`.
+pub(crate) fn former_roots(view: &dyn View, at: UnixTime) -> Result<Vec<RootRecord>, StoreError> {
+    let mut former = Vec::new();
+    for root in roots(view)?.into_iter().filter(|root| !root.active && root.not_after >= at) {
+        if view.get(Table::Meta, &key::former_root(&root.key_hash))?.is_some() {
+            former.push(root);
+        }
+    }
+    Ok(former)
+}
+
+/// Every unexpired certificate of the issuers that were retired or distrusted, with the key identifier of its root.
+fn ended_issuer_certs(
+    view: &dyn View,
+    issuers: &[IssuerView],
+    now: UnixTime,
+) -> Result<Vec<(Vec<u8>, RevokedCert)>, StoreError> {
+    let mut ended: Vec<(Vec<u8>, RevokedCert)> = Vec::new();
+    for issuer in issuers.iter().filter(|issuer| issuer.not_after >= now) {
+        let Some(at) = issuer.ended_at else { continue };
+        let reason = match issuer.state {
+            IssuerState::Distrusted => Reason::KeyCompromise,
+            _ => Reason::CessationOfOperation,
+        };
+        let on_record = parse(Table::Issuers, &issuer.der)?;
+        let further = further_certs(view, &issuer.key_hash)?.into_iter();
+        let further = further.filter(|cert| cert.not_after >= now && cert.serial != on_record.serial);
+        ended.extend(further.map(|cert| (cert.root_id, RevokedCert { serial: cert.serial, at, reason })));
+        let root_id = on_record.authority_key_id.unwrap_or_default();
+        ended.push((root_id, RevokedCert { serial: on_record.serial, at, reason }));
+    }
+    Ok(ended)
 }
 
 fn parse(table: Table, der: &[u8]) -> Result<Certificate, StoreError> {

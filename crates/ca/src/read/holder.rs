@@ -10,7 +10,7 @@ use crate::tables::{get_required, key};
 
 /// The current state of the node that a certificate was issued to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Holder {
+pub enum Successor {
     /// Its newest certificate, which may have expired.
     Has(CertRecord),
     /// It has no valid certificate: it was revoked, or replaced by a node with another key.
@@ -25,11 +25,11 @@ pub enum Holder {
 }
 
 /// Looks up the node that the certificate `id` was issued to.
-pub fn holder(view: &dyn View, id: &CertId) -> Result<Holder, StoreError> {
+pub fn successor(view: &dyn View, id: &CertId) -> Result<Successor, StoreError> {
     let Some(given) = cert(view, id)?.filter(|given| given.how != IssueReason::Unrecorded) else {
-        return Ok(Holder::Unknown);
+        return Ok(Successor::Unknown);
     };
-    let Some(node) = node(view, &given.node)? else { return Ok(Holder::Unknown) };
+    let Some(node) = node(view, &given.node)? else { return Ok(Successor::Unknown) };
     let newest: CertRecord = get_required(view, Table::Certs, &key::cert(&node.newest))?;
     let revoked = match node.state {
         NodeState::Revoked { at, reason } => Some((at, reason)),
@@ -39,7 +39,7 @@ pub fn holder(view: &dyn View, id: &CertId) -> Result<Holder, StoreError> {
         }
         NodeState::Active => given.revoked.or(newest.revoked),
     };
-    Ok(revoked.map_or(Holder::Has(newest), |(at, reason)| Holder::Revoked { at, reason }))
+    Ok(revoked.map_or(Successor::Has(newest), |(at, reason)| Successor::Revoked { at, reason }))
 }
 
 #[cfg(test)]
@@ -51,9 +51,9 @@ mod tests {
     use crate::tests::{World, key as new_key};
 
     fn newest(world: &World, id: &CertId) -> Option<CertId> {
-        match holder(&world.store, id).unwrap() {
-            Holder::Has(newest) => Some(newest.cert),
-            Holder::Revoked { .. } | Holder::Unknown => None,
+        match successor(&world.store, id).unwrap() {
+            Successor::Has(newest) => Some(newest.cert),
+            Successor::Revoked { .. } | Successor::Unknown => None,
         }
     }
 
@@ -69,10 +69,10 @@ mod tests {
             assert_eq!(newest(&world, &held.cert), Some(last));
         }
         let unknown = CertId { issuer: certus_pki::Sha256::of(b"nobody"), ..held.cert };
-        assert_eq!(holder(&world.store, &unknown).unwrap(), Holder::Unknown);
+        assert_eq!(successor(&world.store, &unknown).unwrap(), Successor::Unknown);
         world.revoke(Target::Node(held.identity)).unwrap();
         for cert in [held.cert, last] {
-            assert!(matches!(holder(&world.store, &cert).unwrap(), Holder::Revoked { .. }));
+            assert!(matches!(successor(&world.store, &cert).unwrap(), Successor::Revoked { .. }));
         }
     }
 
@@ -86,8 +86,8 @@ mod tests {
         let next = world.replacement(2, "web-1");
         assert_eq!(newest(&world, &next.cert), Some(next.cert));
         assert!(matches!(
-            holder(&world.store, &held.cert).unwrap(),
-            Holder::Revoked { reason: Reason::Superseded, .. }
+            successor(&world.store, &held.cert).unwrap(),
+            Successor::Revoked { reason: Reason::Superseded, .. }
         ));
     }
 
@@ -98,6 +98,6 @@ mod tests {
         world.wait(Lifetime::from_days(60));
         let renewed = world.renew(&held.identity, held.cert, &new_key()).unwrap();
         world.revoke(Target::Cert(renewed.cert)).unwrap();
-        assert!(matches!(holder(&world.store, &held.cert).unwrap(), Holder::Revoked { .. }));
+        assert!(matches!(successor(&world.store, &held.cert).unwrap(), Successor::Revoked { .. }));
     }
 }

@@ -157,6 +157,21 @@ pub enum ServiceProfile {
     Short,
 }
 
+impl ServiceProfile {
+    /// All profiles.
+    pub const ALL: [ServiceProfile; 3] =
+        [ServiceProfile::Server, ServiceProfile::Mutual, ServiceProfile::Short];
+
+    /// Its name in an ACME order.
+    pub const fn name(self) -> &'static str {
+        match self {
+            ServiceProfile::Server => "server",
+            ServiceProfile::Mutual => "mutual",
+            ServiceProfile::Short => "short",
+        }
+    }
+}
+
 /// The holder of a service's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServiceHolder {

@@ -2,7 +2,7 @@
 
 use certus_pki::{Diagnostic, ErrorCode, San, TokenId, UnixTime, error_code};
 
-use crate::record::AccountId;
+use crate::record::{AccountId, ServiceProfile};
 
 /// Why a command about a service was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,6 +63,22 @@ pub enum ServiceRefusal {
         /// When it may go on.
         again_at: UnixTime,
     },
+    /// The account gets no certificate until an admin confirms it.
+    #[error("the ACME account {account} is suspended: an intruder may have created or changed it")]
+    AccountSuspended {
+        /// The account.
+        account: AccountId,
+        /// Since when.
+        since: UnixTime,
+    },
+    /// The terms of the account's token exclude this profile.
+    #[error("the token of the account does not permit the profile {}", .profile.name())]
+    ProfileNotPermitted {
+        /// The requested profile.
+        profile: ServiceProfile,
+        /// The profiles that it permits.
+        permitted: Vec<ServiceProfile>,
+    },
 }
 
 impl ServiceRefusal {
@@ -75,7 +91,9 @@ impl ServiceRefusal {
             ServiceRefusal::KeyInUse { .. } | ServiceRefusal::OrderClosed => error_code::ALREADY_EXISTS,
             ServiceRefusal::TokenClosed { .. } => error_code::TOKEN_USED_UP,
             ServiceRefusal::NameNotPermitted { .. } => error_code::NAME_NOT_ALLOWED,
-            ServiceRefusal::NotProven { .. } => error_code::PERMISSION_DENIED,
+            ServiceRefusal::NotProven { .. }
+            | ServiceRefusal::AccountSuspended { .. }
+            | ServiceRefusal::ProfileNotPermitted { .. } => error_code::PERMISSION_DENIED,
             ServiceRefusal::KeyRevoked => error_code::REVOKED,
             ServiceRefusal::TooManyRecords { .. } => error_code::OUT_OF_BOUNDS,
         }
@@ -95,6 +113,13 @@ impl ServiceRefusal {
                 let permitted: Vec<String> = permitted.iter().map(San::to_string).collect();
                 new.compared(permitted.join(", "), name)
                     .hint(format!("certus token create --service --san {name}"))
+            }
+            ServiceRefusal::AccountSuspended { account, since } => {
+                new.fact("since", since).hint(format!("an admin confirms it: certus acme confirm {account}"))
+            }
+            ServiceRefusal::ProfileNotPermitted { profile, permitted } => {
+                let permitted: Vec<&str> = permitted.iter().map(|profile| profile.name()).collect();
+                new.compared(permitted.join(", "), profile.name()).hint("order one of these profiles")
             }
             ServiceRefusal::TooManyRecords { again_at, .. } => new.fact("again at", again_at),
             ServiceRefusal::KeyInUse { .. }

@@ -57,6 +57,8 @@ fn of_refusal(urls: &Urls, refusal: &Refusal) -> Problem {
             rejected(std::slice::from_ref(name), permitted)
         }
         ServiceRefusal::NotProven { .. } | ServiceRefusal::OrderClosed => problem(ProblemKind::OrderNotReady),
+        ServiceRefusal::AccountSuspended { .. } => problem(ProblemKind::Unauthorized),
+        ServiceRefusal::ProfileNotPermitted { .. } => problem(ProblemKind::InvalidProfile),
         ServiceRefusal::KeyRevoked => problem(ProblemKind::BadCsr),
         ServiceRefusal::TooManyRecords { .. } => problem(ProblemKind::RateLimited).retry_after(3_600),
     }

@@ -1,5 +1,7 @@
 //! The cluster's audit records, converted to protocol messages.
 
+mod life_cycle;
+
 use certus_ca::{AuditRecord, Event, ServiceEvent, ServiceHolder};
 use certus_pki::{CertId, Directive, Grant, UnixTime};
 use certus_wire::v1;
@@ -141,6 +143,7 @@ fn describe(event: &Event) -> (&'static str, Vec<(&'static str, String)>) {
         Event::FeatureUsed { feature } => ("feature_used", vec![("feature", feature.clone())]),
         Event::Resumed { from, to } => ("manager_resumed", vec![epochs(from, to)]),
         Event::Service(event) => describe_service(event),
+        Event::LifeCycle(event) => life_cycle::describe(event),
         Event::UnrecordedRevoked { cert, node: who, reason } => {
             ("unknown_certificate_revoked", vec![serial(cert), node(who), ("reason", reason.to_string())])
         }

@@ -5,7 +5,7 @@
 use certus_ca::store::{StoreError, View};
 use certus_ca::{AdoptedCert, CertFilter, CertOrder, CertRecord, NodeFilter, NodeRecord, NodeState};
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Lifetime, Role, UnixTime, error_code};
+use certus_pki::{Role, UnixTime, error_code};
 use certus_wire::v1;
 use certus_wire::{cert_id_to_wire, parsed};
 use tonic::Status;
@@ -164,10 +164,7 @@ impl Cluster {
         let (now, identity) = (self.context.state.now(), node.identity.clone());
         let read = self.context.state.scan(|view| {
             let newest = certus_ca::cert(view, &node.newest)?;
-            let lifetime =
-                certus_ca::cluster(view)?.map(|cluster| cluster.settings.lifetime_of(identity.role));
-            let all =
-                certus_ca::live_certs(view, &identity, lifetime.unwrap_or(Lifetime::from_secs(0)), now)?;
+            let all = certus_ca::live_certs(view, &identity, now)?;
             let more = all.len() > LISTED_CERTS_MAX;
             let live =
                 all.into_iter().rev().take(LISTED_CERTS_MAX).map(|cert| cert_to_wire(view, cert, true));

@@ -1,6 +1,6 @@
 //! Answers nodes who holds a certificate now, so that connections stay open while their peers renew.
 
-use certus_ca::Holder;
+use certus_ca::Successor;
 use certus_pki::{CertId, UnixTime};
 use certus_wire::{cert_id_to_wire, v1};
 
@@ -9,26 +9,27 @@ use crate::state::replicated_state::StateError;
 
 impl Issuance {
     /// The current holders of these certificates.
-    pub(crate) fn holders(&self, certs: &[CertId]) -> Result<Vec<(CertId, Holder)>, StateError> {
-        self.state.read(|view| certs.iter().map(|cert| Ok((*cert, certus_ca::holder(view, cert)?))).collect())
+    pub(crate) fn holders(&self, certs: &[CertId]) -> Result<Vec<(CertId, Successor)>, StateError> {
+        self.state
+            .read(|view| certs.iter().map(|cert| Ok((*cert, certus_ca::successor(view, cert)?))).collect())
     }
 
     /// A holder, as nodes are sent it.
-    pub(crate) fn holder_to_wire(&self, cert: CertId, holder: Holder) -> Result<v1::Holder, IssueError> {
+    pub(crate) fn holder_to_wire(&self, cert: CertId, holder: Successor) -> Result<v1::Holder, IssueError> {
         let mut wire = v1::Holder { cert: Some(cert_id_to_wire(cert)), ..v1::Holder::default() };
         match holder {
-            Holder::Has(newest) => wire.chain = self.chain_of(newest.der)?,
-            Holder::Revoked { at, reason } => {
+            Successor::Has(newest) => wire.chain = self.chain_of(newest.der)?,
+            Successor::Revoked { at, reason } => {
                 wire.revoked_at = Some(at.secs());
                 wire.reason = reason.number().into();
             }
-            Holder::Unknown => {}
+            Successor::Unknown => {}
         }
         Ok(wire)
     }
 }
 
 /// Whether the holder has a certificate that is valid at `now`.
-pub(crate) fn is_live(holder: &Holder, now: UnixTime) -> bool {
-    matches!(holder, Holder::Has(newest) if now <= newest.not_after)
+pub(crate) fn is_live(holder: &Successor, now: UnixTime) -> bool {
+    matches!(holder, Successor::Has(newest) if now <= newest.not_after)
 }

@@ -25,7 +25,7 @@ use certus_tls::Clock;
 use crate::issuing::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
 use crate::issuing::sealing::{Purpose, SealError, SealingKey};
 use crate::raft::{InitializeReplicaError, OpenError, Replica};
-use crate::state::features::ADOPTED;
+use crate::state::features;
 use crate::state::replicated_state::{CaMachine, ReplicatedState, StateError};
 use crate::storage::{Storage, StorageError};
 
@@ -321,11 +321,10 @@ impl NewCluster {
     /// Records what follows genesis.
     async fn complete(&self, state: &ReplicatedState, options: &InitOptions) -> Result<(), StateError> {
         // From the first request on. A cluster of an older version begins later: `features::adopt_features`.
-        for feature in ADOPTED {
+        for feature in features::of_the_log() {
             self.use_feature(state, feature).await?;
         }
         if options.url.is_some() {
-            self.use_feature(state, Feature::PublicUrl).await?;
             let (url, by) = (options.url.clone(), self.operator.plan.identity.clone());
             state.propose(&Command::SetPublicUrl { url, by }).await?;
         }
@@ -343,7 +342,6 @@ impl NewCluster {
 
     /// Records the CA in files and the certificates that it issued.
     async fn adopt(&self, state: &ReplicatedState, ca: &CaInFiles) -> Result<(), StateError> {
-        self.use_feature(state, Feature::AdoptedCa).await?;
         let by = self.operator.plan.identity.clone();
         let cross = (ca.cross_sign)(self.root.certificate()).map_err(StateError::Explained)?;
         let mut adopt = AdoptCa {

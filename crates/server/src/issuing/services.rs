@@ -66,7 +66,13 @@ impl ServiceIssuance {
     /// Makes the issuer once the cluster serves services, and replaces it in time; runs until the manager stops.
     pub(crate) async fn keep(&self) {
         let (state, mut failures) = (&self.managers.state, 0_u32);
-        state.until(|| state.uses(Feature::Services).unwrap_or(false)).await;
+        // The manager that makes the first token for services, or signs for the first pod, has the first issuer.
+        let is_for_services =
+            |issuer: &certus_ca::IssuerView| issuer.purpose == certus_ca::IssuerPurpose::Services;
+        let serves = |view: &crate::storage::StateView| {
+            Ok(certus_ca::all_issuers(view, state.now())?.iter().any(is_for_services))
+        };
+        state.until(|| state.read(serves).unwrap_or(false)).await;
         loop {
             let demands = Demands::of(state);
             match self.ensure().await {

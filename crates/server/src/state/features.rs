@@ -14,10 +14,12 @@ use crate::managers::poll::ManagerPoll;
 use crate::raft::MemberId;
 use crate::state::replicated_state::StateError;
 
-/// The features that come into use by themselves. No command asks for the address of each request, or for the names of
-/// issuers. And a stolen root must be replaced at once, also while a manager is off.
-pub(crate) const ADOPTED: [Feature; 3] =
-    [Feature::DistinctIssuers, Feature::RootRotation, Feature::RequestAddress];
+/// The features of the log. A new cluster uses all of them, and an upgraded one takes them into use by itself, so that a
+/// manager that is off blocks nothing later.
+pub(crate) fn of_the_log() -> impl Iterator<Item = Feature> {
+    Feature::ALL.into_iter().filter(|feature| *feature != Feature::Holders)
+}
+
 /// How often [`adopt_features`] asks the other managers. An upgrade can be undone for at least this long.
 pub(crate) const ASK_EVERY: Duration = Duration::from_secs(3600);
 
@@ -53,18 +55,18 @@ async fn require_known(managers: &Managers, feature: Feature) -> Result<Vec<Memb
     Ok(others.chain([state.replica.status().member]).collect())
 }
 
-/// Takes the features of [`ADOPTED`] into use as soon as every manager can read them; returns then.
+/// Takes the features of the log into use as soon as every manager can read them; returns then.
 ///
 /// No request must wait for a manager that is away, so the leader asks the others by itself, every `interval`.
-/// As long as no feature is in use, an upgrade can be undone. So all managers must know one twice in a row, unless the
-/// log uses another feature already.
+/// An upgrade can be undone until a new feature is in use. So all managers must know one twice in a row, unless the log
+/// uses the newest one already.
 pub(crate) async fn adopt_features(managers: &Managers, interval: Duration) {
     let state = &managers.state;
     let mut were_known = Vec::new();
     loop {
         let in_use = state.read(|view| certus_ca::features(view)).unwrap_or_default();
         let is_lacking = |feature: &Feature| !in_use.iter().any(|name| name == feature.name());
-        let lacking: Vec<Feature> = ADOPTED.into_iter().filter(is_lacking).collect();
+        let lacking: Vec<Feature> = of_the_log().filter(is_lacking).collect();
         if lacking.is_empty() {
             return;
         }
@@ -74,7 +76,7 @@ pub(crate) async fn adopt_features(managers: &Managers, interval: Duration) {
                 continue;
             }
             are_known.push(feature);
-            if !were_known.contains(&feature) && in_use.is_empty() {
+            if !were_known.contains(&feature) && is_lacking(&Feature::LifeCycle) {
                 continue;
             }
             if let Err(failed) = use_feature(managers, feature).await {
@@ -156,6 +158,7 @@ mod tests {
         let storage = Storage::open_existing(&ManagerDir::of(&data_dir).store()).unwrap();
         let forgotten = storage.write_state(|pending| {
             pending.delete(Table::Meta, b"features").unwrap();
+            pending.delete(Table::Meta, b"life cycle").unwrap();
             Ok::<_, StorageError>(((), Durability::Immediate))
         });
         forgotten.unwrap();
@@ -163,10 +166,10 @@ mod tests {
 
         let manager = Manager::start(ManagerOptions::new(data_dir)).await.ok().unwrap();
         let managers = &manager.context().managers;
-        let in_use = || ADOPTED.map(|feature| managers.state.uses(feature).unwrap());
-        assert_eq!(in_use(), [false; 3], "the way back is open");
+        let is_used = |feature| managers.state.uses(feature).unwrap();
+        assert!(!of_the_log().any(is_used), "the way back is open");
         adopt_features(managers, Duration::from_millis(1)).await;
-        assert_eq!(in_use(), [true; 3]);
+        assert!(of_the_log().all(is_used));
         manager.shutdown().await.unwrap();
     }
 }

@@ -11,6 +11,7 @@ fn outlook(days_left: i64, offline: bool) -> Outlook {
     let settings =
         Settings { leaf_lifetime: Lifetime::from_days(90), issuer_lifetime: Lifetime::from_days(360) };
     let cluster = ClusterState {
+        life_cycle: None,
         name: "prod".parse().unwrap(),
         settings,
         urls: PublicUrls::default(),

@@ -1,0 +1,153 @@
+//! Decides on the commands of the feature `life-cycle`.
+
+mod compromise;
+mod selected;
+mod terms;
+
+use certus_pki::{Feature, Reason, Sha256, SpiffeId};
+
+use super::{ChangeSet, restore, root_rotation, token, withdraw};
+use crate::command::{CreateToken, LifeCycleCommand, Reply};
+use crate::plan::Abort;
+use crate::read::{self, Holder, IssuerState, IssuerView};
+use crate::record::{Event, LifeCycleEvent, NodeState, Origin};
+use crate::refusal::Refusal;
+use crate::store::{StoreError, Table, View};
+use crate::tables::key;
+
+pub(super) fn carry_out(draft: &mut ChangeSet<'_>, command: &LifeCycleCommand) -> Result<Reply, Abort> {
+    let by = command.by();
+    draft.require_active(by)?;
+    if command.feature().is_some() && !draft.has_life_cycle() {
+        let feature = Feature::LifeCycle.name().to_owned();
+        return Err(Refusal::FeatureUnknown { node: by.clone(), feature }.into());
+    }
+    let mut event = event(draft.view, command)?;
+    match command {
+        LifeCycleCommand::BeginGeneration(begin) => return restore::begin(draft, begin),
+        LifeCycleCommand::Readmit(create) => return readmit(draft, create),
+        LifeCycleCommand::RetireIssuer { issuer, .. } => retire_issuer(draft, issuer)?,
+        LifeCycleCommand::DisownIssuer { issuer, .. } => disown_issuer(draft, issuer, by)?,
+        LifeCycleCommand::ReportCompromise { node, salt, cert, .. } => {
+            compromise::manager(draft, node, *salt, cert, by)?
+        }
+        LifeCycleCommand::ReportOperator { node, .. } => compromise::operator(draft, node, by)?,
+        LifeCycleCommand::Confirm { account, unchanged_since, .. } => {
+            compromise::confirm(draft, *account, *unchanged_since, by)?
+        }
+        LifeCycleCommand::Forget { node, .. } => forget(draft, node, by)?,
+        LifeCycleCommand::SetTerms { token, terms, names, .. } => {
+            terms::set_terms(draft, token, terms, names, by)?
+        }
+        LifeCycleCommand::SetSettings { settings, operator_lifetime, key_type, .. } => {
+            terms::set_settings(draft, *settings, *operator_lifetime, *key_type, by)?;
+        }
+        LifeCycleCommand::RevokeAll { selection, reason, .. } => {
+            let certs = selected::revoke(draft, *selection, *reason, by)?;
+            event = Event::LifeCycle(LifeCycleEvent::AllRevoked {
+                selection: *selection,
+                reason: *reason,
+                certs,
+            });
+        }
+        LifeCycleCommand::RenewAll { selection, .. } => selected::renew(draft, *selection)?,
+        LifeCycleCommand::FinishSoon { signing, .. } => root_rotation::finish_soon(draft, signing)?,
+    }
+    draft.audit(Some(by.clone()), event, None);
+    Ok(Reply::Done { revision: draft.next_epoch().revision })
+}
+
+/// The audit event of a command, also of a refused one.
+pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event, StoreError> {
+    use LifeCycleCommand as Command;
+    Ok(Event::LifeCycle(match command.clone() {
+        Command::BeginGeneration(begin) => return restore::refused(view, begin.backup_made_at),
+        Command::Readmit(create) => return Ok(token::created(&create)),
+        Command::RetireIssuer { issuer, .. } => LifeCycleEvent::IssuerEnded { issuer, distrusted: false },
+        Command::DisownIssuer { issuer, .. } => LifeCycleEvent::IssuerEnded { issuer, distrusted: true },
+        Command::ReportCompromise { node, .. } | Command::ReportOperator { node, .. } => {
+            LifeCycleEvent::CompromiseReported { node }
+        }
+        Command::Confirm { account, unchanged_since, .. } => {
+            LifeCycleEvent::AccountsConfirmed { account, unchanged_since }
+        }
+        Command::Forget { node, .. } => LifeCycleEvent::Forgotten { node },
+        Command::SetTerms { token, terms, names, .. } => LifeCycleEvent::TermsChanged { token, terms, names },
+        Command::SetSettings { settings, operator_lifetime, key_type, .. } => {
+            LifeCycleEvent::SettingsChanged {
+                leaf_lifetime: settings.leaf_lifetime,
+                issuer_lifetime: settings.issuer_lifetime,
+                operator_lifetime,
+                key_type,
+            }
+        }
+        Command::RevokeAll { selection, reason, .. } => {
+            LifeCycleEvent::AllRevoked { selection, reason, certs: 0 }
+        }
+        Command::RenewAll { selection, .. } => LifeCycleEvent::AllAskedToRenew { selection },
+        Command::FinishSoon { signing, .. } => LifeCycleEvent::FinishRequested { root: signing },
+    }))
+}
+
+fn readmit(draft: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply, Abort> {
+    let reply = token::create(draft, create)?;
+    let named =
+        create.id.clone().map(|id| SpiffeId { cluster: draft.cluster.name.clone(), role: create.role, id });
+    let node = named.map(|named| read::node(draft.view, &named)).transpose()?.flatten();
+    if let Some(token) = node.and_then(|node| node.admitted_by) {
+        draft.put(Table::Meta, key::origin(&create.secret_hash.into()), &Origin { token });
+    }
+    Ok(reply)
+}
+
+fn retire_issuer(draft: &mut ChangeSet<'_>, key_hash: &Sha256) -> Result<(), Abort> {
+    let at = draft.at;
+    let issuer = issuer_that(
+        draft,
+        key_hash,
+        |issuer| matches!(issuer.state, IssuerState::Retiring { until } if until < at),
+    )?;
+    withdraw::issuer(draft, &issuer, false)
+}
+
+fn disown_issuer(draft: &mut ChangeSet<'_>, key_hash: &Sha256, by: &SpiffeId) -> Result<(), Abort> {
+    let is_own =
+        |issuer: &IssuerView| issuer.state == IssuerState::Signing && issuer.manager.as_ref() == Some(by);
+    let issuer = issuer_that(draft, key_hash, is_own)?;
+    withdraw::issuer(draft, &issuer, true)
+}
+
+fn issuer_that(
+    draft: &ChangeSet<'_>,
+    key_hash: &Sha256,
+    matches: impl Fn(&IssuerView) -> bool,
+) -> Result<IssuerView, Abort> {
+    let issuer =
+        read::all_issuers(draft.view, draft.at)?.into_iter().find(|issuer| issuer.key_hash == *key_hash);
+    Ok(issuer.filter(matches).ok_or_else(|| Refusal::IssuerNotActive { actual: key_hash.short() })?)
+}
+
+/// Checks the time again: the node may have renewed since the leader looked.
+fn forget(draft: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Result<(), Abort> {
+    draft.require_manager(by)?;
+    let holder =
+        read::node_holder(draft.view, node)?.ok_or_else(|| Refusal::UnknownNode { node: node.clone() })?;
+    let is_due = holder.forgotten_from(draft.view)?.is_some_and(|from| from < draft.at);
+    let (Holder::Node(_, record), true) = (&holder, is_due) else {
+        return Err(Refusal::out_of_bounds("node to forget", "one whose time has come", node).into());
+    };
+    match (record.state, read::cert(draft.view, &record.newest)?) {
+        (NodeState::Revoked { .. }, Some(newest)) => {
+            draft.delete(Table::Meta, key::revoked_pod(newest.not_after, node))
+        }
+        _ => {
+            // Only a joining manager has any.
+            for cert in read::live_certs(draft.view, node, draft.at)? {
+                draft.revoke(&cert, Reason::CessationOfOperation);
+            }
+            withdraw::end_record(draft, record, Reason::CessationOfOperation)?;
+        }
+    }
+    draft.mark(Table::Meta, key::forgotten(node));
+    Ok(())
+}

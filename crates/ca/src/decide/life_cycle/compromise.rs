@@ -1,0 +1,163 @@
+//! Responds to a compromised manager or operator, and confirms what was suspended then.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+
+use certus_pki::{CertId, Grant, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
+
+use crate::decide::{ChangeSet, manager, withdraw};
+use crate::limits::CHUNK;
+use crate::plan::{Abort, existing_account, require_grant};
+use crate::read::{self, AnyToken};
+use crate::record::{
+    AccountId, AuditRecord, Compromise, Event, LifeCycleEvent, NodeRecord, NodeState, ServiceEvent,
+};
+use crate::refusal::Refusal;
+use crate::store::{StoreError, Table, View};
+use crate::tables::{decode, key, walk};
+
+/// Completes the removal of a compromised manager, or reports one that was removed by plan.
+pub(super) fn manager(
+    draft: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    salt: Sha256,
+    cert: &CertId,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(draft.view, by, Grant::Admin)?;
+    let record = read::node(draft.view, node)?.ok_or_else(|| Refusal::UnknownNode { node: node.clone() })?;
+    if node.role != Role::Manager || record.state == NodeState::Active {
+        return Err(Refusal::out_of_bounds("compromised manager", "a removed one", node).into());
+    }
+    let compromise = match read::compromise(draft.view, node)? {
+        Some(Compromise { at: since, is_complete: true, .. }) => {
+            let (what, reason) = (node.to_string(), Reason::KeyCompromise);
+            return Err(Refusal::AlreadyRevoked { what, since, reason }.into());
+        }
+        Some(begun) => begun,
+        None => manager::contain(draft, node, by)?,
+    };
+    for own in read::live_certs(draft.view, by, draft.at)? {
+        if own.cert != *cert && own.issued_at <= compromise.at {
+            draft.revoke(&own, Reason::PrivilegeWithdrawn);
+        }
+    }
+    draft.put(Table::Meta, key::compromise(node), &Compromise { is_complete: true, ..compromise });
+    draft.change_life_cycle(|state| state.salts.push(salt));
+    Ok(())
+}
+
+/// Revokes an operator and, in turn, the operators that she admitted or whose grant she changed. Revokes their joining
+/// managers, and suspends the accounts that they created or changed.
+pub(super) fn operator(draft: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Result<(), Abort> {
+    require_grant(draft.view, by, Grant::Admin)?;
+    let record = read::node(draft.view, node)?.ok_or_else(|| Refusal::UnknownNode { node: node.clone() })?;
+    if node.role != Role::Client || node == by {
+        return Err(Refusal::out_of_bounds("compromised operator", "another operator", node).into());
+    }
+    let traces = Traces::of(draft.view, node, by)?;
+    let is_hers = |other: &NodeRecord| other.identity != *node && traces.nodes.contains(&other.identity);
+    let mut others = read::active_of_role(draft.view, Role::Client)?;
+    others.extend(read::joining_managers(draft.view)?);
+    others.retain(is_hers);
+    withdraw::nodes(draft, &others, Reason::PrivilegeWithdrawn)?;
+    if record.state == NodeState::Active {
+        withdraw::node(draft, &record, Reason::KeyCompromise)?;
+    }
+    withdraw::tokens(draft, |token| traces.tokens.contains(&token_id(token)))?;
+    withdraw::accounts(draft, |account| {
+        traces.tokens.contains(&account.id.token)
+            || traces.accounts.contains(&account.id)
+            || traces.confirmed_all
+    })
+}
+
+fn token_id(token: &AnyToken) -> TokenId {
+    match token {
+        AnyToken::Node(token) => token.token,
+        AnyToken::Service(token) => token.token,
+    }
+}
+
+/// What an operator created or changed, directly or through other operators. An operator cannot write in another's
+/// name, so the audit record holds.
+#[derive(Default)]
+struct Traces {
+    nodes: BTreeSet<SpiffeId>,
+    tokens: BTreeSet<TokenId>,
+    accounts: BTreeSet<AccountId>,
+    /// One of them confirmed accounts by their time.
+    confirmed_all: bool,
+}
+
+impl Traces {
+    /// The reporter remains, and so does what she did.
+    fn of(view: &dyn View, operator: &SpiffeId, reporter: &SpiffeId) -> Result<Traces, StoreError> {
+        let mut traces = Traces { nodes: BTreeSet::from([operator.clone()]), ..Traces::default() };
+        each_change(view, |record| {
+            let is_theirs = record.by.is_some_and(|by| by.role == Role::Client && traces.nodes.contains(&by));
+            match record.event {
+                Event::Joined { node, token, .. } if traces.tokens.contains(&token) && node != *reporter => {
+                    traces.nodes.insert(node);
+                }
+                _ if !is_theirs => {}
+                Event::GrantChanged { node, .. } if node != *reporter => {
+                    traces.nodes.insert(node);
+                }
+                Event::TokenCreated { token, .. }
+                | Event::Service(ServiceEvent::TokenCreated { token, .. })
+                | Event::LifeCycle(LifeCycleEvent::TermsChanged { token, .. }) => {
+                    traces.tokens.insert(token);
+                }
+                Event::LifeCycle(LifeCycleEvent::AccountsConfirmed { account, unchanged_since }) => {
+                    traces.accounts.extend(account);
+                    traces.confirmed_all |= unchanged_since.is_some();
+                }
+                _ => {}
+            }
+        })?;
+        Ok(traces)
+    }
+}
+
+/// Only the time of the log holds against a manager, so accounts are confirmed by the time of their last change.
+pub(super) fn confirm(
+    draft: &mut ChangeSet<'_>,
+    account: Option<AccountId>,
+    unchanged_since: Option<UnixTime>,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(draft.view, by, Grant::Admin)?;
+    if let Some(account) = account {
+        existing_account(draft.view, &account)?;
+        draft.delete(Table::Meta, key::suspended(&account));
+    }
+    let Some(since) = unchanged_since else { return Ok(()) };
+    let (mut tokens, mut accounts) = (BTreeSet::new(), BTreeSet::new());
+    each_change(draft.view, |record| match record.event {
+        _ if record.at < since => {}
+        Event::LifeCycle(LifeCycleEvent::TermsChanged { token, .. }) => tokens.extend([token]),
+        Event::Service(ServiceEvent::AccountChanged { account }) => accounts.extend([account]),
+        _ => {}
+    })?;
+    for account in read::accounts(draft.view)? {
+        let is_changed = account.created_at >= since
+            || accounts.contains(&account.id)
+            || tokens.contains(&account.id.token);
+        if !is_changed && read::suspended_since(draft.view, &account.id)?.is_some() {
+            draft.delete(Table::Meta, key::suspended(&account.id));
+        }
+    }
+    Ok(())
+}
+
+/// Calls `each` for every change in the audit record, oldest first.
+fn each_change(view: &dyn View, mut each: impl FnMut(AuditRecord)) -> Result<(), StoreError> {
+    walk(view, Table::Audit, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
+        let record: AuditRecord = decode(Table::Audit, &value)?;
+        if record.refused.is_none() {
+            each(record);
+        }
+        Ok(true)
+    })
+}

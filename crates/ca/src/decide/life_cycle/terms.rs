@@ -1,0 +1,93 @@
+//! Changes the terms of a token and the settings of the cluster. Both apply at the next renewal.
+
+use certus_pki::defaults::{ISSUER_OVER_LEAF, LEAF_LIFETIME_MIN};
+use certus_pki::{Grant, KeyType, Lifetime, Role, San, SpiffeId, TokenId};
+
+use crate::command::{Settings, check_settings};
+use crate::decide::ChangeSet;
+use crate::plan::{Abort, require_grant};
+use crate::read::AnyToken;
+use crate::record::{ServiceToken, Terms, TokenRecord};
+use crate::refusal::Refusal;
+use crate::store::Table;
+use crate::tables::{ClusterConstants, META_CONSTANTS, key};
+
+pub(super) fn set_terms(
+    draft: &mut ChangeSet<'_>,
+    id: &TokenId,
+    terms: &Terms,
+    names: &[San],
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    let token = AnyToken::read(draft.view, id)?.ok_or(Refusal::UnknownToken { token: *id })?;
+    require_grant(draft.view, by, token.needed_grant())?;
+    let (role, names_min) = match &token {
+        AnyToken::Node(token) => (Some(token.role), 0),
+        AnyToken::Service(_) => (None, 1),
+    };
+    if !(names_min..=San::PER_CERTIFICATE_MAX).contains(&names.len()) {
+        let allowed = format!("{names_min} to {}", San::PER_CERTIFICATE_MAX);
+        return Err(Refusal::out_of_bounds("number of names", allowed, names.len()).into());
+    }
+    if let Some(after) = terms.forget_after.filter(|_| role != Some(Role::Worker)) {
+        return Err(
+            Refusal::out_of_bounds("time until removal", "none: only workers are forgotten", after).into()
+        );
+    }
+    if let Some(profile) = terms.profiles.first().filter(|_| role.is_some()) {
+        return Err(Refusal::out_of_bounds(
+            "profile",
+            "none: only ACME accounts have profiles",
+            profile.name(),
+        )
+        .into());
+    }
+    if let Some(lifetime) = terms.leaf_lifetime {
+        check_lifetime("leaf lifetime", lifetime, draft.cluster.settings.issuer_lifetime)?;
+        // The cluster's lifetime is an admin's decision.
+        if lifetime > draft.cluster.lifetime_of(role.unwrap_or(Role::Worker)) {
+            require_grant(draft.view, by, Grant::Admin)?;
+        }
+        draft.change_life_cycle(|state| state.longest_lifetime = state.longest_lifetime.max(lifetime));
+    }
+    match token {
+        AnyToken::Node(token) => draft.put_token(&TokenRecord { sans: names.to_vec(), ..token }),
+        AnyToken::Service(token) => draft.put_service_token(&ServiceToken { names: names.to_vec(), ..token }),
+    }
+    draft.put(Table::Meta, key::terms(id), terms);
+    Ok(())
+}
+
+pub(super) fn set_settings(
+    draft: &mut ChangeSet<'_>,
+    settings: Settings,
+    operator_lifetime: Option<Lifetime>,
+    key_type: Option<KeyType>,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(draft.view, by, Grant::Admin)?;
+    check_settings(&settings)?;
+    let of_operators = operator_lifetime.unwrap_or_else(|| settings.lifetime_of(Role::Client));
+    check_lifetime("operator lifetime", of_operators, settings.issuer_lifetime)?;
+    // Tokens may still have the longest lifetime as their terms.
+    let longest = draft.cluster.longest_lifetime().max(settings.leaf_lifetime).max(of_operators);
+    check_lifetime("longest lifetime", longest, settings.issuer_lifetime)?;
+    let (name, founded_at) = (draft.cluster.name.clone(), draft.cluster.founded_at);
+    draft.put(Table::Meta, META_CONSTANTS.to_vec(), &ClusterConstants { name, settings, founded_at });
+    draft.change_life_cycle(|state| {
+        state.operator_lifetime = operator_lifetime;
+        state.key_type = key_type;
+        state.longest_lifetime = longest;
+    });
+    Ok(())
+}
+
+fn check_lifetime(what: &str, leaf_lifetime: Lifetime, issuer_lifetime: Lifetime) -> Result<(), Refusal> {
+    if leaf_lifetime < LEAF_LIFETIME_MIN {
+        return Err(Refusal::out_of_bounds(what, format!("at least {LEAF_LIFETIME_MIN}"), leaf_lifetime));
+    }
+    if leaf_lifetime.secs() > issuer_lifetime.secs() / ISSUER_OVER_LEAF {
+        return Err(Refusal::IssuerTooShort { issuer_lifetime, leaf_lifetime });
+    }
+    Ok(())
+}

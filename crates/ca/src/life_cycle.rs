@@ -1,0 +1,21 @@
+//! The life cycle of holders and credentials, as pure functions of the state.
+//!
+//! An event commits one fact. Everything else is derived here:
+//!
+//! - [`standing`]: whether a holder is accepted, and whether it may or must renew.
+//! - [`permits`](crate::permits): what a credential gives now.
+//! - [`next_steps`]: the commands that are due, which the leader proposes.
+//! - [`preview`]: what commands do, to whom, and what remains to do.
+//!
+//! Planned work retires: it asks for renewal, and waits. Only a compromise or a revocation cuts.
+
+mod effects;
+mod overlay;
+mod report;
+mod standing;
+mod steps;
+
+pub use effects::preview;
+pub use report::{Effect, Effects, Outcome, Subject};
+pub use standing::{Acceptance, Notice, RenewReason, Standing, Standings, standing};
+pub use steps::{Presence, finish_waits_for, next_steps};

@@ -1,0 +1,373 @@
+//! Finds the effects of commands by comparing the state before and after them. No event has reporting code of its own.
+
+use std::collections::BTreeSet;
+
+use certus_pki::{Revocation, Role, SpiffeId, TokenId, UnixTime};
+
+use super::overlay::Overlay;
+use super::report::{Effects, Outcome, Report, Subject};
+use super::standing::{Acceptance, Standing, Standings};
+use crate::command::{Command, LifeCycleCommand};
+use crate::decide::carried_out;
+use crate::plan::separate_refusal;
+use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerState, Permit};
+use crate::record::{NodeRecord, Selection, ServiceToken, TokenRecord};
+use crate::refusal::Refusal;
+use crate::store::{StoreError, Table, View};
+use crate::tables::{
+    META_ADOPTED_CA, META_ADOPTED_CERT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT, META_SERVICE_CERT,
+    META_SERVICE_ISSUER, META_SERVICE_TOKEN, META_SUSPENDED, decode,
+};
+
+/// What `commands` do at `now`, one after the other, or why the first that fails is refused. Changes nothing.
+pub fn preview(
+    view: &dyn View,
+    now: UnixTime,
+    commands: &[Command],
+) -> Result<Result<Effects, Refusal>, StoreError> {
+    let mut after = Overlay::new(view);
+    for command in commands {
+        match separate_refusal(carried_out(&after, now, command, None, true))? {
+            Ok((_, writes)) => after.write(writes),
+            Err(refusal) => return Ok(Err(refusal)),
+        }
+    }
+    let mut comparison = Comparison { before: view, after: &after, now, report: Report::default() };
+    comparison.compare(commands)?;
+    Ok(Ok(comparison.report.finish()))
+}
+
+struct Comparison<'a> {
+    before: &'a dyn View,
+    after: &'a Overlay<'a>,
+    now: UnixTime,
+    report: Report,
+}
+
+/// Who may have been admitted by an intruder or by an operator who is gone, and stays.
+#[derive(Default)]
+struct Doubt {
+    /// All that were admitted at this time or later.
+    since: Option<UnixTime>,
+    /// All that these operators admitted.
+    operators: BTreeSet<SpiffeId>,
+}
+
+impl Comparison<'_> {
+    fn compare(&mut self, commands: &[Command]) -> Result<(), StoreError> {
+        let doubt = self.doubt(commands)?;
+        let directed = commands.iter().find_map(|command| match command {
+            Command::LifeCycle(LifeCycleCommand::RenewAll { selection, .. }) => Some(*selection),
+            _ => None,
+        });
+        let is_written = |table, prefix| self.after.written(table, prefix).next().is_some();
+        let concerns_all =
+            [Table::Issuers, Table::Roots, Table::Managers].into_iter().any(|table| is_written(table, &[]))
+                || [META_ROOT_ROTATION, META_SERVICE_ISSUER, META_ADOPTED_CA]
+                    .into_iter()
+                    .any(|row| is_written(Table::Meta, row))
+                || doubt.since.is_some();
+        let concerns_accounts = concerns_all
+            || !doubt.operators.is_empty()
+            || [META_SERVICE_TOKEN, META_SERVICE_ACCOUNT, META_SUSPENDED]
+                .into_iter()
+                .any(|row| is_written(Table::Meta, row));
+        // A revocation reads only what it changes.
+        let holders = match concerns_accounts || directed.is_some() {
+            true => read::holders(self.before, self.now)?,
+            false => self.written_holders()?,
+        };
+        self.holders(&holders, &doubt, directed, concerns_all)?;
+        self.tokens()?;
+        if concerns_accounts {
+            self.accounts(&doubt)?;
+        }
+        self.authorities(&doubt, concerns_all)
+    }
+
+    fn doubt(&self, commands: &[Command]) -> Result<Doubt, StoreError> {
+        let mut doubt = Doubt::default();
+        for command in commands {
+            match command {
+                Command::RemoveManager { compromised: true, .. }
+                | Command::LifeCycle(LifeCycleCommand::ReportCompromise { .. }) => {
+                    doubt.since = Some(UnixTime::from_secs(i64::MIN))
+                }
+                Command::LifeCycle(LifeCycleCommand::Confirm { unchanged_since, .. }) => {
+                    doubt.since = *unchanged_since
+                }
+                Command::LifeCycle(LifeCycleCommand::ReportOperator { node, .. }) => {
+                    doubt.operators.extend([node.clone()])
+                }
+                _ => {}
+            }
+        }
+        for node in self.written::<NodeRecord>(Table::Nodes, &[])? {
+            let identity = node.identity;
+            if identity.role == Role::Client
+                && read::grant_of(self.after, &identity)? < read::grant_of(self.before, &identity)?
+            {
+                doubt.operators.insert(identity);
+            }
+        }
+        Ok(doubt)
+    }
+
+    /// The values that were written to `table` under keys with this prefix.
+    fn written<T: crate::format::Document>(&self, table: Table, prefix: &[u8]) -> Result<Vec<T>, StoreError> {
+        self.after
+            .written(table, prefix)
+            .filter_map(|(_, value)| value)
+            .map(|value| decode(table, value))
+            .collect()
+    }
+
+    /// The holders whose rows were written, as they were before.
+    fn written_holders(&self) -> Result<Vec<Holder>, StoreError> {
+        let mut nodes: BTreeSet<SpiffeId> =
+            self.written::<NodeRecord>(Table::Nodes, &[])?.into_iter().map(|node| node.identity).collect();
+        nodes.extend(
+            self.written::<crate::record::CertRecord>(Table::Certs, &[])?.into_iter().map(|cert| cert.node),
+        );
+        let mut holders = Vec::new();
+        for node in nodes {
+            holders.extend(read::node_holder(self.before, &node)?);
+        }
+        for cert in self.written::<crate::record::ServiceCert>(Table::Meta, META_SERVICE_CERT)? {
+            holders.extend(read::service_cert(self.before, &cert.cert)?.map(Holder::Service));
+        }
+        for cert in self.written::<crate::record::AdoptedCert>(Table::Meta, META_ADOPTED_CERT)? {
+            holders.extend(read::adopted_cert(self.before, &cert.cert)?.map(Holder::Adopted));
+        }
+        Ok(holders)
+    }
+
+    fn holders(
+        &mut self,
+        holders: &[Holder],
+        doubt: &Doubt,
+        directed: Option<Selection>,
+        concerns_all: bool,
+    ) -> Result<(), StoreError> {
+        let (before, after) =
+            (Standings::read(self.before, self.now)?, Standings::read(self.after, self.now)?);
+        let has_new_roots = self.after.written(Table::Roots, &[]).next().is_some();
+        for holder in holders {
+            let later = match holder {
+                Holder::Node(kind, node) => {
+                    read::node(self.after, &node.identity)?.map(|node| Holder::Node(*kind, node))
+                }
+                Holder::Service(cert) => read::service_cert(self.after, &cert.cert)?.map(Holder::Service),
+                Holder::Adopted(_) => None,
+            };
+            let later = later.as_ref().unwrap_or(holder);
+            let (was, is) = (before.of(holder)?, after.of(later)?);
+            let is_replaced = matches!(holder, Holder::Service(cert) if cert.replaced_by.is_some());
+            let outcome = match (changed(was, is), holder, later) {
+                // Its holder has a newer one, so only its revocation is of interest.
+                (outcome, ..) if is_replaced => outcome.filter(|outcome| *outcome == Outcome::Revoked),
+                (Some(outcome), ..) => Some(outcome),
+                (None, Holder::Node(_, was), Holder::Node(_, is)) if was.grant != is.grant => {
+                    Some(Outcome::GrantChanged)
+                }
+                _ if directed.is_some_and(|selection| holder.is_selected(selection)) => Some(Outcome::Renews),
+                (None, Holder::Node(..), _) if has_new_roots => Some(Outcome::Follows),
+                _ if has_new_roots && is.needs_former_root && is.acceptance == Acceptance::Accepted => {
+                    Some(Outcome::BelowFormerRoot)
+                }
+                _ => concerns_all.then_some(Outcome::Unchanged),
+            };
+            let is_suspect = self.is_suspect(holder, doubt)?
+                && (is.acceptance == Acceptance::Accepted
+                    || (is.may_renew && matches!(holder, Holder::Node(..))));
+            let subject = Subject::Holder(holder.kind());
+            let outcome = outcome.filter(|outcome| !(is_suspect && *outcome == Outcome::Unchanged));
+            for outcome in outcome.into_iter().chain(is_suspect.then_some(Outcome::Listed)) {
+                self.report.add(subject, outcome, holder.name(), holder.since());
+            }
+        }
+        Ok(())
+    }
+
+    fn is_suspect(&self, holder: &Holder, doubt: &Doubt) -> Result<bool, StoreError> {
+        let is_later = doubt.since.is_some_and(|since| holder.since() >= since);
+        Ok(match (holder.kind(), holder.credential()) {
+            // After a compromise of a manager, only the reporter has a grant.
+            (HolderKind::Operator, _) if doubt.since.is_some() => {
+                is_later && matches!(holder, Holder::Node(_, node) if node.grant == certus_pki::Grant::None)
+            }
+            (HolderKind::PodCertificate | HolderKind::ManagerPort, _) => {
+                is_later && holder.kind() == HolderKind::PodCertificate
+            }
+            (_, Some(Credential::Token(token) | Credential::ServiceToken(token))) => {
+                is_later || self.is_of(token, doubt)?
+            }
+            (_, Some(Credential::Account(account))) => is_later || self.is_of(account.token, doubt)?,
+            (_, None) => false,
+        })
+    }
+
+    /// Returns true if one of the operators in `doubt` created `token`, and could not do so now.
+    fn is_of(&self, token: TokenId, doubt: &Doubt) -> Result<bool, StoreError> {
+        if doubt.operators.is_empty() {
+            return Ok(false);
+        }
+        let Some(token) = AnyToken::read(self.before, &token)? else { return Ok(false) };
+        Ok(doubt.operators.contains(token.by())
+            && read::grant_of(self.after, token.by())? < token.needed_grant())
+    }
+
+    fn tokens(&mut self) -> Result<(), StoreError> {
+        let mut tokens: Vec<AnyToken> =
+            self.written::<TokenRecord>(Table::Tokens, &[])?.into_iter().map(AnyToken::Node).collect();
+        tokens.extend(
+            self.written::<ServiceToken>(Table::Meta, META_SERVICE_TOKEN)?.into_iter().map(AnyToken::Service),
+        );
+        // Without the feature, a token closes although nothing is written to it.
+        if read::cluster(self.after)?.is_some_and(|cluster| cluster.life_cycle.is_none()) {
+            tokens.extend(read::open_tokens(self.after, self.now)?);
+        }
+        for token in tokens {
+            let credential = token.credential();
+            let was_open = read::permits(self.before, credential, self.now)? == Permit::Open;
+            if was_open && read::permits(self.after, credential, self.now)? != Permit::Open {
+                match token {
+                    AnyToken::Node(token) => {
+                        self.report.add(Subject::Token, Outcome::Closed, token.token, token.created_at)
+                    }
+                    AnyToken::Service(token) => {
+                        self.report.add(Subject::ServiceToken, Outcome::Closed, token.token, token.created_at)
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn accounts(&mut self, doubt: &Doubt) -> Result<(), StoreError> {
+        for account in read::accounts(self.before)? {
+            let credential = Credential::Account(account.id);
+            let was = read::permits(self.before, credential, self.now)?;
+            let is_later = doubt.since.is_some_and(|since| account.created_at >= since);
+            let outcome = match (was, read::permits(self.after, credential, self.now)?) {
+                (Permit::Ended, _) => continue,
+                (_, Permit::Ended) => Outcome::Revoked,
+                (Permit::Suspended { .. }, Permit::Open) => Outcome::Confirmed,
+                (_, Permit::Suspended { .. }) if was == Permit::Open || doubt.since.is_some() => {
+                    Outcome::Suspended
+                }
+                (_, Permit::Open) if is_later || self.is_of(account.id.token, doubt)? => Outcome::Listed,
+                _ => continue,
+            };
+            self.report.add(Subject::Account, outcome, account.id, account.created_at);
+        }
+        Ok(())
+    }
+
+    /// Issuers, revoked certificates, and what programs outside the cluster learn of them.
+    fn authorities(&mut self, doubt: &Doubt, concerns_all: bool) -> Result<(), StoreError> {
+        let (before, after) =
+            (read::all_issuers(self.before, self.now)?, read::all_issuers(self.after, self.now)?);
+        let mut verifiers = BTreeSet::new();
+        for issuer in &after {
+            let was = before.iter().find(|was| was.key_hash == issuer.key_hash).map(|was| was.state);
+            let outcome = match (was, issuer.state) {
+                (Some(IssuerState::Signing), IssuerState::Retiring { .. }) => Outcome::Retires,
+                (Some(was), IssuerState::Distrusted) if was.is_trusted() => Outcome::Distrusted,
+                (_, IssuerState::Retiring { .. })
+                    if doubt.since.is_some_and(|since| issuer.added_at >= since) =>
+                {
+                    Outcome::Listed
+                }
+                _ => continue,
+            };
+            let name = issuer
+                .manager
+                .as_ref()
+                .map_or_else(|| issuer.key_hash.short(), |manager| manager.id.to_string());
+            self.report.add(Subject::Issuer, outcome, name, issuer.added_at);
+            match issuer.state {
+                IssuerState::Retiring { until } => self.report.lasts(Subject::Issuer, outcome, until),
+                _ => verifiers.extend(self.after_distrust()?),
+            }
+        }
+        if let Some(adopted) =
+            read::adopted_ca(self.after)?.filter(|ca| doubt.since.is_some_and(|since| ca.adopted_at >= since))
+        {
+            self.report.add(
+                Subject::AdoptedCa,
+                Outcome::Listed,
+                format!("adopted {}", adopted.adopted_at),
+                adopted.adopted_at,
+            );
+        }
+        for revocation in self.written::<Revocation>(Table::Revoked, &[])? {
+            self.report.add(
+                Subject::Certificate,
+                Outcome::Revoked,
+                revocation.cert.serial,
+                revocation.not_after,
+            );
+            self.report.revoked(revocation.cert);
+            let issuer = after.iter().find(|issuer| issuer.key_hash == revocation.cert.issuer);
+            verifiers.extend(match issuer.map(|issuer| issuer.state) {
+                Some(IssuerState::Signing) => Some(Outcome::Revoked),
+                Some(IssuerState::Retiring { .. }) => Some(Outcome::ListCannotGrow),
+                Some(IssuerState::Retired | IssuerState::Distrusted) => None,
+                None => Some(Outcome::NoList),
+            });
+        }
+        verifiers.extend(self.after_new_roots()?);
+        if verifiers.is_empty() && concerns_all {
+            verifiers.insert(Outcome::Unchanged);
+        }
+        verifiers.into_iter().for_each(|outcome| self.report.note(Subject::Verifier, outcome));
+        Ok(())
+    }
+
+    /// A root lists a distrusted issuer only if the managers have its key.
+    fn after_distrust(&self) -> Result<Vec<Outcome>, StoreError> {
+        let mut outcomes = vec![Outcome::Distrusted];
+        let roots = read::roots(self.after)?;
+        if roots.iter().any(|root| root.active && root.is_offline()) {
+            outcomes.push(Outcome::RootOffline);
+        }
+        if !read::former_roots(self.after, self.now)?.is_empty() {
+            outcomes.push(Outcome::ReplacesFormerRoot);
+        }
+        Ok(outcomes)
+    }
+
+    fn after_new_roots(&self) -> Result<Option<Outcome>, StoreError> {
+        let (Some(was), Some(is)) = (read::signing_root(self.before)?, read::root_rotation(self.after)?)
+        else {
+            return Ok(None);
+        };
+        let is_known = read::root(self.before, &is.signing)?.is_some();
+        Ok(match self.after.written(Table::Roots, &[]).next() {
+            None => None,
+            Some(_) if is.replaced.is_none() && !is_known && is.signing != was.key_hash => {
+                Some(Outcome::ReplacesRoot)
+            }
+            Some(_) => Some(Outcome::Follows),
+        })
+    }
+}
+
+/// What has become of a holder, if its standing has changed.
+fn changed(was: Standing, is: Standing) -> Option<Outcome> {
+    match is.acceptance {
+        Acceptance::Revoked(_) | Acceptance::Forgotten if was.acceptance != is.acceptance => {
+            Some(Outcome::Revoked)
+        }
+        Acceptance::Untrusted if was.acceptance != is.acceptance => Some(Outcome::Distrusted),
+        Acceptance::Accepted if was.may_renew && !is.may_renew => Some(Outcome::Suspended),
+        Acceptance::Accepted if is.needs_former_root && !was.needs_former_root => {
+            Some(Outcome::BelowFormerRoot)
+        }
+        Acceptance::Accepted if is.renew_now.is_some() && is.renew_now != was.renew_now => {
+            Some(Outcome::Renews)
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,337 @@
+//! The effects of an event in words: what it does, to whom, and what remains to do.
+
+use std::collections::BTreeMap;
+
+use certus_pki::{CertId, UnixTime};
+
+use crate::limits::PAGE_MAX;
+use crate::read::HolderKind;
+
+/// The effects of commands.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Effects {
+    /// By subject, then by outcome.
+    pub effects: Vec<Effect>,
+    /// The certificates that they revoke.
+    pub revoked: Vec<CertId>,
+}
+
+impl Effects {
+    /// The effect with this subject and outcome, if there is one.
+    pub fn find(&self, subject: Subject, outcome: Outcome) -> Option<&Effect> {
+        self.effects.iter().find(|effect| effect.subject == subject && effect.outcome == outcome)
+    }
+
+    /// The number of subjects with this outcome.
+    pub fn count(&self, subject: Subject, outcome: Outcome) -> u64 {
+        self.find(subject, outcome).map_or(0, |effect| effect.count)
+    }
+}
+
+/// One outcome for all subjects of one kind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Effect {
+    /// The kind.
+    pub subject: Subject,
+    /// What becomes of them.
+    pub outcome: Outcome,
+    /// Their number; zero for verifiers, which the cluster does not know.
+    pub count: u64,
+    /// The names of up to [`PAGE_MAX`] of them, newest first.
+    pub names: Vec<String>,
+    /// Until when the outcome lasts, if it ends by itself.
+    pub until: Option<UnixTime>,
+}
+
+/// What an event can concern.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    /// Holders of one kind.
+    Holder(HolderKind),
+    /// Tokens for nodes, and approvals.
+    Token,
+    /// Tokens for ACME accounts.
+    ServiceToken,
+    /// ACME accounts.
+    Account,
+    /// Issuers of both purposes.
+    Issuer,
+    /// The adopted CA.
+    AdoptedCa,
+    /// Certificates of all kinds.
+    Certificate,
+    /// Programs that are no nodes, and verify with a file of roots and with revocation lists or OCSP.
+    Verifier,
+}
+
+/// What becomes of a subject, the most severe first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Outcome {
+    /// It is revoked or ended. A verifier learns of the revocations.
+    Revoked,
+    /// An issuer is distrusted. A holder is refused until it has renewed. A verifier finds the issuer in the root's list.
+    Distrusted,
+    /// An account gets no certificates. A service stays valid, but cannot renew.
+    Suspended,
+    /// A token admits nobody new.
+    Closed,
+    /// It stays, and an operator should check it.
+    Listed,
+    /// Its chain leads to the former root only.
+    BelowFormerRoot,
+    /// It stays valid, and should renew now.
+    Renews,
+    /// An issuer stays trusted until its certificates have expired.
+    Retires,
+    /// An operator has another grant.
+    GrantChanged,
+    /// An account gets certificates again.
+    Confirmed,
+    /// A verifier must replace its file of roots.
+    ReplacesRoot,
+    /// A verifier that trusts a former root only must replace its file: that root's list cannot grow.
+    ReplacesFormerRoot,
+    /// A verifier learns of a distrusted issuer only when the root's key is online.
+    RootOffline,
+    /// A verifier learns of a revocation by OCSP only: the issuer's manager was removed.
+    ListCannotGrow,
+    /// A verifier does not learn of a revocation: the cluster has no list of the adopted CA.
+    NoList,
+    /// It goes on under other roots.
+    Follows,
+    /// Nothing changes for it.
+    Unchanged,
+}
+
+impl Subject {
+    /// Its name in JSON, and the noun for several of them.
+    pub fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Subject::Holder(HolderKind::Worker) => ("worker", "workers"),
+            Subject::Holder(HolderKind::Pod) => ("pod", "pods"),
+            Subject::Holder(HolderKind::Operator) => ("operator", "operators"),
+            Subject::Holder(HolderKind::Manager) => ("manager", "managers"),
+            Subject::Holder(HolderKind::JoiningManager) => ("joining_manager", "joining managers"),
+            Subject::Holder(HolderKind::Service) => ("service", "ACME services"),
+            Subject::Holder(HolderKind::PodCertificate) => ("pod_certificate", "pod certificates"),
+            Subject::Holder(HolderKind::ManagerPort) => ("manager_port", "public ports"),
+            Subject::Holder(HolderKind::Adopted) => ("adopted_certificate", "adopted certificates"),
+            Subject::Token => ("token", "tokens"),
+            Subject::ServiceToken => ("service_token", "service tokens"),
+            Subject::Account => ("account", "ACME accounts"),
+            Subject::Issuer => ("issuer", "issuers"),
+            Subject::AdoptedCa => ("adopted_ca", "adopted CA"),
+            Subject::Certificate => ("certificate", "certificates"),
+            Subject::Verifier => ("verifier", "other programs"),
+        }
+    }
+}
+
+impl Outcome {
+    /// Its name in JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Outcome::Revoked => "revoked",
+            Outcome::Distrusted => "distrusted",
+            Outcome::Suspended => "suspended",
+            Outcome::Closed => "closed",
+            Outcome::Listed => "listed",
+            Outcome::BelowFormerRoot => "below_former_root",
+            Outcome::Renews => "renews",
+            Outcome::Retires => "retires",
+            Outcome::GrantChanged => "grant_changed",
+            Outcome::Confirmed => "confirmed",
+            Outcome::ReplacesRoot => "replaces_root",
+            Outcome::ReplacesFormerRoot => "replaces_former_root",
+            Outcome::RootOffline => "root_offline",
+            Outcome::ListCannotGrow => "list_cannot_grow",
+            Outcome::NoList => "no_list",
+            Outcome::Follows => "follows",
+            Outcome::Unchanged => "unchanged",
+        }
+    }
+}
+
+const RENEW_SERVICES: &str = "run each ACME client with its option to force a renewal, unless it reads ARI";
+const RESTART_PODS: &str =
+    "restart these pods, so that they get new certificates: kubectl delete pod -n NAMESPACE NAME";
+const NEW_ROOT_FILE: &str =
+    "give other programs the current roots: certus cluster bundle --output ca.crt --force";
+
+impl Effect {
+    /// What happens, and what remains to do for an operator, if anything does.
+    pub fn describe(&self) -> (String, Option<&'static str>) {
+        let (text, remedy) = match self.subject {
+            Subject::Holder(kind) => of_holder(kind, self.outcome),
+            Subject::Verifier => of_verifier(self.outcome),
+            subject => of_other(subject, self.outcome),
+        };
+        (self.until.map_or_else(|| text.to_owned(), |until| format!("{text} until {}", until.date())), remedy)
+    }
+}
+
+type Words = (&'static str, Option<&'static str>);
+
+fn of_holder(kind: HolderKind, outcome: Outcome) -> Words {
+    use HolderKind::{
+        Adopted, JoiningManager, Manager, ManagerPort, Operator, Pod, PodCertificate, Service, Worker,
+    };
+    match (outcome, kind) {
+        (Outcome::Revoked, Worker | Pod | Operator | Manager | JoiningManager | Adopted) => {
+            ("revoked; connections are cut", None)
+        }
+        (Outcome::Revoked, Service | PodCertificate | ManagerPort) => ("revoked", None),
+        (Outcome::Distrusted, Worker | Pod | Manager) => {
+            ("renew at once, or when they are back; connections are cut", None)
+        }
+        (Outcome::Distrusted, Operator | JoiningManager) => ("renew at their next use", None),
+        (Outcome::Distrusted, Service) => ("refused until they renew; ARI says now", Some(RENEW_SERVICES)),
+        (Outcome::Distrusted, PodCertificate) => ("refused until they renew", Some(RESTART_PODS)),
+        (Outcome::Distrusted, Adopted) => ("refused", None),
+        (Outcome::Distrusted | Outcome::BelowFormerRoot | Outcome::Renews, ManagerPort) => {
+            ("renewed by their managers", None)
+        }
+        (Outcome::Suspended, _) => ("valid until they expire; their accounts get no new ones", None),
+        (Outcome::BelowFormerRoot, Service) => {
+            ("valid below the former root; ARI says now; finishing waits for them", Some(RENEW_SERVICES))
+        }
+        (Outcome::BelowFormerRoot, _) => {
+            ("valid below the former root; finishing waits until they renew or expire", None)
+        }
+        (Outcome::Renews, Worker | Pod | Manager) => {
+            ("renew at once, or when they are back; connections stay", None)
+        }
+        (Outcome::Renews, Operator | JoiningManager) => ("valid; renew when they are used", None),
+        (Outcome::Renews, Service) => ("valid; ARI says now", None),
+        (Outcome::Renews, PodCertificate | Adopted) => ("valid until they expire", None),
+        (Outcome::Listed, Worker | Pod) => (
+            "stay; check that you know them",
+            Some(
+                "remove a worker that you do not know: certus node remove NAME, or all of a token: certus cert revoke --token ID",
+            ),
+        ),
+        (Outcome::Listed, Operator) => (
+            "stay; check that you know them",
+            Some("remove an operator that you do not know: certus cluster operators remove NAME"),
+        ),
+        (Outcome::Listed, Manager | JoiningManager) => (
+            "stay; check that you know them",
+            Some("remove a manager that you do not know: certus manager remove NAME --compromised"),
+        ),
+        (Outcome::Listed, Service | PodCertificate | ManagerPort | Adopted) => (
+            "stay valid; check that you know them",
+            Some(
+                "revoke a certificate that you do not know: certus cert revoke SERIAL (certus cert list --services)",
+            ),
+        ),
+        (Outcome::GrantChanged, _) => ("have another grant", None),
+        (Outcome::Follows, _) => ("follow, also when they are back; connections stay", None),
+        _ => ("not affected", None),
+    }
+}
+
+fn of_verifier(outcome: Outcome) -> Words {
+    match outcome {
+        Outcome::Revoked => ("refuse the revoked certificates, if they read the lists or ask by OCSP", None),
+        Outcome::Distrusted => {
+            ("refuse all certificates of the distrusted issuers, if they read the root's list", None)
+        }
+        Outcome::ReplacesRoot => ("trust the stolen root until they get the new one", Some(NEW_ROOT_FILE)),
+        Outcome::ReplacesFormerRoot => (
+            "accept the distrusted issuers if they have a former root: its list cannot grow",
+            Some(NEW_ROOT_FILE),
+        ),
+        Outcome::RootOffline => (
+            "accept the distrusted issuers until the root signs a new list",
+            Some("let the root sign its list: certus cluster root bring-online FILE"),
+        ),
+        Outcome::ListCannotGrow => {
+            ("learn it by OCSP only for certificates of a removed manager: its lists cannot grow", None)
+        }
+        Outcome::NoList => ("are not told: the cluster has no list of the adopted CA", None),
+        Outcome::Follows => ("go on with the file of roots that they had before the rotation", None),
+        _ => ("not affected; lists and OCSP go on", None),
+    }
+}
+
+fn of_other(subject: Subject, outcome: Outcome) -> Words {
+    match (subject, outcome) {
+        (_, Outcome::Closed) => ("closed: they admit nobody new", None),
+        (Subject::Account, Outcome::Revoked) => ("ended", None),
+        (_, Outcome::Revoked) => ("revoked", None),
+        (_, Outcome::Suspended) => (
+            "suspended: they get no certificates",
+            Some(
+                "check the accounts (certus acme accounts), then: certus acme confirm --unchanged-since TIME, or certus cert revoke --account ID",
+            ),
+        ),
+        (_, Outcome::Confirmed) => ("get certificates again", None),
+        (Subject::Account, Outcome::Listed) => (
+            "stay; check that you know them",
+            Some(
+                "end an account that you do not know (certus acme accounts): certus cert revoke --account ID",
+            ),
+        ),
+        (Subject::AdoptedCa, _) => (
+            "stays; check that you adopted it",
+            Some("if you adopted no CA: certus cluster root distrust-adopted"),
+        ),
+        (_, Outcome::Listed) => (
+            "of removed managers; stay trusted",
+            Some(
+                "distrust the issuers of a removed manager that you do not know: certus manager remove NAME --compromised",
+            ),
+        ),
+        (_, Outcome::Retires) => ("retire: they sign nothing, and stay trusted", None),
+        (_, Outcome::Distrusted) => ("distrusted", None),
+        _ => ("not affected", None),
+    }
+}
+
+/// Collects effects.
+#[derive(Default)]
+pub(super) struct Report {
+    groups: BTreeMap<(Subject, Outcome), Group>,
+    revoked: Vec<CertId>,
+}
+
+#[derive(Default)]
+struct Group {
+    members: Vec<(UnixTime, String)>,
+    until: Option<UnixTime>,
+}
+
+impl Report {
+    /// Adds a subject that exists since `since`.
+    pub(super) fn add(&mut self, subject: Subject, outcome: Outcome, name: impl ToString, since: UnixTime) {
+        self.groups.entry((subject, outcome)).or_default().members.push((since, name.to_string()));
+    }
+
+    /// Adds an outcome for subjects that the cluster does not know.
+    pub(super) fn note(&mut self, subject: Subject, outcome: Outcome) {
+        self.groups.entry((subject, outcome)).or_default();
+    }
+
+    /// Notes that an outcome lasts until `until` at least.
+    pub(super) fn lasts(&mut self, subject: Subject, outcome: Outcome, until: UnixTime) {
+        let group = self.groups.entry((subject, outcome)).or_default();
+        group.until = group.until.max(Some(until));
+    }
+
+    pub(super) fn revoked(&mut self, cert: CertId) {
+        self.revoked.push(cert);
+    }
+
+    pub(super) fn finish(self) -> Effects {
+        let effect = |((subject, outcome), Group { mut members, until })| {
+            let count = Vec::len(&members) as u64;
+            members.sort_by(|one: &(UnixTime, String), other| {
+                other.0.cmp(&one.0).then_with(|| one.1.cmp(&other.1))
+            });
+            let mut seen = std::collections::BTreeSet::new();
+            let names = members.into_iter().map(|(_, name)| name).filter(|name| seen.insert(name.clone()));
+            Effect { subject, outcome, count, names: names.take(PAGE_MAX).collect(), until }
+        };
+        Effects { effects: self.groups.into_iter().map(effect).collect(), revoked: self.revoked }
+    }
+}

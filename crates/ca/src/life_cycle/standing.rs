@@ -1,0 +1,246 @@
+//! The standing of a holder. Status, lists, ARI, metrics and the effects of events all read it.
+
+use std::collections::BTreeMap;
+
+use certus_pki::defaults::BACKDATE;
+use certus_pki::{Certificate, Reason, Sha256, UnixTime};
+
+use crate::read::{self, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, Permit};
+use crate::record::{CertRecord, ChainRoot, NodeRecord, NodeState, ServiceCert};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{get, get_required, key};
+
+/// Where a holder stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Standing {
+    /// Whether its newest certificate is accepted.
+    pub acceptance: Acceptance,
+    /// Whether it can get another certificate without an operator.
+    pub may_renew: bool,
+    /// Why it should renew before its usual time.
+    pub renew_now: Option<RenewReason>,
+    /// How it learns that.
+    pub notice: Notice,
+    /// Its chain leads only to a root that no longer signs.
+    pub needs_former_root: bool,
+}
+
+/// Whether a verifier with the cluster's current roots and lists accepts a certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acceptance {
+    /// It does.
+    Accepted,
+    /// The certificate has expired.
+    Expired,
+    /// The certificate or its node was revoked.
+    Revoked(Reason),
+    /// Its issuer or its root is no longer trusted.
+    Untrusted,
+    /// The managers have forgotten its node.
+    Forgotten,
+}
+
+/// Why a holder should renew now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RenewReason {
+    /// Its certificate is not accepted.
+    Refused,
+    /// Its chain does not end at the root that signs.
+    RootReplaced,
+    /// The manager that signed its certificate was removed, so its revocation list cannot grow.
+    IssuerRetires,
+    /// An operator asked for it.
+    Requested,
+}
+
+/// How a holder learns that it should renew.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// The managers send it a directive.
+    Directive,
+    /// It asks by ACME Renewal Information (RFC 9773), if its client does.
+    RenewalInfo,
+    /// It is a manager's, and that manager reads the state.
+    State,
+    /// It renews when it is used.
+    AtUse,
+    /// It cannot be told.
+    None,
+}
+
+/// The standing of `holder` at `now`.
+pub fn standing(view: &dyn View, holder: &Holder, now: UnixTime) -> Result<Standing, StoreError> {
+    Standings::read(view, now)?.of(holder)
+}
+
+/// What the standings of many holders have in common.
+pub struct Standings<'a> {
+    view: &'a dyn View,
+    now: UnixTime,
+    /// The state of each issuer. For one of services also the key identifier of the root that signed it last.
+    issuers: BTreeMap<Sha256, (IssuerState, Vec<u8>)>,
+    /// `None` if the root was never replaced.
+    roots: Option<Roots>,
+}
+
+/// The roots of a cluster that has replaced its root, by key identifier.
+struct Roots {
+    signing: Vec<u8>,
+    /// When the root that signs was made.
+    signing_since: UnixTime,
+    /// The former root of an unfinished rotation.
+    replaced: Option<Vec<u8>>,
+    /// The roots that a trusted one has signed, such as an undone root.
+    cross_signed: Vec<Vec<u8>>,
+}
+
+impl<'a> Standings<'a> {
+    /// Reads the issuers and the roots.
+    pub fn read(view: &'a dyn View, now: UnixTime) -> Result<Standings<'a>, StoreError> {
+        let mut issuers = BTreeMap::new();
+        for issuer in read::all_issuers(view, now)? {
+            let is_needed = issuer.purpose == IssuerPurpose::Services && issuer.not_after >= now;
+            let certificate = is_needed.then(|| Certificate::from_der(&issuer.der).ok()).flatten();
+            let root_id = certificate.and_then(|certificate| certificate.authority_key_id);
+            issuers.insert(issuer.key_hash, (issuer.state, root_id.unwrap_or_default()));
+        }
+        let key_id = |key_hash: Sha256| key_hash.as_bytes()[..20].to_vec();
+        let roots = read::root_rotation(view)?.map(|rotation| {
+            let trusted = &rotation.trusted;
+            let is_below_trusted = |ca: &&Certificate| {
+                let signer = ca.authority_key_id.as_ref();
+                ca.path_len != Some(0)
+                    && trusted.roots.iter().any(|root| signer == Some(&key_id(root.key_hash())))
+            };
+            let signing = trusted.roots.iter().find(|root| root.key_hash() == rotation.signing);
+            Roots {
+                signing: key_id(rotation.signing),
+                signing_since: signing.map_or(rotation.began_at, |root| root.not_before().plus(BACKDATE)),
+                replaced: rotation.replaced.map(key_id),
+                cross_signed: trusted
+                    .intermediates
+                    .iter()
+                    .filter(is_below_trusted)
+                    .map(|ca| key_id(ca.key_hash()))
+                    .collect(),
+            }
+        });
+        Ok(Standings { view, now, issuers, roots })
+    }
+
+    /// The standing of `holder`.
+    pub fn of(&self, holder: &Holder) -> Result<Standing, StoreError> {
+        let notice = match holder.kind() {
+            HolderKind::Worker | HolderKind::Pod | HolderKind::Manager => Notice::Directive,
+            HolderKind::Operator | HolderKind::JoiningManager => Notice::AtUse,
+            HolderKind::Service => Notice::RenewalInfo,
+            HolderKind::ManagerPort => Notice::State,
+            HolderKind::PodCertificate | HolderKind::Adopted => Notice::None,
+        };
+        match holder {
+            Holder::Node(_, node) => self.of_node(node, notice),
+            Holder::Service(cert) => self.of_service(cert, notice),
+            Holder::Adopted(cert) => {
+                let acceptance = match read::adopted_cert(self.view, &cert.cert)? {
+                    Some(cert) => self.acceptance(cert.revoked, cert.not_after, true),
+                    None => Acceptance::Untrusted,
+                };
+                Ok(Standing {
+                    acceptance,
+                    may_renew: false,
+                    renew_now: None,
+                    notice,
+                    needs_former_root: false,
+                })
+            }
+        }
+    }
+
+    /// Nodes follow to every new root with the certificate that they have.
+    fn of_node(&self, node: &NodeRecord, notice: Notice) -> Result<Standing, StoreError> {
+        let newest: CertRecord = get_required(self.view, Table::Certs, &key::cert(&node.newest))?;
+        let issuer = self.issuer(&newest.cert.issuer).0;
+        let acceptance = match node.state {
+            NodeState::Revoked { .. } if read::is_forgotten(self.view, &node.identity)? => {
+                Acceptance::Forgotten
+            }
+            NodeState::Revoked { reason, .. } => Acceptance::Revoked(reason),
+            NodeState::Active => self.acceptance(newest.revoked, newest.not_after, issuer.is_trusted()),
+        };
+        let may_renew = match acceptance {
+            Acceptance::Accepted | Acceptance::Untrusted => true,
+            Acceptance::Expired => {
+                let window = read::recovery_window(self.view, node.identity.role)?;
+                window.is_none_or(|window| self.now <= newest.not_after.plus(window))
+            }
+            Acceptance::Revoked(_) | Acceptance::Forgotten => false,
+        };
+        let renew_now = renew_reason(acceptance, issuer, false, false).filter(|_| may_renew);
+        Ok(Standing { acceptance, may_renew, renew_now, notice, needs_former_root: false })
+    }
+
+    /// A service presents the chain that it got with its certificate.
+    fn of_service(&self, cert: &ServiceCert, notice: Notice) -> Result<Standing, StoreError> {
+        let (issuer, issuer_root) = self.issuer(&cert.cert.issuer);
+        let (mut has_root, mut is_replaced, mut needs_former_root) = (true, false, false);
+        if let Some(roots) = &self.roots {
+            let recorded = get::<ChainRoot>(self.view, Table::Meta, &key::chain_root(&cert.cert))?;
+            let root = match &recorded {
+                Some(recorded) => Some(&recorded.root_id[..]),
+                // Earlier versions replaced the certificate of an issuer without a record.
+                None if issuer_root == roots.signing && cert.issued_at < roots.signing_since => {
+                    roots.replaced.as_deref()
+                }
+                None => Some(issuer_root),
+            };
+            is_replaced = root != Some(&roots.signing[..]);
+            needs_former_root =
+                is_replaced && !roots.cross_signed.iter().any(|signed| root == Some(&signed[..]));
+            let is_trusted = root.is_some() && root == roots.replaced.as_deref();
+            needs_former_root |= is_trusted;
+            has_root = !needs_former_root || is_trusted;
+        }
+        let acceptance = self.acceptance(cert.revoked, cert.not_after, issuer.is_trusted() && has_root);
+        let may_renew = match cert.holder.account() {
+            Some(account) => {
+                read::permits(self.view, Credential::Account(account), self.now)? == Permit::Open
+            }
+            None => true,
+        };
+        let renew_now = renew_reason(acceptance, issuer, is_replaced, cert.renewal_requested_at.is_some());
+        Ok(Standing { acceptance, may_renew, renew_now, notice, needs_former_root })
+    }
+
+    fn issuer(&self, key_hash: &Sha256) -> (IssuerState, &[u8]) {
+        self.issuers.get(key_hash).map_or((IssuerState::Distrusted, &[]), |(state, root)| (*state, root))
+    }
+
+    fn acceptance(
+        &self,
+        revoked: Option<(UnixTime, Reason)>,
+        not_after: UnixTime,
+        is_trusted: bool,
+    ) -> Acceptance {
+        match revoked {
+            Some((_, reason)) => Acceptance::Revoked(reason),
+            None if not_after < self.now => Acceptance::Expired,
+            None if is_trusted => Acceptance::Accepted,
+            None => Acceptance::Untrusted,
+        }
+    }
+}
+
+/// The most urgent reason to renew.
+fn renew_reason(
+    acceptance: Acceptance,
+    issuer: IssuerState,
+    is_root_replaced: bool,
+    is_requested: bool,
+) -> Option<RenewReason> {
+    match issuer {
+        _ if acceptance != Acceptance::Accepted => Some(RenewReason::Refused),
+        _ if is_root_replaced => Some(RenewReason::RootReplaced),
+        IssuerState::Retiring { .. } => Some(RenewReason::IssuerRetires),
+        _ => is_requested.then_some(RenewReason::Requested),
+    }
+}

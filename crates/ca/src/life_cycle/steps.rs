@@ -1,0 +1,137 @@
+//! The commands that are due by time, or because a holder has connected.
+//!
+//! The leader proposes them until none is left. They are derived from the state, so a crash loses nothing.
+
+use std::collections::BTreeSet;
+
+use certus_pki::{Directive, Feature, Reason, SpiffeId, UnixTime};
+
+use super::standing::{Acceptance, Notice, Standings};
+use crate::command::{Command, LifeCycleCommand, Target};
+use crate::limits::{FORGETS_AFTER_LEADING, STEPS_AT_ONCE};
+use crate::read::{self, Holder, HolderKind, IssuerState};
+use crate::record::{ClusterState, NodeState};
+use crate::store::{StoreError, View};
+use crate::tables::{META_REVOKED_POD, key, walk_meta};
+
+/// What the leader knows beside the state.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Presence {
+    /// The leader.
+    pub leader: SpiffeId,
+    /// Since when it leads.
+    pub leads_since: UnixTime,
+    /// The nodes that receive directives now.
+    pub connected: BTreeSet<SpiffeId>,
+    /// The nodes that wait for approval.
+    pub waiting: BTreeSet<SpiffeId>,
+    /// The nodes that were directed to renew a moment ago.
+    pub directed: BTreeSet<SpiffeId>,
+}
+
+/// At most [`STEPS_AT_ONCE`] commands that are due at `now`. They do not depend on each other.
+pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result<Vec<Command>, StoreError> {
+    let Some(cluster) = read::cluster(view)? else { return Ok(Vec::new()) };
+    let by = || presence.leader.clone();
+    let mut steps = Vec::new();
+    let issuers = read::all_issuers(view, now)?;
+    for issuer in &issuers {
+        if matches!(issuer.state, IssuerState::Retiring { until } if until < now)
+            && cluster.life_cycle.is_some()
+        {
+            steps.push(LifeCycleCommand::RetireIssuer { issuer: issuer.key_hash, by: by() }.into());
+        }
+    }
+    if let Some(rotation) = read::root_rotation(view)?
+        && rotation.replaced.is_some()
+        && rotation.finish_at <= now
+        && finish_waits_for(view, now)?.is_empty()
+    {
+        steps.push(Command::FinishRootRotation { signing: rotation.signing, by: by() });
+    }
+    if cluster.life_cycle.is_none() {
+        let outdated = read::outdated_tokens(view, now)?.into_iter();
+        steps.extend(outdated.map(|token| Command::RevokeToken { token, by: by() }));
+    }
+    if issuers.iter().any(|issuer| {
+        issuer.member.is_some() && issuer.state != IssuerState::Signing && issuer.not_after >= now
+    }) {
+        let standings = Standings::read(view, now)?;
+        for node in presence.connected.difference(&presence.directed) {
+            let Some(holder) = read::node_holder(view, node)? else { continue };
+            let standing = standings.of(&holder)?;
+            if standing.notice == Notice::Directive && standing.renew_now.is_some() {
+                steps.push(Command::Direct { node: node.clone(), directive: Directive::RenewNow, by: by() });
+            }
+        }
+    }
+    if presence.leads_since.plus(FORGETS_AFTER_LEADING) <= now {
+        steps.extend(forget(view, &cluster, presence, now)?);
+    }
+    steps.truncate(STEPS_AT_ONCE);
+    Ok(steps)
+}
+
+/// The valid certificates that nothing has replaced and that lead to the former root only. Their holders cannot follow
+/// to the new root without a renewal, so a rotation does not finish by itself while there are any.
+pub fn finish_waits_for(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
+    let standings = Standings::read(view, now)?;
+    let mut waited_for = Vec::new();
+    for cert in read::live_service_certs(view, now)?.into_iter().filter(|cert| cert.replaced_by.is_none()) {
+        let holder = Holder::Service(cert);
+        let standing = standings.of(&holder)?;
+        if standing.needs_former_root
+            && standing.acceptance == Acceptance::Accepted
+            && standing.notice != Notice::State
+        {
+            waited_for.push(holder);
+        }
+    }
+    Ok(waited_for)
+}
+
+/// Forgets the nodes whose time has come, unless they are connected or wait for approval.
+fn forget(
+    view: &dyn View,
+    cluster: &ClusterState,
+    presence: &Presence,
+    now: UnixTime,
+) -> Result<Vec<Command>, StoreError> {
+    let by = || presence.leader.clone();
+    let has_policy = read::uses(view, Feature::ClusterPolicy)?;
+    let command = |node: SpiffeId| {
+        let Some(holder) = read::node_holder(view, &node)? else { return Ok(None) };
+        let is_there = presence.connected.contains(&node) || presence.waiting.contains(&node);
+        if is_there || holder.forgotten_from(view)?.is_none_or(|from| from >= now) {
+            return Ok(None);
+        }
+        Ok(match &holder {
+            _ if cluster.life_cycle.is_some() => Some(LifeCycleCommand::Forget { node, by: by() }.into()),
+            // With the policy, earlier versions record a revocation by a manager as forgetting.
+            Holder::Node(HolderKind::Worker | HolderKind::Pod, record)
+                if has_policy && record.state == NodeState::Active =>
+            {
+                Some(Command::Revoke {
+                    target: Target::Node(node),
+                    reason: Reason::CessationOfOperation,
+                    by: by(),
+                })
+            }
+            _ => None,
+        })
+    };
+    let joining: BTreeSet<SpiffeId> =
+        read::joining_managers(view)?.into_iter().map(|node| node.identity).collect();
+    let mut steps = read::due(view, now, STEPS_AT_ONCE, |due| {
+        if joining.contains(&due.node) { Ok(None) } else { command(due.node) }
+    })?;
+    for node in joining {
+        steps.extend(command(node)?);
+    }
+    walk_meta(view, META_REVOKED_POD, &[], |(row, _)| {
+        let (expires, pod) = key::due_parts(&cluster.name, &row[META_REVOKED_POD.len()..])?;
+        steps.extend(command(pod)?);
+        Ok(expires < now && steps.len() < STEPS_AT_ONCE)
+    })?;
+    Ok(steps)
+}

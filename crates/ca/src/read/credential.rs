@@ -1,0 +1,192 @@
+//! Credentials, and what each of them gives now. A right is checked when it is used.
+
+use std::ops::Bound;
+
+use certus_pki::{Grant, Role, SpiffeId, TokenId, UnixTime};
+
+use super::{cluster, is_forgotten, node, service_account, service_token, token};
+use crate::limits::CHUNK;
+use crate::record::{AccountId, NodeState, Origin, ServiceToken, Since, Terms, TokenRecord};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{META_OPEN_TOKEN, META_SERVICE_TOKEN, decode, get, key, walk, walk_meta};
+
+/// Something with which a holder is admitted, or gets certificates. An approval is a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Credential {
+    /// A token for nodes.
+    Token(TokenId),
+    /// A token for ACME accounts.
+    ServiceToken(TokenId),
+    /// An ACME account.
+    Account(AccountId),
+}
+
+/// What a credential gives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Permit {
+    /// A token admits holders; an account gets certificates.
+    Open,
+    /// A token admits nobody new. Those that it admitted go on.
+    Closed,
+    /// An account gets no certificate until an admin confirms it.
+    Suspended {
+        /// Since when.
+        since: UnixTime,
+    },
+    /// It gives nothing any more, or does not exist.
+    Ended,
+}
+
+/// What `credential` gives at `now`. A token gives no more than its creator may give now.
+pub fn permits(view: &dyn View, credential: Credential, now: UnixTime) -> Result<Permit, StoreError> {
+    let of_token = |token: AnyToken| {
+        let is_open = token.is_open(now) && token.withdrawn_since(view)?.is_none();
+        Ok(if is_open { Permit::Open } else { Permit::Closed })
+    };
+    match credential {
+        Credential::Token(id) => {
+            token(view, &id)?.map_or(Ok(Permit::Ended), |token| of_token(AnyToken::Node(token)))
+        }
+        Credential::ServiceToken(id) => match service_token(view, &id)? {
+            Some(token) if token.revoked_at.is_none() => of_token(AnyToken::Service(token)),
+            _ => Ok(Permit::Ended),
+        },
+        Credential::Account(id) => {
+            let is_active = service_account(view, &id)?
+                .is_some_and(|account| account.deactivated_at.is_none())
+                && service_token(view, &id.token)?.is_some_and(|token| token.revoked_at.is_none());
+            Ok(match suspended_since(view, &id)? {
+                _ if !is_active => Permit::Ended,
+                Some(since) => Permit::Suspended { since },
+                None => Permit::Open,
+            })
+        }
+    }
+}
+
+/// Since when an account is suspended, if it is.
+pub(crate) fn suspended_since(view: &dyn View, account: &AccountId) -> Result<Option<UnixTime>, StoreError> {
+    Ok(get::<Since>(view, Table::Meta, &key::suspended(account))?.map(|since| since.at))
+}
+
+/// The terms of a token of either kind; `None` if none were ever set.
+pub fn terms(view: &dyn View, token: &TokenId) -> Result<Option<Terms>, StoreError> {
+    get(view, Table::Meta, &key::terms(token))
+}
+
+/// The token whose terms apply to a node that joins with `token`: that token, unless it readmits a node.
+pub(crate) fn origin(view: &dyn View, token: &TokenId) -> Result<TokenId, StoreError> {
+    Ok(get::<Origin>(view, Table::Meta, &key::origin(token))?.map_or(*token, |origin| origin.token))
+}
+
+/// The grant that it takes to admit a node of this role.
+pub fn grant_to_admit(role: Role) -> Grant {
+    match role {
+        Role::Worker => Grant::Operate,
+        Role::Manager | Role::Client => Grant::Admin,
+    }
+}
+
+/// What `identity` may give now. A manager may give anything, also after it was removed by plan.
+pub(crate) fn grant_of(view: &dyn View, identity: &SpiffeId) -> Result<Grant, StoreError> {
+    if identity.role == Role::Manager {
+        return Ok(Grant::Admin);
+    }
+    Ok(node(view, identity)?
+        .filter(|node| node.state == NodeState::Active)
+        .map_or(Grant::None, |node| node.grant))
+}
+
+/// A token of either kind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AnyToken {
+    /// For nodes.
+    Node(TokenRecord),
+    /// For ACME accounts.
+    Service(ServiceToken),
+}
+
+impl AnyToken {
+    /// The token with this id.
+    pub fn read(view: &dyn View, id: &TokenId) -> Result<Option<AnyToken>, StoreError> {
+        match token(view, id)? {
+            Some(token) => Ok(Some(AnyToken::Node(token))),
+            None => Ok(service_token(view, id)?.map(AnyToken::Service)),
+        }
+    }
+
+    /// The credential that it is.
+    pub fn credential(&self) -> Credential {
+        match self {
+            AnyToken::Node(token) => Credential::Token(token.token),
+            AnyToken::Service(token) => Credential::ServiceToken(token.token),
+        }
+    }
+
+    /// Its creator.
+    pub fn by(&self) -> &SpiffeId {
+        match self {
+            AnyToken::Node(token) => &token.by,
+            AnyToken::Service(token) => &token.by,
+        }
+    }
+
+    /// The grant that it takes to create or change it.
+    pub fn needed_grant(&self) -> Grant {
+        match self {
+            AnyToken::Node(token) => grant_to_admit(token.role),
+            AnyToken::Service(_) => Grant::Operate,
+        }
+    }
+
+    fn is_open(&self, at: UnixTime) -> bool {
+        match self {
+            AnyToken::Node(token) => token.is_live(at),
+            AnyToken::Service(token) => token.is_open(at),
+        }
+    }
+
+    /// Since when its reason is gone: its creator could not create it now, or the node that it names was revoked
+    /// later. Within one second the order is unknown, and the token may be meant to admit that node again.
+    pub(crate) fn withdrawn_since(&self, view: &dyn View) -> Result<Option<UnixTime>, StoreError> {
+        let revoked_at = |identity: &SpiffeId| {
+            Ok::<_, StoreError>(node(view, identity)?.and_then(|node| match node.state {
+                NodeState::Revoked { at, .. } => Some(at),
+                NodeState::Active => None,
+            }))
+        };
+        if grant_of(view, self.by())? < self.needed_grant() {
+            let last_at = cluster(view)?.map(|cluster| cluster.last_at);
+            return Ok(revoked_at(self.by())?.or(last_at));
+        }
+        let AnyToken::Node(TokenRecord { id: Some(id), role, created_at, by, .. }) = self else {
+            return Ok(None);
+        };
+        let named = SpiffeId { cluster: by.cluster.clone(), role: *role, id: id.clone() };
+        let since = revoked_at(&named)?.filter(|at| created_at < at);
+        Ok(if since.is_some() && is_forgotten(view, &named)? { None } else { since })
+    }
+}
+
+/// The tokens of both kinds that are neither expired, used up nor closed at `now`.
+pub fn open_tokens(view: &dyn View, now: UnixTime) -> Result<Vec<AnyToken>, StoreError> {
+    let mut open = Vec::new();
+    let mut add = |token: Option<AnyToken>| {
+        open.extend(token.filter(|token| token.is_open(now)));
+        Ok(true)
+    };
+    if cluster(view)?.is_some_and(|cluster| cluster.life_cycle.is_some()) {
+        walk_meta(view, META_OPEN_TOKEN, &key::time(now), |(row, _)| match row.last_chunk() {
+            Some(id) => add(AnyToken::read(view, &TokenId::from_bytes(*id))?),
+            None => Ok(true),
+        })?;
+    } else {
+        walk(view, Table::Tokens, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
+            add(Some(AnyToken::Node(decode(Table::Tokens, &value)?)))
+        })?;
+        walk_meta(view, META_SERVICE_TOKEN, &[], |(_, value)| {
+            add(Some(AnyToken::Service(decode(Table::Meta, &value)?)))
+        })?;
+    }
+    Ok(open)
+}

@@ -1,0 +1,129 @@
+//! The issuers of both purposes, each with its manager and its state.
+
+use certus_pki::{Sha256, SpiffeId, UnixTime};
+
+use super::{cluster, issuers, managers, service_issuers};
+use crate::limits::PLAN_TOLERANCE;
+use crate::record::{IssuerCert, IssuerEnd, ManagerRecord};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{decode, get, key, walk_meta};
+
+/// What an issuer signs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IssuerPurpose {
+    /// Certificates with an identity. The issuer is in the bundle.
+    Nodes,
+    /// Certificates with names only.
+    Services,
+}
+
+/// The state of an issuer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum IssuerState {
+    /// It is trusted, and its manager is present.
+    Signing,
+    /// It is trusted, but its manager was removed: it signs neither certificates nor lists any more.
+    Retiring {
+        /// When the last certificate expires that it can have signed.
+        until: UnixTime,
+    },
+    /// All its certificates have expired.
+    Retired,
+    /// Others may have its key.
+    Distrusted,
+}
+
+impl IssuerState {
+    /// Returns true if the issuer's certificates are accepted.
+    pub fn is_trusted(self) -> bool {
+        matches!(self, IssuerState::Signing | IssuerState::Retiring { .. })
+    }
+}
+
+/// An issuer of either purpose.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IssuerView {
+    /// SHA-256 of its key's SubjectPublicKeyInfo.
+    pub key_hash: Sha256,
+    /// What it signs.
+    pub purpose: IssuerPurpose,
+    /// Its state.
+    pub state: IssuerState,
+    /// Its manager; `None` before the first one has its member number, and for one that a restore had lost.
+    pub manager: Option<SpiffeId>,
+    /// The member number of that manager.
+    pub member: Option<u64>,
+    /// Its certificate on record. Later roots may have signed it again.
+    pub der: Vec<u8>,
+    /// The end of its validity.
+    pub not_after: UnixTime,
+    /// When it was added.
+    pub added_at: UnixTime,
+    /// When the trust in it was ended; `None` if it is trusted, or has only expired.
+    pub ended_at: Option<UnixTime>,
+}
+
+/// All issuers, also former ones: first those for nodes, each purpose by key.
+pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, StoreError> {
+    let Some(cluster) = cluster(view)? else { return Ok(Vec::new()) };
+    let managers = managers(view)?;
+    let mut all = Vec::new();
+    let mut add =
+        |purpose, (key_hash, der, not_after, added_at), active: bool, owner: Option<&ManagerRecord>| {
+            // Without a manager it signs nothing, unless no manager has its number yet.
+            let removed_at =
+                owner.map_or((!managers.is_empty()).then_some(added_at), |owner| owner.removed_at);
+            let end =
+                if active { None } else { get::<IssuerEnd>(view, Table::Meta, &key::issuer_end(&key_hash))? };
+            let state = match (active, end, removed_at) {
+                (_, Some(IssuerEnd { distrusted: true, .. }), _) => IssuerState::Distrusted,
+                (_, Some(_), _) => IssuerState::Retired,
+                _ if not_after < now => IssuerState::Retired,
+                (false, None, _) => IssuerState::Distrusted,
+                (true, None, None) => IssuerState::Signing,
+                (true, None, Some(since)) => {
+                    let until = since.plus(cluster.longest_lifetime()).plus(PLAN_TOLERANCE);
+                    IssuerState::Retiring { until: until.min(not_after) }
+                }
+            };
+            // Earlier versions did not record the time.
+            let ended_at = (!active).then(|| end.map(|end| end.at).or(removed_at).unwrap_or(added_at));
+            let (manager, member) = owner.map(|owner| (owner.node.clone(), owner.member)).unzip();
+            all.push(IssuerView {
+                key_hash,
+                purpose,
+                state,
+                manager,
+                member,
+                der,
+                not_after,
+                added_at,
+                ended_at,
+            });
+            Ok::<_, StoreError>(())
+        };
+    for issuer in issuers(view)? {
+        let owner = managers.iter().rfind(|manager| manager.issuers.contains(&issuer.key_hash));
+        let record = (issuer.key_hash, issuer.der, issuer.not_after, issuer.added_at);
+        add(IssuerPurpose::Nodes, record, issuer.active, owner)?;
+    }
+    for issuer in service_issuers(view)? {
+        // A manager that joins again has a new number.
+        let owner = managers.iter().find(|manager| {
+            manager.node == issuer.manager && manager.removed_at.is_none_or(|at| issuer.added_at <= at)
+        });
+        let record = (issuer.key_hash, issuer.der, issuer.not_after, issuer.added_at);
+        add(IssuerPurpose::Services, record, issuer.active, owner)?;
+    }
+    Ok(all)
+}
+
+/// The certificates of an issuer, apart from the one in its record.
+pub(crate) fn further_certs(view: &dyn View, issuer: &Sha256) -> Result<Vec<IssuerCert>, StoreError> {
+    let mut certs = Vec::new();
+    walk_meta(view, &key::issuer_certs(issuer), &[], |(_, value)| {
+        certs.push(decode(Table::Meta, &value)?);
+        Ok(true)
+    })?;
+    Ok(certs)
+}

@@ -1,0 +1,235 @@
+//! The holders of all kinds: who has a certificate of the cluster, and how each was admitted.
+
+use std::ops::Bound;
+
+use certus_pki::defaults::PODS_FORGOTTEN_AFTER;
+use certus_pki::{CertId, Role, SpiffeId, UnixTime};
+
+use super::credential::{Credential, terms};
+use super::{cert, cluster, is_forgotten, managers, node, policy, service_cert, token};
+use crate::limits::CHUNK;
+use crate::record::{
+    AdoptedCert, NodeRecord, NodeState, Selection, ServiceAccount, ServiceCert, ServiceHolder,
+};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{
+    META_ADOPTED_CERT, META_SERVICE_ACCOUNT, META_SERVICE_EXPIRY, decode, key, walk, walk_meta,
+};
+
+/// The kinds of holders. Exhaustive on purpose: every event must handle a new one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum HolderKind {
+    /// A worker that joined with a token or an approval.
+    Worker,
+    /// A Kubernetes pod with a sidecar, which joined with its service account.
+    Pod,
+    /// A client.
+    Operator,
+    /// A member of the managers.
+    Manager,
+    /// A node of role manager that is no member.
+    JoiningManager,
+    /// A certificate that an ACME account ordered.
+    Service,
+    /// A certificate that kubelet requested for a pod.
+    PodCertificate,
+    /// The certificate of a manager's public port.
+    ManagerPort,
+    /// A certificate of the adopted CA.
+    Adopted,
+}
+
+/// A holder, with its record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Holder {
+    /// A node, of this kind.
+    Node(HolderKind, NodeRecord),
+    /// A certificate with names only.
+    Service(ServiceCert),
+    /// A certificate of the adopted CA.
+    Adopted(AdoptedCert),
+}
+
+impl Holder {
+    /// The holder that a node is.
+    pub fn of_node(view: &dyn View, node: NodeRecord) -> Result<Holder, StoreError> {
+        let kind = match node.identity.role {
+            Role::Client => HolderKind::Operator,
+            Role::Worker if is_pod(view, &node)? => HolderKind::Pod,
+            Role::Worker => HolderKind::Worker,
+            Role::Manager => {
+                let is_member = |manager: &crate::record::ManagerRecord| {
+                    manager.node == node.identity
+                        && (manager.removed_at.is_none() || node.state != NodeState::Active)
+                };
+                // The first manager needs no token, and exists before it has a number.
+                let is_member = node.admitted_by.is_none() || managers(view)?.iter().any(is_member);
+                if is_member { HolderKind::Manager } else { HolderKind::JoiningManager }
+            }
+        };
+        Ok(Holder::Node(kind, node))
+    }
+
+    /// Its kind.
+    pub fn kind(&self) -> HolderKind {
+        match self {
+            Holder::Node(kind, _) => *kind,
+            Holder::Service(cert) => match cert.holder {
+                ServiceHolder::Account { .. } => HolderKind::Service,
+                ServiceHolder::Pod { .. } => HolderKind::PodCertificate,
+                ServiceHolder::Manager(_) => HolderKind::ManagerPort,
+            },
+            Holder::Adopted(_) => HolderKind::Adopted,
+        }
+    }
+
+    /// The name by which an operator knows it.
+    pub fn name(&self) -> String {
+        match self {
+            Holder::Node(_, node) => node.identity.id.to_string(),
+            Holder::Service(ServiceCert { holder: ServiceHolder::Pod { pod, .. }, .. }) => pod.clone(),
+            Holder::Service(cert) => cert.names.first().map(ToString::to_string).unwrap_or_default(),
+            Holder::Adopted(cert) => cert.name.clone(),
+        }
+    }
+
+    /// Its newest certificate.
+    pub fn cert(&self) -> CertId {
+        match self {
+            Holder::Node(_, node) => node.newest,
+            Holder::Service(cert) => cert.cert,
+            Holder::Adopted(cert) => cert.cert,
+        }
+    }
+
+    /// The credential that admitted it, if one did.
+    pub fn credential(&self) -> Option<Credential> {
+        match self {
+            Holder::Node(_, node) => node.admitted_by.map(Credential::Token),
+            Holder::Service(cert) => cert.holder.account().map(Credential::Account),
+            Holder::Adopted(_) => None,
+        }
+    }
+
+    /// Returns true if it is one of `selection`.
+    pub fn is_selected(&self, selection: Selection) -> bool {
+        match (selection, self.credential()) {
+            (Selection::Token(token), Some(Credential::Token(own))) => own == token,
+            (Selection::Token(token), Some(Credential::Account(own))) => own.token == token,
+            (Selection::Account(account), Some(Credential::Account(own))) => own == account,
+            (Selection::Services, Some(Credential::Account(_))) => true,
+            _ => false,
+        }
+    }
+
+    /// When it was admitted, or got its certificate.
+    pub fn since(&self) -> UnixTime {
+        match self {
+            Holder::Node(_, node) => node.admitted_at,
+            Holder::Service(cert) => cert.issued_at,
+            Holder::Adopted(cert) => cert.issued_at,
+        }
+    }
+
+    /// When the managers may forget it; `None` if they never do, have done so, or if its record ends by itself.
+    pub fn forgotten_from(&self, view: &dyn View) -> Result<Option<UnixTime>, StoreError> {
+        let Holder::Node(kind, node) = self else { return Ok(None) };
+        let expires = || Ok::<_, StoreError>(cert(view, &node.newest)?.map(|cert| cert.not_after));
+        let after = match (kind, node.state) {
+            // A revocation blocks a name. That of a pod comes back with its StatefulSet.
+            (HolderKind::Pod, NodeState::Revoked { .. }) if !is_forgotten(view, &node.identity)? => {
+                return expires();
+            }
+            (HolderKind::JoiningManager, NodeState::Active) => {
+                let token = node.admitted_by.map(|id| token(view, &id)).transpose()?.flatten();
+                return Ok(token.map(|token| token.expires_at));
+            }
+            (HolderKind::Pod, NodeState::Active) => {
+                policy(view)?.forget_after.into_iter().chain([PODS_FORGOTTEN_AFTER]).min()
+            }
+            (HolderKind::Worker, NodeState::Active) => {
+                let terms = node.admitted_by.map(|id| terms(view, &id)).transpose()?.flatten();
+                terms.and_then(|terms| terms.forget_after).or(policy(view)?.forget_after)
+            }
+            _ => None,
+        };
+        let Some(after) = after else { return Ok(None) };
+        Ok(expires()?.map(|end| end.plus(after)))
+    }
+}
+
+/// Only for pods do managers create the tokens of workers.
+fn is_pod(view: &dyn View, node: &NodeRecord) -> Result<bool, StoreError> {
+    let Some(id) = &node.admitted_by else { return Ok(false) };
+    Ok(token(view, id)?.is_some_and(|token| token.role == Role::Worker && token.by.role == Role::Manager))
+}
+
+/// The holder that is the node `identity`, also if it was revoked.
+pub fn node_holder(view: &dyn View, identity: &SpiffeId) -> Result<Option<Holder>, StoreError> {
+    node(view, identity)?.map(|node| Holder::of_node(view, node)).transpose()
+}
+
+/// All active nodes, and all other certificates that are neither revoked nor expired at `now`.
+pub fn holders(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
+    let Some(cluster) = cluster(view)? else { return Ok(Vec::new()) };
+    let mut all = Vec::new();
+    // Each active manager and worker has a deadline, so this reads no revoked ones.
+    walk(view, Table::Due, Bound::Unbounded, Bound::Unbounded, CHUNK, |(row, _)| {
+        all.extend(node_holder(view, &key::due_parts(&cluster.name, &row)?.1)?);
+        Ok(true)
+    })?;
+    let operators = active_of_role(view, Role::Client)?;
+    all.extend(operators.into_iter().map(|node| Holder::Node(HolderKind::Operator, node)));
+    all.extend(live_service_certs(view, now)?.into_iter().map(Holder::Service));
+    walk_meta(view, META_ADOPTED_CERT, &[], |(_, value)| {
+        let cert: AdoptedCert = decode(Table::Meta, &value)?;
+        all.extend((cert.revoked.is_none() && now <= cert.not_after).then_some(Holder::Adopted(cert)));
+        Ok(true)
+    })?;
+    Ok(all)
+}
+
+/// The active nodes of a role.
+pub(crate) fn active_of_role(view: &dyn View, role: Role) -> Result<Vec<NodeRecord>, StoreError> {
+    let (from, to) = (key::role(role), key::after_prefix(&key::role(role)));
+    let mut active = Vec::new();
+    walk(view, Table::Nodes, Bound::Included(&from), Bound::Excluded(&to), CHUNK, |(_, row)| {
+        let node: NodeRecord = decode(Table::Nodes, &row)?;
+        active.extend((node.state == NodeState::Active).then_some(node));
+        Ok(true)
+    })?;
+    Ok(active)
+}
+
+/// The active nodes of role manager that are no members.
+pub(crate) fn joining_managers(view: &dyn View) -> Result<Vec<NodeRecord>, StoreError> {
+    let mut joining = Vec::new();
+    for node in active_of_role(view, Role::Manager)? {
+        if let Holder::Node(HolderKind::JoiningManager, node) = Holder::of_node(view, node)? {
+            joining.push(node);
+        }
+    }
+    Ok(joining)
+}
+
+/// The certificates with names only that are neither revoked nor expired at `now`.
+pub(crate) fn live_service_certs(view: &dyn View, now: UnixTime) -> Result<Vec<ServiceCert>, StoreError> {
+    let mut live = Vec::new();
+    walk_meta(view, META_SERVICE_EXPIRY, &key::time(now), |(row, _)| {
+        let cert = service_cert(view, &key::cert_at_end(Table::Meta, &row)?)?;
+        live.extend(cert.filter(|cert| cert.is_live(now)));
+        Ok(true)
+    })?;
+    Ok(live)
+}
+
+/// The ACME accounts that were not deactivated.
+pub(crate) fn accounts(view: &dyn View) -> Result<Vec<ServiceAccount>, StoreError> {
+    let mut accounts = Vec::new();
+    walk_meta(view, META_SERVICE_ACCOUNT, &[], |(_, value)| {
+        let account: ServiceAccount = decode(Table::Meta, &value)?;
+        accounts.extend(account.deactivated_at.is_none().then_some(account));
+        Ok(true)
+    })?;
+    Ok(accounts)
+}

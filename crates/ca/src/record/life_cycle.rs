@@ -1,0 +1,197 @@
+//! The persisted records of the feature `life-cycle`. Without a row, a cluster behaves as it did before the feature.
+
+use certus_pki::{
+    KeyType, LeafPlan, Lifetime, PublicKey, Reason, Role, San, Serial, Sha256, SpiffeId, TokenId, UnixTime,
+    Validity,
+};
+
+use super::{AccountId, ClusterState, ServiceProfile};
+
+/// The state of a cluster that uses the feature.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LifeCycleState {
+    /// The lifetime of operators' certificates, if an admin has set it.
+    pub operator_lifetime: Option<Lifetime>,
+    /// The key type of new issuers, if an admin has set it.
+    pub key_type: Option<KeyType>,
+    /// The longest lifetime that the settings or the terms of a token ever allowed.
+    pub longest_lifetime: Lifetime,
+    /// One random value for each compromised manager, oldest first. That manager never received it, so it cannot
+    /// compute secrets that are derived from the cluster key and the salt.
+    pub salts: Vec<Sha256>,
+}
+
+impl ClusterState {
+    /// The lifetime of a certificate for `role`, unless the terms of its token have another.
+    pub fn lifetime_of(&self, role: Role) -> Lifetime {
+        let of_operators = self.life_cycle.as_ref().and_then(|state| state.operator_lifetime);
+        of_operators.filter(|_| role == Role::Client).unwrap_or_else(|| self.settings.lifetime_of(role))
+    }
+
+    /// No leaf certificate of the cluster lives longer than this, also after the settings were shortened.
+    pub fn longest_lifetime(&self) -> Lifetime {
+        let now = self.lifetime_of(Role::Client).max(self.lifetime_of(Role::Worker));
+        self.life_cycle.as_ref().map_or(now, |state| state.longest_lifetime.max(now))
+    }
+
+    /// The key type of new issuers; `None` if they get that of the issuer that they replace.
+    pub fn key_type(&self) -> Option<KeyType> {
+        self.life_cycle.as_ref().and_then(|state| state.key_type)
+    }
+
+    /// See [`LifeCycleState::salts`].
+    pub fn salts(&self) -> &[Sha256] {
+        self.life_cycle.as_ref().map_or(&[], |state| &state.salts)
+    }
+
+    /// Plans the certificate of a node at `at`.
+    pub(crate) fn plan(
+        &self,
+        identity: SpiffeId,
+        public_key: PublicKey,
+        sans: Vec<San>,
+        terms: &Terms,
+        at: UnixTime,
+    ) -> LeafPlan {
+        let lifetime = terms.leaf_lifetime.unwrap_or_else(|| self.lifetime_of(identity.role));
+        LeafPlan { identity, public_key, sans, validity: Validity::starting(at, lifetime) }
+    }
+}
+
+/// What a token gives to the nodes or accounts that it admitted. The default leaves everything to the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Terms {
+    /// The lifetime of their certificates.
+    pub leaf_lifetime: Option<Lifetime>,
+    /// How long after its expiry a worker is forgotten.
+    pub forget_after: Option<Lifetime>,
+    /// The profiles that an account may order; all if empty.
+    pub profiles: Vec<ServiceProfile>,
+}
+
+/// The end of the trust in an issuer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct IssuerEnd {
+    pub(crate) at: UnixTime,
+    /// Others may have its key. Otherwise it has retired.
+    pub(crate) distrusted: bool,
+}
+
+/// One certificate of an issuer. Each root that signs the issuer makes another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct IssuerCert {
+    /// The key identifier of the root that signed it.
+    pub(crate) root_id: Vec<u8>,
+    pub(crate) serial: Serial,
+    pub(crate) not_after: UnixTime,
+}
+
+/// The response to a compromised manager.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Compromise {
+    /// When the manager was reported.
+    pub at: UnixTime,
+    /// Whether [`ReportCompromise`](crate::LifeCycleCommand::ReportCompromise) has followed the removal.
+    pub is_complete: bool,
+    /// The number of closed tokens.
+    pub tokens: u32,
+    /// The revoked operators, up to [`PAGE_MAX`](crate::limits::PAGE_MAX).
+    pub operators: Vec<SpiffeId>,
+}
+
+/// Several holders that one command concerns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Selection {
+    /// The nodes that a token admitted, or the certificates of its ACME accounts.
+    Token(TokenId),
+    /// The certificates of an ACME account.
+    Account(AccountId),
+    /// The certificates of all ACME accounts.
+    Services,
+}
+
+/// The subject of an audit record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LifeCycleEvent {
+    /// An issuer is no longer trusted.
+    IssuerEnded {
+        /// Its key.
+        issuer: Sha256,
+        /// Others may have that key. Otherwise the issuer has retired.
+        distrusted: bool,
+    },
+    /// A manager or an operator was reported as compromised.
+    CompromiseReported {
+        /// The manager or operator.
+        node: SpiffeId,
+    },
+    /// Suspended accounts may order again.
+    AccountsConfirmed {
+        /// The account, if one was named.
+        account: Option<AccountId>,
+        /// Otherwise all that were not changed since this time.
+        unchanged_since: Option<UnixTime>,
+    },
+    /// A node was forgotten.
+    Forgotten {
+        /// The node.
+        node: SpiffeId,
+    },
+    /// The terms of a token were changed.
+    TermsChanged {
+        /// The token.
+        token: TokenId,
+        /// Its terms.
+        terms: Terms,
+        /// Its names.
+        names: Vec<San>,
+    },
+    /// The cluster's settings were changed.
+    SettingsChanged {
+        /// The lifetime of nodes' and services' certificates.
+        leaf_lifetime: Lifetime,
+        /// The lifetime of new issuers.
+        issuer_lifetime: Lifetime,
+        /// See [`LifeCycleState::operator_lifetime`].
+        operator_lifetime: Option<Lifetime>,
+        /// See [`LifeCycleState::key_type`].
+        key_type: Option<KeyType>,
+    },
+    /// Several holders were revoked.
+    AllRevoked {
+        /// The holders.
+        selection: Selection,
+        /// The reason.
+        reason: Reason,
+        /// The number of revoked certificates.
+        certs: u64,
+    },
+    /// Several holders were asked to renew.
+    AllAskedToRenew {
+        /// The holders.
+        selection: Selection,
+    },
+    /// The rotation of the root is to finish as soon as no certificate needs the former root.
+    FinishRequested {
+        /// The root that signs.
+        root: Sha256,
+    },
+}
+
+/// The value of a row that has a time only.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Since {
+    pub(crate) at: UnixTime,
+}
+
+/// The token whose terms an approval passes on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Origin {
+    pub(crate) token: TokenId,
+}
+
+/// The root to which the chain of a service's certificate leads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ChainRoot {
+    pub(crate) root_id: Vec<u8>,
+}

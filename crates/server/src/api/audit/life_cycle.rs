@@ -1,0 +1,71 @@
+//! Describes the audit records of the feature `life-cycle`.
+
+use certus_ca::{LifeCycleEvent, Selection};
+
+type Facts = Vec<(&'static str, String)>;
+
+/// The name of an event, and its facts.
+pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
+    match event {
+        LifeCycleEvent::IssuerEnded { issuer, distrusted } => (
+            if *distrusted { "issuer_distrusted" } else { "issuer_retired" },
+            vec![("issuer", issuer.to_string())],
+        ),
+        LifeCycleEvent::CompromiseReported { node } => {
+            ("compromise_reported", vec![("node", node.to_string())])
+        }
+        LifeCycleEvent::AccountsConfirmed { account, unchanged_since } => (
+            "accounts_confirmed",
+            [fact("account", account), fact("unchanged since", unchanged_since)].concat(),
+        ),
+        LifeCycleEvent::Forgotten { node } => ("node_forgotten", vec![("node", node.to_string())]),
+        LifeCycleEvent::TermsChanged { token, terms, names } => {
+            let facts = [
+                vec![("token", token.to_string())],
+                fact("leaf lifetime", &terms.leaf_lifetime),
+                fact("forget after", &terms.forget_after),
+                list("profiles", terms.profiles.iter().map(|profile| profile.name())),
+                list("names", names.iter()),
+            ];
+            ("token_changed", facts.concat())
+        }
+        LifeCycleEvent::SettingsChanged { leaf_lifetime, issuer_lifetime, operator_lifetime, key_type } => {
+            let facts = [
+                vec![
+                    ("leaf lifetime", leaf_lifetime.to_string()),
+                    ("issuer lifetime", issuer_lifetime.to_string()),
+                ],
+                fact("operator lifetime", operator_lifetime),
+                fact("key type", key_type),
+            ];
+            ("settings_changed", facts.concat())
+        }
+        LifeCycleEvent::AllRevoked { selection, reason, certs } => (
+            "holders_revoked",
+            vec![selected(*selection), ("reason", reason.to_string()), ("certificates", certs.to_string())],
+        ),
+        LifeCycleEvent::AllAskedToRenew { selection } => ("holders_directed", vec![selected(*selection)]),
+        LifeCycleEvent::FinishRequested { root } => {
+            ("root_rotation_finish_requested", vec![("root", root.to_string())])
+        }
+    }
+}
+
+fn selected(selection: Selection) -> (&'static str, String) {
+    match selection {
+        Selection::Token(token) => ("token", token.to_string()),
+        Selection::Account(account) => ("account", account.to_string()),
+        Selection::Services => ("services", "all".to_owned()),
+    }
+}
+
+/// A fact, if it has a value.
+fn fact(label: &'static str, value: &Option<impl ToString>) -> Facts {
+    value.iter().map(|value| (label, value.to_string())).collect()
+}
+
+/// A fact with several values, if there are any.
+fn list(label: &'static str, values: impl Iterator<Item = impl ToString>) -> Facts {
+    let values: Vec<String> = values.map(|value| value.to_string()).collect();
+    fact(label, &(!values.is_empty()).then(|| values.join(", ")))
+}
