@@ -36,7 +36,10 @@ pub use life_cycle::{
     finish_waits_for, next_steps, preview, standing,
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
-pub use plan::{ServiceDecision, open_service_account, plan_join, plan_renew, plan_service, plan_token};
+pub use plan::{
+    ServiceDecision, check_chain, open_service_account, plan_join, plan_renew, plan_service, plan_token,
+    unconfirmed,
+};
 pub use read::{
     AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit, all_issuers,
     compromise, grant_to_admit, holders, node_holder, open_tokens, permits, terms,
@@ -46,8 +49,8 @@ pub use read::{
     active_issuers, active_nodes, adopted_ca, adopted_cert, adopted_certs, after_audit_record, audit,
     audit_end, audit_hash, before_last, bundle, cert, certs, certs_by_serial, certs_like, cluster,
     deltas_since, due, epoch, features, find_adopted_certs, find_node, is_forgotten, issuer, issuers,
-    last_certs, latest_cert, listing_cas, live_certs, manager, managers, newest_of_issuer, node, nodes,
-    outdated_tokens, policy, public_url, recovery_window, restored_copy, revision, revocation, root,
+    last_backup, last_certs, latest_cert, listing_cas, live_certs, manager, managers, newest_of_issuer, node,
+    nodes, outdated_tokens, policy, public_url, recovery_window, restored_copy, revision, revocation, root,
     root_rotation, roots, roots_changed_since, signing_root, state_hash, successor, token, tokens,
     tokens_before_revocation,
 };

@@ -4,6 +4,7 @@
 //! entry with the signed certificate.
 
 mod grants;
+mod restored;
 mod service;
 
 use certus_pki::{CertId, Grant, LeafPlan, NodeId, PublicKey, Role, San, SpiffeId, TokenId, UnixTime};
@@ -18,6 +19,8 @@ use crate::tables::{get, get_required, key};
 
 pub use grants::plan_token;
 pub(crate) use grants::{check_not_last, require_grant};
+pub(crate) use restored::{Unrecorded, recordable, unrecorded};
+pub use restored::{check_chain, unconfirmed};
 pub(crate) use service::{PlannedService, charge, existing_account, open_account, service};
 pub use service::{ServiceDecision, open_service_account, plan_service};
 

@@ -17,6 +17,7 @@ pub(crate) use credential::{grant_of, origin, suspended_since};
 pub(crate) use crl::former_roots;
 pub use crl::{ListingCa, active_issuers, listing_cas, revocation};
 pub use holder::{Successor, successor};
+pub(crate) use issuers::unrecorded_distrusted;
 pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers};
 pub use list::{
     CertFilter, CertOrder, Cursor, NodeFilter, Page, active_nodes, after_audit_record, audit, audit_end,
@@ -43,13 +44,13 @@ use crate::format::Document;
 use crate::limits::CHUNK;
 use crate::record::{
     CertRecord, ClusterState, Compromise, IssuerRecord, ManagerRecord, NodeRecord, NodeState, Policy,
-    PublicUrls, RootRecord, RootRotation, TokenRecord,
+    PublicUrls, RootRecord, RootRotation, Since, TokenRecord,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
-    ClusterConstants, Counters, FeaturesInUse, META_CONSTANTS, META_COUNTERS, META_FEATURES, META_LIFE_CYCLE,
-    META_POLICY, META_PUBLIC_URLS, META_RESUMED, META_REVOCATION, META_ROOT_ROTATION, decode, get,
-    get_required, key, walk, walk_meta,
+    ClusterConstants, Counters, FeaturesInUse, META_CONSTANTS, META_COUNTERS, META_FEATURES,
+    META_LAST_BACKUP, META_LIFE_CYCLE, META_POLICY, META_PUBLIC_URLS, META_RESUMED, META_REVOCATION,
+    META_ROOT_ROTATION, decode, get, get_required, key, walk, walk_meta,
 };
 
 /// The cluster; `None` before it is initialised.
@@ -95,6 +96,11 @@ pub fn features(view: &dyn View) -> Result<Vec<String>, StoreError> {
     Ok(in_use.map(|in_use| in_use.names).unwrap_or_default())
 }
 
+/// When the last backup was made, if one is on record.
+pub fn last_backup(view: &dyn View) -> Result<Option<UnixTime>, StoreError> {
+    Ok(get::<Since>(view, Table::Meta, META_LAST_BACKUP)?.map(|since| since.at))
+}
+
 /// The cluster's policy.
 pub fn policy(view: &dyn View) -> Result<Policy, StoreError> {
     Ok(get(view, Table::Meta, META_POLICY)?.unwrap_or_default())
@@ -124,6 +130,7 @@ pub fn bundle(view: &dyn View) -> Result<Option<Bundle>, StoreError> {
     let reference =
         |issuer: IssuerRecord| IssuerRef { key_hash: issuer.key_hash, not_after: issuer.not_after };
     let distrusted = inactive.into_iter().filter(|issuer| issuer.not_after >= cluster.last_at).map(reference);
+    let distrusted = distrusted.chain(unrecorded_distrusted(view, cluster.last_at)?);
     let active = active.into_iter().map(reference);
     let revoked = revocations_from(view, &cluster, cluster.last_at)?;
     let bundle = Bundle::new(cluster.name, cluster.epoch, trusted.roots, active, revoked);

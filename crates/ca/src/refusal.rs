@@ -479,9 +479,11 @@ fn explain_renewal(new: Diagnostic, node: &SpiffeId, why: &RenewalDenied) -> Dia
                  make it: certus cert revoke {0} --reason key-compromise",
                 node.id
             )),
-        RenewalDenied::NotOnRecord => new
-            .compared("a certificate on record", "an unknown one")
-            .hint(format!("{command}, then start the node again with --token-file FILE")),
+        RenewalDenied::NotOnRecord => {
+            new.compared("a certificate on record", "an unknown one").hint(format!(
+                "certus approve --restored; or {command}, then start the node again with --token-file FILE"
+            ))
+        }
         RenewalDenied::KeyReused | RenewalDenied::KeyRevoked { .. } => new
             .compared("a key made for this certificate", "a key that was used before")
             .hint("remove the node's key, so that it generates a new one"),

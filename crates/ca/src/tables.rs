@@ -55,6 +55,11 @@ pub(crate) const META_RESUMED: &[u8] = b"resumed/";
 /// Followed by a node that the managers removed by the cluster's policy.
 pub(crate) const META_FORGOTTEN: &[u8] = b"forgotten/";
 
+/// When the last backup was made.
+pub(crate) const META_LAST_BACKUP: &[u8] = b"last backup";
+/// Followed by the key of a distrusted issuer whose certificate was lost with a restore.
+pub(crate) const META_UNRECORDED_DISTRUSTED: &[u8] = b"unrecorded distrusted/";
+
 /// Followed by the id of a token for services.
 pub(crate) const META_SERVICE_TOKEN: &[u8] = b"service token/";
 /// Followed by the id of an ACME account.
@@ -195,6 +200,10 @@ pub(crate) mod key {
 
     pub(crate) fn forgotten(id: &SpiffeId) -> Vec<u8> {
         [META_FORGOTTEN, &node(id)].concat()
+    }
+
+    pub(crate) fn unrecorded_distrusted(issuer: &Sha256) -> Vec<u8> {
+        [META_UNRECORDED_DISTRUSTED, issuer.as_bytes()].concat()
     }
 
     pub(crate) fn service_token(token: &TokenId) -> Vec<u8> {

@@ -1,6 +1,9 @@
 //! Commands of the feature [`LifeCycle`](Feature::LifeCycle).
 
-use certus_pki::{CertId, Feature, KeyType, Lifetime, Reason, San, Sha256, SpiffeId, TokenId, UnixTime};
+use certus_pki::{
+    CertId, Feature, Grant, IssuerRef, KeyType, Lifetime, Reason, Revocation, San, Sha256, SpiffeId, TokenId,
+    UnixTime,
+};
 
 use super::{Command, CreateToken, Settings};
 use crate::record::{AccountId, Selection, Terms};
@@ -99,6 +102,38 @@ pub enum LifeCycleCommand {
         /// The requesting identity.
         by: SpiffeId,
     },
+    /// Records the certificate of a worker or an operator that was issued after the restored backup was made.
+    RecordChain {
+        /// The certificate, then what leads to the root.
+        chain: Vec<Vec<u8>>,
+        /// The grant of an operator.
+        grant: Grant,
+        /// An admin.
+        by: SpiffeId,
+    },
+    /// Revokes a certificate of any kind that leads to the root and is not on record.
+    RevokeChain {
+        /// The certificate, then what leads to the root.
+        chain: Vec<Vec<u8>>,
+        /// The reason.
+        reason: Reason,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
+    /// Records what nodes have kept across a restore: see [`Bundle::kept`](certus_pki::Bundle::kept).
+    ConfirmKept {
+        /// Revocations. Each also ends the certificates that its holder has renewed since.
+        revocations: Vec<Revocation>,
+        /// Issuers to distrust.
+        distrusted: Vec<IssuerRef>,
+        /// An admin.
+        by: SpiffeId,
+    },
+    /// Records that a backup was written and read back.
+    RecordBackup {
+        /// The manager that made it.
+        by: SpiffeId,
+    },
     /// Lets the rotation of the root finish as soon as no certificate needs the former root.
     FinishSoon {
         /// The root that signs. Refused if another one does by then.
@@ -133,6 +168,10 @@ impl LifeCycleCommand {
             | LifeCycleCommand::SetSettings { by, .. }
             | LifeCycleCommand::RevokeAll { by, .. }
             | LifeCycleCommand::RenewAll { by, .. }
+            | LifeCycleCommand::RecordChain { by, .. }
+            | LifeCycleCommand::RevokeChain { by, .. }
+            | LifeCycleCommand::ConfirmKept { by, .. }
+            | LifeCycleCommand::RecordBackup { by }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }

@@ -1,7 +1,7 @@
 //! Records certificates: compares the signed certificate with a current plan, then stores it.
 
 use certus_pki::renewal::overdue_at;
-use certus_pki::{CertId, Certificate, LeafPlan, Reason, Role, UnixTime};
+use certus_pki::{CertId, Certificate, Grant, LeafPlan, Reason, Role, UnixTime};
 
 use super::{ChangeSet, withdraw};
 use crate::command::{Issued, JoinRequest, RenewRequest, Reply};
@@ -97,22 +97,28 @@ pub(super) fn issue(draft: &mut ChangeSet<'_>, record: &CertRecord, node: &NodeR
 /// Revokes the certificates of a node that is replaced; returns their number.
 fn replace(draft: &mut ChangeSet<'_>, join: &NewJoin) -> Result<u32, Abort> {
     let Some(former) = &join.replaces else { return Ok(0) };
-    delete_deadline(draft, former)?;
-    if read::is_forgotten(draft.view, &former.identity)? {
-        draft.delete(Table::Meta, key::forgotten(&former.identity));
-    }
-    if draft.has_life_cycle() {
-        withdraw::tokens_above(draft, &former.identity, join.grant)?;
-        draft.delete(Table::Meta, key::compromise(&former.identity));
-        if let Some(newest) = read::cert(draft.view, &former.newest)? {
-            draft.delete(Table::Meta, key::revoked_pod(newest.not_after, &former.identity));
-        }
-    }
+    release(draft, former, join.grant)?;
     let live = read::live_certs(draft.view, &former.identity, draft.at)?;
     for cert in &live {
         draft.revoke(cert, Reason::Superseded);
     }
     Ok(u32::try_from(live.len()).unwrap_or(u32::MAX))
+}
+
+/// Deletes the rows about a node whose id passes to another key, which has `grant`.
+pub(super) fn release(draft: &mut ChangeSet<'_>, former: &NodeRecord, grant: Grant) -> Result<(), Abort> {
+    delete_deadline(draft, former)?;
+    if read::is_forgotten(draft.view, &former.identity)? {
+        draft.delete(Table::Meta, key::forgotten(&former.identity));
+    }
+    if draft.has_life_cycle() {
+        withdraw::tokens_above(draft, &former.identity, grant)?;
+        draft.delete(Table::Meta, key::compromise(&former.identity));
+        if let Some(newest) = read::cert(draft.view, &former.newest)? {
+            draft.delete(Table::Meta, key::revoked_pod(newest.not_after, &former.identity));
+        }
+    }
+    Ok(())
 }
 
 fn delete_deadline(draft: &mut ChangeSet<'_>, node: &NodeRecord) -> Result<(), Abort> {

@@ -1,19 +1,20 @@
 //! Decides on the commands of the feature `life-cycle`.
 
 mod compromise;
+mod restored;
 mod selected;
 mod terms;
 
-use certus_pki::{Feature, Reason, Sha256, SpiffeId};
+use certus_pki::{Certificate, Feature, Reason, Serial, Sha256, SpiffeId};
 
 use super::{ChangeSet, restore, root_rotation, token, withdraw};
 use crate::command::{CreateToken, LifeCycleCommand, Reply};
 use crate::plan::Abort;
 use crate::read::{self, Holder, IssuerState, IssuerView};
-use crate::record::{Event, LifeCycleEvent, NodeState, Origin};
+use crate::record::{Event, LifeCycleEvent, NodeState, Origin, Since};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
-use crate::tables::key;
+use crate::tables::{META_LAST_BACKUP, key};
 
 pub(super) fn carry_out(draft: &mut ChangeSet<'_>, command: &LifeCycleCommand) -> Result<Reply, Abort> {
     let by = command.by();
@@ -51,6 +52,17 @@ pub(super) fn carry_out(draft: &mut ChangeSet<'_>, command: &LifeCycleCommand) -
             });
         }
         LifeCycleCommand::RenewAll { selection, .. } => selected::renew(draft, *selection)?,
+        LifeCycleCommand::RecordChain { chain, grant, .. } => {
+            restored::record_chain(draft, chain, *grant, by)?
+        }
+        LifeCycleCommand::RevokeChain { chain, reason, .. } => restored::revoke_chain(draft, chain, *reason)?,
+        LifeCycleCommand::ConfirmKept { revocations, distrusted, .. } => {
+            restored::confirm_kept(draft, revocations, distrusted, by)?
+        }
+        LifeCycleCommand::RecordBackup { .. } => {
+            draft.require_manager(by)?;
+            draft.put(Table::Meta, META_LAST_BACKUP.to_vec(), &Since { at: draft.at });
+        }
         LifeCycleCommand::FinishSoon { signing, .. } => root_rotation::finish_soon(draft, signing)?,
     }
     draft.audit(Some(by.clone()), event, None);
@@ -85,8 +97,31 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
             LifeCycleEvent::AllRevoked { selection, reason, certs: 0 }
         }
         Command::RenewAll { selection, .. } => LifeCycleEvent::AllAskedToRenew { selection },
+        Command::RecordChain { chain, grant, .. } => {
+            let (subject, serial) = describe_leaf(&chain);
+            LifeCycleEvent::ChainRecorded { subject, serial, grant }
+        }
+        Command::RevokeChain { chain, reason, .. } => {
+            let (subject, serial) = describe_leaf(&chain);
+            LifeCycleEvent::ChainRevoked { subject, serial, reason }
+        }
+        Command::ConfirmKept { revocations, distrusted, .. } => LifeCycleEvent::KeptConfirmed {
+            revocations: revocations.iter().map(|revocation| revocation.cert.serial).collect(),
+            issuers: distrusted.iter().map(|issuer| issuer.key_hash).collect(),
+        },
+        Command::RecordBackup { .. } => LifeCycleEvent::BackupMade,
         Command::FinishSoon { signing, .. } => LifeCycleEvent::FinishRequested { root: signing },
     }))
+}
+
+/// The identity or the first name of a chain's first certificate, and its serial.
+fn describe_leaf(chain: &[Vec<u8>]) -> (String, Option<Serial>) {
+    let Some(leaf) = chain.first().and_then(|der| Certificate::from_der(der).ok()) else {
+        return (String::new(), None);
+    };
+    let name =
+        leaf.identity().ok().map(|node| node.to_string()).or(leaf.sans.first().map(ToString::to_string));
+    (name.unwrap_or_default(), Some(leaf.serial))
 }
 
 fn readmit(draft: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply, Abort> {

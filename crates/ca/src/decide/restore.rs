@@ -10,10 +10,10 @@ use crate::command::{BeginGeneration, Reply, UnrecordedCert};
 use crate::limits::CHUNK;
 use crate::plan::Abort;
 use crate::read;
-use crate::record::{CertRecord, Event, IssueReason, ManagerRecord, NodeState, TokenRecord};
+use crate::record::{CertRecord, Event, IssueReason, ManagerRecord, NodeState, Since, TokenRecord};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
-use crate::tables::{Counters, META_COUNTERS, decode, key, walk};
+use crate::tables::{Counters, META_COUNTERS, META_LAST_BACKUP, decode, key, walk};
 
 pub(super) fn begin(draft: &mut ChangeSet<'_>, begin: &BeginGeneration) -> Result<Reply, Abort> {
     let current = draft.cluster.epoch.generation;
@@ -52,6 +52,9 @@ fn enter(
         draft.audit(Some(by.clone()), Event::Recovered { from, to }, None);
         return Ok(Reply::Recovered { epoch: to });
     };
+    if draft.has_life_cycle() {
+        draft.put(Table::Meta, META_LAST_BACKUP.to_vec(), &Since { at: made_at });
+    }
     let tokens = revoke_all_tokens(draft)?;
     withdraw::tokens(draft, |token| matches!(token, read::AnyToken::Service(_)))?;
     draft.audit(Some(by.clone()), Event::Restored { made_at, from, to, tokens }, None);
@@ -125,7 +128,7 @@ pub(super) fn revoke_unrecorded(
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
     draft.require_active(by)?;
-    let UnrecordedCert { cert, node, key_hash, not_after } = unrecorded.clone();
+    let UnrecordedCert { cert, node, .. } = unrecorded.clone();
     if read::cert(draft.view, &cert)?.is_some() {
         return Err(Refusal::AlreadyExists { what: format!("certificate {}", cert.serial) }.into());
     }
@@ -133,10 +136,17 @@ pub(super) fn revoke_unrecorded(
     if read::issuer(draft.view, &cert.issuer)?.is_none() {
         return Err(Refusal::IssuerNotActive { actual: cert.issuer.short() }.into());
     }
-    let at = draft.at;
     if node.cluster != draft.cluster.name {
         return Err(Refusal::UnknownNode { node }.into());
     }
+    put_revoked(draft, unrecorded, reason);
+    draft.audit(Some(by.clone()), Event::UnrecordedRevoked { cert, node: node.clone(), reason }, None);
+    Ok(Reply::Revoked { node, certs: vec![cert], revision: draft.next_revision() })
+}
+
+/// Records a node's certificate as revoked, without its content.
+pub(super) fn put_revoked(draft: &mut ChangeSet<'_>, unrecorded: &UnrecordedCert, reason: Reason) {
+    let (UnrecordedCert { cert, node, key_hash, not_after }, at) = (unrecorded.clone(), draft.at);
     let record = CertRecord {
         cert,
         node: node.clone(),
@@ -151,6 +161,4 @@ pub(super) fn revoke_unrecorded(
     draft.mark(Table::ByExpiry, key::by_expiry(not_after, &cert));
     draft.mark(Table::ByNode, key::by_node(&node, at, &cert));
     draft.revoke(&record, reason);
-    draft.audit(Some(by.clone()), Event::UnrecordedRevoked { cert, node: node.clone(), reason }, None);
-    Ok(Reply::Revoked { node, certs: vec![cert], revision: draft.next_revision() })
 }

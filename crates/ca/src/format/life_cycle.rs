@@ -1,6 +1,6 @@
 //! The persisted encoding of everything that needs the feature `life-cycle`. Tags are never reused.
 
-use certus_pki::KeyType;
+use certus_pki::{IssuerRef, KeyType};
 
 use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::command::{BeginGeneration, LifeCycleCommand};
@@ -23,6 +23,10 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     11 = RevokeAll { selection, reason, by };
     12 = RenewAll { selection, by };
     13 = FinishSoon { signing, by };
+    30 = RecordChain { chain, grant, by };
+    31 = RevokeChain { chain, reason, by };
+    32 = ConfirmKept { revocations, distrusted, by };
+    33 = RecordBackup { by };
 });
 
 persist_enum!(LifeCycleEvent, "event of the life cycle" {
@@ -35,6 +39,10 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     7 = AllRevoked { selection, reason, certs };
     8 = AllAskedToRenew { selection };
     9 = FinishRequested { root };
+    30 = ChainRecorded { subject, serial, grant };
+    31 = ChainRevoked { subject, serial, reason };
+    32 = KeptConfirmed { revocations, issuers };
+    33 = BackupMade;
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });
@@ -84,4 +92,5 @@ documents! {
     Since = 0x55;
     Origin = 0x56;
     ChainRoot = 0x57;
+    IssuerRef = 0x60;
 }

@@ -53,9 +53,7 @@ pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result
         let outdated = read::outdated_tokens(view, now)?.into_iter();
         steps.extend(outdated.map(|token| Command::RevokeToken { token, by: by() }));
     }
-    if issuers.iter().any(|issuer| {
-        issuer.member.is_some() && issuer.state != IssuerState::Signing && issuer.not_after >= now
-    }) {
+    if issuers.iter().any(|issuer| issuer.state != IssuerState::Signing && issuer.not_after >= now) {
         let standings = Standings::read(view, now)?;
         for node in presence.connected.difference(&presence.directed) {
             let Some(holder) = read::node_holder(view, node)? else { continue };

@@ -1,12 +1,12 @@
 //! The issuers of both purposes, each with its manager and its state.
 
-use certus_pki::{Sha256, SpiffeId, UnixTime};
+use certus_pki::{IssuerRef, Sha256, SpiffeId, UnixTime};
 
 use super::{cluster, issuers, managers, service_issuers};
 use crate::limits::PLAN_TOLERANCE;
 use crate::record::{IssuerCert, IssuerEnd, ManagerRecord};
 use crate::store::{StoreError, Table, View};
-use crate::tables::{decode, get, key, walk_meta};
+use crate::tables::{META_UNRECORDED_DISTRUSTED, decode, get, key, walk_meta};
 
 /// What an issuer signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -126,4 +126,15 @@ pub(crate) fn further_certs(view: &dyn View, issuer: &Sha256) -> Result<Vec<Issu
         Ok(true)
     })?;
     Ok(certs)
+}
+
+/// The distrusted issuers that have not expired, and of which only nodes knew the key after a restore.
+pub(crate) fn unrecorded_distrusted(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerRef>, StoreError> {
+    let mut issuers = Vec::new();
+    walk_meta(view, META_UNRECORDED_DISTRUSTED, &[], |(_, value)| {
+        let issuer: IssuerRef = decode(Table::Meta, &value)?;
+        issuers.extend((issuer.not_after >= now).then_some(issuer));
+        Ok(true)
+    })?;
+    Ok(issuers)
 }

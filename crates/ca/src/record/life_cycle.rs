@@ -1,8 +1,8 @@
 //! The persisted records of the feature `life-cycle`. Without a row, a cluster behaves as it did before the feature.
 
 use certus_pki::{
-    KeyType, LeafPlan, Lifetime, PublicKey, Reason, Role, San, Serial, Sha256, SpiffeId, TokenId, UnixTime,
-    Validity,
+    Grant, KeyType, LeafPlan, Lifetime, PublicKey, Reason, Role, San, Serial, Sha256, SpiffeId, TokenId,
+    UnixTime, Validity,
 };
 
 use super::{AccountId, ClusterState, ServiceProfile};
@@ -171,6 +171,33 @@ pub enum LifeCycleEvent {
         /// The holders.
         selection: Selection,
     },
+    /// A certificate from after the restored backup was recorded.
+    ChainRecorded {
+        /// Its identity, or its first name.
+        subject: String,
+        /// Its serial; `None` if it is malformed.
+        serial: Option<Serial>,
+        /// The grant, if it is an operator's.
+        grant: Grant,
+    },
+    /// A certificate that was not on record was revoked.
+    ChainRevoked {
+        /// Its identity, or its first name.
+        subject: String,
+        /// Its serial; `None` if it is malformed.
+        serial: Option<Serial>,
+        /// The reason.
+        reason: Reason,
+    },
+    /// An admin confirmed what nodes have kept across a restore.
+    KeptConfirmed {
+        /// The revoked certificates.
+        revocations: Vec<Serial>,
+        /// The distrusted issuers.
+        issuers: Vec<Sha256>,
+    },
+    /// A backup was made.
+    BackupMade,
     /// The rotation of the root is to finish as soon as no certificate needs the former root.
     FinishRequested {
         /// The root that signs.

@@ -45,6 +45,22 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             vec![selected(*selection), ("reason", reason.to_string()), ("certificates", certs.to_string())],
         ),
         LifeCycleEvent::AllAskedToRenew { selection } => ("holders_directed", vec![selected(*selection)]),
+        LifeCycleEvent::ChainRecorded { subject, serial, grant } => {
+            let facts = vec![("holder", subject.clone()), ("grant", grant.to_string())];
+            ("certificate_recorded", [facts, fact("serial", serial)].concat())
+        }
+        LifeCycleEvent::ChainRevoked { subject, serial, reason } => {
+            let facts = vec![("holder", subject.clone()), ("reason", reason.to_string())];
+            ("unrecorded_certificate_revoked", [facts, fact("serial", serial)].concat())
+        }
+        LifeCycleEvent::KeptConfirmed { revocations, issuers } => {
+            let serials = revocations.iter().map(|serial| ("serial", serial.to_string()));
+            (
+                "node_reports_confirmed",
+                serials.chain(issuers.iter().map(|issuer| ("issuer", issuer.to_string()))).collect(),
+            )
+        }
+        LifeCycleEvent::BackupMade => ("backup_made", Vec::new()),
         LifeCycleEvent::FinishRequested { root } => {
             ("root_rotation_finish_requested", vec![("root", root.to_string())])
         }

@@ -1,0 +1,153 @@
+//! Records what happened after the backup from which the cluster was restored.
+
+use std::collections::BTreeSet;
+
+use certus_pki::defaults::BACKDATE;
+use certus_pki::renewal::overdue_at;
+use certus_pki::{Change, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId};
+
+use crate::command::UnrecordedCert;
+use crate::decide::{ChangeSet, admit, genesis, restore, withdraw};
+use crate::plan::{self, Abort, Unrecorded, require_grant};
+use crate::read;
+use crate::record::{AdoptedCert, CertRecord, IssueReason, NodeRecord, NodeState};
+use crate::refusal::Refusal;
+use crate::store::Table;
+use crate::tables::key;
+
+/// Makes a certificate the newest one of its node. An issuer that is not on record has no manager, so it retires.
+pub(super) fn record_chain(
+    draft: &mut ChangeSet<'_>,
+    chain: &[Vec<u8>],
+    grant: Grant,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(draft.view, by, Grant::Admin)?;
+    let (found, identity, former) = plan::recordable(draft.view, draft.at, chain)?;
+    let Unrecorded { cert, leaf, new_issuer, .. } = found;
+    let grant = if identity.role == Role::Client { grant } else { Grant::None };
+    if identity == *by {
+        return Err(Refusal::mismatch("certificate", "that of another node", by).into());
+    }
+    if let Some(issuer) = new_issuer {
+        let issuer = genesis::put_issuer(draft, issuer);
+        draft.change(Change::IssuerAdded(issuer));
+    }
+    if let Some(former) = &former {
+        admit::release(draft, former, grant)?;
+    }
+    // Connections with its earlier certificates follow this one, unless the node was revoked in between.
+    let admitted_at =
+        former.as_ref().filter(|former| former.state == NodeState::Active).map(|former| former.admitted_at);
+    let node = NodeRecord {
+        identity: identity.clone(),
+        grant,
+        state: NodeState::Active,
+        sans: leaf.sans.clone(),
+        newest: cert,
+        previous: None,
+        admitted_at: admitted_at.unwrap_or(draft.at),
+        admitted_by: former.and_then(|former| former.admitted_by),
+        window_from: draft.at,
+        window_count: 1,
+    };
+    let record = CertRecord {
+        cert,
+        node: identity,
+        issued_at: draft.at,
+        not_after: leaf.not_after,
+        key_hash: leaf.key_hash(),
+        renew_by: overdue_at(leaf.not_before.plus(BACKDATE), leaf.not_after),
+        how: IssueReason::Joined,
+        revoked: None,
+        der: leaf.der,
+    };
+    admit::issue(draft, &record, &node);
+    Ok(())
+}
+
+/// Revokes a certificate of any kind that is not on record.
+pub(super) fn revoke_chain(
+    draft: &mut ChangeSet<'_>,
+    chain: &[Vec<u8>],
+    reason: Reason,
+) -> Result<(), Abort> {
+    let Unrecorded { cert, leaf, node, .. } = plan::unrecorded(draft.view, draft.at, chain)?;
+    let (key_hash, not_after) = (leaf.key_hash(), leaf.not_after);
+    match node {
+        Some(node) => {
+            restore::put_revoked(draft, &UnrecordedCert { cert, node, key_hash, not_after }, reason)
+        }
+        None => draft.put_revocation(Revocation { cert, at: draft.at, reason, not_after }),
+    }
+    if reason == Reason::KeyCompromise {
+        draft.put(Table::Meta, key::service_revoked_key(&key_hash), &cert);
+    }
+    withdraw::stolen_keys(draft, &[key_hash], reason, &[])
+}
+
+/// Records revocations and distrusted issuers that nodes have kept. Skips what is on record.
+pub(super) fn confirm_kept(
+    draft: &mut ChangeSet<'_>,
+    revocations: &[Revocation],
+    distrusted: &[IssuerRef],
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(draft.view, by, Grant::Admin)?;
+    let kept = KeptTrust {
+        revocations: revocations.to_vec(),
+        distrusted: distrusted.to_vec(),
+        accepted: Vec::new(),
+    };
+    let kept = plan::unconfirmed(draft.view, draft.at, &kept)?;
+    // Nodes know only the issuers for nodes. Whoever has the key of one has all keys of its manager.
+    let is_named =
+        |issuer: &read::IssuerView| kept.distrusted.iter().any(|named| named.key_hash == issuer.key_hash);
+    let issuers = read::all_issuers(draft.view, draft.at)?;
+    let members: BTreeSet<u64> =
+        issuers.iter().filter(|issuer| is_named(issuer)).filter_map(|issuer| issuer.member).collect();
+    let ended = withdraw::issuers(draft, |issuer| {
+        is_named(issuer) || issuer.member.is_some_and(|member| members.contains(&member))
+    })?;
+    for issuer in kept.distrusted.iter().filter(|issuer| !ended.contains(&issuer.key_hash)) {
+        draft.put(Table::Meta, key::unrecorded_distrusted(&issuer.key_hash), issuer);
+        draft.change(Change::IssuerRemoved(issuer.key_hash));
+    }
+    let mut revoked = BTreeSet::new();
+    for revocation in kept.revocations {
+        let Revocation { cert, reason, .. } = revocation;
+        if let Some(record) = read::cert(draft.view, &cert)? {
+            for record in with_renewals(draft, record, &revocation)? {
+                if revoked.insert(record.cert) {
+                    draft.revoke(&record, reason);
+                }
+            }
+        } else if !revoked.insert(cert) {
+            continue;
+        } else if let Some(record) = read::service_cert(draft.view, &cert)? {
+            withdraw::service_cert(draft, record, reason);
+        } else if let Some(record) = read::adopted_cert(draft.view, &cert)? {
+            draft.put_revocation(Revocation { cert, at: draft.at, reason, not_after: record.not_after });
+            let record = AdoptedCert { revoked: Some((draft.at, reason)), ..record };
+            draft.put(Table::Meta, key::adopted_cert(&cert), &record);
+        } else {
+            // Nodes take the time of the newest revocation for the cluster's time, so a report must not choose it.
+            draft.put_revocation(Revocation { at: draft.at, ..revocation });
+        }
+    }
+    Ok(())
+}
+
+/// Returns a revoked certificate, and those that its holder has got for it from the restored managers.
+fn with_renewals(
+    draft: &ChangeSet<'_>,
+    record: CertRecord,
+    revocation: &Revocation,
+) -> Result<Vec<CertRecord>, Abort> {
+    let mut later = read::live_certs(draft.view, &record.node, draft.at)?;
+    later.retain(|later| later.cert != record.cert && later.issued_at >= record.issued_at);
+    // Any other certificate began another line of keys, or had replaced this one before its revocation.
+    let is_renewal =
+        |later: &CertRecord| later.how == IssueReason::Renewed && later.issued_at >= revocation.at;
+    Ok([record].into_iter().chain(later.into_iter().take_while(is_renewal)).collect())
+}

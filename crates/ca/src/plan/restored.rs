@@ -1,0 +1,175 @@
+//! Checks what nodes present after a restore: certificates and revocations that the record lacks.
+
+use certus_pki::defaults::BACKDATE;
+use certus_pki::verify::CHAIN_MAX;
+use certus_pki::{CertId, Certificate, Issuer, IssuerRef, KeptTrust, Revocation, Role, SpiffeId, UnixTime};
+
+use super::{Abort, check_key_not_revoked, initialised_cluster, separate_refusal};
+use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
+use crate::record::{NodeRecord, NodeState};
+use crate::refusal::Refusal;
+use crate::store::{StoreError, View};
+
+/// Checks whether [`RecordChain`](crate::LifeCycleCommand::RecordChain) would record `chain` at `at`.
+pub fn check_chain(
+    view: &dyn View,
+    at: UnixTime,
+    chain: &[Vec<u8>],
+) -> Result<Result<(), Refusal>, StoreError> {
+    separate_refusal(recordable(view, at, chain).map(drop))
+}
+
+/// Returns the part of what a node has kept that is not on record, and that has not expired.
+///
+/// It leaves out the issuers and certificates of present managers, which only a removal ends.
+pub fn unconfirmed(view: &dyn View, at: UnixTime, kept: &KeptTrust) -> Result<KeptTrust, StoreError> {
+    let (kept, issuers) = (kept.live(at, usize::MAX), read::all_issuers(view, at)?);
+    let known = |issuer: &IssuerRef| issuers.iter().find(|known| known.key_hash == issuer.key_hash);
+    let ended = read::unrecorded_distrusted(view, at)?;
+    let is_new = |issuer: &IssuerRef| {
+        known(issuer).is_none() && ended.iter().all(|ended| ended.key_hash != issuer.key_hash)
+    };
+    let retires = |issuer: &IssuerRef| {
+        known(issuer).is_some_and(|known| matches!(known.state, IssuerState::Retiring { .. }))
+    };
+    let mut revocations = Vec::new();
+    for revocation in kept.revocations {
+        if is_unconfirmed(view, &revocation)? {
+            revocations.push(revocation);
+        }
+    }
+    Ok(KeptTrust {
+        revocations,
+        distrusted: kept.distrusted.into_iter().filter(|issuer| is_new(issuer) || retires(issuer)).collect(),
+        accepted: kept.accepted.into_iter().filter(is_new).collect(),
+    })
+}
+
+fn is_unconfirmed(view: &dyn View, revocation: &Revocation) -> Result<bool, StoreError> {
+    if read::revocation(view, &revocation.cert)?.is_some() {
+        return Ok(false);
+    }
+    match read::cert(view, &revocation.cert)? {
+        Some(record) => Ok(read::manager(view, &record.node)?.is_none()),
+        None => Ok(true),
+    }
+}
+
+/// A valid certificate of the cluster that is neither on record nor revoked.
+pub(crate) struct Unrecorded {
+    pub(crate) cert: CertId,
+    pub(crate) leaf: Certificate,
+    /// Its node; `None` for a certificate with names only.
+    pub(crate) node: Option<SpiffeId>,
+    /// Its issuer, if that is not on record either.
+    pub(crate) new_issuer: Option<Certificate>,
+}
+
+/// Verifies a chain that begins with its leaf. The issuer may be missing if it is on record.
+///
+/// It checks signatures only, and no profile: a replica of any later version must decide the same (I2).
+pub(crate) fn unrecorded(view: &dyn View, at: UnixTime, chain: &[Vec<u8>]) -> Result<Unrecorded, Abort> {
+    let parse = |der: &Vec<u8>| {
+        Certificate::from_der(der).map_err(|error| Refusal::mismatch("chain", "certificates", error))
+    };
+    let chain = chain.iter().take(CHAIN_MAX).map(parse).collect::<Result<Vec<_>, _>>()?;
+    let Some((leaf, above)) = chain.split_first().filter(|(leaf, _)| !leaf.is_ca) else {
+        return Err(Refusal::mismatch("first certificate", "a leaf", "none, or a CA").into());
+    };
+    if leaf.not_after < at {
+        return Err(Refusal::mismatch(
+            "certificate",
+            "a valid one",
+            format!("one that expired {}", leaf.not_after),
+        )
+        .into());
+    }
+    let is_named =
+        |issuer: &IssuerView| leaf.authority_key_id.as_deref() == Some(&issuer.key_hash.as_bytes()[..20]);
+    let known = read::all_issuers(view, at)?.into_iter().find(is_named);
+    let issuer = match &known {
+        Some(known) => Some(parse(&known.der)?),
+        None => {
+            let roots = read::roots(view)?.into_iter().filter(|root| root.active);
+            let roots = roots.map(|root| parse(&root.der)).collect::<Result<Vec<_>, _>>()?;
+            let is_issuer = |ca: &&Certificate| {
+                ca.path_len == Some(0) && leaf.verify_signed_by(ca) && leads_to(&roots, ca, above)
+            };
+            above.iter().find(is_issuer).cloned()
+        }
+    };
+    let Some(issuer) = issuer.filter(|issuer| leaf.verify_signed_by(issuer)) else {
+        let actual = format!("a certificate of {}", leaf.issuer);
+        return Err(Refusal::mismatch("chain", "one that leads to the cluster's root", actual).into());
+    };
+    let cert = CertId { issuer: issuer.key_hash(), serial: leaf.serial };
+    let is_distrusted = match &known {
+        Some(known) => !known.state.is_trusted(),
+        None => read::unrecorded_distrusted(view, at)?.iter().any(|ended| ended.key_hash == cert.issuer),
+    };
+    if is_distrusted {
+        return Err(Refusal::IssuerNotActive { actual: cert.issuer.short() }.into());
+    }
+    let what = format!("certificate {}", cert.serial);
+    if let Some(Revocation { at: since, reason, .. }) = read::revocation(view, &cert)? {
+        return Err(Refusal::AlreadyRevoked { what, since, reason }.into());
+    }
+    if read::cert(view, &cert)?.is_some() || read::service_cert(view, &cert)?.is_some() {
+        return Err(Refusal::AlreadyExists { what }.into());
+    }
+    let is_for_nodes = match &known {
+        Some(known) => known.purpose == IssuerPurpose::Nodes,
+        None => Issuer::from_der(&issuer.der).is_ok_and(|issuer| !issuer.is_for_services()),
+    };
+    let cluster = initialised_cluster(view)?.name;
+    let node = leaf.identity().ok().filter(|node| is_for_nodes && node.cluster == cluster);
+    Ok(Unrecorded { cert, leaf: leaf.clone(), node, new_issuer: known.is_none().then_some(issuer) })
+}
+
+/// Returns true if one of `roots` signed `ca`, or one of `others` that leads to them.
+fn leads_to(roots: &[Certificate], ca: &Certificate, others: &[Certificate]) -> bool {
+    let mut reached: Vec<&Certificate> = roots.iter().collect();
+    let mut next = 0;
+    while let Some(signer) = reached.get(next).copied() {
+        if ca.is_ca && ca.verify_signed_by(signer) {
+            return true;
+        }
+        for other in others.iter().filter(|other| other.is_ca && other.path_len != Some(0)) {
+            if !reached.iter().any(|known| known.der == other.der) && other.verify_signed_by(signer) {
+                reached.push(other);
+            }
+        }
+        next += 1;
+    }
+    false
+}
+
+/// Returns a chain that may become the newest certificate of its node, with that node and its present record.
+pub(crate) fn recordable(
+    view: &dyn View,
+    at: UnixTime,
+    chain: &[Vec<u8>],
+) -> Result<(Unrecorded, SpiffeId, Option<NodeRecord>), Abort> {
+    let found = unrecorded(view, at, chain)?;
+    let Some(node) = found.node.clone().filter(|node| node.role != Role::Manager) else {
+        return Err(
+            Refusal::mismatch("certificate", "that of a worker or an operator", &found.leaf.subject).into()
+        );
+    };
+    check_key_not_revoked(view, &node, &found.leaf.public_key)?;
+    let Some(record) = read::node(view, &node)? else { return Ok((found, node, None)) };
+    let issued_at = found.leaf.not_before.plus(BACKDATE);
+    if let NodeState::Revoked { at: since, reason } = record.state
+        && since >= issued_at
+    {
+        return Err(Refusal::AlreadyRevoked { what: node.to_string(), since, reason }.into());
+    }
+    // An approval takes no id from a later key.
+    let newest = read::cert(view, &record.newest)?;
+    let is_later =
+        |der: &[u8]| Certificate::from_der(der).is_ok_and(|newest| newest.not_before > found.leaf.not_before);
+    if let Some(newest) = newest.filter(|newest| is_later(&newest.der)) {
+        return Err(Refusal::IdInUse { node, since: newest.issued_at, key: newest.key_hash }.into());
+    }
+    Ok((found, node, Some(record)))
+}
