@@ -47,6 +47,8 @@ use crate::state::requester::Requester;
 pub(crate) struct Caller {
     /// The verified peer; `None` if it sent no certificate.
     pub(crate) peer: Option<Arc<PeerIdentity>>,
+    /// The certificates that it sent.
+    pub(crate) chain: Arc<[Vec<u8>]>,
     /// The remote address.
     pub(crate) address: SocketAddr,
 }

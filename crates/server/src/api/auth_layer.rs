@@ -174,7 +174,11 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
             let read = context.state.read(|view| {
                 let record = certus_ca::node(view, &identity)?;
                 note_unknown_certificate(view, context, caller, peer)?;
-                unknown = record.is_none().then(|| unknown_node(&identity));
+                let is_operator = identity.role == Role::Client;
+                if record.is_none() || (is_operator && !is_on_record(view, &peer.peer)?) {
+                    unknown =
+                        Some(unknown_node(&identity, &peer.peer, certus_ca::epoch(view)?.generation > 0));
+                }
                 caller_rights(view, context, identity, &peer.peer, record)
             });
             let rights = read.map_err(|error| error.explain())??;
@@ -200,7 +204,7 @@ fn note_unknown_certificate(
     if standing == OnRecord::Yes {
         return Ok(());
     }
-    if context.unrecorded.note(&peer.peer, standing, caller.address.ip(), now) {
+    if context.unrecorded.note(&peer.peer, &caller.chain, standing, caller.address.ip(), now) {
         let (node, serial, address) = (peer.peer.name(), peer.peer.cert.serial, caller.address);
         warn!(%node, %serial, %address,
             "unknown certificate: issued after the restored backup was made");
@@ -208,21 +212,29 @@ fn note_unknown_certificate(
     Ok(())
 }
 
-/// Unknown nodes occur only after a restore from a backup.
-fn unknown_node(identity: &SpiffeId) -> Diagnostic {
+/// The refusal of a node that is not on record, or of an operator whose certificate is not. Without a restore or a
+/// recovery, the cause is an older copy of a manager's data.
+fn unknown_node(identity: &SpiffeId, peer: &Peer, is_restored: bool) -> Diagnostic {
     let SpiffeId { role, id, .. } = identity;
-    let back = match role {
-        Role::Client => certus_node::readmission_hint(identity),
-        Role::Worker | Role::Manager => {
-            format!(
-                "certus token create --role {role} --id {id}, then start this node again with \
-                 --token-file FILE"
-            )
-        }
+    let by_token = format!(
+        "certus token create --role {role} --id {id}, then start this node again with --token-file FILE"
+    );
+    let back = match (role, is_restored) {
+        (Role::Client, true) => format!(
+            "an admin runs: certus approve --restored {id} --grant GRANT --key {:.8}; or certus cluster operator --id \
+             {id}, on a manager's machine",
+            peer.key_hash.to_string()
+        ),
+        (Role::Client, false) => certus_node::readmission_hint(identity),
+        (Role::Worker, true) => format!("an admin runs: certus approve --restored; or {by_token}"),
+        (Role::Worker | Role::Manager, _) => by_token,
     };
-    Diagnostic::new(error_code::UNKNOWN_NODE, format!("the cluster does not know {identity}"))
-        .compared("a node on record", "a node that joined after the restored backup was made")
-        .hint(back)
+    Diagnostic::new(
+        error_code::UNKNOWN_NODE,
+        format!("the cluster does not know this certificate of {identity}"),
+    )
+    .compared("a certificate on record", "one that was issued after the restored backup was made")
+    .hint(back)
 }
 
 /// The certificate's issuer is distrusted or is about to be, and the certificate was never recorded: it is
@@ -285,11 +297,14 @@ fn caller_rights(
         return Ok(Ok(CallerRights { identity, grant, is_manager: manager, expired_at: None }));
     }
     let lagging = manager && !context.state.replica.leads() && is_newer_than_state(view, peer)?;
-    let active = record.filter(|node| node.state == NodeState::Active);
+    // The key of a lost manager's issuer can sign any identity, but cannot record it. A worker may go on watching: it
+    // has no grant, and its renewal needs the record.
+    let is_proven = identity.role == Role::Worker || lagging || is_on_record(view, peer)?;
+    let active = record.filter(|node| is_proven && node.state == NodeState::Active);
     // A lagging manager may not know the current leader, or that it joined again: both are in log entries
     // that it does not have yet. Until then a manager's certificate that is newer than its state is enough,
     // since only managers issue those.
-    let is_manager = lagging || manager && certus_ca::manager(view, &identity)?.is_some();
+    let is_manager = lagging || manager && is_proven && certus_ca::manager(view, &identity)?.is_some();
     let grant = active.map(|node| node.grant).or(lagging.then_some(Grant::None));
     Ok(Ok(CallerRights { identity, grant, is_manager, expired_at: None }))
 }

@@ -169,8 +169,9 @@ impl ApiListener {
             Some(Box::pin(tokio::time::timeout(life, slot.evicted())))
         };
         let closing = Box::pin(closing.cancelled_owned());
+        let chain = stream.admission().shared_chain();
         let connection =
-            Connection { stream, caller: Caller { peer, address }, closes, closing, _slot: slot };
+            Connection { stream, caller: Caller { peer, chain, address }, closes, closing, _slot: slot };
         let _ = accepted.send(Ok(connection)).await;
     }
 }

@@ -1,19 +1,20 @@
 //! Certificates with a valid signature that are not on record: issued after the backup from which the cluster
 //! was restored.
 //!
-//! Local to this manager, and never replicated. It blocks no caller: whether such a certificate is revoked is
-//! the operator's decision.
+//! Local to this manager, and never replicated. A call with such a certificate is a request for approval: an admin
+//! records or revokes it (`api/restored.rs`).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use certus_ca::UnrecordedCert;
 use certus_ca::store::{StoreError, View};
 use certus_pki::{CertId, Peer, Serial, Sha256, UnixTime};
 use parking_lot::{Mutex, MutexGuard};
 
-/// As many as one answer contains. The one that was not seen for the longest time is forgotten first.
-const SEEN_MAX: usize = 1000;
+/// A whole fleet may have renewed after the backup. The one that was not seen for the longest time is forgotten first.
+const SEEN_MAX: usize = 20_000;
 /// The record of a younger certificate may not have reached this manager yet, so there is no warning.
 const RECORDED_WITHIN_SECS: i64 = 60;
 
@@ -29,6 +30,8 @@ pub(crate) struct Seen {
     pub(crate) cert: UnrecordedCert,
     /// SHA-256 of the certificate.
     pub(crate) fingerprint: Sha256,
+    /// The certificate and what leads to the root, as its holder sent them.
+    pub(crate) chain: Arc<[Vec<u8>]>,
     pub(crate) address: IpAddr,
     pub(crate) first_seen: UnixTime,
     pub(crate) last_seen: UnixTime,
@@ -60,7 +63,14 @@ impl Unrecorded {
 
     /// Notes a caller whose certificate is not on record. Returns whether to log a warning, which is true
     /// once.
-    pub(crate) fn note(&self, peer: &Peer, standing: OnRecord, address: IpAddr, now: UnixTime) -> bool {
+    pub(crate) fn note(
+        &self,
+        peer: &Peer,
+        chain: &Arc<[Vec<u8>]>,
+        standing: OnRecord,
+        address: IpAddr,
+        now: UnixTime,
+    ) -> bool {
         let Some(node) = peer.identity.clone() else { return false };
         let warned = standing == OnRecord::No;
         let mut seen = self.lock();
@@ -75,7 +85,10 @@ impl Unrecorded {
         let (key_hash, not_after) = (peer.key_hash, peer.not_after);
         let cert = UnrecordedCert { cert: peer.cert, node, key_hash, not_after };
         let (fingerprint, first_seen, last_seen) = (peer.fingerprint, now, now);
-        seen.insert(peer.cert, Seen { cert, fingerprint, address, first_seen, last_seen, warned });
+        seen.insert(
+            peer.cert,
+            Seen { cert, fingerprint, chain: chain.clone(), address, first_seen, last_seen, warned },
+        );
         warned
     }
 
@@ -129,18 +142,25 @@ mod tests {
     fn i6_unrecorded_certificates_are_noted_once_and_within_bounds() {
         let unrecorded = Unrecorded::default();
         let address = IpAddr::from([127, 0, 0, 1]);
+        let chain = Arc::default();
         let at = |secs: i64| UnixTime::from_secs(secs);
-        assert!(!unrecorded.note(&peer(0), OnRecord::PerhapsSoon, address, at(1)));
+        assert!(!unrecorded.note(&peer(0), &chain, OnRecord::PerhapsSoon, address, at(1)));
         for warn in [true, false] {
-            assert_eq!(unrecorded.note(&peer(0), OnRecord::No, address, at(5)), warn, "once");
+            assert_eq!(unrecorded.note(&peer(0), &chain, OnRecord::No, address, at(5)), warn, "once");
         }
-        for number in 1..=1000 {
-            assert!(unrecorded.note(&peer(number), OnRecord::No, address, at(10 + i64::from(number))));
+        for number in 1..=20_000 {
+            assert!(unrecorded.note(
+                &peer(number),
+                &chain,
+                OnRecord::No,
+                address,
+                at(10 + i64::from(number))
+            ));
         }
         assert_eq!(unrecorded.lock().len(), SEEN_MAX);
         assert_eq!(unrecorded.find(&peer(0).cert.serial), None, "the oldest is forgotten");
         let store = certus_ca::store::MemStore::default();
-        let listed = unrecorded.list(&store, at(2000)).unwrap();
+        let listed = unrecorded.list(&store, at(30_000)).unwrap();
         assert_eq!(listed.len(), SEEN_MAX);
         assert!(unrecorded.list(&store, at(1_000_001)).unwrap().is_empty(), "expired ones are left out");
         assert_eq!(unrecorded.find(&peer(7).cert.serial).unwrap().node, peer(7).identity.unwrap());
