@@ -237,6 +237,25 @@ tests:
               description: 'Bring the key back: certus cluster root bring-online FILE (CT-4124).'
   - interval: 1m
     input_series:
+      - series: 'certus_manager_last_backup_timestamp_seconds{instance="m1:9743"}'
+        values: '-172800+0x70 4200x10'
+      - series: 'certus_manager_leading{instance="m1:9743"}'
+        values: '1x80'
+    alert_rule_test:
+      - alertname: CertusBackupOld
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: 'm1:9743'
+            exp_annotations:
+              summary: 'The cluster has no backup from the last two days'
+              description: 'Look at the timer or the CronJob that runs certus cluster backup.'
+      - alertname: CertusBackupOld
+        eval_time: 75m
+        exp_alerts: []
+  - interval: 1m
+    input_series:
       - series: 'certus_manager_revocation_lists_incomplete{instance="m1:9743"}'
         values: '1x100'
     alert_rule_test:

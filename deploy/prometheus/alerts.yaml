@@ -151,6 +151,14 @@ groups:
         annotations:
           summary: 'In less than 30 days, the managers can issue nothing without the root''s key'
           description: 'Bring the key back: certus cluster root bring-online FILE (CT-4124).'
+      - alert: CertusBackupOld
+        expr: 'time() - certus_manager_last_backup_timestamp_seconds > 2 * 86400 and certus_manager_leading == 1'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The cluster has no backup from the last two days'
+          description: 'Look at the timer or the CronJob that runs certus cluster backup.'
       - alert: CertusRevocationListOld
         expr: 'certus_manager_revocation_lists_incomplete > 0'
         for: 1h

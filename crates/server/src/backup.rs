@@ -11,7 +11,7 @@ mod read;
 mod records;
 mod restore;
 
-pub use client::{BackupOptions, backup, remove_unfinished};
+pub use client::{BackupOptions, backup, record_backup, remove_unfinished};
 pub use error::BackupError;
 pub(crate) use export::router;
 pub use read::{Backup, Progress, verify};

@@ -72,6 +72,9 @@ pub(crate) fn refresh_metrics(context: &ManagerContext) {
     metrics.contact(context.state.now());
     context.metrics.connected(context.presence.connected().len());
     refresh_log_metrics(context);
+    if let Ok(at) = context.state.read(|view| certus_ca::last_backup(view)) {
+        context.metrics.last_backup(at);
+    }
     if let Some(identity) = snapshot.identity() {
         let issuer = context.issuance.key().issuer.certificate().not_after;
         let root = snapshot.bundle().roots().iter().map(Root::not_after).max().unwrap_or_default();

@@ -42,6 +42,7 @@ struct Values {
     tokens: Gauge,
     root_offline: Gauge,
     issuing_until: Gauge,
+    last_backup: Gauge,
     revocation_lists_incomplete: Gauge,
 }
 
@@ -133,6 +134,7 @@ impl Default for Values {
             tokens: Gauge::default(),
             root_offline: Gauge::default(),
             issuing_until: Gauge::default(),
+            last_backup: Gauge::default(),
             revocation_lists_incomplete: Gauge::default(),
         }
     }
@@ -178,6 +180,11 @@ impl ManagerMetrics {
             "issuing_until_timestamp_seconds",
             "Until when every manager can issue with the issuers signed so far",
             n.issuing_until.clone(),
+        );
+        registry.register(
+            "last_backup_timestamp_seconds",
+            "When the last backup was made, at any manager; 0 if none is on record",
+            n.last_backup.clone(),
         );
         registry.register(
             "revocation_lists_incomplete",
@@ -300,6 +307,10 @@ impl ManagerMetrics {
     pub(crate) fn root(&self, offline: bool, issuing_until: UnixTime) {
         self.0.root_offline.set(offline.into());
         self.0.issuing_until.set(issuing_until.secs());
+    }
+
+    pub(crate) fn last_backup(&self, at: Option<UnixTime>) {
+        self.0.last_backup.set(at.map_or(0, UnixTime::secs));
     }
 
     /// Sets the number of CAs whose revocation list is missing or lacks a revocation.

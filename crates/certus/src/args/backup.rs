@@ -56,8 +56,8 @@ Examples:
   certus manager start --data-dir m1"
 )]
 pub(crate) struct Restore {
-    /// Backup file
-    #[arg(value_name = "FILE")]
+    /// Backup file; in a directory, the newest one that is named by its time
+    #[arg(value_name = "FILE|DIR")]
     pub(crate) file: PathBuf,
     /// Data directory of the restored manager; must be empty or absent [default: $CERTUS_HOME/manager]
     #[arg(long, value_name = "DIR", conflicts_with = "verify")]

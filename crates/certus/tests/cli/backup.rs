@@ -90,7 +90,8 @@ fn a_lost_manager_is_restored_elsewhere_and_its_workers_go_on() {
     assert_eq!(restored["generation"], generation(&world));
 
     let logs = |daemon: &Daemon, words: &str| daemon.log().contains(words);
-    until("the worker takes the new generation", || logs(&first, "epoch=1."), || first.log());
+    let epoch = format!("epoch={}.", restored["generation"]);
+    until("the worker takes the new generation", || logs(&first, &epoch), || first.log());
     world.run(&["cert", "rotate", "--node", "web-1"]).ok();
     until("the worker renews", || logs(&first, "renewed with a new key"), || first.log());
     // One that joined after the backup is told what to do, when it calls.

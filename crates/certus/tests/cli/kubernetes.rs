@@ -1,6 +1,7 @@
 //! Managers in pods: the processes are real, the API server is a mock.
 
 pub(crate) mod api_server;
+mod disaster;
 pub(crate) mod kube_apiserver;
 mod peer_names;
 mod pod_signer;

@@ -148,6 +148,22 @@ async fn write(
     Ok(Some((bytes, sha256.to_string())))
 }
 
+/// Tells the manager in `data_dir` that a backup is complete, so that the cluster knows its time.
+///
+/// # Errors
+/// The manager does not answer, or the managers cannot decide now.
+#[boxed]
+pub async fn record_backup(data_dir: &Path) -> Result<(), BackupError> {
+    match admin::post(&admin_socket(data_dir), "/backup/done", String::new())
+        .await
+        .map_err(BackupError::NoManager)?
+    {
+        // An older manager records no backups.
+        (StatusCode::OK | StatusCode::NOT_FOUND, _) => Ok(()),
+        (_, why) => Err(BackupError::NotRecorded { why }),
+    }
+}
+
 /// Removes the temporary files that killed processes have left in `directory`, of the backups whose name `is_backup`
 /// accepts. A file that a running process writes stays.
 pub fn remove_unfinished(directory: &Path, is_backup: fn(&str) -> bool) {

@@ -127,6 +127,12 @@ pub enum BackupError {
         /// The manager's message.
         why: String,
     },
+    /// The backup is complete, and the cluster does not know that.
+    #[error("the backup is complete, but its time is not on record: {why}")]
+    NotRecorded {
+        /// The manager's message.
+        why: String,
+    },
     /// The random number generator failed.
     #[error("the system's random number generator failed")]
     NoRandomness,
@@ -238,9 +244,10 @@ impl Explain for BackupError {
                 .fact("socket", error.path.display())
                 .fact("because", &error.error)
                 .hint("start the manager (certus manager start) and run this command as the manager's user"),
-            BackupError::Refused { .. } | BackupError::NoRandomness | BackupError::NoKey => {
-                new(error_code::UNAVAILABLE)
-            }
+            BackupError::Refused { .. }
+            | BackupError::NotRecorded { .. }
+            | BackupError::NoRandomness
+            | BackupError::NoKey => new(error_code::UNAVAILABLE),
             BackupError::Files(error) => error.explain(),
             // The manager does not run yet, so it cannot be unlocked.
             BackupError::Keys(error @ KeysError::Locked { .. }) => error.explain().hint(

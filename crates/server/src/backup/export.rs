@@ -15,7 +15,8 @@ use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post_service;
-use certus_pki::UnixTime;
+use certus_ca::LifeCycleCommand;
+use certus_pki::{Explain, Feature, UnixTime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tracing::{info, warn};
@@ -27,6 +28,7 @@ use super::records::{self, Kind, LISTS, Manifest, RECORD_HEAD, is_plain_name};
 use crate::context::ManagerContext;
 use crate::issuing::keys::ManagerDir;
 use crate::raft::{Outgoing, SnapshotRows, SnapshotVerifier};
+use crate::state::replicated_state::StateError;
 use crate::storage::blocking;
 
 /// Concurrent backups: each one keeps old pages of the store, and reads all of it.
@@ -46,10 +48,31 @@ struct Exporter {
     slots: Arc<Semaphore>,
 }
 
-/// `POST /backup`: the request is header and key, the response the encrypted backup.
+/// `POST /backup`: the request is header and key, the response the encrypted backup. `POST /backup/done` records that
+/// the client has stored it.
 pub(crate) fn router(context: Arc<ManagerContext>) -> Router {
     let exporter = Exporter { context, slots: Arc::new(Semaphore::new(AT_ONCE)) };
-    Router::new().route("/backup", post_service(export_backup.with_state(exporter)))
+    Router::new()
+        .route("/backup", post_service(export_backup.with_state(exporter.clone())))
+        .route("/backup/done", post_service(record_backup.with_state(exporter)))
+}
+
+async fn record_backup(State(Exporter { context, .. }): State<Exporter>) -> Response {
+    let recorded = async {
+        // A backup must not take the feature into use: it is the way back from an upgrade.
+        if context.state.uses(Feature::LifeCycle)? {
+            context.managers.require_majority().await?;
+            context
+                .state
+                .propose(&LifeCycleCommand::RecordBackup { by: context.identity.clone() }.into())
+                .await?;
+        }
+        Ok::<_, StateError>(())
+    };
+    match recorded.await {
+        Ok(()) => StatusCode::OK.into_response(),
+        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.explain().message).into_response(),
+    }
 }
 
 async fn export_backup(State(exporter): State<Exporter>, body: Bytes) -> Response {

@@ -81,6 +81,9 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
     context.terminal.progress("");
     let made = made.map_err(|error| error.explain())?;
     let took = begin.elapsed();
+    if let Err(error) = backup::record_backup(&options.data_dir).await {
+        context.terminal.note(&error.to_string());
+    }
     let removed = match (&directory, args.keep) {
         (Some(directory), Some(keep)) => remove_old(directory, &file, keep as usize)?,
         _ => Vec::new(),
@@ -121,21 +124,42 @@ fn is_dated(name: &str) -> bool {
     time.is_some_and(|time| dated_name(time) == name)
 }
 
+/// Returns the backups in `directory` that were named by their time, oldest first.
+fn dated_backups(directory: &Path) -> Result<Vec<PathBuf>, Diagnostic> {
+    let entries = std::fs::read_dir(directory).map_err(|error| file_error("read", directory, &error))?;
+    let has_date = |path: &PathBuf| path.file_name().and_then(OsStr::to_str).is_some_and(is_dated);
+    let mut backups: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(has_date).collect();
+    backups.sort_unstable();
+    Ok(backups)
+}
+
+fn file_error(verb: &str, path: &Path, error: &std::io::Error) -> Diagnostic {
+    Diagnostic::new(error_code::FILE, format!("cannot {verb} {}", path.display()))
+        .fact("the system says", error)
+}
+
+/// Returns `path`, or the newest backup in it if it is a directory.
+pub(crate) fn file_or_newest(path: &Path) -> Result<PathBuf, Diagnostic> {
+    if !path.is_dir() {
+        return Ok(path.to_owned());
+    }
+    dated_backups(path)?.pop().ok_or_else(|| {
+        Diagnostic::new(
+            error_code::FILE,
+            format!("{} has no backup that is named by its time", path.display()),
+        )
+        .hint("name the file")
+    })
+}
+
 /// Removes backups that were named by their time, until `new` and the latest others are `keep`. Other files stay.
 fn remove_old(directory: &Path, new: &Path, keep: usize) -> Result<Vec<String>, Diagnostic> {
-    let failed = |path: &Path, error: std::io::Error| {
-        Diagnostic::new(error_code::FILE, format!("cannot remove old backups in {}", path.display()))
-            .fact("the system says", error)
-    };
-    let entries = std::fs::read_dir(directory).map_err(|error| failed(directory, error))?;
+    let mut backups = dated_backups(directory)?;
     // The new one need not have the latest name: a clock may have been ahead.
-    let is_older =
-        |path: &PathBuf| path != new && path.file_name().and_then(OsStr::to_str).is_some_and(is_dated);
-    let mut backups: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).filter(is_older).collect();
-    backups.sort_unstable();
+    backups.retain(|backup| backup != new);
     backups.truncate((backups.len() + 1).saturating_sub(keep));
     for backup in &backups {
-        std::fs::remove_file(backup).map_err(|error| failed(backup, error))?;
+        std::fs::remove_file(backup).map_err(|error| file_error("remove the old backup", backup, &error))?;
     }
     Ok(backups.iter().map(|backup| backup.display().to_string()).collect())
 }

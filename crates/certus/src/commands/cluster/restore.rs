@@ -10,7 +10,7 @@ use certus_server::backup::{self, RestoreOptions, Restored};
 use serde::Serialize;
 
 use crate::args::Restore;
-use crate::commands::cluster::backup::{BackupData, passphrase, show_progress, what};
+use crate::commands::cluster::backup::{BackupData, file_or_newest, passphrase, show_progress, what};
 use crate::commands::format;
 use crate::commands::{Context, file_io, secret};
 use crate::terminal::{Exit, count, table, thousands};
@@ -80,7 +80,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     let progress = show_progress(context.terminal);
     // No directory has the empty path, so `--verify` finds none in use.
     let data_dir = if args.verify { PathBuf::new() } else { context.data_dir(args.data_dir, "manager")? };
-    let mut options = RestoreOptions::new(args.file.clone(), passphrase, data_dir.clone());
+    let mut options = RestoreOptions::new(file_or_newest(&args.file)?, passphrase, data_dir.clone());
     options.listen = args.listen;
     options.generation = args.generation;
     options.distrust = args.distrust;
@@ -97,7 +97,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     let restored = restored.map_err(|error| error.explain())?;
     if args.verify {
         let report =
-            Checked { file: args.file.display().to_string(), backup: BackupData::of(&restored.backup) };
+            Checked { file: options.file.display().to_string(), backup: BackupData::of(&restored.backup) };
         context.terminal.report(&report, || contents(&report.file, &restored.backup));
         return Ok(Exit::Done);
     }

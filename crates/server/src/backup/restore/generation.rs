@@ -5,7 +5,7 @@ use std::sync::Arc;
 use certus_ca::{BeginGeneration, ClusterState, Command, IssueDecision, RenewRequest, Reply};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
-    Bundle, Epoch, Issuer, KeyType, NodeId, PrivateKey, Role, Sha256, Signer, SpiffeId, UnixTime, Validity,
+    Bundle, Epoch, Issuer, KeyType, NodeId, PrivateKey, Sha256, Signer, SpiffeId, UnixTime, Validity,
     error_code,
 };
 use certus_tls::{Identity, Snapshot};
@@ -123,8 +123,7 @@ async fn issuer(
     valid.retain(|issuer| issuer.active && issuer.not_after >= now);
     // Their keys go on signing revocation lists.
     let former: Vec<Sha256> = valid.iter().map(|issuer| issuer.key_hash).collect();
-    let needed =
-        now.plus(cluster.settings.lifetime_of(Role::Client).max(cluster.settings.lifetime_of(Role::Worker)));
+    let needed = now.plus(cluster.longest_lifetime());
     let signs = |issuer: &Issuer| {
         let certificate = issuer.certificate();
         former.contains(&issuer.key_hash())
@@ -144,7 +143,8 @@ async fn issuer(
         manager_dir.write_issuer(&cluster.name, &cluster_key, &next, &former).map_err(BackupError::Keys)?;
         return Ok((next, false));
     }
-    let key = PrivateKey::generate(key_type).map_err(|error| no_certificate(by, error.explain()))?;
+    let key = PrivateKey::generate(cluster.key_type().unwrap_or(key_type))
+        .map_err(|error| no_certificate(by, error.explain()))?;
     let issuer = signed_issuer(state, manager_dir, &cluster, &key, by)?;
     let der = issuer.certificate().der.clone();
     state.propose(&Command::AddIssuer { der, by: by.clone() }).await.map_err(state_error)?;
