@@ -27,10 +27,10 @@ pub struct ListPlans {
 
 /// Plans the lists of `ca` at `now`. `previous` is the number of its last long list.
 pub fn plan_lists(ca: &ListingCa, cluster: &ClusterState, previous: Option<u64>, now: UnixTime) -> ListPlans {
-    let long_until = match ca.manager {
-        Some(_) => now.plus(cluster.longest_lifetime()).plus(SIGNED_EVERY).plus(SIGNED_EVERY),
+    let long_until = match ca.is_root {
+        false => now.plus(cluster.longest_lifetime()).plus(SIGNED_EVERY).plus(SIGNED_EVERY),
         // The root's key may go offline, or be replaced.
-        None => ca.certificate.not_after.max(now),
+        true => ca.certificate.not_after.max(now),
     };
     // RFC 5280 5.2.3: numbers only grow, also after a restore, which does not know the last one.
     let number = u64::try_from(now.secs()).unwrap_or(0).max(previous.map_or(0, |previous| previous + 1));
@@ -51,7 +51,7 @@ pub fn plan_lists(ca: &ListingCa, cluster: &ClusterState, previous: Option<u64>,
 pub fn list_is_due(ca: &ListingCa, cluster: &ClusterState, last: &Crl, now: UnixTime) -> bool {
     let is_old = last.this_update.plus(BACKDATE).plus(SIGNED_EVERY) <= now;
     let needed = now.plus(cluster.longest_lifetime()).plus(SIGNED_EVERY);
-    let ends_early = ca.manager.is_some() && last.next_update.is_none_or(|end| end < needed);
+    let ends_early = !ca.is_root && last.next_update.is_none_or(|end| end < needed);
     is_old || ends_early || unlisted(ca, last).next().is_some()
 }
 

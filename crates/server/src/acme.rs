@@ -63,7 +63,8 @@ pub(crate) struct AcmeServer {
     nonces: NonceStore,
     downloads: Downloads,
     rate: RateLimit,
-    seal_key: Mutex<Option<Arc<SealKey>>>,
+    /// With the number of compromises before it.
+    seal_key: Mutex<Option<(usize, Arc<SealKey>)>>,
     /// The URL of the directory, as clients reach it; unset while the port is closed.
     pub(crate) directory: OnceLock<String>,
 }
@@ -98,15 +99,18 @@ impl AcmeServer {
         &self.managers.state
     }
 
-    /// The key that protects URLs and nonces.
+    /// The key that protects URLs and nonces. The compromise of a manager replaces it, which ends all open orders.
     fn seal_key(&self) -> Result<Arc<SealKey>, Problem> {
+        let cluster = self.services.cluster().map_err(|error| unavailable(&error))?;
         let mut known = self.seal_key.lock();
-        if let Some(key) = known.as_ref() {
+        if let Some((_, key)) =
+            known.as_ref().filter(|(compromises, _)| *compromises >= cluster.salts().len())
+        {
             return Ok(key.clone());
         }
-        let secret = self.services.derived("certus acme urls", self.managers.own.cluster.as_str().as_bytes());
+        let secret = self.services.derived("certus acme urls", cluster.name.as_str().as_bytes(), &cluster);
         let key = Arc::new(SealKey::new(&*secret.map_err(|error| unavailable(&error))?));
-        *known = Some(key.clone());
+        *known = Some((cluster.salts().len(), key.clone()));
         Ok(key)
     }
 

@@ -62,6 +62,10 @@ impl AcmeServer {
         });
         match found.await {
             Ok((account, _)) => Ok(Some(account)),
+            // A client that is told that it has no account would discard its key.
+            Err(error @ StateError::Refused(Refusal::Service(ServiceRefusal::AccountSuspended { .. }))) => {
+                Err(of_state(urls, &error))
+            }
             Err(StateError::Refused(_)) => Ok(None),
             Err(error) => Err(of_state(urls, &error)),
         }

@@ -6,7 +6,7 @@ use certus_acme::payload::Revocation;
 use certus_acme::renewal::{CertName, RenewalWindow};
 use certus_acme::{Problem, ProblemKind, Sender, SignedRequest};
 use certus_ca::store::{StoreError, View};
-use certus_ca::{ServiceCert, ServiceCommand};
+use certus_ca::{Holder, ServiceCert, ServiceCommand};
 use certus_pki::{CertId, San, pem};
 
 use super::answer::Answer;
@@ -62,20 +62,17 @@ impl AcmeServer {
         if is_newest { Ok(found) } else { self.find(name) }
     }
 
-    /// When to renew the certificate. That is over if an operator requests it, or nobody should trust the certificate.
+    /// When to renew the certificate. That time is over if its standing gives a reason to renew now.
     pub(super) fn renewal_window(&self, name: &str) -> Result<Answer, Problem> {
         let name = CertName::read(name).ok_or_else(not_found)?;
         let cert = self.find(&name)?.ok_or_else(not_found)?;
         let now = self.state().now();
-        let issuer = cert.cert.issuer;
-        let issuer = self.state().read(|view| certus_ca::service_issuer(view, &issuer.as_bytes()[..20]));
-        let issuer = issuer.map_err(|error| unavailable(&error))?;
-        let is_trusted = issuer.is_some_and(|issuer| issuer.active);
-        let due =
-            cert.renewal_requested_at.or(cert.revoked.map(|(at, _)| at)).or((!is_trusted).then_some(now));
-        let window = match due {
-            Some(at) => RenewalWindow::over_at(at),
-            None => RenewalWindow::around(cert.renew_by, cert.issued_at, cert.not_after),
+        let usual = RenewalWindow::around(cert.renew_by, cert.issued_at, cert.not_after);
+        let since = cert.renewal_requested_at.or(cert.revoked.map(|(at, _)| at)).unwrap_or(now);
+        let standing = self.state().read(|view| certus_ca::standing(view, &Holder::Service(cert), now));
+        let window = match standing.map_err(|error| unavailable(&error))?.renew_now {
+            Some(_) => RenewalWindow::over_at(since),
+            None => usual,
         };
         let mut random = [0; 2];
         let _ = fill(&mut random);

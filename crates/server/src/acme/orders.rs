@@ -13,13 +13,15 @@ use certus_acme::renewal::CertName;
 use certus_acme::seal::{AuthorizationUrl, OrderUrl};
 use certus_acme::{AuthorizationState, OrderStatus, Problem, ProblemKind, SignedRequest, order_status};
 use certus_ca::store::{StoreError, View};
-use certus_ca::{OrderId, ProofOutcome, ServiceCommand, ServiceHolder, ServiceProfile, ServiceRequest};
+use certus_ca::{
+    OrderId, ProofOutcome, ServiceCommand, ServiceHolder, ServiceProfile, ServiceRefusal, ServiceRequest,
+};
 use certus_node::task::spawn_with_result;
 use certus_pki::defaults::{FAILED_PROOFS_MAX, ORDER_LIFETIME, PROOF_LIFETIME};
 use certus_pki::{CertId, Lifetime, San, UnixTime};
 
 use super::answer::Answer;
-use super::problems::{of_issuing, of_state, rejected};
+use super::problems::{of_issuing, of_refusal, of_state, rejected};
 use super::{AcmeServer, Client, PROFILES, not_found};
 use crate::state::replicated_state::StateError;
 
@@ -42,11 +44,7 @@ impl AcmeServer {
         if !refused.is_empty() {
             return Err(rejected(&refused, &client.token.names));
         }
-        let profile = asked.profile.unwrap_or_else(|| PROFILES[0].0.to_owned());
-        if profile_of(&profile).is_none() {
-            let names = PROFILES.map(|(name, _)| name).join(", ");
-            return Err(Problem::new(ProblemKind::InvalidProfile, format!("the profiles are {names}")));
-        }
+        let profile = self.profile(urls, client, asked.profile.as_deref())?.name().to_owned();
         let replaces = match &asked.replaces {
             Some(name) => Some(self.replaceable(client, name, &asked.names).await?),
             None => None,
@@ -67,6 +65,25 @@ impl AcmeServer {
         let read = |view: &dyn View, now| status_of(view, client, &order, false, now);
         let status = self.read_newest(urls, read, |status| *status == OrderStatus::Pending).await?;
         Ok(self.order_answer(urls, &order, status, None)?.with_status(201))
+    }
+
+    /// The profile of an order. Many clients cannot name one: they get the default, or the first that their token permits.
+    fn profile(&self, urls: &Urls, client: &Client, asked: Option<&str>) -> Result<ServiceProfile, Problem> {
+        let terms = self.state().read(|view| certus_ca::terms(view, &client.id.token));
+        let permitted = terms.map_err(|error| of_state(urls, &error))?.unwrap_or_default().profiles;
+        let is_permitted = |profile: &ServiceProfile| permitted.is_empty() || permitted.contains(profile);
+        let Some(asked) = asked else {
+            let default = Some(ServiceProfile::default()).filter(is_permitted);
+            return Ok(default.or(permitted.first().copied()).unwrap_or_default());
+        };
+        let profile = profile_of(asked).ok_or_else(|| {
+            let names = PROFILES.map(|(name, _)| name).join(", ");
+            Problem::new(ProblemKind::InvalidProfile, format!("the profiles are {names}"))
+        })?;
+        if is_permitted(&profile) {
+            return Ok(profile);
+        }
+        Err(of_refusal(urls, &ServiceRefusal::ProfileNotPermitted { profile, permitted }.into()))
     }
 
     pub(super) async fn order(&self, urls: &Urls, client: &Client, text: &str) -> Result<Answer, Problem> {

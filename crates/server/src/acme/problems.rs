@@ -33,7 +33,8 @@ pub(super) fn of_issuing(urls: &Urls, error: &IssueError) -> Problem {
     }
 }
 
-fn of_refusal(urls: &Urls, refusal: &Refusal) -> Problem {
+/// The problem of a refusal.
+pub(super) fn of_refusal(urls: &Urls, refusal: &Refusal) -> Problem {
     let problem = |kind| Problem::new(kind, refusal.to_string());
     let service = match refusal {
         Refusal::Service(service) => service,
@@ -57,8 +58,15 @@ fn of_refusal(urls: &Urls, refusal: &Refusal) -> Problem {
             rejected(std::slice::from_ref(name), permitted)
         }
         ServiceRefusal::NotProven { .. } | ServiceRefusal::OrderClosed => problem(ProblemKind::OrderNotReady),
-        ServiceRefusal::AccountSuspended { .. } => problem(ProblemKind::Unauthorized),
-        ServiceRefusal::ProfileNotPermitted { .. } => problem(ProblemKind::InvalidProfile),
+        ServiceRefusal::AccountSuspended { account, .. } => {
+            let detail =
+                format!("{refusal}. An admin of the cluster can confirm it: certus acme confirm {account}");
+            Problem::new(ProblemKind::Unauthorized, detail)
+        }
+        ServiceRefusal::ProfileNotPermitted { permitted, .. } => {
+            let permitted: Vec<&str> = permitted.iter().map(|profile| profile.name()).collect();
+            Problem::new(ProblemKind::InvalidProfile, format!("{refusal}, only {}", permitted.join(", ")))
+        }
         ServiceRefusal::KeyRevoked => problem(ProblemKind::BadCsr),
         ServiceRefusal::TooManyRecords { .. } => problem(ProblemKind::RateLimited).retry_after(3_600),
     }

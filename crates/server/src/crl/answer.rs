@@ -18,6 +18,15 @@ const SETTLED_WITHIN: Duration = Duration::from_secs(2);
 /// The longest time for which an answer waits.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
+/// Names who signs a CA's list: nobody for a root, and the issuer itself if no manager is on record for it.
+pub(super) fn signer_of(ca: &ListingCa) -> String {
+    match &ca.manager {
+        Some(manager) => manager.to_string(),
+        None if ca.is_root => String::new(),
+        None => ca.certificate.common_name().to_owned(),
+    }
+}
+
 impl RevocationLists {
     /// Returns the lists of the CAs in the catalogue.
     pub(super) fn served(&self, catalogue: &Catalogue) -> Vec<Arc<SignedList>> {
@@ -28,7 +37,7 @@ impl RevocationLists {
     pub(super) fn awaited<'a>(&self, catalogue: &'a Catalogue) -> impl Iterator<Item = &'a ListingCa> {
         catalogue.cas.iter().filter(|ca| {
             let is_complete = |list: Arc<SignedList>| certus_ca::unlisted(ca, &list.long).next().is_none();
-            !self.is_frozen(ca) && !self.store.list(&ca.key_hash).is_some_and(is_complete)
+            !ca.is_frozen && !self.store.list(&ca.key_hash).is_some_and(is_complete)
         })
     }
 
@@ -41,9 +50,7 @@ impl RevocationLists {
                     revoked.reason == Reason::CessationOfOperation && self.is_of_manager(ca, revoked.serial)
                 })
             };
-            self.is_frozen(ca)
-                && ca.manager.is_some()
-                && !self.store.list(&ca.key_hash).is_some_and(is_complete)
+            ca.is_frozen && !ca.is_root && !self.store.list(&ca.key_hash).is_some_and(is_complete)
         })
     }
 
@@ -78,7 +85,7 @@ impl RevocationLists {
             let mut changes = self.changes.subscribe();
             // Managers of earlier versions drop the list of a former root, and would ask for it without a pause.
             let ends_wait = |ca: &ListingCa| {
-                let is_former_root = self.is_frozen(ca) && ca.manager.is_none();
+                let is_former_root = ca.is_frozen && ca.is_root;
                 !is_former_root && self.store.list(&ca.key_hash).is_some_and(|list| is_newer(&list))
             };
             let has_news =
@@ -91,9 +98,9 @@ impl RevocationLists {
         let incomplete = self.awaited(&catalogue).chain(self.outdated(&catalogue));
         let incomplete = incomplete.map(|ca| v1::IncompleteRevocationList {
             ca: ca.key_hash.as_bytes().to_vec(),
-            manager: ca.manager.as_ref().map(ToString::to_string).unwrap_or_default(),
+            manager: signer_of(ca),
             missing: self.store.list(&ca.key_hash).is_none(),
-            retiring: self.is_frozen(ca),
+            retiring: ca.is_frozen,
         });
         let key_to_certify = if is_manager { &request.ocsp_key[..] } else { &[] };
         Ok(v1::RevocationListSet {

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{ClusterState, IssuerRecord, ListingCa, RootRecord, ServiceIssuer};
+use certus_ca::{ClusterState, IssuerView, ListingCa, RootRecord};
 use certus_pki::{Sha256, UnixTime};
 use parking_lot::{Mutex, RwLock};
 
@@ -29,8 +29,7 @@ pub(super) struct Catalogue {
 struct Source {
     cluster: ClusterState,
     roots: Vec<RootRecord>,
-    issuers: Vec<IssuerRecord>,
-    services: Vec<ServiceIssuer>,
+    issuers: Vec<IssuerView>,
 }
 
 /// The last catalogue.
@@ -52,10 +51,9 @@ impl Catalogue {
 
     /// Returns true for a CA on record that needs no list any more.
     pub(super) fn has_ended(&self, key_hash: &Sha256) -> bool {
-        let Source { roots, issuers, services, .. } = &self.source;
+        let Source { roots, issuers, .. } = &self.source;
         let is_on_record = roots.iter().any(|root| root.key_hash == *key_hash)
-            || issuers.iter().any(|issuer| issuer.key_hash == *key_hash)
-            || services.iter().any(|issuer| issuer.key_hash == *key_hash);
+            || issuers.iter().any(|issuer| issuer.key_hash == *key_hash);
         is_on_record && self.ca(key_hash).is_none()
     }
 
@@ -66,12 +64,15 @@ impl Catalogue {
 }
 
 impl Source {
-    fn read(view: &dyn View) -> Result<Option<Source>, StoreError> {
+    fn read(view: &dyn View, now: UnixTime) -> Result<Option<Source>, StoreError> {
         let Some(cluster) = certus_ca::cluster(view)? else { return Ok(None) };
         // It moves with every command.
         let cluster = ClusterState { last_at: cluster.founded_at, ..cluster };
-        let (issuers, services) = (certus_ca::issuers(view)?, certus_ca::service_issuers(view)?);
-        Ok(Some(Source { cluster, roots: certus_ca::roots(view)?, issuers, services }))
+        Ok(Some(Source {
+            cluster,
+            roots: certus_ca::roots(view)?,
+            issuers: certus_ca::all_issuers(view, now)?,
+        }))
     }
 }
 
@@ -81,7 +82,7 @@ impl RevocationLists {
         let _one_at_a_time = self.catalogue.reading.lock();
         let state = &self.managers.state;
         let now = state.now();
-        let source = state.read(|view| Source::read(view)).map_err(MaintenanceError::State)?;
+        let source = state.read(|view| Source::read(view, now)).map_err(MaintenanceError::State)?;
         let source = source.ok_or(MaintenanceError::NoIdentity)?;
         let last = self.catalogue.last.read().clone();
         let is_fresh = |last: &&Arc<Catalogue>| {
@@ -106,13 +107,5 @@ impl RevocationLists {
     pub(super) fn last_catalogue(&self) -> Result<Arc<Catalogue>, MaintenanceError> {
         let last = self.catalogue.last.read().clone();
         last.map_or_else(|| self.catalogue(), Ok)
-    }
-}
-
-impl RevocationLists {
-    /// Returns true for the issuer of a removed manager.
-    pub(super) fn is_frozen(&self, ca: &ListingCa) -> bool {
-        let (Some(node), Ok(present)) = (&ca.manager, self.managers.present()) else { return false };
-        *node != self.managers.own && present.iter().all(|manager| manager.node != *node)
     }
 }

@@ -10,6 +10,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 
 use super::RevocationLists;
+use super::answer::signer_of;
 use super::store::SignedList;
 use crate::raft::MemberId;
 
@@ -98,12 +99,11 @@ impl RevocationLists {
             |node: &SpiffeId| others.iter().any(|one| one.node == *node && away.contains(&one.member));
         for ca in catalogue.cas.iter().filter(|ca| certs.iter().any(|cert| cert.issuer == ca.key_hash)) {
             let names = match &ca.manager {
-                Some(_) if self.is_frozen(ca) => &mut without.removed,
+                _ if ca.is_frozen => &mut without.removed,
                 Some(manager) if is_away(manager) => &mut without.away,
                 _ => continue,
             };
-            let name = ca.manager.as_ref().map(ToString::to_string);
-            names.extend(name.filter(|name| !names.contains(name)));
+            names.extend(Some(signer_of(ca)).filter(|name| !names.contains(name)));
         }
         without
     }

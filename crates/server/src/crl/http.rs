@@ -91,9 +91,8 @@ impl RevocationLists {
         if cached.as_ref().is_none_or(|all| all.changes < changes) {
             let catalogue = self.last_catalogue().ok()?;
             let lists = self.served(&catalogue);
-            let has_roots = self
-                .awaited(&catalogue)
-                .all(|ca| ca.manager.is_some() || self.store.list(&ca.key_hash).is_some());
+            let has_roots =
+                self.awaited(&catalogue).all(|ca| !ca.is_root || self.store.list(&ca.key_hash).is_some());
             let pem: String = lists.iter().map(|list| list.long.to_pem()).collect();
             let tag = Sha256::of(pem.as_bytes()).to_string();
             *cached = Some(AllLists { changes, tag, pem: has_roots.then(|| pem.into()) });

@@ -75,7 +75,7 @@ impl RevocationLists {
 
 /// One answer has one signature, so all certificates must have the same issuer.
 fn issuer_of<'a>(catalogue: &'a Catalogue, request: &OcspRequest) -> Option<&'a ListingCa> {
-    let mut issuers = catalogue.cas.iter().filter(|ca| ca.manager.is_some());
+    let mut issuers = catalogue.cas.iter().filter(|ca| !ca.is_root);
     issuers.find(|ca| request.certs.iter().all(|cert| cert.is_issued_by(&ca.certificate)))
 }
 

@@ -35,16 +35,18 @@ pub(super) struct ResponderKeys {
 impl ResponderKeys {
     pub(super) fn derive(dir: &ManagerDir, cluster: &ClusterState) -> Result<ResponderKeys, KeysError> {
         let cluster_key = dir.cluster_key()?;
-        let derive = || {
-            let scalar =
-                cluster_key.derived_secret("certus ocsp responder", cluster.name.as_str().as_bytes());
+        let derive = |compromises: usize| {
+            let (name, salts) = (cluster.name.as_str().as_bytes(), &cluster.salts()[..compromises]);
+            let scalar = cluster_key.derived_secret("certus ocsp responder", name, salts);
             let mut scalar = scalar.map_err(KeysError::Seal)?;
             // The order of P-256 begins with 32 ones, so this scalar is below it.
             scalar[3] &= 0xfe;
             let document = Zeroizing::new([&P256_DOCUMENT[..], &scalar[..]].concat());
             PrivateKey::from_pkcs8_der(&document).map_err(KeysError::Key)
         };
-        Ok(ResponderKeys { former: Vec::new(), current: derive()? })
+        let compromises = cluster.salts().len();
+        let former = (0..compromises).map(derive).collect::<Result<_, _>>()?;
+        Ok(ResponderKeys { former, current: derive(compromises)? })
     }
 
     pub(super) fn current(&self) -> &PublicKey {
@@ -96,7 +98,7 @@ impl RevocationLists {
             let lasts = is_young || one.not_after >= ca.certificate.not_after;
             lasts && one.public_key == *catalogue.responder_keys.current()
         };
-        ca.manager.is_some() && !self.store.responder(&ca.key_hash).is_some_and(|one| is_good(&one))
+        !ca.is_root && !self.store.responder(&ca.key_hash).is_some_and(|one| is_good(&one))
     }
 
     /// Returns the responder's key if the issuers of `manager` should certify it. Earlier versions send no
@@ -106,9 +108,7 @@ impl RevocationLists {
         let mut asked = self.asked.lock();
         asked.retain(|_, at| at.elapsed() < ASKED_EVERY);
         let mut is_needed = false;
-        for ca in
-            catalogue.cas.iter().filter(|ca| ca.manager.as_ref() == Some(manager) && !self.is_frozen(ca))
-        {
+        for ca in catalogue.cas.iter().filter(|ca| ca.manager.as_ref() == Some(manager) && !ca.is_frozen) {
             if self.lacks_responder(&catalogue, ca, now) && !asked.contains_key(&ca.key_hash) {
                 asked.insert(ca.key_hash, Instant::now());
                 is_needed = true;
@@ -126,6 +126,6 @@ impl RevocationLists {
             let issuing = self.key_of(catalogue.cluster(), ca).ok()??;
             certify(&issuing, &key, now, now.plus(REQUESTED_LIFETIME)).ok()
         };
-        catalogue.cas.iter().filter(|ca| ca.manager.is_some()).filter_map(certified).collect()
+        catalogue.cas.iter().filter(|ca| !ca.is_root).filter_map(certified).collect()
     }
 }

@@ -86,7 +86,8 @@ impl RevocationLists {
 
     fn is_due(&self, catalogue: &Catalogue, ca: &ListingCa, now: UnixTime) -> bool {
         let Some(last) = self.store.list(&ca.key_hash) else { return true };
-        last.short.is_none()
+        last.is_from_disk
+            || last.short.is_none()
             || self.lacks_responder(catalogue, ca, now)
             || certus_ca::list_is_due(ca, catalogue.cluster(), &last.long, now)
     }
@@ -101,7 +102,7 @@ impl RevocationLists {
     ) -> Result<(), KeysError> {
         let previous = self.store.list(&ca.key_hash).map(|last| last.number);
         let plans = certus_ca::plan_lists(ca, catalogue.cluster(), previous, now);
-        if ca.manager.is_some() {
+        if !ca.is_root {
             let der =
                 responder::certify(issuing, catalogue.responder_keys.current(), now, plans.long.next_update)?;
             self.accept_responder(catalogue, &der);
@@ -111,7 +112,13 @@ impl RevocationLists {
             Ok::<_, KeysError>(Crl::from_der(&der).expect("a list that was just signed can be read"))
         };
         let (long, short) = (sign(&plans.long)?, Some(sign(&plans.short)?));
-        self.store.put_list(SignedList { ca: ca.key_hash, number: plans.long.number, long, short });
+        self.store.put_list(SignedList {
+            ca: ca.key_hash,
+            number: plans.long.number,
+            long,
+            short,
+            is_from_disk: false,
+        });
         Ok(())
     }
 
@@ -132,7 +139,7 @@ impl RevocationLists {
         cluster: &ClusterState,
         ca: &ListingCa,
     ) -> Result<Option<IssuingKey>, MaintenanceError> {
-        if self.is_frozen(ca) {
+        if ca.is_frozen {
             return Ok(None);
         }
         let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
@@ -145,7 +152,7 @@ impl RevocationLists {
             let issuing = self.dir.service_issuer_of(&cluster.name, &cluster_key, issuer);
             return issuing.map(Some).map_err(MaintenanceError::Keys);
         }
-        if ca.manager.is_some() {
+        if !ca.is_root {
             if !self.dir.has_issuer_key(&ca.key_hash) {
                 return Ok(None);
             }

@@ -41,6 +41,8 @@ pub(crate) struct SignedList {
     pub(super) long: Crl,
     /// Earlier versions sign none.
     pub(super) short: Option<Crl>,
+    /// It was read at the start. After a restore, programs may have seen later lists.
+    pub(super) is_from_disk: bool,
 }
 
 impl SignedList {
@@ -49,7 +51,7 @@ impl SignedList {
         let number_of = |crl: &Crl| u64::from_str_radix(crl.number.as_deref()?, 16).ok();
         let number = number_of(&long)?;
         let short = short.filter(|short| number_of(short) == number.checked_sub(1));
-        Some(SignedList { ca, number, long, short })
+        Some(SignedList { ca, number, long, short, is_from_disk: false })
     }
 
     fn rank(&self) -> (u64, bool) {
@@ -70,7 +72,7 @@ impl ListStore {
             let read = |extension| fs::read(file.with_extension(extension)).ok();
             let crl = |extension| Crl::from_der(&read(extension)?).ok();
             let list = crl(LONG).and_then(|long| SignedList::new(ca, long, crl(SHORT)));
-            lists.extend(list.map(|list| (ca, Arc::new(list))));
+            lists.extend(list.map(|list| (ca, Arc::new(SignedList { is_from_disk: true, ..list }))));
             let responder = read(RESPONDER).and_then(|der| Certificate::from_der(&der).ok());
             responders.extend(responder.map(|responder| (ca, Arc::new(responder))));
         }

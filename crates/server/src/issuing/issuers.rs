@@ -13,7 +13,7 @@ use certus_pki::defaults::ISSUER_OVER_LEAF;
 use certus_pki::diagnostic::Explain;
 use certus_pki::issue::IssueError;
 use certus_pki::{
-    CaPlan, Certificate, Epoch, Feature, Issuer, Lifetime, PrivateKey, PublicKey, PublicUrl, Role, Sha256,
+    CaPlan, Certificate, Epoch, Feature, Issuer, KeyType, Lifetime, PrivateKey, PublicKey, PublicUrl, Sha256,
     Signer, SpiffeId, Subject, UnixTime, Validity,
 };
 use tracing::{info, warn};
@@ -130,9 +130,12 @@ impl Issuers {
         let (cluster, root) = self.signing_root()?;
         let next = self.dir.next_issuer().map_err(MaintenanceError::Keys)?;
         if let Some(next) = next.filter(|next| next.certificate().not_after > now) {
+            // A longer lifetime of certificates makes the current one due sooner.
+            let due = issuer_due(&self.issuance.key().issuer, &cluster).max(now);
+            let fits = next.certificate().not_before <= due && is_current(next.certificate(), &cluster);
             return match self.is_active(&next)? {
-                Some(true) if is_current(next.certificate(), &cluster) => Ok(()),
-                // It was distrusted, or has an earlier URL or key type.
+                Some(true) if fits => Ok(()),
+                // It was distrusted, or was signed for earlier settings.
                 Some(_) => self.make_ahead(&cluster, &root, now).await,
                 // The root was replaced after it signed the issuer.
                 None if !is_signed_by(&next, &root) => self.make_ahead(&cluster, &root, now).await,
@@ -185,10 +188,9 @@ impl Issuers {
 
     /// The issuers of this manager whose certificates may still be valid: their keys sign revocation lists.
     fn former(&self, now: UnixTime) -> Result<Vec<Sha256>, MaintenanceError> {
-        let issuers = self.managers.state.read(|view| certus_ca::issuers(view));
+        let issuers = self.managers.state.read(|view| certus_ca::all_issuers(view, now));
         let issuers = issuers.map_err(MaintenanceError::State)?.into_iter();
-        let valid = issuers.filter(|issuer| issuer.active && issuer.not_after >= now);
-        Ok(valid.map(|issuer| issuer.key_hash).collect())
+        Ok(issuers.filter(|issuer| issuer.state.is_trusted()).map(|issuer| issuer.key_hash).collect())
     }
 
     /// Makes an issuer that signs from now on. Decrypts the root's key for this signature.
@@ -231,7 +233,7 @@ impl Issuers {
                 return Err(MaintenanceError::RootExpires { root: root.not_after, current });
             }
         }
-        let key_type = self.issuance.key().key.public_key().key_type();
+        let key_type = cluster.key_type().unwrap_or_else(|| self.issuance.key().key.public_key().key_type());
         let key = PrivateKey::generate(key_type).map_err(MaintenanceError::Key)?;
         let plan = issuer_plan(&self.managers.state, &self.managers.own, validity);
         let plan = plan.map_err(MaintenanceError::State)?;
@@ -275,6 +277,7 @@ impl Issuers {
 #[derive(PartialEq)]
 pub(super) struct Demands {
     url: Option<PublicUrl>,
+    key_type: Option<KeyType>,
     longest_lifetime: Lifetime,
     /// The root that signs, and whether it is offline.
     root: (Sha256, bool),
@@ -284,7 +287,8 @@ impl Demands {
     pub(super) fn of(state: &ReplicatedState) -> Option<Demands> {
         let (cluster, root) = state.read(|view| signing_root(view)).ok()??;
         Some(Demands {
-            longest_lifetime: cluster.settings.lifetime_of(Role::Client),
+            longest_lifetime: cluster.longest_lifetime(),
+            key_type: cluster.key_type(),
             url: cluster.urls.current,
             root: (root.key_hash, root.is_offline()),
         })
@@ -294,6 +298,7 @@ impl Demands {
 /// Returns true if an issuer has the cluster's URL and key type.
 fn is_current(issuer: &Certificate, cluster: &ClusterState) -> bool {
     PublicUrl::of(issuer) == cluster.urls.current
+        && cluster.key_type().is_none_or(|key_type| key_type == issuer.public_key.key_type())
 }
 
 /// Fails if the root that signed `issuer` was replaced meanwhile, or before this manager learned of it. The log would
@@ -353,10 +358,7 @@ pub(crate) fn sign_issuer(
 /// When `issuer` is to be replaced.
 fn issuer_due(issuer: &Issuer, cluster: &ClusterState) -> UnixTime {
     // A new issuer must not be due at once, whatever lifetime was granted.
-    let longest = cluster
-        .settings
-        .lifetime_of(Role::Client)
-        .secs()
-        .min(cluster.settings.issuer_lifetime.secs() / ISSUER_OVER_LEAF);
+    let longest =
+        cluster.longest_lifetime().secs().min(cluster.settings.issuer_lifetime.secs() / ISSUER_OVER_LEAF);
     UnixTime::from_secs(issuer.certificate().not_after.secs() - ISSUER_AHEAD * i64::from(longest))
 }

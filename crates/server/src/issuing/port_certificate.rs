@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use certus_ca::{ServiceHolder, ServiceProfile, ServiceRequest};
+use certus_ca::{Acceptance, Holder, ServiceHolder, ServiceProfile, ServiceRequest, Standing};
 use certus_node::renewal_schedule::{renewal_due, retry_after, time_until};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{CertId, Certificate, KeyType, PrivateKey, San, Signer, UnixTime, error_code, host_port};
@@ -30,6 +30,9 @@ struct Issued {
     cert: CertId,
     chain: Vec<Vec<u8>>,
     renew_at: UnixTime,
+    /// Its standing asked for a renewal from the start, for example because the new root has not signed the issuer yet.
+    /// Another certificate would be no better until the chain changes.
+    is_best_possible: bool,
 }
 
 impl PortCertificate {
@@ -57,7 +60,10 @@ impl PortCertificate {
             match self.renew(issued.take()).await {
                 Ok(current) => {
                     failures = 0;
-                    let has_changed = || self.is_revoked(&current) || self.has_other_chain(&current);
+                    let has_changed = || {
+                        self.must_renew(&current)
+                            || self.chain_of(&current).is_ok_and(|chain| chain != current.chain)
+                    };
                     let _ = tokio::time::timeout(time_until(current.renew_at, now), state.until(has_changed))
                         .await;
                     issued = Some(current);
@@ -74,41 +80,56 @@ impl PortCertificate {
     /// Issues a certificate unless the current one is good for a while, and uses the newest chain above it.
     async fn renew(&self, current: Option<Issued>) -> Result<Issued, Diagnostic> {
         let now = self.managers.state.now();
-        let is_due = |issued: &Issued| now >= issued.renew_at || self.is_revoked(issued);
-        let (key, (cert, leaf), before) = match current.filter(|issued| !is_due(issued)) {
-            Some(Issued { key, cert, chain, .. }) => {
-                (key, (cert, chain.first().cloned().unwrap_or_default()), chain)
-            }
-            None => {
-                let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
-                let request = ServiceRequest {
-                    holder: ServiceHolder::Manager(self.managers.own.clone()),
-                    names: self.names.clone(),
-                    profile: ServiceProfile::Server,
-                    public_key: key.public_key().clone(),
-                    not_after: None,
-                    replaces: None,
-                };
-                (key, self.services.issue(request).await.map_err(|error| error.explain())?, Vec::new())
-            }
+        let Some(current) = current.filter(|issued| now < issued.renew_at && !self.must_renew(issued)) else {
+            return self.issue().await;
         };
-        let parsed = Certificate::from_der(&leaf).map_err(|error| error.explain())?;
-        let renew_at = renewal_due(&parsed, 0);
-        let chain = self.services.chain_of(&cert, leaf).map_err(|error| error.explain())?;
-        if chain != before {
-            self.acceptor.send_replace(Some(acceptor(&key, &chain)?));
+        let chain = self.chain_of(&current)?;
+        if chain == current.chain {
+            return Ok(current);
         }
-        Ok(Issued { key, cert, chain, renew_at })
+        self.acceptor.send_replace(Some(acceptor(&current.key, &chain)?));
+        Ok(Issued { chain, is_best_possible: false, ..current })
     }
 
-    fn is_revoked(&self, issued: &Issued) -> bool {
-        matches!(self.managers.state.read(|view| certus_ca::revocation(view, &issued.cert)), Ok(Some(_)))
+    /// Issues a certificate for a new key, and uses it.
+    async fn issue(&self) -> Result<Issued, Diagnostic> {
+        let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
+        let request = ServiceRequest {
+            holder: ServiceHolder::Manager(self.managers.own.clone()),
+            names: self.names.clone(),
+            profile: ServiceProfile::Server,
+            public_key: key.public_key().clone(),
+            not_after: None,
+            replaces: None,
+        };
+        let (cert, leaf) = self.services.issue(request).await.map_err(|error| error.explain())?;
+        let renew_at = renewal_due(&Certificate::from_der(&leaf).map_err(|error| error.explain())?, 0);
+        let chain = self.services.chain_of(&cert, leaf).map_err(|error| error.explain())?;
+        self.acceptor.send_replace(Some(acceptor(&key, &chain)?));
+        let is_best_possible = self.standing(&cert).is_some_and(|standing| standing.renew_now.is_some());
+        Ok(Issued { key, cert, chain, renew_at, is_best_possible })
     }
 
-    /// Returns true if another root has signed the issuer, or the cross-certificates have changed.
-    fn has_other_chain(&self, issued: &Issued) -> bool {
+    fn must_renew(&self, issued: &Issued) -> bool {
+        self.standing(&issued.cert).is_some_and(|standing| match standing.acceptance {
+            Acceptance::Revoked(_) => true,
+            _ => standing.renew_now.is_some() && !issued.is_best_possible,
+        })
+    }
+
+    fn standing(&self, cert: &CertId) -> Option<Standing> {
+        let state = &self.managers.state;
+        let read = state.read(|view| {
+            let holder = certus_ca::service_cert(view, cert)?.map(Holder::Service);
+            holder.map(|holder| certus_ca::standing(view, &holder, state.now())).transpose()
+        });
+        read.ok().flatten()
+    }
+
+    /// The newest chain above the certificate.
+    fn chain_of(&self, issued: &Issued) -> Result<Vec<Vec<u8>>, Diagnostic> {
         let leaf = issued.chain.first().cloned().unwrap_or_default();
-        self.services.chain_of(&issued.cert, leaf).is_ok_and(|chain| chain != issued.chain)
+        self.services.chain_of(&issued.cert, leaf).map_err(|error| error.explain())
     }
 }
 

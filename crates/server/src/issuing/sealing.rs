@@ -132,13 +132,17 @@ impl SealingKey {
         Ok(Passphrase::new(digits))
     }
 
-    /// Derives a secret that all managers know, for one purpose and context.
+    /// Derives a secret that all managers know, for one purpose and context. A removed manager cannot derive
+    /// it with the `salts` that were recorded after its removal.
     pub(crate) fn derived_secret(
         &self,
         purpose: &str,
         context: &[u8],
+        salts: &[Sha256],
     ) -> Result<Zeroizing<[u8; SealingKey::BYTES]>, SealError> {
-        let secret = Salt::new(HKDF_SHA256, b"certus.v1").extract(&self.0);
+        let mut salt = b"certus.v1".to_vec();
+        salt.extend(salts.iter().flat_map(Sha256::as_bytes));
+        let secret = Salt::new(HKDF_SHA256, &salt).extract(&self.0);
         let mut bytes = Zeroizing::new([0; SealingKey::BYTES]);
         secret
             .expand(&[purpose.as_bytes(), b"\0", context], HKDF_SHA256)
@@ -221,6 +225,15 @@ mod tests {
         assert_eq!(key.open(Purpose::IssuerKey, &prod, &two, &sealed), broken(Purpose::IssuerKey));
         let other = SealingKey::generate().ok().unwrap();
         assert_eq!(other.open(Purpose::IssuerKey, &prod, &one, &sealed), broken(Purpose::IssuerKey));
+    }
+
+    #[test]
+    fn each_salt_changes_a_derived_secret_and_none_keeps_that_of_earlier_versions() {
+        let key = SealingKey::from_bytes(&[7; SealingKey::BYTES]).ok().unwrap();
+        let salts = [Sha256::of(b"1"), Sha256::of(b"2")];
+        let derived = |count| *key.derived_secret("certus service token", b"id", &salts[..count]).unwrap();
+        assert_eq!(derived(0)[..8], [220, 76, 15, 70, 192, 6, 136, 127]);
+        assert!(derived(0) != derived(1) && derived(1) != derived(2));
     }
 
     #[test]

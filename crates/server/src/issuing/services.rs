@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_ca::{
-    ClusterState, Command, Reply, ServiceCommand, ServiceDecision, ServiceIssuer, ServiceReply,
-    ServiceRequest,
+    ClusterState, Command, IssuerPurpose, IssuerState, IssuerView, Reply, ServiceCommand, ServiceDecision,
+    ServiceIssuer, ServiceReply, ServiceRequest,
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
     CertId, CertPlan, Certificate, Feature, Issuer, KeyType, Lifetime, PrivateKey, PublicKey, PublicUrl,
-    Sha256, Signer, Subject, TokenId, UnixTime, Validity, error_code,
+    Root, Sha256, Signer, Subject, TokenId, UnixTime, Validity, error_code,
 };
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -67,12 +67,7 @@ impl ServiceIssuance {
     pub(crate) async fn keep(&self) {
         let (state, mut failures) = (&self.managers.state, 0_u32);
         // The manager that makes the first token for services, or signs for the first pod, has the first issuer.
-        let is_for_services =
-            |issuer: &certus_ca::IssuerView| issuer.purpose == certus_ca::IssuerPurpose::Services;
-        let serves = |view: &crate::storage::StateView| {
-            Ok(certus_ca::all_issuers(view, state.now())?.iter().any(is_for_services))
-        };
-        state.until(|| state.read(serves).unwrap_or(false)).await;
+        state.until(|| self.issuers().is_ok_and(|issuers| !issuers.is_empty())).await;
         loop {
             let demands = Demands::of(state);
             match self.ensure().await {
@@ -146,7 +141,7 @@ impl ServiceIssuance {
         let half = i64::from(cluster.settings.issuer_lifetime.secs()) * i64::from(LIFETIMES) / 2;
         // Near the end of the root a new one would gain nothing.
         let is_due = certificate.not_after.secs_since(now) < half && certificate.not_after < root.not_after;
-        if is_due || certificate.public_key.key_type() != self.key_type() {
+        if is_due || certificate.public_key.key_type() != self.key_type(cluster) {
             return Ok(Some(Need::NewKey));
         }
         let is_current = certificate.authority_key_id.as_deref() == Some(&root.key_hash.as_bytes()[..20])
@@ -155,8 +150,8 @@ impl ServiceIssuance {
     }
 
     /// The key type of the cluster, or else that of this manager's issuer for nodes.
-    fn key_type(&self) -> KeyType {
-        match self.nodes.key().key.public_key().key_type() {
+    fn key_type(&self, cluster: &ClusterState) -> KeyType {
+        match cluster.key_type().unwrap_or_else(|| self.nodes.key().key.public_key().key_type()) {
             // Browsers accept no certificate with such a signature.
             KeyType::Ed25519 => KeyType::P256,
             key_type => key_type,
@@ -180,7 +175,9 @@ impl ServiceIssuance {
                 let document = current.key.to_pkcs8_der().map_err(MaintenanceError::Key)?;
                 PrivateKey::from_pkcs8_der(&document).map_err(MaintenanceError::Key)?
             }
-            None => blocking(|| PrivateKey::generate(self.key_type())).map_err(MaintenanceError::Key)?,
+            None => {
+                blocking(|| PrivateKey::generate(self.key_type(cluster))).map_err(MaintenanceError::Key)?
+            }
         };
         let lifetime = cluster.settings.issuer_lifetime.secs().saturating_mul(LIFETIMES);
         let mut validity = Validity::starting(now, Lifetime::from_secs(lifetime));
@@ -191,7 +188,7 @@ impl ServiceIssuance {
         require_signing_root(&self.managers.state, &issuer).await.map_err(MaintenanceError::State)?;
         let issuing = IssuingKey { issuer, key };
         // Written first: an issuer on record whose key is lost would sign nothing.
-        let former = self.former(now).map_err(MaintenanceError::State)?;
+        let former = self.former().map_err(MaintenanceError::State)?;
         let written = self.dir.write_service_issuer(&cluster.name, &cluster_key, &issuing, &former);
         written.map_err(MaintenanceError::Keys)?;
         let (der, by) = (issuing.issuer.certificate().der.clone(), self.managers.own.clone());
@@ -203,14 +200,18 @@ impl ServiceIssuance {
         Ok(())
     }
 
-    /// The issuers of this manager whose certificates may still be valid: their keys sign revocation lists.
-    fn former(&self, now: UnixTime) -> Result<Vec<Sha256>, StateError> {
-        let issuers = self.managers.state.read(|view| certus_ca::service_issuers(view))?.into_iter();
-        let own = issuers.filter(|issuer| issuer.manager == self.managers.own);
-        Ok(own
-            .filter(|issuer| issuer.active && issuer.not_after >= now)
-            .map(|issuer| issuer.key_hash)
-            .collect())
+    /// The issuers whose certificates may still be valid: their keys sign revocation lists.
+    fn former(&self) -> Result<Vec<Sha256>, StateError> {
+        let trusted = self.issuers()?.into_iter().filter(|issuer| issuer.state.is_trusted());
+        Ok(trusted.map(|issuer| issuer.key_hash).collect())
+    }
+
+    /// The cluster's issuers for services, also former ones.
+    fn issuers(&self) -> Result<Vec<IssuerView>, StateError> {
+        let state = &self.managers.state;
+        let mut issuers = state.read(|view| certus_ca::all_issuers(view, state.now()))?;
+        issuers.retain(|issuer| issuer.purpose == IssuerPurpose::Services);
+        Ok(issuers)
     }
 
     /// The name of an issuer: that of `current`, or one that no issuer with another key has.
@@ -306,30 +307,36 @@ impl ServiceIssuance {
     pub(crate) fn chain_of(&self, cert: &CertId, der: Vec<u8>) -> Result<Vec<Vec<u8>>, IssueError> {
         let read = self.managers.state.read(|view| {
             let issuer = certus_ca::service_issuer(view, &cert.issuer.as_bytes()[..20])?;
-            Ok((issuer, certus_ca::root_rotation(view)?))
+            Ok((issuer, certus_ca::root_rotation(view)?, certus_ca::roots(view)?))
         });
-        let (issuer, rotation) = read?;
+        let (issuer, rotation, roots) = read?;
         let issuer = issuer.ok_or(StateError::Mismatched { request: "certificate of a known issuer" })?;
-        let signer_of =
-            |der: &[u8]| Certificate::from_der(der).ok().and_then(|issuer| issuer.authority_key_id);
         let mut chain = vec![der, issuer.der];
-        if let Some(rotation) = rotation
-            && let Some(root) = rotation.trusted.roots.first()
-            && signer_of(&chain[1]).as_deref() == Some(&root.key_hash().as_bytes()[..20])
-        {
-            chain.extend(rotation.trusted.crosses_above(root).into_iter().map(|cross| cross.der.clone()));
+        let Some(rotation) = rotation else { return Ok(chain) };
+        // A former or undone root counts too: the one that signs now may be offline.
+        let signer = Certificate::from_der(&chain[1]).ok().and_then(|issuer| issuer.authority_key_id);
+        let root = roots.iter().find(|root| signer.as_deref() == Some(&root.key_hash.as_bytes()[..20]));
+        if let Some(root) = root.and_then(|root| Root::from_der(&root.der).ok()) {
+            chain.extend(rotation.trusted.crosses_above(&root).into_iter().map(|cross| cross.der.clone()));
         }
         Ok(chain)
     }
 
     /// The secret that binds ACME accounts to a token. Every manager derives it, and none stores it.
-    pub(crate) fn token_secret(&self, token: &TokenId) -> Result<Zeroizing<[u8; 32]>, KeysError> {
-        self.derived("certus service token", token.as_bytes())
+    pub(crate) fn token_secret(&self, token: &TokenId) -> Result<Zeroizing<[u8; 32]>, MaintenanceError> {
+        self.derived("certus service token", token.as_bytes(), &self.cluster()?)
     }
 
-    /// A key that all managers derive, for one purpose.
-    pub(crate) fn derived(&self, purpose: &str, context: &[u8]) -> Result<Zeroizing<[u8; 32]>, KeysError> {
-        self.dir.cluster_key()?.derived_secret(purpose, context).map_err(KeysError::Seal)
+    /// A key that all managers derive, for one purpose. It changes with each compromise of a manager.
+    pub(crate) fn derived(
+        &self,
+        purpose: &str,
+        context: &[u8],
+        cluster: &ClusterState,
+    ) -> Result<Zeroizing<[u8; 32]>, MaintenanceError> {
+        let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
+        let secret = cluster_key.derived_secret(purpose, context, &cluster.salts());
+        secret.map_err(|error| MaintenanceError::Keys(KeysError::Seal(error)))
     }
 
     pub(crate) fn cluster(&self) -> Result<ClusterState, MaintenanceError> {
@@ -340,9 +347,11 @@ impl ServiceIssuance {
     /// The managers that cannot issue certificates to services yet.
     pub(crate) fn not_ready(&self) -> Result<Vec<String>, StateError> {
         let present = self.managers.present()?;
-        let issuers = self.managers.state.read(|view| certus_ca::service_issuers(view))?;
+        let issuers = self.issuers()?;
         let is_ready = |manager: &certus_ca::ManagerRecord| {
-            issuers.iter().any(|issuer| issuer.active && issuer.manager == manager.node)
+            issuers
+                .iter()
+                .any(|issuer| issuer.state == IssuerState::Signing && issuer.member == Some(manager.member))
         };
         Ok(present.iter().filter(|manager| !is_ready(manager)).map(|one| one.node.id.to_string()).collect())
     }

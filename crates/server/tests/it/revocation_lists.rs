@@ -80,7 +80,7 @@ async fn every_manager_has_the_lists_of_all_cas_also_when_one_is_away() {
     assert!(newest.iter().all(|(ca, (number, _))| *number >= lists[ca].0), "numbers only grow");
 }
 
-/// A backup has no lists, so that the restored manager does not know their numbers (RFC 5280 5.2.3).
+/// The restored manager does not know the numbers of the lists that were signed after the backup (RFC 5280 5.2.3).
 #[tokio::test(flavor = "multi_thread")]
 async fn i5_numbers_of_lists_grow_after_a_restore() {
     let mut cluster = Cluster::start().await;
@@ -93,14 +93,11 @@ async fn i5_numbers_of_lists_grow_after_a_restore() {
     eventually("the next second begins", async || system_clock()().secs().unsigned_abs() > newest).await;
     cluster.stop_manager().await;
     let (_, manager) = restored(&cluster, &file, "restored").await;
-    let mut after = BTreeMap::new();
-    eventually("it signs for the same CAs", async || {
-        after = lists_of(&api).await.0;
-        after.retain(|ca, _| before.contains_key(ca));
-        after.len() > 1
+    eventually("it signs for the same CAs, with higher numbers", async || {
+        let (after, _) = lists_of(&api).await;
+        before.iter().all(|(ca, (number, _))| after.get(ca).is_some_and(|(later, _)| later > number))
     })
     .await;
-    assert!(after.iter().all(|(ca, (number, _))| *number > before[ca].0), "numbers only grow");
     manager.shutdown().await.unwrap();
 }
 
