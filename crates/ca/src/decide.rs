@@ -189,7 +189,7 @@ fn refused(
     let event = match command {
         // The cluster does not exist, or the client is not authenticated.
         Command::Genesis(_) | Command::Admit { .. } => return Ok(Vec::new()),
-        Command::CreateToken(create) => token::created(create),
+        Command::CreateToken(create) => token::created(view, create)?,
         Command::RevokeToken { token, .. } => Event::TokenRevoked { token: *token },
         Command::Renew { request, .. } => Event::Renewed { from: request.from, cert: None },
         Command::Revoke { target: Target::Node(node), reason, .. } => {

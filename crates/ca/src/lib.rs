@@ -32,8 +32,8 @@ pub use command::{
 };
 pub use decide::{Decision, Write, apply, apply_from, decide};
 pub use life_cycle::{
-    Acceptance, Effect, Effects, Notice, Outcome, Presence, RenewReason, Standing, Standings, Subject,
-    finish_waits_for, next_steps, preview, standing,
+    Acceptance, Effect, Effects, Notice, Outcome, Outstanding, Presence, RenewReason, Standing, Standings,
+    Subject, finish_waits_for, next_steps, outstanding, preview, standing,
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use plan::{

@@ -10,12 +10,14 @@
 //! Planned work retires: it asks for renewal, and waits. Only a compromise or a revocation cuts.
 
 mod effects;
+mod outstanding;
 mod overlay;
 mod report;
 mod standing;
 mod steps;
 
 pub use effects::preview;
+pub use outstanding::{Outstanding, outstanding};
 pub use report::{Effect, Effects, Outcome, Subject};
 pub use standing::{Acceptance, Notice, RenewReason, Standing, Standings, standing};
 pub use steps::{Presence, finish_waits_for, next_steps};

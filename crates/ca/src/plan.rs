@@ -138,12 +138,15 @@ pub(crate) fn join(
     check_token(&token, at, request.role, &request.id)?;
     let holder = read::node(view, &node)?;
     let is_free = holder.is_none() || (cluster.life_cycle.is_some() && read::is_forgotten(view, &node)?);
+    let origin = read::origin(view, &token.token)?;
     if let Some(holder) = holder.as_ref().filter(|_| !is_free) {
-        check_replacement(view, holder, &token, &request.public_key)?;
+        // An approval takes no id from a key that got its certificate later.
+        let is_outdated = origin.is_some_and(|origin| origin.replaces != holder.newest);
+        check_replacement(view, holder, &token, is_outdated, &request.public_key)?;
     }
     check_key_not_revoked(view, &node, &request.public_key)?;
     let grant = if request.role == Role::Client { token.grant } else { Grant::None };
-    let origin = read::origin(view, &token.token)?;
+    let origin = origin.map_or(token.token, |origin| origin.token);
     let (terms, sans) = terms_and_names(view, Some(origin), &token.sans)?;
     let plan = cluster.plan(node, request.public_key.clone(), sans, &terms, planned_at);
     Ok(Join::New(Box::new(NewJoin { plan, token, origin, grant, replaces: holder })))
@@ -299,11 +302,12 @@ fn check_replacement(
     view: &dyn View,
     holder: &NodeRecord,
     token: &TokenRecord,
+    is_outdated: bool,
     key: &PublicKey,
 ) -> Result<(), Abort> {
     let newest: CertRecord = get_required(view, Table::Certs, &key::cert(&holder.newest))?;
     let node = holder.identity.clone();
-    if !token.replace || token.id.as_ref() != Some(&node.id) {
+    if is_outdated || !token.replace || token.id.as_ref() != Some(&node.id) {
         return Err(Refusal::IdInUse { node, since: holder.admitted_at, key: newest.key_hash }.into());
     }
     if newest.key_hash == key.hash() && newest.revoked.is_none() {

@@ -13,7 +13,7 @@ mod service;
 
 pub use adopted::{adopted_ca, adopted_cert, adopted_certs, find_adopted_certs};
 pub use credential::{AnyToken, Credential, Permit, grant_to_admit, open_tokens, permits, terms};
-pub(crate) use credential::{grant_of, origin, suspended_since};
+pub(crate) use credential::{grant_of, origin, suspended_accounts, suspended_since};
 pub(crate) use crl::former_roots;
 pub use crl::{ListingCa, active_issuers, listing_cas, revocation};
 pub use holder::{Successor, successor};

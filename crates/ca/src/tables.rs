@@ -81,6 +81,8 @@ pub(crate) const META_REVOCATION: &[u8] = b"revocation/";
 pub(crate) const META_REVOKED_POD: &[u8] = b"revoked pod/";
 /// Followed by the key of a root that was replaced or undone by plan.
 pub(crate) const META_FORMER_ROOT: &[u8] = b"former root/";
+/// Followed by the id of a token that has terms.
+pub(crate) const META_TERMS: &[u8] = b"terms/";
 /// Followed by the id of a suspended ACME account.
 pub(crate) const META_SUSPENDED: &[u8] = b"suspended/";
 
@@ -275,7 +277,7 @@ pub(crate) mod key {
     }
 
     pub(crate) fn terms(token: &TokenId) -> Vec<u8> {
-        [&b"terms/"[..], token.as_bytes()].concat()
+        [META_TERMS, token.as_bytes()].concat()
     }
 
     pub(crate) fn origin(token: &TokenId) -> Vec<u8> {

@@ -70,7 +70,7 @@ pub(crate) use keys::{
     Unlock, UnlockKeyArgs,
 };
 pub(crate) use kubernetes::{KubernetesCommand, KubernetesManager, KubernetesPublish, PublishedFile};
-pub(crate) use login::{Approve, GrantWord, Login};
+pub(crate) use login::{Approve, Login};
 pub(crate) use manager::{Join, ManagerCommand, Remove};
 pub(crate) use node::{
     Audit, ListNodes, LocalNode, MTLS_REQUIRED, NodeCommand, NodeRole, RemoveNode, Shadow, Start,

@@ -15,6 +15,7 @@ mod page;
 mod quorum;
 mod raft_sender;
 pub(crate) mod rate_limit;
+mod refusal_audit;
 pub(crate) mod rejected_nodes;
 pub(crate) mod rejection_log;
 mod resolve_name;
@@ -35,7 +36,7 @@ use certus_wire::v1::quorum_server::QuorumServer;
 use tonic::service::Routes;
 use tonic::{Request, Status};
 
-pub(crate) use audit::entry as audit_entry;
+pub(crate) use audit::entries as audit_entries;
 pub(crate) use auth_layer::AuthLayer;
 pub(crate) use listen::serve;
 

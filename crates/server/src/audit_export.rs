@@ -16,7 +16,7 @@ use certus_wire::v1;
 use serde_json::{Map, Value, json};
 use tracing::warn;
 
-use crate::api::audit_entry;
+use crate::api::audit_entries;
 use crate::state::replicated_state::ReplicatedState;
 use crate::storage::blocking;
 
@@ -54,12 +54,10 @@ pub(crate) async fn run(state: Arc<ReplicatedState>, log: AuditLog, data_dir: Pa
     let mut last: u64 = sent.take().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
     let mut has_failed = false;
     loop {
-        let page =
-            state.scan(|view| certus_ca::audit(view, Some(&certus_ca::after_audit_record(last)), AT_ONCE));
-        let entries: Vec<v1::AuditEntry> = match page {
-            Ok(page) => page.items.into_iter().map(audit_entry).collect(),
-            Err(_) => Vec::new(),
-        };
+        let after = certus_ca::after_audit_record(last);
+        let entries =
+            state.scan(|view| audit_entries(view, certus_ca::audit(view, Some(&after), AT_ONCE)?.items));
+        let entries = entries.unwrap_or_default();
         if entries.is_empty() {
             tokio::time::sleep(INTERVAL).await;
             continue;

@@ -62,7 +62,7 @@ pub enum LifeCycleCommand {
         by: SpiffeId,
     },
     /// Creates a token that replaces a node by itself, as an approval does. The node keeps the token that admitted it
-    /// first, and so its terms.
+    /// first, and so its terms. The token is void once the node has a newer certificate.
     Readmit(CreateToken),
     /// Replaces the terms and the names of a token of either kind. They apply at the next renewal.
     SetTerms {
@@ -134,6 +134,24 @@ pub enum LifeCycleCommand {
         /// The manager that made it.
         by: SpiffeId,
     },
+    /// Records that a manager refused an operator's or a node's call before it became a command.
+    RecordRefusal {
+        /// The name of the call.
+        call: String,
+        /// The reason.
+        why: String,
+        /// The caller.
+        by: SpiffeId,
+    },
+    /// Records that an operator refused a request for approval.
+    RefuseApproval {
+        /// The identity that was asked for.
+        node: SpiffeId,
+        /// The key that asked.
+        key: Sha256,
+        /// The operator.
+        by: SpiffeId,
+    },
     /// Lets the rotation of the root finish as soon as no certificate needs the former root.
     FinishSoon {
         /// The root that signs. Refused if another one does by then.
@@ -172,6 +190,8 @@ impl LifeCycleCommand {
             | LifeCycleCommand::RevokeChain { by, .. }
             | LifeCycleCommand::ConfirmKept { by, .. }
             | LifeCycleCommand::RecordBackup { by }
+            | LifeCycleCommand::RecordRefusal { by, .. }
+            | LifeCycleCommand::RefuseApproval { by, .. }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }

@@ -5,7 +5,7 @@ mod restored;
 mod selected;
 mod terms;
 
-use certus_pki::{Certificate, Feature, Reason, Serial, Sha256, SpiffeId};
+use certus_pki::{Certificate, Feature, Reason, Serial, Sha256, SpiffeId, TokenId, error_code};
 
 use super::{ChangeSet, restore, root_rotation, token, withdraw};
 use crate::command::{CreateToken, LifeCycleCommand, Reply};
@@ -24,6 +24,7 @@ pub(super) fn carry_out(draft: &mut ChangeSet<'_>, command: &LifeCycleCommand) -
         return Err(Refusal::FeatureUnknown { node: by.clone(), feature }.into());
     }
     let mut event = event(draft.view, command)?;
+    let mut refused = None;
     match command {
         LifeCycleCommand::BeginGeneration(begin) => return restore::begin(draft, begin),
         LifeCycleCommand::Readmit(create) => return readmit(draft, create),
@@ -63,9 +64,11 @@ pub(super) fn carry_out(draft: &mut ChangeSet<'_>, command: &LifeCycleCommand) -
             draft.require_manager(by)?;
             draft.put(Table::Meta, META_LAST_BACKUP.to_vec(), &Since { at: draft.at });
         }
+        LifeCycleCommand::RecordRefusal { .. } => refused = Some(error_code::PERMISSION_DENIED),
+        LifeCycleCommand::RefuseApproval { .. } => {}
         LifeCycleCommand::FinishSoon { signing, .. } => root_rotation::finish_soon(draft, signing)?,
     }
-    draft.audit(Some(by.clone()), event, None);
+    draft.audit(Some(by.clone()), event, refused);
     Ok(Reply::Done { revision: draft.next_epoch().revision })
 }
 
@@ -74,7 +77,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
     use LifeCycleCommand as Command;
     Ok(Event::LifeCycle(match command.clone() {
         Command::BeginGeneration(begin) => return restore::refused(view, begin.backup_made_at),
-        Command::Readmit(create) => return Ok(token::created(&create)),
+        Command::Readmit(create) => return token::created(view, &create),
         Command::RetireIssuer { issuer, .. } => LifeCycleEvent::IssuerEnded { issuer, distrusted: false },
         Command::DisownIssuer { issuer, .. } => LifeCycleEvent::IssuerEnded { issuer, distrusted: true },
         Command::ReportCompromise { node, .. } | Command::ReportOperator { node, .. } => {
@@ -110,6 +113,8 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
             issuers: distrusted.iter().map(|issuer| issuer.key_hash).collect(),
         },
         Command::RecordBackup { .. } => LifeCycleEvent::BackupMade,
+        Command::RecordRefusal { call, why, .. } => LifeCycleEvent::CallRefused { call, why },
+        Command::RefuseApproval { node, key, .. } => LifeCycleEvent::ApprovalRefused { node, key },
         Command::FinishSoon { signing, .. } => LifeCycleEvent::FinishRequested { root: signing },
     }))
 }
@@ -129,8 +134,10 @@ fn readmit(draft: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply, Abo
     let named =
         create.id.clone().map(|id| SpiffeId { cluster: draft.cluster.name.clone(), role: create.role, id });
     let node = named.map(|named| read::node(draft.view, &named)).transpose()?.flatten();
-    if let Some(token) = node.and_then(|node| node.admitted_by) {
-        draft.put(Table::Meta, key::origin(&create.secret_hash.into()), &Origin { token });
+    if let Some(node) = node {
+        let approval = TokenId::from(create.secret_hash);
+        let origin = Origin { token: node.admitted_by.unwrap_or(approval), replaces: node.newest };
+        draft.put(Table::Meta, key::origin(&approval), &origin);
     }
     Ok(reply)
 }

@@ -1,14 +1,15 @@
 //! Creates and revokes tokens. `plan` decides what they admit.
 
 use certus_pki::defaults::{TOKEN_TTL_MAX, TOKEN_USES_MAX};
-use certus_pki::{Grant, Role, San, SpiffeId, TokenId};
+use certus_pki::{Feature, Grant, Role, San, SpiffeId, TokenId};
 
 use super::{ChangeSet, service};
 use crate::command::{CreateToken, Reply};
 use crate::plan::{Abort, require_grant};
 use crate::read;
-use crate::record::{Event, NodeRecord, TokenRecord};
+use crate::record::{Event, LifeCycleEvent, NodeRecord, TokenRecord};
 use crate::refusal::Refusal;
+use crate::store::{StoreError, View};
 
 pub(super) fn create(draft: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply, Abort> {
     let creator = draft.require_active(&create.by)?;
@@ -42,18 +43,19 @@ pub(super) fn create(draft: &mut ChangeSet<'_>, create: &CreateToken) -> Result<
         grant: create.grant,
     };
     draft.put_token(&record);
-    draft.audit(Some(create.by.clone()), created(create), None);
+    draft.audit(Some(create.by.clone()), created(draft.view, create)?, None);
     Ok(Reply::TokenCreated { token, expires_at })
 }
 
-pub(super) fn created(create: &CreateToken) -> Event {
-    Event::TokenCreated {
-        token: TokenId::from(create.secret_hash),
-        role: create.role,
-        id: create.id.clone(),
-        grant: create.grant,
-        uses: create.uses,
-    }
+pub(super) fn created(view: &dyn View, create: &CreateToken) -> Result<Event, StoreError> {
+    let CreateToken { secret_hash, role, id, grant, uses, replace, sans: names, .. } = create.clone();
+    let token = TokenId::from(secret_hash);
+    Ok(match (replace || !names.is_empty()) && read::uses(view, Feature::LifeCycle)? {
+        true => {
+            Event::LifeCycle(LifeCycleEvent::TokenCreated { token, role, id, grant, uses, replace, names })
+        }
+        false => Event::TokenCreated { token, role, id, grant, uses },
+    })
 }
 
 /// Managers may create any token. Others cannot grant more than they have, and a token for a manager counts

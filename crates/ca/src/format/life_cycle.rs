@@ -23,6 +23,8 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     11 = RevokeAll { selection, reason, by };
     12 = RenewAll { selection, by };
     13 = FinishSoon { signing, by };
+    20 = RecordRefusal { call, why, by };
+    21 = RefuseApproval { node, key, by };
     30 = RecordChain { chain, grant, by };
     31 = RevokeChain { chain, reason, by };
     32 = ConfirmKept { revocations, distrusted, by };
@@ -39,6 +41,9 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     7 = AllRevoked { selection, reason, certs };
     8 = AllAskedToRenew { selection };
     9 = FinishRequested { root };
+    20 = CallRefused { call, why };
+    21 = ApprovalRefused { node, key };
+    22 = TokenCreated { token, role, id, grant, uses, replace, names };
     30 = ChainRecorded { subject, serial, grant };
     31 = ChainRevoked { subject, serial, reason };
     32 = KeptConfirmed { revocations, issuers };
@@ -55,7 +60,7 @@ persist_struct! {
     IssuerCert { root_id, serial, not_after }
     Compromise { at, is_complete, tokens, operators }
     Since { at }
-    Origin { token }
+    Origin { token, replaces }
     ChainRoot { root_id }
 }
 

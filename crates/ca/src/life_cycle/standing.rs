@@ -156,6 +156,11 @@ impl<'a> Standings<'a> {
         }
     }
 
+    /// Returns true if the certificates of this issuer are accepted.
+    pub fn trusts(&self, issuer: &Sha256) -> bool {
+        self.issuer(issuer).0.is_trusted()
+    }
+
     /// Nodes follow to every new root with the certificate that they have.
     fn of_node(&self, node: &NodeRecord, notice: Notice) -> Result<Standing, StoreError> {
         let newest: CertRecord = get_required(self.view, Table::Certs, &key::cert(&node.newest))?;

@@ -6,9 +6,12 @@ use certus_pki::{Grant, Role, SpiffeId, TokenId, UnixTime};
 
 use super::{cluster, is_forgotten, node, service_account, service_token, token};
 use crate::limits::CHUNK;
-use crate::record::{AccountId, NodeState, Origin, ServiceToken, Since, Terms, TokenRecord};
+use crate::record::{AccountId, NodeState, Origin, ServiceAccount, ServiceToken, Since, Terms, TokenRecord};
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_OPEN_TOKEN, META_SERVICE_TOKEN, decode, get, key, walk, walk_meta};
+use crate::tables::{
+    META_OPEN_TOKEN, META_SERVICE_ACCOUNT, META_SERVICE_TOKEN, META_SUSPENDED, decode, get, key, walk,
+    walk_meta,
+};
 
 /// Something with which a holder is admitted, or gets certificates. An approval is a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,14 +72,25 @@ pub(crate) fn suspended_since(view: &dyn View, account: &AccountId) -> Result<Op
     Ok(get::<Since>(view, Table::Meta, &key::suspended(account))?.map(|since| since.at))
 }
 
+/// The accounts that were suspended and not confirmed, also those that have ended since.
+pub(crate) fn suspended_accounts(view: &dyn View) -> Result<Vec<AccountId>, StoreError> {
+    let mut accounts = Vec::new();
+    walk_meta(view, META_SUSPENDED, &[], |(row, _)| {
+        let row = [META_SERVICE_ACCOUNT, &row[META_SUSPENDED.len()..]].concat();
+        accounts.extend(get::<ServiceAccount>(view, Table::Meta, &row)?.map(|account| account.id));
+        Ok(true)
+    })?;
+    Ok(accounts)
+}
+
 /// The terms of a token of either kind; `None` if none were ever set.
 pub fn terms(view: &dyn View, token: &TokenId) -> Result<Option<Terms>, StoreError> {
     get(view, Table::Meta, &key::terms(token))
 }
 
-/// The token whose terms apply to a node that joins with `token`: that token, unless it readmits a node.
-pub(crate) fn origin(view: &dyn View, token: &TokenId) -> Result<TokenId, StoreError> {
-    Ok(get::<Origin>(view, Table::Meta, &key::origin(token))?.map_or(*token, |origin| origin.token))
+/// What `token` refers to, if it readmits a node.
+pub(crate) fn origin(view: &dyn View, token: &TokenId) -> Result<Option<Origin>, StoreError> {
+    get(view, Table::Meta, &key::origin(token))
 }
 
 /// The grant that it takes to admit a node of this role.

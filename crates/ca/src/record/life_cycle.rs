@@ -1,8 +1,8 @@
 //! The persisted records of the feature `life-cycle`. Without a row, a cluster behaves as it did before the feature.
 
 use certus_pki::{
-    Grant, KeyType, LeafPlan, Lifetime, PublicKey, Reason, Role, San, Serial, Sha256, SpiffeId, TokenId,
-    UnixTime, Validity,
+    CertId, Grant, KeyType, LeafPlan, Lifetime, NodeId, PublicKey, Reason, Role, San, Serial, Sha256,
+    SpiffeId, TokenId, UnixTime, Validity,
 };
 
 use super::{AccountId, ClusterState, ServiceProfile};
@@ -198,6 +198,38 @@ pub enum LifeCycleEvent {
     },
     /// A backup was made.
     BackupMade,
+    /// A call was refused before it became a command.
+    CallRefused {
+        /// Its name.
+        call: String,
+        /// The reason.
+        why: String,
+    },
+    /// An operator refused a request for approval.
+    ApprovalRefused {
+        /// The identity that was asked for.
+        node: SpiffeId,
+        /// The key that asked.
+        key: Sha256,
+    },
+    /// A token was created that gives names or replaces a node. [`Event::TokenCreated`](super::Event::TokenCreated) has
+    /// no place for either.
+    TokenCreated {
+        /// Its id.
+        token: TokenId,
+        /// The role that it admits.
+        role: Role,
+        /// The only id that it admits.
+        id: Option<NodeId>,
+        /// The grant that it gives.
+        grant: Grant,
+        /// The number of nodes that it admits.
+        uses: u32,
+        /// Whether it replaces the node with that id.
+        replace: bool,
+        /// The names that it gives.
+        names: Vec<San>,
+    },
     /// The rotation of the root is to finish as soon as no certificate needs the former root.
     FinishRequested {
         /// The root that signs.
@@ -211,10 +243,13 @@ pub(crate) struct Since {
     pub(crate) at: UnixTime,
 }
 
-/// The token whose terms an approval passes on.
+/// What the approval of a known node refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
+    /// The token whose terms it passes on.
     pub(crate) token: TokenId,
+    /// The node's newest certificate at that time.
+    pub(crate) replaces: CertId,
 }
 
 /// The root to which the chain of a service's certificate leads.

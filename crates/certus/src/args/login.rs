@@ -56,12 +56,12 @@ Examples:
   certus approve KMXP-TFRT --refuse"
 )]
 pub(crate) struct Approve {
-    /// The code that the machine shows, or the id that it asks for
+    /// The code that the machine shows, or the id that it asks for: ID or ROLE/ID
     #[arg(value_name = "CODE|ID")]
     pub(crate) name: Option<String>,
-    /// What a person may do
-    #[arg(long, value_name = "GRANT", default_value = "read", requires = "name")]
-    pub(crate) grant: GrantWord,
+    /// What a person may do [default: read, or as before for an operator who proves the last key]
+    #[arg(long, value_name = "GRANT", requires = "name")]
+    pub(crate) grant: Option<GrantWord>,
     /// The beginning of the key, as the other terminal shows it
     #[arg(long, value_name = "HEX", requires = "name")]
     pub(crate) key: Option<String>,

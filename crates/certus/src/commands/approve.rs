@@ -1,10 +1,10 @@
 //! `certus approve`: who waits for admission, and the answer to them.
 
-use certus_pki::{Diagnostic, UnixTime, error_code};
+use certus_pki::{Diagnostic, Grant, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 
-use crate::args::{Approve, GrantWord};
+use crate::args::Approve;
 use crate::commands::{Context, format};
 use crate::terminal::{Exit, count, table};
 
@@ -54,18 +54,27 @@ pub(crate) async fn run(context: &Context, approve: Approve) -> Result<Exit, Dia
     // The managers say by whom it was approved.
     let earlier = found.is_err().then(|| find(&approved, name).ok()).flatten();
     let found = earlier.map_or(found, Ok)?;
-    let is_client = found.role == "client";
+    let grant = match approve.grant {
+        _ if found.role != "client" || approve.refuse => None,
+        Some(grant) => Some(grant.grant()),
+        // An operator who proves her last key keeps her grant.
+        None if found.known => {
+            let record = managers.node(&format!("client/{}", found.id)).await?.node.unwrap_or_default();
+            Some(record.grant.parse().unwrap_or(Grant::Read))
+        }
+        None => Some(Grant::Read),
+    };
     if !approve.refuse && earlier.is_none() {
-        confirm(context, &approve, found, now)?;
+        confirm(context, &approve, found, grant, now)?;
     }
+    let grant = grant.map(|grant| grant.to_string());
     let request = v1::ApproveRequest {
         name: found.code.clone(),
-        grant: if is_client { approve.grant.grant().to_string() } else { String::new() },
+        grant: grant.clone().unwrap_or_default(),
         key_hash: found.key_hash.clone(),
         refuse: approve.refuse,
     };
     let reply = managers.approve(request).await?;
-    let grant = (is_client && !approve.refuse).then(|| approve.grant.grant().to_string());
     let report = Report {
         node: reply.node.clone(),
         refused: approve.refuse,
@@ -128,12 +137,14 @@ fn list_text(waiting: &[v1::Waiting], now: UnixTime) -> String {
 /// What the machine with an older key of a node is.
 const AN_OLDER_KEY: &str = "has a newer key since, so this machine is a copy of it or an old backup";
 
-/// Finds a request by its code, typed in any way, or by the id that it asks for.
+/// Finds a request by its code, typed in any way, or by the identity that it asks for: `ID` or `ROLE/ID`.
 fn find<'a>(waiting: &'a [v1::Waiting], name: &str) -> Result<&'a v1::Waiting, Diagnostic> {
     let letters: String = name.chars().filter(|c| !matches!(c, '-' | ' ')).collect();
     let by_code = waiting.iter().find(|one| one.code.eq_ignore_ascii_case(&letters));
-    let id = name.rsplit('/').next().unwrap_or(name);
-    let mut by_id = waiting.iter().filter(|one| one.id == id);
+    let mut parts = name.rsplit('/');
+    let (id, role) = (parts.next(), parts.next());
+    let mut by_id =
+        waiting.iter().filter(|one| Some(one.id.as_str()) == id && role.is_none_or(|role| one.role == role));
     match (by_code, by_id.next(), by_id.next()) {
         (Some(found), ..) | (None, Some(found), None) => Ok(found),
         (None, Some(_), Some(_)) => {
@@ -144,7 +155,10 @@ fn find<'a>(waiting: &'a [v1::Waiting], name: &str) -> Result<&'a v1::Waiting, D
             error_code::UNKNOWN_NODE,
             format!("nobody waits for the approval of `{name}`"),
         )
-        .hint("a request ends after ten minutes, and the machine then shows another code")),
+        .hint(
+            "certus approve lists who waits. A request ends after ten minutes, and the machine then shows another code. \
+             After the replacement of a compromised root, it needs the URL that `certus cluster status` shows now",
+        )),
     }
 }
 
@@ -154,19 +168,19 @@ fn confirm(
     context: &Context,
     approve: &Approve,
     found: &v1::Waiting,
+    grant: Option<Grant>,
     now: UnixTime,
 ) -> Result<(), Diagnostic> {
     let key = format::full_hash(&found.key_hash).map(|hash| hash.to_string()).unwrap_or_default();
-    let is_high = found.role == "client" && approve.grant != GrantWord::Read;
+    let high = grant.filter(|grant| *grant > Grant::Read);
     if let Some(given) = &approve.key {
         compare_key(given, &key)?;
     }
     if approve.yes {
-        return match &approve.key {
-            None if is_high => Err(Diagnostic::new(error_code::USAGE, "this grant needs a look at the key")
-                .compared("--key with the beginning of the key that the other terminal shows", "none")),
-            _ => Ok(()),
-        };
+        let Some(grant) = high.filter(|_| approve.key.is_none()) else { return Ok(()) };
+        return Err(Diagnostic::new(error_code::USAGE, format!("the grant {grant} needs a look at the key"))
+            .compared("--key with the beginning of the key that the other terminal shows", "none")
+            .hint(format!("certus approve {} --key HEX --yes, or --grant read", code(found))));
     }
     if !context.terminal.can_ask() {
         return Err(Diagnostic::new(error_code::USAGE, "no terminal to ask for confirmation")
@@ -185,9 +199,10 @@ fn confirm(
         found.address,
         format::at(found.since).relative_to(now)
     ));
-    if is_high && approve.key.is_none() {
-        let question = inquire::Text::new("first digits of the key that the other terminal shows:");
-        return compare_key(&question.prompt().map_err(|_| not_confirmed())?, &key);
+    if let Some(grant) = high.filter(|_| approve.key.is_none()) {
+        let question =
+            format!("for the grant {grant}, the first digits of the key that the other terminal shows:");
+        return compare_key(&inquire::Text::new(&question).prompt().map_err(|_| not_confirmed())?, &key);
     }
     let question = format!("Does the other terminal show the key {}?", format::short_hash(&found.key_hash));
     match inquire::Confirm::new(&question).with_default(false).prompt() {

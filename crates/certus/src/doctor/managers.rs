@@ -11,7 +11,7 @@ use certus_node::api::is_dialable;
 use certus_node::files::StoredInfo;
 use certus_node::task::spawn_with_result;
 use certus_node::{Api, ApiError, system_clock};
-use certus_pki::{Bundle, Diagnostic, Explain, Rejection, Role, UnixTime, defaults};
+use certus_pki::{Bundle, Diagnostic, Explain, Rejection, Role, UnixTime, defaults, error_code};
 use certus_tls::{Clock, HandshakeError, Identity, Publisher, Snapshot};
 use certus_wire::v1;
 use tracing::instrument::WithSubscriber;
@@ -76,16 +76,26 @@ impl ManagerReplies {
         let named = answers.iter().flat_map(|answer| &answer.managers).map(|manager| manager.address.clone());
         let fresh: BTreeSet<String> = named.filter(|one| is_dialable(one) && !asked.contains(one)).collect();
         answers.extend(query.all(&fresh.into_iter().collect::<Vec<_>>()).await);
+        // Other nodes have no grant, and the managers would record the refusal.
+        let is_operator = targets.caller().is_some_and(|caller| caller.identity.role == Role::Client);
         let (mut status, mut clients) = (None, Vec::new());
         if let Some(works) = answers.iter().find(|answer| answer.info.is_ok())
             && query.caller.is_some()
         {
             let api = query.api(&works.address, true, system_clock());
-            let replied = api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
+            let replied = match is_operator {
+                true => {
+                    let replied = api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
+                    replied.map_err(|error| error.explain())
+                }
+                false => {
+                    Err(Diagnostic::new(error_code::PERMISSION_DENIED, "only operators read the status"))
+                }
+            };
             if replied.is_ok() {
                 clients = clients_of(&api).await;
             }
-            status = Some(replied.map_err(|error| error.explain()));
+            status = Some(replied);
         }
         ManagerReplies { not_queried: None, is_expired, answers, status, clients }
     }

@@ -168,3 +168,21 @@ fn a_ca_whose_key_is_kept_elsewhere_is_adopted() {
         String::new,
     );
 }
+
+#[test]
+fn a_name_of_both_a_worker_and_an_adopted_certificate_is_refused() {
+    let world = World::new();
+    world.run(&["ca", "init", "--cn", "Old", "--output-dir", "certs"]).ok();
+    world.run(&["cert", "issue", "--role", "agent", "web-1", "--ca", "certs"]).ok();
+    init(&world, "m1", &["certs"]);
+    let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
+    manager.ready(&world.path("m1"));
+    let _worker = worker(&world, port());
+    let said = world.run(&["cert", "revoke", "web-1"]).failed(1, "CT-2203").stderr;
+    assert!(said.contains("worker/web-1") && said.contains("adopted CA"), "{said}");
+    world.run(&["node", "remove", "web-1", "--yes"]).ok();
+    world.run(&["cert", "revoke", "web-1"]).ok();
+    let listed = world.run(&["cert", "list", "--adopted", "--json"]).ok().json();
+    let adopted = listed["certificates"].as_array().unwrap().iter().find(|cert| cert["name"] == "web-1");
+    assert_eq!(adopted.unwrap()["state"], "revoked");
+}

@@ -234,3 +234,58 @@ fn audit_records_are_sent_on_and_followed() {
     assert!(numbers.iter().copied().eq(1..=numbers.len() as u64), "{numbers:?}");
     assert_eq!(manager.end(), 0);
 }
+
+#[test]
+fn an_approval_is_for_the_named_role_and_for_a_machine_that_can_join() {
+    let world = World::new();
+    let _manager = world.manager();
+    let (_asker, code, _) = login(&world, "web-7", &login_url(&world));
+    world.run(&["approve", "worker/web-7", "--yes"]).failed(1, "CT-2202");
+    world.run(&["cluster", "root", "rotate", "--compromised", "--yes"]).ok();
+    world.run(&["approve", &code, "--yes"]).failed(1, "CT-2202");
+}
+
+#[test]
+fn refusals_are_on_the_audit_record_in_bounded_numbers() {
+    let world = World::new();
+    let _manager = world.manager();
+    let url = login_url(&world);
+    for (id, grant) in [("rita", "read"), ("otto", "operate"), ("ann", "admin")] {
+        let token = world.run(&["token", "create", "--role", "client", "--id", id, "--grant", grant]).ok();
+        world.write_secret(id, &token.stdout);
+        as_user(&world, &format!("{id}-home"), &["login", &url, "--token-file", id]).ok();
+    }
+    let audit = |options: &[&str]| {
+        let listed = world.run(&[&["cluster", "audit", "--all", "--json"], options].concat()).ok().json();
+        listed["entries"].as_array().unwrap().clone()
+    };
+    let refused = |id: &str| audit(&["--refused", "--node", id]);
+    // The table of calls, the plan of a token and the check of a revocation refuse these.
+    let attempts: [&[&str]; 3] = [
+        &["cluster", "set", "--recover-within", "1d"],
+        &["token", "create", "--role", "client"],
+        &["cert", "revoke", "ann"],
+    ];
+    for (before, attempt) in attempts.into_iter().enumerate() {
+        as_user(&world, "otto-home", attempt).failed(1, "CT-2201");
+        let entries = refused("otto");
+        assert_eq!(
+            (entries.len(), &entries[before]["from"]),
+            (before + 1, &"127.0.0.1".into()),
+            "{entries:#?}"
+        );
+    }
+    for _ in 0..12 {
+        as_user(&world, "rita-home", &["token", "create"]).failed(1, "CT-2201");
+    }
+    assert_eq!(refused("rita").len(), 10);
+    as_user(&world, "rita-home", &["token", "revoke", "3f09c1a2b4d5"]).failed(1, "CT-2201");
+    assert_eq!(refused("rita").last().unwrap()["facts"]["call"], "RevokeToken");
+
+    let (_eve, code, _) = login(&world, "eve", &url);
+    world.run(&["approve", &code, "--refuse"]).ok();
+    assert_eq!(audit(&["--event", "approval_refused", "--node", "eve"]).len(), 1);
+    world.token("web", &["--id", "web", "--replace", "--san", "web.internal"]);
+    let facts = &audit(&["--event", "token_created", "--node", "web"])[0]["facts"];
+    assert_eq!((&facts["replace"], &facts["names"]), (&"true".into(), &"web.internal".into()));
+}

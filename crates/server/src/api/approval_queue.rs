@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use aws_lc_rs::rand::fill;
 use certus_pki::defaults::APPROVAL_WITHIN;
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{NodeId, Role, Sha256, UnixTime, error_code};
+use certus_pki::{NodeId, Role, Serial, Sha256, UnixTime, error_code};
 use certus_wire::v1;
 use parking_lot::Mutex;
 
@@ -61,7 +61,20 @@ pub(crate) struct Asker {
     /// As the machine calls itself.
     pub(crate) machine: String,
     pub(crate) address: SocketAddr,
+    /// The key of an earlier certificate that it holds.
+    pub(crate) former: Option<FormerKey>,
+    /// What that key proved when it asked last. It chooses the place in the queue, and gives no right.
     pub(crate) proof: Proof,
+    /// The root that signed when it asked last.
+    pub(crate) root: Sha256,
+}
+
+/// A key whose possession a request has proven.
+#[derive(Clone, Copy)]
+pub(crate) struct FormerKey {
+    pub(crate) key: Sha256,
+    /// The serial of its certificate, according to the request.
+    pub(crate) serial: Option<Serial>,
 }
 
 /// What a request proves about the node with the wanted id.
@@ -71,7 +84,8 @@ pub(crate) enum Proof {
     None,
     /// It holds the node's last key.
     LastKey,
-    /// It holds an older key. The node has renewed or was replaced since, so this is a copy, or an old backup.
+    /// It holds an older key. The node has renewed or was replaced since, so this is a copy, an old backup, or the
+    /// replaced machine.
     OlderKey,
 }
 
@@ -95,15 +109,18 @@ impl ApprovalQueue {
         requests.retain(|_, pending| pending.ends > instant);
         let again_in_secs = AGAIN_IN + u32::try_from(requests.len() / ANSWERS_PER_SECOND).unwrap_or(AGAIN_IN);
         let life = Duration::from_secs(APPROVAL_WITHIN.secs().into());
-        let is_same =
-            |pending: &&mut Pending| pending.asker.id == asker.id && pending.answer != Some(Answer::Approved);
+        let is_same = |pending: &&mut Pending| {
+            (pending.asker.role, &pending.asker.id) == (asker.role, &asker.id)
+                && pending.answer != Some(Answer::Approved)
+        };
         if let Some(pending) = requests.get_mut(&asker.key).filter(is_same) {
             if pending.answer == Some(Answer::Refused) {
                 return Err(refused(&pending.asker));
             }
             pending.asked = now;
+            pending.asker.root = asker.root;
             // A node asks until somebody answers. A person begins anew.
-            if pending.asker.proof == Proof::LastKey {
+            if pending.asker.proof == Proof::LastKey && asker.proof == Proof::LastKey {
                 pending.ends = instant + life;
             }
             let left = pending.ends.saturating_duration_since(instant).as_secs();
@@ -123,12 +140,12 @@ impl ApprovalQueue {
         Ok(Turn { code, is_new: true, again_in_secs, until })
     }
 
-    /// The requests that nobody has refused, for operators.
-    pub(crate) fn list(&self) -> Vec<v1::Waiting> {
+    /// The requests that nobody has refused.
+    pub(crate) fn list(&self) -> Vec<Pending> {
         let now = Instant::now();
         let requests = self.0.lock();
         let is_listed = |pending: &&Pending| pending.ends > now && pending.answer != Some(Answer::Refused);
-        requests.values().filter(is_listed).map(Pending::to_wire).collect()
+        requests.values().filter(is_listed).cloned().collect()
     }
 
     /// Refuses the request with this code. Its asker learns of it.
@@ -152,8 +169,9 @@ impl ApprovalQueue {
 }
 
 impl Pending {
-    fn to_wire(&self) -> v1::Waiting {
-        let Asker { key, role, id, machine, address, proof } = &self.asker;
+    /// The request for operators, with what it proves now.
+    pub(crate) fn to_wire(&self, proof: Proof) -> v1::Waiting {
+        let Asker { key, role, id, machine, address, .. } = &self.asker;
         v1::Waiting {
             code: self.code.clone(),
             role: role.to_string(),
@@ -162,8 +180,8 @@ impl Pending {
             address: address.to_string(),
             since: self.since.secs(),
             key_hash: key.as_bytes().to_vec(),
-            known: *proof == Proof::LastKey,
-            older_key: *proof == Proof::OlderKey,
+            known: proof == Proof::LastKey,
+            older_key: proof == Proof::OlderKey,
             approved_by: String::new(),
             asked: self.asked.secs(),
         }
@@ -231,7 +249,9 @@ mod tests {
             id: format!("x-{number}").parse().unwrap(),
             machine: "laptop".to_owned(),
             address: format!("{address}:1000").parse().unwrap(),
+            former: None,
             proof,
+            root: Sha256::of(b"root"),
         }
     }
 

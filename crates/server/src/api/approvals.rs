@@ -6,14 +6,18 @@
 use std::net::SocketAddr;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{Command, CreateToken, NodeState, Refusal, RenewalDenied, Reply, TokenRecord};
+use certus_ca::{
+    CertRecord, Command, CreateToken, LifeCycleCommand, NodeState, Refusal, RenewalDenied, Reply, TokenRecord,
+};
 use certus_pki::defaults::APPROVAL_WITHIN;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Grant, NodeId, Role, San, Sha256, SpiffeId, TokenId, error_code};
+use certus_pki::{
+    Feature, Grant, NodeId, Reason, Role, San, Sha256, SpiffeId, TokenId, UnixTime, error_code,
+};
 use certus_wire::{parsed, v1};
 use tracing::{info, warn};
 
-use super::approval_queue::{Asker, Proof, code_of};
+use super::approval_queue::{Asker, FormerKey, Proof, code_of};
 use crate::context::ManagerContext;
 use crate::state::replicated_state::StateError;
 
@@ -69,9 +73,16 @@ pub(crate) fn login(
         }
     }
     let node = SpiffeId { cluster: context.identity.cluster.clone(), role, id: id.clone() };
-    let proof = proof(context, &node, request)?;
+    let former = former_key(request)?;
+    let read =
+        context.state.read(|view| Ok((judge(view, &node, former, now)?, certus_ca::signing_root(view)?)));
+    let (proof, root) = read.map_err(|error| error.explain())?;
+    // The code of a refused renewal would let a revoked node try again.
+    let proof = proof.map_err(|refusal| Diagnostic { code: error_code::REVOKED, ..refusal.explain() })?;
+    let root = root.ok_or_else(|| Refusal::NotInitialised.explain())?.key_hash;
     let machine = request.machine.chars().filter(|c| !c.is_control()).take(MACHINE_CHARS_MAX).collect();
-    let turn = context.approval_queue.ask(Asker { key, role, id, machine, address, proof }, now)?;
+    let turn =
+        context.approval_queue.ask(Asker { key, role, id, machine, address, former, proof, root }, now)?;
     if turn.is_new && proof == Proof::OlderKey {
         warn!(%node, %address, "a copy of this node, or an old backup, asks for approval with an older key");
     }
@@ -79,44 +90,76 @@ pub(crate) fn login(
     Ok(v1::LoginReply { code: turn.code, approved: false, again_in_secs, until, managers })
 }
 
-/// What the request proves about `node`.
-///
-/// # Errors
-/// The node was revoked. It is told so, and stops (I10).
-fn proof(context: &ManagerContext, node: &SpiffeId, request: &v1::LoginRequest) -> Result<Proof, Diagnostic> {
+/// The earlier key whose possession the request proves.
+fn former_key(request: &v1::LoginRequest) -> Result<Option<FormerKey>, Diagnostic> {
     if request.former_csr.is_empty() {
-        return Ok(Proof::None);
+        return Ok(None);
     }
     let key = certus_wire::csr_of(&request.former_csr).map_err(|error| error.explain())?.public_key.hash();
-    let read = context.state.read(|view| {
-        let Some(record) = certus_ca::node(view, node)? else { return Ok(None) };
-        let holds = |certs: Vec<certus_ca::CertRecord>| {
-            certs.iter().any(|cert| cert.node == *node && cert.key_hash == key)
-        };
-        if holds(certus_ca::last_certs(view, &record)?) {
-            return Ok(Some((Proof::LastKey, record.state)));
-        }
-        let Ok(serial) = certus_wire::serial(&request.former_serial) else { return Ok(None) };
-        let is_older = holds(certus_ca::certs_by_serial(view, &serial)?);
-        Ok(is_older.then_some((Proof::OlderKey, record.state)))
-    });
-    match read.map_err(|error| error.explain())? {
-        None => Ok(Proof::None),
-        Some((proof, NodeState::Active)) => Ok(proof),
-        Some((_, NodeState::Revoked { at, reason })) => {
-            let why = RenewalDenied::NodeRevoked { at, reason };
-            let refusal = Refusal::RenewalRefused { node: node.clone(), why }.explain();
-            // The code of a refused renewal would let the node try again.
-            Err(Diagnostic { code: error_code::REVOKED, ..refusal })
-        }
+    Ok(Some(FormerKey { key, serial: certus_wire::serial(&request.former_serial).ok() }))
+}
+
+/// What `former` proves about `node` at `now`. Refuses the key of a revoked node, which then stops (I10).
+fn judge(
+    view: &dyn View,
+    node: &SpiffeId,
+    former: Option<FormerKey>,
+    now: UnixTime,
+) -> Result<Result<Proof, Refusal>, StoreError> {
+    let (Some(former), Some(record)) = (former, certus_ca::node(view, node)?) else {
+        return Ok(Ok(Proof::None));
+    };
+    let last = certus_ca::last_certs(view, &record)?;
+    let named = former.serial.map(|serial| certus_ca::certs_by_serial(view, &serial)).transpose()?;
+    let is_held = |cert: &&CertRecord| cert.node == *node && cert.key_hash == former.key;
+    let Some(held) = last.iter().chain(named.iter().flatten()).find(is_held) else {
+        return Ok(Ok(Proof::None));
+    };
+    // Nobody has withdrawn anything from a node that was only forgotten.
+    if let NodeState::Revoked { at, reason } = record.state
+        && (held.revoked.is_some() || !certus_ca::is_forgotten(view, node)?)
+    {
+        let why = RenewalDenied::NodeRevoked { at, reason };
+        return Ok(Err(Refusal::RenewalRefused { node: node.clone(), why }));
     }
+    // The previous key counts if the answer to a renewal may have been lost, and no node can be running with the newest.
+    let newest_is_live = last.iter().any(|cert| cert.cert == record.newest && cert.is_live(now));
+    let is_last = held.cert == record.newest || (Some(held.cert) == record.previous && !newest_is_live);
+    Ok(Ok(match held.revoked {
+        Some((_, Reason::KeyCompromise)) => Proof::None,
+        _ if is_last => Proof::LastKey,
+        _ => Proof::OlderKey,
+    }))
+}
+
+/// The requests at this manager, each with what it proves now.
+pub(crate) async fn waiting_here(context: &ManagerContext) -> Result<Vec<v1::Waiting>, Diagnostic> {
+    let requests = context.approval_queue.list();
+    if !requests.is_empty() && context.state.replica.has_leader() {
+        context.state.catch_up().await;
+    }
+    let now = context.state.now();
+    let read = context.state.scan(|view| {
+        let mut waiting = Vec::with_capacity(requests.len());
+        for pending in &requests {
+            let Asker { role, id, former, root, .. } = pending.asker.clone();
+            // It has not asked since that root ended: with a pin of that root it could not join.
+            if !certus_ca::root(view, &root)?.is_some_and(|root| root.active) {
+                continue;
+            }
+            let node = SpiffeId { cluster: context.identity.cluster.clone(), role, id };
+            waiting.extend(judge(view, &node, former, now)?.ok().map(|proof| pending.to_wire(proof)));
+        }
+        Ok(waiting)
+    });
+    read.map_err(|error| error.explain())
 }
 
 /// The requests at all managers, oldest first, with those that were approved a short time ago. One that asked
 /// at several managers is listed once, with the code that it shows.
 pub(crate) async fn waiting(context: &ManagerContext) -> Result<Vec<v1::Waiting>, Diagnostic> {
     let mut all = context.managers.waiting_elsewhere(String::new()).await;
-    all.extend(context.approval_queue.list());
+    all.extend(waiting_here(context).await?);
     all.sort_by_key(|waiting| std::cmp::Reverse(waiting.asked));
     let mut keys = std::collections::HashSet::new();
     all.retain(|waiting| keys.insert(waiting.key_hash.clone()));
@@ -132,7 +175,7 @@ pub(crate) async fn waiting(context: &ManagerContext) -> Result<Vec<v1::Waiting>
     Ok(all)
 }
 
-/// Approves or refuses a request for `by`, whose grant is `own`.
+/// Approves or refuses a request for `by`.
 pub(crate) async fn approve(
     context: &ManagerContext,
     request: &v1::ApproveRequest,
@@ -147,22 +190,32 @@ pub(crate) async fn approve(
         return Err(Diagnostic::new(error_code::KEY_MISMATCH, message).hint("certus approve lists who waits"));
     }
     let node = format!("{}/{}", found.role, found.id);
+    let role = parsed("role", &found.role).map_err(|error| error.explain())?;
+    let identity = SpiffeId { cluster: context.identity.cluster.clone(), role, id: parse_id(&found)? };
+    let has_life_cycle = context.state.uses(Feature::LifeCycle).map_err(|error| error.explain())?;
     if request.refuse {
+        if has_life_cycle {
+            let refuse =
+                LifeCycleCommand::RefuseApproval { node: identity, key: key_of(&found), by: by.clone() };
+            context.state.propose(&refuse.into()).await.map_err(|error| error.explain())?;
+        }
         context.approval_queue.refuse(&found.code);
         context.managers.waiting_elsewhere(found.code.clone()).await;
         info!(node, %by, "an operator refused a request");
         return Ok(v1::ApproveReply { node, until: 0 });
     }
-    let create = token_for(context, &found, &request.grant, &by)?;
+    let create = token_for(context, &found, &identity, &request.grant, &by)?;
+    let planned = context.state.plan(|view| certus_ca::plan_token(view, &create)).await;
+    planned.map_err(|error| error.explain())?;
     if create.grant > Grant::Read && request.key_hash.is_empty() {
         let message = format!("the grant {} needs the key that you saw", create.grant);
         return Err(Diagnostic::new(error_code::USAGE, message).compared("the hash of the key", "none"));
     }
-    let planned = context.state.plan(|view| certus_ca::plan_token(view, &create)).await;
-    planned.map_err(|error| error.explain())?;
-    let identity =
-        SpiffeId { cluster: context.identity.cluster.clone(), role: create.role, id: parse_id(&found)? };
-    match context.state.propose(&Command::CreateToken(create)).await {
+    let command = match found.known && has_life_cycle {
+        true => LifeCycleCommand::Readmit(create).into(),
+        false => Command::CreateToken(create),
+    };
+    match context.state.propose(&command).await {
         Ok(Reply::TokenCreated { expires_at, .. }) => {
             info!(node = %identity, %by, address = found.address, "an operator approved a request");
             Ok(v1::ApproveReply { node: identity.to_string(), until: expires_at.secs() })
@@ -187,12 +240,15 @@ fn key_of(waiting: &v1::Waiting) -> Sha256 {
     Sha256::from_bytes(waiting.key_hash[..].try_into().unwrap_or_default())
 }
 
-/// Finds a request by its code, or by the id that it asks for.
+/// Finds a request by its code, or by the identity that it asks for: `ID`, `ROLE/ID` or a SPIFFE ID.
 fn find(mut waiting: Vec<v1::Waiting>, name: &str) -> Result<v1::Waiting, Diagnostic> {
     let code = code_of(name);
-    let id = name.rsplit('/').next().unwrap_or(name);
+    let mut parts = name.rsplit('/');
+    let (id, role) = (parts.next(), parts.next());
+    let is_named =
+        |one: &v1::Waiting| Some(one.id.as_str()) == id && role.is_none_or(|role| one.role == role);
     let by_code = waiting.iter().any(|one| Some(&one.code) == code.as_ref());
-    waiting.retain(|one| if by_code { Some(&one.code) == code.as_ref() } else { one.id == id });
+    waiting.retain(|one| if by_code { Some(&one.code) == code.as_ref() } else { is_named(one) });
     // What was approved before is meant only if nothing else waits.
     if waiting.iter().any(|one| one.approved_by.is_empty()) {
         waiting.retain(|one| one.approved_by.is_empty());
@@ -220,34 +276,35 @@ fn parse_id(waiting: &v1::Waiting) -> Result<NodeId, Diagnostic> {
 fn token_for(
     context: &ManagerContext,
     waiting: &v1::Waiting,
+    node: &SpiffeId,
     grant: &str,
     by: &SpiffeId,
 ) -> Result<CreateToken, Diagnostic> {
     let malformed = |error: certus_wire::Malformed| error.explain();
-    let role: Role = parsed("role", &waiting.role).map_err(malformed)?;
-    let id = parse_id(waiting)?;
-    let grant = match role {
+    let grant = match node.role {
         Role::Client if grant.is_empty() => Grant::Read,
         Role::Client => parsed("grant", grant).map_err(malformed)?,
         _ => Grant::None,
     };
-    let node = SpiffeId { cluster: context.identity.cluster.clone(), role, id: id.clone() };
     let secret_hash = approval_hash(&key_of(waiting), &waiting.code);
     let read = context.state.read(|view| {
-        Ok((certus_ca::node(view, &node)?, certus_ca::signing_root(view)?, certus_ca::node(view, by)?))
+        // The name of a forgotten node is free.
+        let is_free = certus_ca::is_forgotten(view, node)?
+            && certus_ca::cluster(view)?.is_some_and(|cluster| cluster.life_cycle.is_some());
+        let holder = certus_ca::node(view, node)?.filter(|_| waiting.known || !is_free);
+        Ok((holder, certus_ca::signing_root(view)?))
     });
-    let (holder, root, operator) = read.map_err(|error| error.explain())?;
-    require_grant(operator.map_or(Grant::None, |operator| operator.grant), grant, by)?;
+    let (holder, root) = read.map_err(|error| error.explain())?;
     if holder.is_some() && !waiting.known {
-        return Err(id_in_use(&node, waiting.older_key));
+        return Err(id_in_use(node, waiting.older_key));
     }
     let missing = || Diagnostic::new(error_code::NOT_FOUNDED, "the cluster is not initialised yet");
     let sans: Vec<San> = holder.as_ref().map_or_else(Vec::new, |holder| holder.sans.clone());
     Ok(CreateToken {
         secret_hash,
         root: root.ok_or_else(missing)?.key_hash,
-        role,
-        id: Some(id),
+        role: node.role,
+        id: Some(node.id.clone()),
         sans,
         ttl: APPROVAL_WITHIN,
         uses: 1,
@@ -266,7 +323,10 @@ fn id_in_use(node: &SpiffeId, has_older_key: bool) -> Diagnostic {
     };
     let id = &node.id;
     Diagnostic::new(error_code::ID_IN_USE, message).hint(match node.role {
-        Role::Client => "let them choose another id: certus login --id ID".to_owned(),
+        Role::Client => format!(
+            "let them choose another id: certus login --id ID; if that key was lost: certus token create --role client \
+             --id {id} --grant GRANT --replace"
+        ),
         _ => format!(
             "if its key was lost: certus token create --id {id} --replace; else let it choose another --id"
         ),

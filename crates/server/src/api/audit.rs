@@ -2,8 +2,9 @@
 
 mod life_cycle;
 
-use certus_ca::{AuditRecord, Event, ServiceEvent, ServiceHolder};
-use certus_pki::{CertId, Directive, Grant, UnixTime};
+use certus_ca::store::{StoreError, View};
+use certus_ca::{AuditRecord, Event, LifeCycleEvent, ServiceEvent, ServiceHolder};
+use certus_pki::{CertId, Directive, Grant, SpiffeId, UnixTime};
 use certus_wire::v1;
 use tonic::Status;
 
@@ -20,18 +21,37 @@ impl Cluster {
                 (0, None) => after,
                 (last, None) => certus_ca::before_last(view, last)?,
             };
-            Ok((certus_ca::audit(view, begin.as_ref(), limit)?, certus_ca::audit_end(view)?))
+            let page = certus_ca::audit(view, begin.as_ref(), limit)?;
+            Ok((entries(view, page.items)?, page.next, certus_ca::audit_end(view)?))
         });
-        let (page, end) = read.map_err(|error| refuse(&error))?;
+        let (entries, next, end) = read.map_err(|error| refuse(&error))?;
         let end = end.map(|(number, hash)| (number, hash.as_bytes().to_vec()));
         let (last_number, last_hash) = end.unwrap_or_default();
-        let entries = page.items.into_iter().map(entry).collect();
-        Ok(v1::AuditList { entries, next: cursor(page.next), last_number, last_hash })
+        Ok(v1::AuditList { entries, next: cursor(next), last_number, last_hash })
     }
 }
 
-pub(crate) fn entry(record: AuditRecord) -> v1::AuditEntry {
+/// Converts records. Those that have only a manager's number or an issuer's key get the manager's name.
+pub(crate) fn entries(view: &dyn View, records: Vec<AuditRecord>) -> Result<Vec<v1::AuditEntry>, StoreError> {
+    let manager_of = |record: &AuditRecord| {
+        Ok(match &record.event {
+            Event::IssuersDistrusted { member } => {
+                let managers = certus_ca::managers(view)?;
+                managers.into_iter().find(|manager| manager.member == *member).map(|manager| manager.node)
+            }
+            Event::LifeCycle(LifeCycleEvent::IssuerEnded { issuer, .. }) => {
+                let issuers = certus_ca::all_issuers(view, record.at)?;
+                issuers.into_iter().find(|one| one.key_hash == *issuer).and_then(|one| one.manager)
+            }
+            _ => None,
+        })
+    };
+    records.iter().map(|record| Ok(entry(record, manager_of(record)?))).collect()
+}
+
+fn entry(record: &AuditRecord, manager: Option<SpiffeId>) -> v1::AuditEntry {
     let (event, facts) = describe(&record.event);
+    let facts = manager.map(|manager| ("node", manager.to_string())).into_iter().chain(facts);
     let fact = |(label, value): (&str, String)| v1::Fact { label: label.to_owned(), value };
     v1::AuditEntry {
         number: record.number,
@@ -39,17 +59,17 @@ pub(crate) fn entry(record: AuditRecord) -> v1::AuditEntry {
         by: record.by.as_ref().map(ToString::to_string).unwrap_or_default(),
         from: record.from.map(|address| address.to_string()).unwrap_or_default(),
         event: event.to_owned(),
-        facts: facts.into_iter().map(fact).collect(),
+        facts: facts.map(fact).collect(),
         refused: record.refused.map(|code| code.number().into()),
         previous: record.previous.as_bytes().to_vec(),
-        hash: certus_ca::audit_hash(&record).as_bytes().to_vec(),
+        hash: certus_ca::audit_hash(record).as_bytes().to_vec(),
     }
 }
 
 /// The fixed name of an event, and its facts.
 fn describe(event: &Event) -> (&'static str, Vec<(&'static str, String)>) {
     let serial = |cert: &CertId| ("certificate", cert.serial.to_string());
-    let node = |node: &certus_pki::SpiffeId| ("node", node.to_string());
+    let node = |node: &SpiffeId| ("node", node.to_string());
     match event {
         Event::Initialised { cluster, root } => {
             ("cluster_founded", vec![("cluster", cluster.to_string()), ("root", root.to_string())])

@@ -28,6 +28,7 @@ use tonic::transport::server::Connected;
 use tower::util::MapFutureLayer;
 use tracing::{info, warn};
 
+use super::refusal_audit::RefusalAudit;
 use super::{AuthLayer, Caller, routes};
 use crate::context::ManagerContext;
 
@@ -70,6 +71,7 @@ pub(crate) async fn serve(
     });
     let served = tonic::transport::Server::builder()
         .layer(MapFutureLayer::new(move |call| calls.track_future(call)))
+        .layer(RefusalAudit::new(context.clone()))
         .layer(AuthLayer { context: context.clone() })
         .max_concurrent_streams(API_STREAMS_MAX)
         .concurrency_limit_per_connection(API_CALLS_AT_ONCE)

@@ -147,7 +147,8 @@ impl v1::quorum_server::Quorum for Quorum {
 
     async fn waiting(&self, request: Request<v1::WaitingRequest>) -> Answer<v1::WaitingList> {
         self.context.approval_queue.refuse(&request.get_ref().refuse);
-        Ok(Response::new(v1::WaitingList { waiting: self.context.approval_queue.list() }))
+        let waiting = super::approvals::waiting_here(&self.context).await.map_err(|error| refuse(&error))?;
+        Ok(Response::new(v1::WaitingList { waiting }))
     }
 
     async fn redeem(&self, request: Request<v1::RedeemRequest>) -> Answer<v1::RedeemReply> {

@@ -1,9 +1,11 @@
-//! Resolves a name that an operator typed: a node, with or without its role, or a certificate's serial.
+//! Resolves a name that an operator typed, over holders of all kinds. Never chooses among several valid matches.
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{AdoptedCert, CertRecord, NodeRecord, ServiceCert};
+use certus_ca::{
+    AdoptedCert, CertRecord, NodeRecord, NodeState, ServiceCert, ServiceCertFilter, ServiceHolder,
+};
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{ClusterName, NodeId, Role, Serial, SerialPart, Sha256, SpiffeId, error_code};
+use certus_pki::{ClusterName, NodeId, Role, Serial, SerialPart, Sha256, SpiffeId, UnixTime, error_code};
 
 /// The object that a name refers to.
 pub(crate) enum Named {
@@ -13,10 +15,82 @@ pub(crate) enum Named {
     Service(Box<ServiceCert>),
 }
 
-/// Finds the object called `name`: `web-1`, `worker/web-1`, `spiffe://prod/worker/web-1` or a serial.
-///
-/// Nodes take precedence over serials: operators choose ids, and a serial has 32 digits.
+impl Named {
+    /// Returns true if `name` means something here that can still be revoked.
+    fn is_live(&self, view: &dyn View, name: &str, now: UnixTime) -> Result<bool, StoreError> {
+        Ok(match self {
+            Named::Node(node) => node.state == NodeState::Active,
+            Named::Cert(cert) => cert.is_live(now),
+            Named::Adopted(cert) => cert.revoked.is_none() && now <= cert.not_after,
+            Named::Service(cert) => cert.is_live(now) || has_live_service_cert(view, name, now)?,
+        })
+    }
+
+    /// The name that means only this, and its kind.
+    fn describe(&self) -> String {
+        match self {
+            Named::Node(node) => format!("{}/{}", node.identity.role, node.identity.id),
+            Named::Cert(cert) => format!("{}, a certificate of {}", cert.cert.serial, cert.node.id),
+            Named::Adopted(cert) => format!("{}, a certificate of the adopted CA", cert.cert.serial),
+            Named::Service(cert) => format!("{}, a certificate of a service", cert.cert.serial),
+        }
+    }
+}
+
+/// Finds the object called `name`: `web-1`, `worker/web-1`, `spiffe://prod/worker/web-1`, a serial, or a name in the
+/// certificate of a service or of the adopted CA. What was revoked or has expired is meant only if nothing else is.
 pub(crate) fn find(view: &dyn View, name: &str) -> Result<Result<Named, Diagnostic>, StoreError> {
+    let node = match find_node(view, name)? {
+        Ok(node) => node,
+        Err(several) => return Ok(Err(several)),
+    };
+    let own = node.as_ref().map(|node| node.identity.clone());
+    let mut found: Vec<Named> = node.map(Named::Node).into_iter().collect();
+    found.extend(certs(view, name)?.into_iter().map(|cert| Named::Cert(Box::new(cert))));
+    let is_unique = !found.is_empty() && (name.contains('/') || name.len() >= SERIAL_DIGITS && own.is_none());
+    if !is_unique {
+        let mut services = certus_ca::find_service_certs(view, name, MATCHES_MAX)?;
+        // The id of a manager is often the name of its public port too.
+        services.retain(
+            |cert| !matches!(&cert.holder, ServiceHolder::Manager(node) if Some(node) == own.as_ref()),
+        );
+        found.extend(services.into_iter().map(|cert| Named::Service(Box::new(cert))));
+        let adopted = certus_ca::find_adopted_certs(view, name, MATCHES_MAX)?;
+        found.extend(adopted.into_iter().map(|cert| Named::Adopted(Box::new(cert))));
+    }
+    // A serial with too few digits is ambiguous in any case, and so is a list that was cut off.
+    if (2..MATCHES_MAX).contains(&found.len()) && SerialPart::read(name).is_none() {
+        // The time of the last change is never ahead of the clock, so no valid certificate is taken for expired.
+        let now = certus_ca::cluster(view)?.map(|cluster| cluster.last_at).unwrap_or_default();
+        let (mut live, mut ended) = (Vec::new(), Vec::new());
+        for one in found {
+            if one.is_live(view, name, now)? { live.push(one) } else { ended.push(one) }
+        }
+        ended.truncate(1);
+        found = if live.is_empty() { ended } else { live };
+    }
+    let shown: String = name.chars().take(80).collect();
+    if found.len() > 1 {
+        let several =
+            Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, format!("`{shown}` has several matches"))
+                .hint("use ROLE/ID or a whole serial");
+        return Ok(Err(found.iter().fold(several, |several, one| several.fact("match", one.describe()))));
+    }
+    Ok(found.pop().ok_or_else(|| {
+        Diagnostic::new(error_code::UNKNOWN_NODE, format!("no node and no certificate is called `{shown}`"))
+            .compared(
+                "a node's id, ROLE/ID, or a serial: whole, its first 8 digits, or as lists show it",
+                shown,
+            )
+            .hint("certus cert list --all")
+    }))
+}
+
+/// The node with this id or identity, for commands that take only nodes.
+pub(crate) fn find_node(
+    view: &dyn View,
+    name: &str,
+) -> Result<Result<Option<Box<NodeRecord>>, Diagnostic>, StoreError> {
     let Some(cluster) = certus_ca::cluster(view)? else {
         return Ok(Err(Diagnostic::new(error_code::NOT_FOUNDED, "the cluster is not initialised yet")));
     };
@@ -37,49 +111,22 @@ pub(crate) fn find(view: &dyn View, name: &str) -> Result<Result<Named, Diagnost
         .fact("nodes", names.join(", "))
         .hint("use ROLE/ID")));
     }
-    if let Some(node) = nodes.pop() {
-        return Ok(Ok(Named::Node(Box::new(node))));
+    Ok(Ok(nodes.pop().map(Box::new)))
+}
+
+/// Returns true if a valid certificate of a service has this name, also one that is not the newest with it.
+fn has_live_service_cert(view: &dyn View, name: &str, now: UnixTime) -> Result<bool, StoreError> {
+    let filter =
+        ServiceCertFilter { live_at: Some(now), prefix: name.to_owned(), ..ServiceCertFilter::default() };
+    let mut after = None;
+    loop {
+        let page = certus_ca::service_certs(view, &filter, after.as_ref(), certus_ca::limits::PAGE_MAX)?;
+        let has_name = page.items.iter().flat_map(|cert| &cert.names).any(|one| one.to_string() == name);
+        if has_name || page.next.is_none() {
+            return Ok(has_name);
+        }
+        after = page.next;
     }
-    let mut certs = certs(view, name)?;
-    if certs.len() > 1 {
-        let message = format!("`{name}` matches the serials of several certificates");
-        let diagnostic =
-            Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, message).hint("use more digits of the serial");
-        return Ok(Err(certs
-            .iter()
-            .fold(diagnostic, |diagnostic, cert| diagnostic.fact("match", cert.cert.serial))));
-    }
-    if let Some(cert) = certs.pop() {
-        return Ok(Ok(Named::Cert(Box::new(cert))));
-    }
-    let mut services = certus_ca::find_service_certs(view, name, MATCHES_MAX)?;
-    if services.len() > 1 {
-        let message = format!("`{name}` matches the serials of several certificates of services");
-        return Ok(Err(Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, message)
-            .hint("use more digits of the serial: certus cert list")));
-    }
-    if let Some(cert) = services.pop() {
-        return Ok(Ok(Named::Service(Box::new(cert))));
-    }
-    let mut adopted = certus_ca::find_adopted_certs(view, name, MATCHES_MAX)?;
-    if adopted.len() > 1 {
-        let message = format!("the adopted CA has several certificates called `{name}`");
-        let diagnostic = Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, message)
-            .hint("use the serial: certus cert list --adopted");
-        return Ok(Err(adopted
-            .iter()
-            .fold(diagnostic, |diagnostic, cert| diagnostic.fact("match", cert.cert.serial))));
-    }
-    if let Some(cert) = adopted.pop() {
-        return Ok(Ok(Named::Adopted(Box::new(cert))));
-    }
-    let shown: String = name.chars().take(80).collect();
-    Ok(Err(Diagnostic::new(
-        error_code::UNKNOWN_NODE,
-        format!("no node and no certificate is called `{shown}`"),
-    )
-    .compared("a node's id, ROLE/ID, or a serial: whole, its first 8 digits, or as lists show it", shown)
-    .hint("certus cert list --all")))
 }
 
 /// The certificates whose serial is or matches `name`: `7c01f0a2`, or `7c01…e9` as in lists.
@@ -96,9 +143,14 @@ fn certs(view: &dyn View, name: &str) -> Result<Vec<CertRecord>, StoreError> {
 
 /// Enough to show that the name is ambiguous.
 const MATCHES_MAX: usize = 5;
+/// The cluster's serials have 128 bits.
+const SERIAL_DIGITS: usize = 32;
 
 /// The node called `name`; a serial is an error here.
 pub(crate) fn node(view: &dyn View, name: &str) -> Result<Result<Box<NodeRecord>, Diagnostic>, StoreError> {
+    if let Some(node) = find_node(view, name)?.transpose() {
+        return Ok(node);
+    }
     Ok(match find(view, name)? {
         Ok(Named::Node(node)) => Ok(node),
         Ok(Named::Cert(cert)) => {

@@ -126,6 +126,9 @@ impl ReplicatedState {
         let silent =
             |_| Err(StateError::Unknown { why: format!("not within {} s", ANSWER_WITHIN.as_secs()) });
         let reply = reply.unwrap_or_else(silent);
+        if let Err(StateError::Refused(_)) = reply {
+            requester::note_refusal();
+        }
         if let (Some((clients, _)), Ok(_)) = (&self.others, &reply) {
             clients.metrics().committed(begin.elapsed());
         }

@@ -3,6 +3,7 @@
 //! It belongs to the task and is not passed as an argument, because a call can lead to several commands, which
 //! components far below the API propose.
 
+use std::cell::Cell;
 use std::net::IpAddr;
 
 use certus_pki::SpiffeId;
@@ -18,6 +19,17 @@ pub(crate) struct Requester {
 
 tokio::task_local! {
     static REQUESTER: Option<Requester>;
+    static HAS_REFUSAL: Cell<bool>;
+}
+
+/// Serves `call`. Also returns whether the log refused one of its commands, and so has an audit record of the refusal.
+pub(crate) async fn watch_refusals<F: Future>(call: F) -> (F::Output, bool) {
+    HAS_REFUSAL.scope(Cell::new(false), async { (call.await, HAS_REFUSAL.with(Cell::get)) }).await
+}
+
+/// Notes that the log refused a command of the call that this task serves.
+pub(crate) fn note_refusal() {
+    let _ = HAS_REFUSAL.try_with(|has_refusal| has_refusal.set(true));
 }
 
 /// Serves `call` for `requester`.

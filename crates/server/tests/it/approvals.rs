@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use certus_node::admin;
-use certus_pki::{Csr, Explain, KeyType, PrivateKey, Signer, error_code};
-use certus_testkit::cluster::{Cluster, eventually};
+use certus_node::{Joined, admin, join, system_clock};
+use certus_pki::{Csr, Explain, KeyType, PrivateKey, Role, Signer, error_code};
+use certus_testkit::cluster::{Cluster, Operator, eventually};
 use certus_wire::status::from_status;
 use certus_wire::v1;
 use certus_wire::v1::bootstrap_client::BootstrapClient;
@@ -101,6 +101,58 @@ async fn more_than_read_needs_the_key_that_the_operator_saw() {
         assert_eq!(approve(grant, key_hash).await.unwrap_err().explain().code, expected, "{grant}");
     }
     approve("admin", key.public_key().hash().as_bytes().to_vec()).await.unwrap();
+}
+
+/// Lets `id` join with a new key, in the place of any node with this id.
+async fn replace(cluster: &Cluster, id: &str) -> (PrivateKey, Joined) {
+    let token =
+        cluster.token(|token| (token.id, token.uses, token.replace) = (Some(id.to_owned()), 1, true)).await;
+    let (key, address) = (new_key(), cluster.address().to_string());
+    let joined = join(&address, &token, Role::Worker, &id.parse().unwrap(), &key, &system_clock()).await;
+    (key, joined.ok().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_approval_takes_no_id_from_a_newer_key() {
+    let cluster = Cluster::start().await;
+    let api = cluster.operator().api();
+    let bootstrap = BootstrapClient::new(anonymous_from(&cluster, cluster.address(), [127, 0, 0, 1]).await);
+    let ask = async |id: &str, former: &PrivateKey| {
+        let key = new_key();
+        let asks = v1::LoginRequest { former_csr: Csr::make(former, id).unwrap(), ..request(&key, id) };
+        (key, bootstrap.clone().login(asks).await.unwrap().into_inner().code)
+    };
+    let approve = async |name: &str| {
+        let request = v1::ApproveRequest { name: name.to_owned(), ..v1::ApproveRequest::default() };
+        api.cluster(async |mut c| c.approve(request).await).await.map(drop).map_err(|why| why.explain().code)
+    };
+
+    // The machine is replaced while its request waits.
+    let (_, code) = ask("web-1", &replace(&cluster, "web-1").await.0).await;
+    replace(&cluster, "web-1").await;
+    assert_eq!(approve(&code).await, Err(error_code::ID_IN_USE));
+
+    // It is replaced after the approval.
+    let (key, code) = ask("web-2", &replace(&cluster, "web-2").await.0).await;
+    assert_eq!(approve("client/web-2").await, Err(error_code::UNKNOWN_NODE), "the role counts");
+    approve("worker/web-2").await.unwrap();
+    replace(&cluster, "web-2").await;
+    let (role, id, csr) = ("worker".to_owned(), "web-2".to_owned(), Csr::make(&key, "web-2").unwrap());
+    let late = bootstrap.clone().join(v1::JoinRequest { secret: code.into_bytes(), role, id, csr }).await;
+    assert_eq!(from_status(&late.unwrap_err()).code, error_code::ID_IN_USE);
+
+    // A copy has the key with which the real worker has renewed.
+    let (copied, joined) = replace(&cluster, "web-3").await;
+    let real = Operator::new(&copied, joined.chain, joined.bundle, cluster.address());
+    let renew = v1::RenewRequest { csr: Csr::make(&new_key(), "web-3").unwrap() };
+    real.api().node(async |mut c| c.renew(renew).await).await.unwrap();
+    assert_eq!(approve(&ask("web-3", &copied).await.1).await, Err(error_code::ID_IN_USE));
+
+    // The node is revoked while its request waits.
+    let (_, code) = ask("web-4", &replace(&cluster, "web-4").await.0).await;
+    let revoke = v1::RevokeRequest { name: "web-4".to_owned(), ..v1::RevokeRequest::default() };
+    api.cluster(async |mut c| c.revoke(revoke).await).await.unwrap();
+    assert_eq!(approve(&code).await, Err(error_code::UNKNOWN_NODE));
 }
 
 /// The number of entries in the manager's log.

@@ -106,6 +106,7 @@ impl Traces {
                 }
                 Event::TokenCreated { token, .. }
                 | Event::Service(ServiceEvent::TokenCreated { token, .. })
+                | Event::LifeCycle(LifeCycleEvent::TokenCreated { token, .. })
                 | Event::LifeCycle(LifeCycleEvent::TermsChanged { token, .. }) => {
                     traces.tokens.insert(token);
                 }

@@ -6,11 +6,11 @@ use certus_pki::{Grant, KeyType, Lifetime, Role, San, SpiffeId, TokenId};
 use crate::command::{Settings, check_settings};
 use crate::decide::ChangeSet;
 use crate::plan::{Abort, require_grant};
-use crate::read::AnyToken;
+use crate::read::{self, AnyToken};
 use crate::record::{ServiceToken, Terms, TokenRecord};
 use crate::refusal::Refusal;
 use crate::store::Table;
-use crate::tables::{ClusterConstants, META_CONSTANTS, key};
+use crate::tables::{ClusterConstants, META_CONSTANTS, META_TERMS, decode, key, walk_meta};
 
 pub(super) fn set_terms(
     draft: &mut ChangeSet<'_>,
@@ -42,12 +42,14 @@ pub(super) fn set_terms(
         )
         .into());
     }
-    if let Some(lifetime) = terms.leaf_lifetime {
+    let before = read::terms(draft.view, id)?.unwrap_or_default();
+    if let Some(lifetime) = terms.leaf_lifetime.filter(|lifetime| before.leaf_lifetime != Some(*lifetime)) {
         check_lifetime("leaf lifetime", lifetime, draft.cluster.settings.issuer_lifetime)?;
         // The cluster's lifetime is an admin's decision.
         if lifetime > draft.cluster.lifetime_of(role.unwrap_or(Role::Worker)) {
             require_grant(draft.view, by, Grant::Admin)?;
         }
+        check_issuers_can_follow(draft, lifetime)?;
         draft.change_life_cycle(|state| state.longest_lifetime = state.longest_lifetime.max(lifetime));
     }
     match token {
@@ -69,9 +71,9 @@ pub(super) fn set_settings(
     check_settings(&settings)?;
     let of_operators = operator_lifetime.unwrap_or_else(|| settings.lifetime_of(Role::Client));
     check_lifetime("operator lifetime", of_operators, settings.issuer_lifetime)?;
-    // Tokens may still have the longest lifetime as their terms.
+    check_terms_fit(draft, settings.issuer_lifetime)?;
+    check_issuers_can_follow(draft, settings.leaf_lifetime.max(of_operators))?;
     let longest = draft.cluster.longest_lifetime().max(settings.leaf_lifetime).max(of_operators);
-    check_lifetime("longest lifetime", longest, settings.issuer_lifetime)?;
     let (name, founded_at) = (draft.cluster.name.clone(), draft.cluster.founded_at);
     draft.put(Table::Meta, META_CONSTANTS.to_vec(), &ClusterConstants { name, settings, founded_at });
     draft.change_life_cycle(|state| {
@@ -79,6 +81,42 @@ pub(super) fn set_settings(
         state.key_type = key_type;
         state.longest_lifetime = longest;
     });
+    Ok(())
+}
+
+/// Refuses issuers that are too short for the terms of a token.
+fn check_terms_fit(draft: &ChangeSet<'_>, issuer_lifetime: Lifetime) -> Result<(), Abort> {
+    let most = Lifetime::from_secs(issuer_lifetime.secs() / ISSUER_OVER_LEAF);
+    let mut found = None;
+    walk_meta(draft.view, META_TERMS, &[], |(row, value)| {
+        let lifetime =
+            decode::<Terms>(Table::Meta, &value)?.leaf_lifetime.filter(|lifetime| *lifetime > most);
+        found = lifetime.zip(row.last_chunk().map(|id| TokenId::from_bytes(*id)));
+        Ok(found.is_none())
+    })?;
+    let Some((lifetime, token)) = found else { return Ok(()) };
+    let allowed =
+        format!("at most {most} with these issuers: certus token set {token} --leaf-lifetime default");
+    Err(Refusal::out_of_bounds(&format!("leaf lifetime of token {token}"), allowed, lifetime).into())
+}
+
+/// A lifetime for which the issuers were not planned may need new ones at once, so the root must be able to sign them.
+fn check_issuers_can_follow(draft: &ChangeSet<'_>, lifetime: Lifetime) -> Result<(), Abort> {
+    let cluster = &draft.cluster;
+    let planned =
+        cluster.longest_lifetime().secs().min(cluster.settings.issuer_lifetime.secs() / ISSUER_OVER_LEAF);
+    if lifetime.secs() <= planned {
+        return Ok(());
+    }
+    let root = read::signing_root(draft.view)?.ok_or(Refusal::NotInitialised)?;
+    if root.is_offline() {
+        return Err(Refusal::RootOffline { root: root.key_hash }.into());
+    }
+    let most = root.not_after.secs_since(draft.at) / i64::from(ISSUER_OVER_LEAF);
+    if i64::from(lifetime.secs()) > most {
+        let allowed = "a third of the time until the root expires: certus cluster root rotate";
+        return Err(Refusal::out_of_bounds("leaf lifetime", allowed, lifetime).into());
+    }
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Describes the audit records of the feature `life-cycle`.
 
-use certus_ca::{LifeCycleEvent, Selection};
+use certus_ca::{Event, LifeCycleEvent, Selection};
 
 type Facts = Vec<(&'static str, String)>;
 
@@ -61,6 +61,17 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             )
         }
         LifeCycleEvent::BackupMade => ("backup_made", Vec::new()),
+        LifeCycleEvent::CallRefused { call, why } => {
+            ("call_refused", vec![("call", call.clone()), ("why", why.clone())])
+        }
+        LifeCycleEvent::ApprovalRefused { node, key } => {
+            ("approval_refused", vec![("node", node.to_string()), ("key", key.short())])
+        }
+        LifeCycleEvent::TokenCreated { token, role, id, grant, uses, replace, names } => {
+            let (token, role, id, grant, uses) = (*token, *role, id.clone(), *grant, *uses);
+            let (name, facts) = super::describe(&Event::TokenCreated { token, role, id, grant, uses });
+            (name, [facts, fact("replace", &replace.then_some(true)), list("names", names.iter())].concat())
+        }
         LifeCycleEvent::FinishRequested { root } => {
             ("root_rotation_finish_requested", vec![("root", root.to_string())])
         }
