@@ -440,7 +440,7 @@ impl Refusal {
             Refusal::OutOfBounds { allowed, actual, .. } => new.compared(allowed, actual),
             Refusal::RotationState { expected, actual } => new
                 .compared(expected, actual)
-                .hint("certus cluster status shows the rotation; finish it with: certus cluster root rotate --finish"),
+                .hint("certus cluster status shows whether a rotation is under way; only such a one can be ended by --finish or --undo"),
             Refusal::LastNode { node, what } => {
                 new.compared(format!("another active {what}"), "none").hint(format!(
                     "add another {what} first; if only a key of {} has leaked, renew its certificate, then \

@@ -49,7 +49,7 @@ use crate::spelling::is_misspelt;
 pub(crate) use acme::AcmeCommand;
 pub(crate) use backup::{Backup, Recover, Restore};
 pub(crate) use ca::{AddIssuer, CaCommand, CaCrl, CaInit, CaRotate};
-pub(crate) use cert::{CertCommand, Info, List, Revoke, Rotate, SortOrder};
+pub(crate) use cert::{CertCommand, Info, List, Revoke, Rotate, Selection, SortOrder};
 pub(crate) use cert_files::{
     CertCheck, CertificateUse, Export, ExportForm, ExportPart, Issue, KeyForm, Side, Sign, Verify,
 };

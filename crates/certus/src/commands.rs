@@ -11,6 +11,7 @@ mod context;
 pub(crate) mod csr;
 mod cursor;
 mod doctor;
+mod effects;
 mod file_io;
 mod file_replace;
 mod format;
@@ -122,8 +123,8 @@ fn dispatch(context: &Context, command: Command) -> Running<'_> {
             Box::pin(async move { manager::promote::run(context, &id).await })
         }
         Command::Manager(ManagerCommand::Remove(remove)) => Box::pin(manager::remove::run(context, remove)),
-        Command::Manager(ManagerCommand::Leave { data_dir }) => {
-            Box::pin(manager::leave::run(context, data_dir))
+        Command::Manager(ManagerCommand::Leave { data_dir, dry_run }) => {
+            Box::pin(manager::leave::run(context, data_dir, dry_run))
         }
         Command::Token(TokenCommand::Create(create)) => Box::pin(token::create::run(context, create)),
         Command::Token(TokenCommand::List) => Box::pin(token::list::run(context)),

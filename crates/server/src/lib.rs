@@ -19,7 +19,9 @@ mod admin;
 pub mod api;
 mod audit_export;
 pub mod backup;
+mod effects;
 mod issuing;
+mod life_cycle;
 pub mod managers;
 pub mod raft;
 mod root;
@@ -30,6 +32,7 @@ pub use admin::key_wrap::{LockError, fresh_unlock_key};
 pub use audit_export::AuditLog;
 pub use backup::BackupError;
 pub use certus_ca::AdoptedCert;
+pub use effects::EffectReport;
 pub use error::StartError;
 pub use issuing::init::{
     CaInFiles, CrossSign, InitError, InitOptions, InitResult, OperatorIdentity, discard_cluster,

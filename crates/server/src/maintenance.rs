@@ -47,18 +47,14 @@ const TASKS: &[Task] = &[
         })
     },
     |context| Box::pin(async move { context.root_data_key.delete_in_time().await }),
-    |context| Box::pin(async move { context.root_rotation.finish_in_time().await }),
+    |context| Box::pin(async move { crate::life_cycle::run(&context).await }),
     |context| Box::pin(async move { context.revocation_lists.keep(&context.contact).await }),
     |context| Box::pin(async move { context.revocation_lists.copy().await }),
     |context| Box::pin(async move { context.contact.watch(&context.managers, &context.removed).await }),
     |context| Box::pin(async move { stop_when_removed(&context).await }),
     |context| Box::pin(async move { context.copies.watch(&context.managers).await }),
     |context| Box::pin(async move { context.addresses.run().await }),
-    |context| {
-        let (managers, removal, view) =
-            (context.managers.clone(), context.removal.clone(), context.view.clone());
-        Box::pin(MembershipSync::new(managers, removal, view).run())
-    },
+    |context| Box::pin(MembershipSync::new(context.managers.clone(), context.removal.clone()).run()),
     |context| Box::pin(async move { watch_deadlines(&context.managers, &context.metrics).await }),
     |context| Box::pin(async move { adopt_features(&context.managers, ASK_EVERY).await }),
 ];

@@ -445,10 +445,13 @@ pub struct SetGrantRequest {
     #[prost(string, tag = "2")]
     pub grant: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetGrantReply {
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
+    /// What it did, to whom, and what remains to do.
+    #[prost(message, repeated, tag = "2")]
+    pub effects: ::prost::alloc::vec::Vec<Effect>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListWaitingRequest {}
@@ -567,6 +570,13 @@ pub struct RotateRootRequest {
     /// signs is replaced.
     #[prost(bytes = "vec", tag = "4")]
     pub replaces: ::prost::alloc::vec::Vec<u8>,
+    /// For STEP_FINISH while certificates need the former root: true finishes all the same, false as soon as none does.
+    /// Without it, the request is refused then.
+    #[prost(bool, optional, tag = "5")]
+    pub force: ::core::option::Option<bool>,
+    /// The key type of the new root, such as `p384`; empty for that of the current one.
+    #[prost(string, tag = "6")]
+    pub root_key_type: ::prost::alloc::string::String,
 }
 /// Nested message and enum types in `RotateRootRequest`.
 pub mod rotate_root_request {
@@ -628,7 +638,7 @@ pub mod rotate_root_request {
         }
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RotateRootReply {
     /// The new root, and the one that it replaces.
     #[prost(bytes = "vec", tag = "1")]
@@ -649,6 +659,12 @@ pub struct RotateRootReply {
     /// The subjects of earlier roots that led to the former one, and do not lead to the new one.
     #[prost(string, repeated, tag = "7")]
     pub unreachable_roots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What it did, to whom, and what remains to do.
+    #[prost(message, repeated, tag = "8")]
+    pub effects: ::prost::alloc::vec::Vec<Effect>,
+    /// STEP_FINISH: the rotation is not finished yet, because so many certificates need the former root.
+    #[prost(uint64, tag = "9")]
+    pub waits_for: u64,
 }
 /// A node on record whose certificate a manager rejects.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1249,6 +1265,131 @@ pub struct RevokeReply {
     /// The removed managers whose retiring issuers signed these certificates. Their lists cannot grow.
     #[prost(string, repeated, tag = "6")]
     pub lists_final: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What it did, to whom, and what remains to do.
+    #[prost(message, repeated, tag = "7")]
+    pub effects: ::prost::alloc::vec::Vec<Effect>,
+}
+/// One outcome of an event for all subjects of one kind.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Effect {
+    /// The kind, such as `worker` or `token`.
+    #[prost(string, tag = "1")]
+    pub subject: ::prost::alloc::string::String,
+    /// What becomes of them, such as `revoked` or `renews`.
+    #[prost(string, tag = "2")]
+    pub outcome: ::prost::alloc::string::String,
+    /// Their number; zero for programs outside the cluster.
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
+    /// Some of them, newest first.
+    #[prost(string, repeated, tag = "4")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Kind and outcome in words.
+    #[prost(string, tag = "5")]
+    pub text: ::prost::alloc::string::String,
+    /// What remains to do.
+    #[prost(string, optional, tag = "6")]
+    pub remedy: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PreviewRequest {
+    #[prost(oneof = "preview_request::Kind", tags = "1, 2, 3, 4, 5")]
+    pub kind: ::core::option::Option<preview_request::Kind>,
+}
+/// Nested message and enum types in `PreviewRequest`.
+pub mod preview_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Revoke(super::RevokeRequest),
+        #[prost(message, tag = "2")]
+        RemoveManager(super::RemoveManagerRequest),
+        #[prost(message, tag = "3")]
+        RotateRoot(super::RotateRootRequest),
+        #[prost(message, tag = "4")]
+        SetGrant(super::SetGrantRequest),
+        #[prost(message, tag = "5")]
+        Event(super::EventRequest),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PreviewReply {
+    #[prost(message, repeated, tag = "1")]
+    pub effects: ::prost::alloc::vec::Vec<Effect>,
+}
+/// Several holders.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Selection {
+    #[prost(oneof = "selection::Kind", tags = "1, 2, 3")]
+    pub kind: ::core::option::Option<selection::Kind>,
+}
+/// Nested message and enum types in `Selection`.
+pub mod selection {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// The nodes or the ACME accounts that this token admitted.
+        #[prost(bytes, tag = "1")]
+        Token(::prost::alloc::vec::Vec<u8>),
+        /// The certificates of this ACME account.
+        #[prost(string, tag = "2")]
+        Account(::prost::alloc::string::String),
+        /// The certificates of all ACME accounts.
+        #[prost(bool, tag = "3")]
+        Services(bool),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeAll {
+    #[prost(message, optional, tag = "1")]
+    pub selection: ::core::option::Option<Selection>,
+    #[prost(uint32, tag = "2")]
+    pub reason: u32,
+}
+/// Lets suspended ACME accounts order again.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmAccounts {
+    #[prost(string, optional, tag = "1")]
+    pub account: ::core::option::Option<::prost::alloc::string::String>,
+    /// All accounts that were neither created nor changed at this time or later.
+    #[prost(int64, optional, tag = "2")]
+    pub unchanged_since: ::core::option::Option<i64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EventRequest {
+    #[prost(oneof = "event_request::Kind", tags = "1, 2, 3, 4")]
+    pub kind: ::core::option::Option<event_request::Kind>,
+}
+/// Nested message and enum types in `EventRequest`.
+pub mod event_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// Revokes holders, and ends the token or account that selects them.
+        #[prost(message, tag = "1")]
+        RevokeAll(super::RevokeAll),
+        /// Asks holders to renew now.
+        #[prost(message, tag = "2")]
+        RenewAll(super::Selection),
+        /// Removes this operator, whose key others may have, and withdraws what she created or changed.
+        #[prost(string, tag = "3")]
+        CompromisedOperator(::prost::alloc::string::String),
+        #[prost(message, tag = "4")]
+        Confirm(super::ConfirmAccounts),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct EventReply {
+    #[prost(message, optional, tag = "1")]
+    pub epoch: ::core::option::Option<Epoch>,
+    #[prost(message, repeated, tag = "2")]
+    pub effects: ::prost::alloc::vec::Vec<Effect>,
+    /// The revoked certificates.
+    #[prost(message, repeated, tag = "3")]
+    pub certs: ::prost::alloc::vec::Vec<CertId>,
+    /// As in RevokeReply.
+    #[prost(string, repeated, tag = "4")]
+    pub lists_behind: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub lists_final: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EnforcementRequest {
@@ -1370,7 +1511,7 @@ pub struct RemoveManagerRequest {
     #[prost(bool, tag = "2")]
     pub compromised: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RemoveManagerReply {
     #[prost(message, optional, tag = "1")]
     pub epoch: ::core::option::Option<Epoch>,
@@ -1393,6 +1534,9 @@ pub struct RemoveManagerReply {
     /// The remaining managers.
     #[prost(string, repeated, tag = "8")]
     pub managers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What it did, to whom, and what remains to do.
+    #[prost(message, repeated, tag = "9")]
+    pub effects: ::prost::alloc::vec::Vec<Effect>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaMessage {
@@ -2095,6 +2239,20 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::DeactivateAccountReply> {
             self.0.unary("/certus.v1.Cluster/DeactivateAccount", request.into_request())
         }
+        /// The effects of a request, which is not carried out. A call of its own: an older manager would ignore a flag.
+        pub fn preview(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PreviewRequest>,
+        ) -> rpc::Reply<'_, super::PreviewReply> {
+            self.0.unary("/certus.v1.Cluster/Preview", request.into_request())
+        }
+        /// An event that concerns several holders.
+        pub fn carry_out(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EventRequest>,
+        ) -> rpc::Reply<'_, super::EventReply> {
+            self.0.unary("/certus.v1.Cluster/CarryOut", request.into_request())
+        }
     }
 }
 pub mod cluster_server {
@@ -2217,6 +2375,16 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::DeactivateAccountRequest>,
         ) -> Result<tonic::Response<super::DeactivateAccountReply>, tonic::Status>;
+        /// The effects of a request, which is not carried out. A call of its own: an older manager would ignore a flag.
+        async fn preview(
+            &self,
+            request: tonic::Request<super::PreviewRequest>,
+        ) -> Result<tonic::Response<super::PreviewReply>, tonic::Status>;
+        /// An event that concerns several holders.
+        async fn carry_out(
+            &self,
+            request: tonic::Request<super::EventRequest>,
+        ) -> Result<tonic::Response<super::EventReply>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct ClusterServer {
@@ -2348,6 +2516,12 @@ pub mod cluster_server {
                         service,
                         |service, request| service.deactivate_account(request),
                     )
+                }
+                "/certus.v1.Cluster/Preview" => {
+                    call.unary(service, |service, request| service.preview(request))
+                }
+                "/certus.v1.Cluster/CarryOut" => {
+                    call.unary(service, |service, request| service.carry_out(request))
                 }
                 _ => call.unimplemented(),
             }

@@ -152,6 +152,7 @@ impl Comparison<'_> {
         let (before, after) =
             (Standings::read(self.before, self.now)?, Standings::read(self.after, self.now)?);
         let has_new_roots = self.after.written(Table::Roots, &[]).next().is_some();
+        let is_about_roots = self.after.written(Table::Meta, META_ROOT_ROTATION).next().is_some();
         for holder in holders {
             let later = match holder {
                 Holder::Node(kind, node) => {
@@ -172,7 +173,7 @@ impl Comparison<'_> {
                 }
                 _ if directed.is_some_and(|selection| holder.is_selected(selection)) => Some(Outcome::Renews),
                 (None, Holder::Node(..), _) if has_new_roots => Some(Outcome::Follows),
-                _ if has_new_roots && is.needs_former_root && is.acceptance == Acceptance::Accepted => {
+                _ if is_about_roots && is.needs_former_root && is.acceptance == Acceptance::Accepted => {
                     Some(Outcome::BelowFormerRoot)
                 }
                 _ => concerns_all.then_some(Outcome::Unchanged),

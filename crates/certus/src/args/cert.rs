@@ -2,7 +2,8 @@
 
 use std::path::PathBuf;
 
-use certus_pki::{Lifetime, Reason, Role};
+use certus_pki::{Lifetime, Reason, Role, TokenId};
+use certus_wire::v1;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::cert_files::{CertCheck, Export, Issue, Sign, Verify};
@@ -175,6 +176,10 @@ pub(crate) struct Info {
   certus cert revoke 7c01f0…e9 --reason superseded
   certus cert revoke shop.apps.internal
       the newest certificate of a service with this name
+  certus cert revoke --account 3f09c1a2b4d5-1 --reason key-compromise
+      all certificates of an ACME account; the account ends
+  certus cert revoke --token 3f09c1a2b4d5 --dry-run
+      shows whom this token admitted; without --dry-run they are revoked, and the token ends
   certus cert revoke host-a --ca certs && certus ca crl --ca certs
       from a CA in files: a name, a file or a serial; peers learn of it from the CRL
 
@@ -184,8 +189,10 @@ pub(crate) struct Revoke {
     #[command(flatten)]
     pub(crate) ca_args: CaSelection,
     /// Node id, ROLE/ID, name of a service, or serial
-    #[arg(value_name = "NODE|SERIAL")]
-    pub(crate) object: String,
+    #[arg(value_name = "NODE|SERIAL", required_unless_present = "selection", conflicts_with = "selection")]
+    pub(crate) object: Option<String>,
+    #[command(flatten)]
+    pub(crate) selection: Selection,
     /// Reason of the revocation
     #[arg(long, value_name = "REASON", default_value = "unspecified")]
     pub(crate) reason: Reason,
@@ -195,6 +202,34 @@ pub(crate) struct Revoke {
     /// Longest time to wait
     #[arg(long, value_name = "TIME", default_value = "30s")]
     pub(crate) timeout: Lifetime,
+    /// Show what it would do, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+/// Several holders of a cluster.
+#[derive(Args)]
+#[group(id = "selection", multiple = false)]
+pub(crate) struct Selection {
+    /// All nodes or services that this token admitted; `certus token list --all` shows the ids
+    #[arg(long, value_name = "ID")]
+    pub(crate) token: Option<TokenId>,
+    /// All certificates of this ACME account; `certus acme accounts` shows the ids
+    #[arg(long, value_name = "ID")]
+    pub(crate) account: Option<String>,
+    /// All certificates of all ACME accounts
+    #[arg(long)]
+    pub(crate) services: bool,
+}
+
+impl Selection {
+    /// The holders that the options select, if any does.
+    pub(crate) fn to_wire(&self) -> Option<v1::Selection> {
+        let token = self.token.map(|token| v1::selection::Kind::Token(token.as_bytes().to_vec()));
+        let account = self.account.clone().map(v1::selection::Kind::Account);
+        let kind = token.or(account).or(self.services.then_some(v1::selection::Kind::Services(true)));
+        kind.map(|kind| v1::Selection { kind: Some(kind) })
+    }
 }
 
 /// `certus cert rotate`.
@@ -214,20 +249,24 @@ Examples:
   certus cert rotate --node web-1
   certus cert rotate shop.apps.internal
       the certificate of a service: its ACME client renews when it looks next
+  certus cert rotate --services
+      the same for all services; --account and --token select some
   certus cert rotate --all
   certus cert rotate --all --at-once 50 --json")]
 pub(crate) struct Rotate {
     /// Renew this node or service: an id, ROLE/ID, or a name in the service's certificate
-    #[arg(value_name = "NAME", conflicts_with_all = ["node", "all", "data_dir"])]
+    #[arg(value_name = "NAME", conflicts_with_all = ["node", "all", "data_dir", "selection"])]
     pub(crate) name: Option<String>,
     /// Renew one node: an id, or ROLE/ID
-    #[arg(long, value_name = "NODE", conflicts_with_all = ["all", "data_dir"])]
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["all", "data_dir", "selection"])]
     pub(crate) node: Option<String>,
-    /// Renew every node of the cluster
-    #[arg(long, conflicts_with = "data_dir")]
+    #[command(flatten)]
+    pub(crate) selection: Selection,
+    /// Renew every node of the cluster, and ask all services to renew
+    #[arg(long, conflicts_with_all = ["data_dir", "selection"])]
     pub(crate) all: bool,
     /// Renew the running node with this data directory, over its admin socket
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "DIR", conflicts_with = "selection")]
     pub(crate) data_dir: Option<PathBuf>,
     /// With --all: number of nodes that renew at the same time
     #[arg(long, value_name = "N", default_value_t = 10, requires = "all",

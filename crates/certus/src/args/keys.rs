@@ -81,7 +81,9 @@ rotation and renew files of other programs; `certus cluster status` shows until 
 Examples:
   certus cluster root rotate
   certus cluster root rotate --finish
-      trusts only the new root from now on
+      trusts only the new root, once all ACME services and pods have renewed; --force does not wait
+  certus cluster root rotate --root-key-type p384 --dry-run
+      shows who is affected
   certus cluster root rotate --undo
       the former root signs again
   certus cluster root rotate --root-key /media/safe/prod-root.key
@@ -89,15 +91,22 @@ Examples:
   certus cluster root rotate --compromised --yes
       somebody else has the root's key: it is not trusted any more, and its tokens are void"
 )]
+#[command(group(clap::ArgGroup::new("confirmed").args(["yes", "dry_run"]).multiple(true)))]
 pub(crate) struct RotateRoot {
-    /// Trust only the new root from now on
+    /// Trust only the new root, as soon as no service or pod needs the former one
     #[arg(long, conflicts_with_all = ["undo", "compromised", "root_key"])]
     pub(crate) finish: bool,
+    /// With --finish: do not wait for services and pods; they are refused until they renew
+    #[arg(long, requires = "finish")]
+    pub(crate) force: bool,
+    /// Key type of the new root: p256, p384, ed25519, rsa2048, rsa3072 or rsa4096 [default: that of the current root]
+    #[arg(long, value_name = "TYPE", conflicts_with_all = ["finish", "undo"], value_parser = key_type_name)]
+    pub(crate) root_key_type: Option<String>,
     /// Let the former root sign again
     #[arg(long, conflicts_with_all = ["compromised", "root_key"])]
     pub(crate) undo: bool,
     /// Replace the root at once, because its key was stolen
-    #[arg(long, requires = "yes", conflicts_with = "root_key")]
+    #[arg(long, requires = "confirmed", conflicts_with = "root_key")]
     pub(crate) compromised: bool,
     /// Confirm that other programs must get the new root now
     #[arg(long)]
@@ -115,6 +124,9 @@ pub(crate) struct RotateRoot {
     /// How long to wait until all connected nodes trust the new root
     #[arg(long, value_name = "DURATION", default_value = "30s")]
     pub(crate) timeout: Lifetime,
+    /// Show what it would do, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 /// A manager on this machine.
@@ -212,4 +224,8 @@ pub(crate) struct BringOnline {
     /// prompt]
     #[arg(long, value_name = "FILE|-")]
     pub(crate) passphrase_file: Option<PathBuf>,
+}
+
+fn key_type_name(text: &str) -> Result<String, certus_pki::key::KeyError> {
+    text.parse::<certus_pki::KeyType>().map(|_| text.to_owned())
 }

@@ -30,7 +30,7 @@ Examples:
         #[arg(value_name = "ID")]
         id: String,
     },
-    /// Remove a manager from the cluster, and stop trusting its issuer
+    /// Remove a manager from the cluster; its issuers retire
     Remove(Remove),
     /// Let the manager on this machine leave the cluster, while it runs
     #[command(after_help = "Run it as the manager's user on the manager's machine.
@@ -41,6 +41,9 @@ Examples:
         /// The manager's data directory [default: $CERTUS_HOME/manager]
         #[arg(long, value_name = "DIR")]
         data_dir: Option<PathBuf>,
+        /// Show what it would do, and change nothing
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 
@@ -115,12 +118,14 @@ pub(crate) struct Join {
 others. It does not have to run; if it runs, prefer `certus manager leave` on its machine.
 
 If somebody else may have the manager's keys, use --compromised, also for a manager that was
-removed before. Then its issuers are distrusted at once, all tokens become invalid, and all
-clients with a grant except you are revoked. Another manager must run.
+removed before. Then its issuers are distrusted at once, all tokens are closed, all ACME accounts
+are suspended, and all operators except you are revoked. Another manager must run.
 
 Examples:
   certus manager remove m2
       asks for confirmation; --yes does not
+  certus manager remove m2 --dry-run
+      shows who is affected
   certus manager remove m2 --compromised --yes
       its keys may be stolen"
 )]
@@ -134,4 +139,7 @@ pub(crate) struct Remove {
     /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
+    /// Show what it would do, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }

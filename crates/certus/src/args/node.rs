@@ -148,6 +148,9 @@ pub(crate) struct RemoveNode {
     /// Longest time to wait
     #[arg(long, value_name = "TIME", default_value = "30s")]
     pub(crate) timeout: Lifetime,
+    /// Show what it would do, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }
 
 /// A node on this machine.

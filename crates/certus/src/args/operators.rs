@@ -36,14 +36,27 @@ pub(crate) enum OperatorsCommand {
         /// What the operator may do
         #[arg(value_name = "GRANT")]
         grant: GrantWord,
+        /// Show what it would do, and change nothing
+        #[arg(long)]
+        dry_run: bool,
     },
-    /// Revoke an operator's certificates
-    #[command(after_help = "Examples:
-  certus cluster operators remove ann")]
+    /// Revoke an operator's certificates, and close her open tokens
+    #[command(after_help = "The nodes, operators and ACME accounts that she admitted stay, and are listed.
+
+Examples:
+  certus cluster operators remove ann
+  certus cluster operators remove ann --compromised --dry-run
+      her key may be stolen: shows which operators would be revoked, and which accounts suspended")]
     Remove {
         /// Id of the operator
         #[arg(value_name = "ID")]
         id: String,
+        /// Her key may be stolen: also revoke the operators and suspend the ACME accounts that she created or changed
+        #[arg(long)]
+        compromised: bool,
+        /// Show what it would do, and change nothing
+        #[arg(long)]
+        dry_run: bool,
     },
 }
 

@@ -53,7 +53,11 @@ pub(super) fn require(data_dir: &Path) -> Result<(), Diagnostic> {
 impl LocalManager {
     /// Selects the manager by its data directory, which must exist.
     pub(super) fn of(context: &Context, manager: LocalManagerArgs) -> Result<LocalManager, Diagnostic> {
-        let data_dir = context.data_dir(manager.data_dir, "manager")?;
+        LocalManager::at(context.data_dir(manager.data_dir, "manager")?)
+    }
+
+    /// The manager with this data directory, which must exist.
+    pub(super) fn at(data_dir: PathBuf) -> Result<LocalManager, Diagnostic> {
         require(&data_dir).map(|()| LocalManager { data_dir })
     }
 

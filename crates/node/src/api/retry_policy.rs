@@ -58,6 +58,9 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/ListAccounts", Repeat::Freely),
     // A repeated call reports that the account has ended.
     ("/certus.v1.Cluster/DeactivateAccount", Repeat::Never),
+    ("/certus.v1.Cluster/Preview", Repeat::Freely),
+    // A repeated call would report no effects.
+    ("/certus.v1.Cluster/CarryOut", Repeat::Never),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),

@@ -56,6 +56,9 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/CreateServiceToken", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Cluster/ListAccounts", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/DeactivateAccount", Requirement::Grant(Grant::Operate)),
+    // Both also take the grant of the event: `cluster/events.rs`.
+    ("/certus.v1.Cluster/Preview", Requirement::Grant(Grant::Operate)),
+    ("/certus.v1.Cluster/CarryOut", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Quorum/Replicate", Requirement::Manager),
     ("/certus.v1.Quorum/Snapshot", Requirement::Manager),
     ("/certus.v1.Quorum/Propose", Requirement::Manager),

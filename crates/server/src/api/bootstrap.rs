@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use certus_ca::Refusal;
 use certus_ca::{JoinRequest, NodeState};
 use certus_pki::{Diagnostic, Explain, NodeId, Role, Sha256, SpiffeId, error_code};
 use certus_wire::v1;
@@ -11,7 +12,10 @@ use zeroize::Zeroize;
 
 use super::{Caller, approvals, refuse};
 use crate::context::ManagerContext;
+use crate::issuing::issuance::IssueError;
 use crate::issuing::service_accounts;
+use crate::life_cycle::forget_for_successor;
+use crate::state::replicated_state::StateError;
 
 pub(crate) struct Bootstrap {
     pub(crate) context: Arc<ManagerContext>,
@@ -39,7 +43,13 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         let ask = ask.map_err(|why| refuse(&why))?;
         let token = certus_pki::TokenId::from(ask.secret_hash);
         let (id, role) = (ask.id.clone(), ask.role);
-        match self.context.issuance.join(ask).await {
+        let mut joined = self.context.issuance.join(ask.clone()).await;
+        if let Err(IssueError::State(StateError::Refused(Refusal::IdInUse { node, .. }))) = &joined
+            && forget_for_successor(&self.context, node).await.unwrap_or(false)
+        {
+            joined = self.context.issuance.join(ask).await;
+        }
+        match joined {
             Ok(chain) => {
                 let chain = self.context.trust.current_chain(&chain);
                 self.context.metrics.joined();

@@ -1,17 +1,21 @@
 //! The `Cluster` service: status, tokens, nodes, certificates and managers.
 
+mod events;
 mod policy;
+mod remove;
+mod revoke;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::rand::fill;
-use certus_ca::{Command, CreateToken, NodeRecord, Reply, RootRecord, RootRotation, ServiceReply, Target};
+use certus_ca::{Command, CreateToken, Reply, RootRecord, RootRotation};
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{
     Certificate, Directive, Epoch, Feature, Grant, JoinToken, Lifetime, Role, SpiffeId, UnixTime, error_code,
 };
 use certus_wire::v1;
+use certus_wire::v1::rotate_root_request::Step;
 use certus_wire::{cert_id_to_wire, epoch_to_wire, parsed};
 use tonic::{Request, Response, Status};
 use tracing::info;
@@ -23,9 +27,8 @@ use super::{approvals, enforcement, services};
 use super::{caller_of, peer_of, refuse};
 use crate::context::ManagerContext;
 use crate::issuing::overdue::overdue;
-use crate::issuing::revocation::revoke_tokens_of;
 use crate::managers::poll::ManagerPoll;
-use crate::managers::remove::revoke_compromised::{CompromiseCleanup, Reporter};
+use crate::managers::remove::revoke_compromised::Reporter;
 use crate::root::followers::Followers;
 use crate::root::forecast::Outlook;
 use crate::state::features::use_feature;
@@ -199,62 +202,17 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn revoke(&self, request: Request<v1::RevokeRequest>) -> Answer<v1::RevokeReply> {
-        let by = caller_of(&request)?;
-        let reason = certus_wire::reason(request.get_ref().reason).map_err(|error| refuse(&error))?;
-        let name = &request.get_ref().name;
-        let command = match (self.find(name), self.unrecorded(name)) {
-            (Ok(Named::Node(node)), _) => {
-                self.refuse_manager(&node.identity)?;
-                self.refuse_stronger(&node, &by)?;
-                Command::Revoke { target: Target::Node(node.identity), reason, by: by.clone() }
-            }
-            (Ok(Named::Cert(cert)), _) => {
-                // Revoking a manager's newest certificate would lock the manager out.
-                let of = self.context.state.read(|view| certus_ca::node(view, &cert.node));
-                if let Some(node) =
-                    of.map_err(|error| refuse(&error))?.filter(|node| node.newest == cert.cert)
-                {
-                    self.refuse_manager(&cert.node)?;
-                    self.refuse_stronger(&node, &by)?;
-                }
-                Command::Revoke { target: Target::Cert(cert.cert), reason, by: by.clone() }
-            }
-            (Ok(Named::Adopted(cert)), _) => {
-                Command::Revoke { target: Target::Cert(cert.cert), reason, by: by.clone() }
-            }
-            (Ok(Named::Service(cert)), _) => {
-                Command::Revoke { target: Target::Cert(cert.cert), reason, by: by.clone() }
-            }
-            (Err(_), Some(cert)) => Command::RevokeUnrecorded { cert, reason, by: by.clone() },
-            (Err(unknown), None) => return Err(unknown),
-        };
-        let whole_node = matches!(command, Command::Revoke { target: Target::Node(_), .. });
-        let reply = self.propose(&command).await?;
-        let (node, certs, revision) = match reply {
-            Reply::Revoked { node, certs, revision } => (Some(node), certs, revision),
-            Reply::AdoptedCertRevoked { cert, revision }
-            | Reply::Service(ServiceReply::Revoked { cert, revision }) => (None, vec![cert], revision),
-            _ => return Err(unexpected_reply()),
-        };
-        let epoch = self.epoch_at(revision);
-        self.context.presence.committed(epoch);
-        self.context.metrics.revoked(certs.len());
-        let named = node.as_ref().map_or_else(|| name.clone(), SpiffeId::to_string);
-        info!(node = named, certificates = certs.len(), %reason, %by, %epoch, "revoked");
-        let node = node.filter(|_| whole_node);
-        let tokens = match &node {
-            Some(node) => revoke_tokens_of(&self.context.state, node, reason, &by).await,
-            None => 0,
-        };
-        let without_signer = self.context.revocation_lists.without_signer(&certs);
-        Ok(Response::new(v1::RevokeReply {
-            tokens,
-            epoch: Some(epoch_to_wire(epoch)),
-            node: node.map(|node| node.to_string()),
-            lists_behind: without_signer.away,
-            lists_final: without_signer.removed,
-            certs: certs.into_iter().map(cert_id_to_wire).collect(),
-        }))
+        self.revoke_named(request.get_ref(), caller_of(&request)?).await.map(Response::new)
+    }
+
+    async fn preview(&self, request: Request<v1::PreviewRequest>) -> Answer<v1::PreviewReply> {
+        let (by, cert) = (caller_of(&request)?, peer_of(&request)?.peer.cert);
+        let effects = self.effects_of(request.get_ref(), &Reporter { node: &by, cert }).await?;
+        Ok(Response::new(v1::PreviewReply { effects }))
+    }
+
+    async fn carry_out(&self, request: Request<v1::EventRequest>) -> Answer<v1::EventReply> {
+        self.event(request.get_ref(), caller_of(&request)?).await.map(Response::new)
     }
 
     async fn revocation_lists(
@@ -288,10 +246,18 @@ impl v1::cluster_server::Cluster for Cluster {
         let epoch = self.epoch_at(revision);
         self.context.presence.committed(epoch);
         info!(%node, %epoch, "renewal directive recorded");
-        Ok(Response::new(v1::RotateReply {
+        let connected = match node.role {
             // A manager reads the directive from the log.
-            connected: node.role == Role::Manager
-                || self.context.view.connected_everywhere().await.contains_key(&node),
+            Role::Manager => self
+                .context
+                .managers
+                .poll()
+                .await
+                .is_ok_and(|poll| poll.away.iter().all(|away| away.node != node)),
+            _ => self.context.view.connected_everywhere().await.contains_key(&node),
+        };
+        Ok(Response::new(v1::RotateReply {
+            connected,
             node: node.to_string(),
             epoch: Some(epoch_to_wire(epoch)),
             service: None,
@@ -300,6 +266,10 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn rotate_root(&self, request: Request<v1::RotateRootRequest>) -> Answer<v1::RotateRootReply> {
         let by = caller_of(&request)?;
+        if matches!(request.get_ref().step(), Step::Finish | Step::Undo) {
+            // The root that ends signs its last list.
+            self.context.revocation_lists.settle().await;
+        }
         let rotated = self.context.root_rotation.handle(request.into_inner(), by).await;
         rotated.map(Response::new).map_err(|error| refuse(&error))
     }
@@ -322,16 +292,15 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn set_grant(&self, request: Request<v1::SetGrantRequest>) -> Answer<v1::SetGrantReply> {
         let by = caller_of(&request)?;
-        let malformed = |error: certus_wire::Malformed| refuse(&error);
-        let grant: Grant = parsed("grant", &request.get_ref().grant).map_err(malformed)?;
-        let name = &request.get_ref().name;
-        // A bare id means the operator, even if other nodes have the same id.
-        let whole = if name.contains('/') { name.clone() } else { format!("{}/{name}", Role::Client) };
-        let node = self.find_node(&whole)?;
+        let (node, grant) = self.grant_change(request.get_ref())?;
         self.use_policy().await?;
-        self.propose(&Command::SetGrant { node: node.clone(), grant, by: by.clone() }).await?;
+        let (_, effects) =
+            self.commit(Command::SetGrant { node: node.clone(), grant, by: by.clone() }).await?;
         info!(%node, %grant, %by, "the grant of an operator was changed");
-        Ok(Response::new(v1::SetGrantReply { node: node.to_string() }))
+        Ok(Response::new(v1::SetGrantReply {
+            node: node.to_string(),
+            effects: crate::effects::to_wire(&effects),
+        }))
     }
 
     async fn list_managers(&self, _request: Request<v1::ListManagersRequest>) -> Answer<v1::ManagerList> {
@@ -358,41 +327,8 @@ impl v1::cluster_server::Cluster for Cluster {
         &self,
         request: Request<v1::RemoveManagerRequest>,
     ) -> Answer<v1::RemoveManagerReply> {
-        let by = caller_of(&request)?;
-        let (node, compromised) =
-            (self.find_manager(&request.get_ref().name)?, request.get_ref().compromised);
-        let leaves = self.context.managers.leaves_of(&node).map_err(|error| refuse(&error))?;
-        let could_open_root = self.context.managers.root_is_online().map_err(|error| refuse(&error))?;
-        let retired = if compromised {
-            let by = Reporter { node: &by, cert: peer_of(&request)?.peer.cert };
-            self.context.removal.remove_compromised(&node, &by).await
-        } else {
-            self.context
-                .removal
-                .remove(&node, false, &by)
-                .await
-                .map(|retired| (retired, CompromiseCleanup::default()))
-        };
-        let (retired, taken) = retired.map_err(|error| refuse(&error))?;
-        if node == self.context.identity {
-            // The reply is still sent while the server drains; no further call is accepted.
-            self.context.removed.cancel();
-        }
-        let epoch = self.epoch_at(retired.revision);
-        self.context.presence.committed(epoch);
-        self.context.metrics.revoked(retired.certs as usize);
-        let left = self.context.managers.present().map_err(|error| refuse(&error))?;
-        Ok(Response::new(v1::RemoveManagerReply {
-            epoch: Some(epoch_to_wire(epoch)),
-            node: node.to_string(),
-            // Whether the root was online while it was a manager is not recorded.
-            could_open_root: could_open_root || retired.removed_at.is_some(),
-            leaves,
-            removed_at: retired.removed_at.map(UnixTime::secs),
-            tokens: taken.tokens,
-            clients: taken.clients.iter().map(ToString::to_string).collect(),
-            managers: left.iter().map(|manager| manager.node.to_string()).collect(),
-        }))
+        let (by, cert) = (caller_of(&request)?, peer_of(&request)?.peer.cert);
+        self.remove(request.get_ref(), &Reporter { node: &by, cert }).await.map(Response::new)
     }
 }
 
@@ -421,34 +357,6 @@ impl Cluster {
         used.map_err(|error| refuse(&error))
     }
 
-    /// Refuses to revoke an operator who may do more than the caller.
-    fn refuse_stronger(&self, node: &NodeRecord, by: &SpiffeId) -> Result<(), Status> {
-        let caller = self.context.state.read(|view| certus_ca::node(view, by));
-        let has = caller.map_err(|error| refuse(&error))?.map_or(Grant::None, |caller| caller.grant);
-        if node.grant <= has {
-            return Ok(());
-        }
-        let message = format!("{} may do more than {by}", node.identity);
-        let compared = (format!("grant {}", node.grant), format!("grant {has}"));
-        Err(refuse(&Diagnostic::new(error_code::PERMISSION_DENIED, message).compared(compared.0, compared.1)))
-    }
-
-    /// Refuses to revoke a manager: it has to leave the Raft membership first.
-    fn refuse_manager(&self, node: &SpiffeId) -> Result<(), Status> {
-        let manager = self.context.state.read(|view| certus_ca::manager(view, node));
-        if manager.map_err(|error| refuse(&error))?.is_none() {
-            return Ok(());
-        }
-        let id = &node.id;
-        let message = format!("{id} is a manager of the cluster: remove it instead of revoking it");
-        Err(refuse(
-            &Diagnostic::new(error_code::PERMISSION_DENIED, message)
-                .compared("a node that is not a manager", node)
-                .fact("what it signed", "is renewed at the other managers when it is removed")
-                .hint(format!("certus manager remove {id} (with --compromised if its keys may have leaked)")),
-        ))
-    }
-
     pub(super) fn find(&self, name: &str) -> Result<Named, Status> {
         let found = self.context.state.read(|view| resolve_name::find(view, name));
         found.map_err(|error| refuse(&error))?.map_err(|error| refuse(&error))
@@ -469,11 +377,6 @@ impl Cluster {
                     .hint("certus manager list shows the managers there are"),
             )
         })
-    }
-
-    /// Finds an unknown certificate that a caller presented, by its serial.
-    fn unrecorded(&self, name: &str) -> Option<certus_ca::UnrecordedCert> {
-        self.context.unrecorded.find(&name.parse().ok()?)
     }
 
     pub(super) fn find_node(&self, name: &str) -> Result<SpiffeId, Status> {

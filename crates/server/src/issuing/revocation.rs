@@ -1,6 +1,6 @@
 //! Revokes tokens that outlived a revocation: they name the revoked node, and would admit it again (I10).
 //!
-//! Each is revoked by a command of its own, which managers of all versions know.
+//! Only for clusters without the feature `life-cycle`. Each token is revoked by a command that all versions know.
 
 use certus_ca::{Command, NodeState, Reply, Target};
 use certus_node::task::join_all;
@@ -21,6 +21,9 @@ pub(crate) async fn revoke_tokens_of(
     reason: Reason,
     by: &SpiffeId,
 ) -> u32 {
+    if state.uses(certus_pki::Feature::LifeCycle).unwrap_or(false) {
+        return 0;
+    }
     let mut revoked = 0;
     for _ in 0..PASSES_MAX {
         match revoke_again(state, node, reason, by).await {
@@ -54,14 +57,6 @@ async fn revoke_again(
         None => Ok(Vec::new()),
     })?;
     revoke_tokens(state, tokens, by).await
-}
-
-/// Revokes the tokens that other managers left: one that stopped after the revocation, or of an older
-/// version.
-pub(crate) async fn revoke_outdated_tokens(state: &ReplicatedState, by: &SpiffeId) -> Result<(), StateError> {
-    let now = state.now();
-    let tokens = state.scan(|view| certus_ca::outdated_tokens(view, now))?;
-    revoke_tokens(state, tokens, by).await.map(drop)
 }
 
 async fn revoke_tokens(

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{Command, CreateToken, NodeRecord, NodeState, Refusal, Reply};
+use certus_ca::{Command, CreateToken, Holder, HolderKind, NodeState, Refusal, Reply};
 use certus_node::service_account_keys::{KeySetSource, ServiceAccountKeys};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::jwt::{PodToken, ServiceAccount, ServiceAccountError};
@@ -75,14 +75,6 @@ pub(crate) fn token_in(secret: &[u8]) -> Option<&str> {
     (secret.len() > JoinToken::HALF && text.matches('.').count() == 2).then_some(text)
 }
 
-/// Returns true if the node is a Kubernetes pod that was admitted here: only for pods do managers create the tokens of
-/// workers.
-pub(crate) fn is_pod(view: &dyn View, node: &NodeRecord) -> Result<bool, StoreError> {
-    let Some(token) = &node.admitted_by else { return Ok(false) };
-    let token = certus_ca::token(view, token)?;
-    Ok(token.is_some_and(|token| token.role == Role::Worker && token.by.role == Role::Manager))
-}
-
 impl ServiceAccounts {
     pub(crate) fn new(
         options: ServiceAccountOptions,
@@ -92,6 +84,13 @@ impl ServiceAccounts {
     ) -> ServiceAccounts {
         let keys = ServiceAccountKeys::new(options.keys, state.clock.clone()).also_for(&own.cluster);
         ServiceAccounts { allowed: options.allowed, keys, state, view, own }
+    }
+
+    /// The service accounts whose pods may join.
+    pub(crate) fn admitted(&self) -> Vec<String> {
+        let accounts: std::collections::BTreeSet<String> =
+            self.allowed.iter().map(|one| one.account.to_string()).collect();
+        accounts.into_iter().collect()
     }
 
     /// Verifies the token of a pod that joins as `role` and `id`. Returns the hash of the join token that admits it.
@@ -172,7 +171,7 @@ fn admission_hash(pod: &PodToken) -> Sha256 {
 fn may_replace(view: &dyn View, node: &SpiffeId) -> Result<bool, StoreError> {
     let Some(holder) = certus_ca::node(view, node)? else { return Ok(false) };
     let is_present = holder.state == NodeState::Active || certus_ca::is_forgotten(view, node)?;
-    Ok(is_present && is_pod(view, &holder)?)
+    Ok(is_present && Holder::of_node(view, holder)?.kind() == HolderKind::Pod)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_ca::store::StoreError;
-use certus_ca::{ManagerRecord, NodeState};
+use certus_ca::{Holder, HolderKind, ManagerRecord, NodeState};
 use certus_node::task::join_all;
 use certus_pki::{Peer, Role, SpiffeId};
 use certus_tls::PinnedPeer;
@@ -21,10 +21,6 @@ use crate::storage::StateView;
 
 /// Another manager answers from memory within this, or it is not reachable.
 const REPLY_WITHIN: Duration = Duration::from_secs(2);
-/// Certificates counted for one answer.
-const LEAVES_MAX: u64 = 1_000_000;
-/// Certificates read at a time.
-const LEAVES_AT_ONCE: usize = 1_000;
 
 /// All managers, this one included.
 pub(crate) struct Managers {
@@ -102,24 +98,27 @@ impl Managers {
         Ok(())
     }
 
-    /// Counts the unexpired certificates of active nodes that `node` signed, also under former numbers.
+    /// Counts the valid certificates of other holders that `node` signed, also under former numbers.
     pub(crate) fn leaves_of(&self, node: &SpiffeId) -> Result<u64, StateError> {
         let now = self.state.now();
         self.state.scan(|view| {
+            let mut issuers = certus_ca::all_issuers(view, now)?;
+            issuers.retain(|issuer| issuer.manager.as_ref() == Some(node));
             let mut count = 0;
-            let former = certus_ca::managers(view)?.into_iter().filter(|manager| manager.node == *node);
-            for issuer in former.flat_map(|manager| manager.issuers) {
-                let mut after = None;
-                loop {
-                    let page =
-                        certus_ca::newest_of_issuer(view, &issuer, now, after.as_ref(), LEAVES_AT_ONCE)?;
-                    let others = page.items.iter().filter(|leaf| *leaf != node);
-                    count += others.count() as u64;
-                    after = page.next;
-                    if after.is_none() || count >= LEAVES_MAX {
-                        break;
+            for holder in certus_ca::holders(view, now)? {
+                let is_counted = match &holder {
+                    Holder::Node(_, other) if other.identity == *node => false,
+                    Holder::Node(_, other) => {
+                        certus_ca::cert(view, &other.newest)?.is_some_and(|cert| cert.is_live(now))
                     }
-                }
+                    Holder::Service(cert) => {
+                        cert.replaced_by.is_none() && holder.kind() != HolderKind::ManagerPort
+                    }
+                    Holder::Adopted(_) => false,
+                };
+                count += u64::from(
+                    is_counted && issuers.iter().any(|issuer| issuer.key_hash == holder.cert().issuer),
+                );
             }
             Ok(count)
         })
@@ -206,7 +205,8 @@ pub(crate) fn expired_worker(state: &ReplicatedState, peer: &Peer) -> Option<Pin
     let node = peer.identity.as_ref().filter(|node| node.role == Role::Worker)?;
     let now = state.now();
     let read = state.read(|view| {
-        let record = certus_ca::node(view, node)?;
+        // A forgotten worker is told that it has expired, and asks for approval.
+        let record = if certus_ca::is_forgotten(view, node)? { None } else { certus_ca::node(view, node)? };
         let (cert, window) = (certus_ca::cert(view, &peer.cert)?, certus_ca::policy(view)?.recover_within);
         Ok(record.zip(cert.filter(|cert| cert.node == *node)).and_then(|(record, cert)| {
             let revoked = match record.state {

@@ -1,5 +1,5 @@
 //! Makes Raft's membership follow the record of managers. The leader adds newcomers as learners and then as
-//! voters, removes managers that are off the record, and has what a removed manager signed renewed elsewhere.
+//! voters, and removes managers that are off the record.
 //!
 //! It decides nothing: who is a manager was decided when the record was written.
 
@@ -7,13 +7,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use certus_ca::{Command, ManagerRecord};
-use certus_pki::{Directive, SpiffeId, UnixTime};
+use certus_ca::ManagerRecord;
+use certus_pki::SpiffeId;
 use tracing::{info, warn};
 
 use crate::managers::group::Managers;
 use crate::managers::remove::removal::Removal;
-use crate::managers::view::{ClusterView, Connected};
 use crate::raft::{Member, MemberId};
 use crate::state::replicated_state::StateError;
 
@@ -21,14 +20,8 @@ use crate::state::replicated_state::StateError;
 const COMPARE_EVERY: Duration = Duration::from_millis(250);
 /// After a failed step, before the next attempt: another manager may be restarting.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
-/// For how long certificates of a manager that left are still accepted, so that nodes renew before.
-const DISTRUST_AFTER_SECS: i64 = 60;
 /// How long a new leader waits before it adds members: one of them may be on its way out.
 const SETTLED: Duration = Duration::from_secs(3);
-/// Nodes directed to renew in one pass; the next pass directs the next.
-const DIRECTED_AT_ONCE: usize = 200;
-/// A node that has not renewed is directed again after this.
-const DIRECT_AGAIN: Duration = Duration::from_secs(30);
 /// A manager that restarts is back sooner.
 const SILENT_FOR: Duration = Duration::from_secs(10);
 /// The time limit of the connection that finds out why a manager is silent.
@@ -38,11 +31,8 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 pub(crate) struct MembershipSync {
     managers: Arc<Managers>,
     removal: Arc<Removal>,
-    view: Arc<ClusterView>,
     /// Members whose last step failed, and when.
     failed: HashMap<MemberId, Instant>,
-    /// Nodes that were directed to renew, and when.
-    directed: HashMap<SpiffeId, Instant>,
     /// Since when this manager leads.
     leads_since: Option<Instant>,
     /// Silent managers, since when, and whether that was logged.
@@ -50,13 +40,14 @@ pub(crate) struct MembershipSync {
 }
 
 impl MembershipSync {
-    pub(crate) fn new(
-        managers: Arc<Managers>,
-        removal: Arc<Removal>,
-        view: Arc<ClusterView>,
-    ) -> MembershipSync {
-        let (failed, directed, silent) = (HashMap::new(), HashMap::new(), HashMap::new());
-        MembershipSync { managers, removal, view, failed, directed, leads_since: None, silent }
+    pub(crate) fn new(managers: Arc<Managers>, removal: Arc<Removal>) -> MembershipSync {
+        MembershipSync {
+            managers,
+            removal,
+            failed: HashMap::new(),
+            leads_since: None,
+            silent: HashMap::new(),
+        }
     }
 
     /// Compares record and membership, and corrects the latter; runs until the manager stops.
@@ -69,7 +60,6 @@ impl MembershipSync {
             }
             if !self.managers.state.replica.leads() {
                 self.failed.clear();
-                self.directed.clear();
                 self.silent.clear();
                 self.leads_since = None;
                 continue;
@@ -86,13 +76,10 @@ impl MembershipSync {
             return Ok(());
         }
         self.failed.retain(|_, since| since.elapsed() < RETRY_AFTER);
-        let (present, removed): (Vec<_>, Vec<_>) =
-            all.into_iter().partition(|manager| manager.removed_at.is_none());
+        let present: Vec<_> = all.into_iter().filter(|manager| manager.removed_at.is_none()).collect();
         self.check_silent(&present);
         self.follow(&present).await;
-        for manager in removed {
-            self.renew_elsewhere(&manager).await?;
-        }
+
         Ok(())
     }
 
@@ -159,65 +146,6 @@ impl MembershipSync {
                 warn!(member, why, "a manager is not {change} yet");
             }
         }
-    }
-
-    /// Directs nodes whose certificates a removed manager signed to renew. Distrusts its issuers when no such
-    /// certificate is left, or after [`DISTRUST_AFTER_SECS`].
-    async fn renew_elsewhere(&mut self, manager: &ManagerRecord) -> Result<(), StateError> {
-        let Some(removed_at) = manager.removed_at else { return Ok(()) };
-        let state = self.managers.state.clone();
-        let now = state.now();
-        let mut is_left = false;
-        for issuer in &manager.issuers {
-            let record = state.read(|view| certus_ca::issuer(view, issuer))?;
-            let Some(record) = record.filter(|record| record.not_after >= now) else { continue };
-            let page = state.scan(|view| {
-                certus_ca::newest_of_issuer(view, &record.key_hash, now, None, DIRECTED_AT_ONCE)
-            })?;
-            is_left |= !page.items.is_empty() || page.next.is_some();
-            if page.items.is_empty() {
-                continue;
-            }
-            let connected = self.view.connected_everywhere().await;
-            for node in page.items {
-                self.direct(node, &connected).await?;
-            }
-        }
-        if !is_left || now.secs_since(removed_at) >= DISTRUST_AFTER_SECS {
-            self.distrust_issuers(manager, now).await?;
-        }
-        Ok(())
-    }
-
-    async fn direct(&mut self, node: SpiffeId, connected: &Connected) -> Result<(), StateError> {
-        if self.directed.get(&node).is_some_and(|since| since.elapsed() < DIRECT_AGAIN) {
-            return Ok(());
-        }
-        // A disconnected node renews by itself when it is back: its certificate is due or rejected.
-        if connected.contains_key(&node) {
-            let (directive, by) = (Directive::RenewNow, self.managers.own.clone());
-            self.managers.state.propose(&Command::Direct { node: node.clone(), directive, by }).await?;
-            info!(%node, "a node renews elsewhere: the manager that signed its certificate is gone");
-            self.directed.insert(node, Instant::now());
-        }
-        Ok(())
-    }
-
-    async fn distrust_issuers(&self, manager: &ManagerRecord, now: UnixTime) -> Result<(), StateError> {
-        let state = &self.managers.state;
-        let active = state.read(|view| {
-            let mut active = false;
-            for issuer in &manager.issuers {
-                active |= certus_ca::issuer(view, issuer)?.is_some_and(|issuer| issuer.active);
-            }
-            Ok(active)
-        })?;
-        if active {
-            let by = self.managers.own.clone();
-            state.propose(&Command::DistrustIssuers { member: manager.member, by }).await?;
-            info!(node = %manager.node, at = %now, "the issuers of a removed manager are distrusted");
-        }
-        Ok(())
     }
 }
 

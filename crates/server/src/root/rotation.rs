@@ -3,15 +3,17 @@
 //!
 //! `docs/internals/decisions/0013-root-rotation.md` has the reasons.
 
+mod preview;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use certus_ca::{Command, Refusal, Reply, RootRotation, RotateRoot};
+use certus_ca::{Command, IssuerPurpose, LifeCycleCommand, Refusal, Reply, RotateRoot};
 use certus_pki::defaults::{ROOT_LIFETIME, ROOT_OVERLAP_MAX};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
-    CaPlan, Certificate, ClusterName, Epoch, Feature, Issuer, Lifetime, PrivateKey, Sha256, Signer, SpiffeId,
-    Subject, UnixTime, Validity, error_code,
+    CaPlan, Certificate, ClusterName, Epoch, Feature, Issuer, KeyType, Lifetime, PrivateKey, Sha256, Signer,
+    SpiffeId, Subject, UnixTime, Validity, error_code,
 };
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
@@ -30,8 +32,6 @@ use crate::state::presence::Presence;
 use crate::state::replicated_state::StateError;
 use crate::state::trust_updates::TrustUpdates;
 
-/// How often to check whether a rotation finishes by itself.
-const CHECK_EVERY: Duration = Duration::from_secs(60);
 /// An election takes about two seconds, and the command waits for ten.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(5);
 const CAUGHT_UP_AGAIN: Duration = Duration::from_millis(100);
@@ -69,13 +69,29 @@ impl RootRotator {
         request: v1::RotateRootRequest,
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
-        let overlap = Lifetime::from_secs(request.overlap_secs);
+        if request.step() == Step::Prepare {
+            return self.prepare(key_type(&request)?);
+        }
+        self.managers.require_majority().await.map_err(|error| error.explain())?;
+        // Without it the lists of former roots end. An emergency does not wait for an older manager.
+        let _ = use_feature(&self.managers, Feature::LifeCycle).await;
+        // The step itself explains a refusal, and has it recorded.
+        let effects = self.preview(&request, &by).await.unwrap_or_default();
+        let reply = self.carry_out(request, by).await?;
+        Ok(v1::RotateRootReply { effects: crate::effects::to_wire(&effects), ..reply })
+    }
+
+    async fn carry_out(
+        &self,
+        request: v1::RotateRootRequest,
+        by: SpiffeId,
+    ) -> Result<v1::RotateRootReply, Diagnostic> {
+        let (overlap, key_type) = (Lifetime::from_secs(request.overlap_secs), key_type(&request)?);
         match request.step() {
-            Step::Prepare => self.prepare(),
             Step::Begin => {
                 let mut unreachable_roots = self.earlier_roots()?;
                 let reply = match request.cross.is_empty() {
-                    true => self.begin(&request.replaces, overlap, by).await?,
+                    true => self.begin(&request.replaces, key_type, overlap, by).await?,
                     false => self.begin_prepared(request.cross, overlap, by).await?,
                 };
                 // The rotation is committed: nothing may fail any more.
@@ -83,21 +99,40 @@ impl RootRotator {
                 unreachable_roots.retain(|root| reachable.as_ref().is_ok_and(|roots| !roots.contains(root)));
                 Ok(v1::RotateRootReply { unreachable_roots, ..reply })
             }
-            Step::Compromised => self.replace_compromised(&request.replaces, by).await,
-            // Read first: another operator may replace the root while this request waits.
-            Step::Finish => {
-                let signing = self.signing_root()?.1.key_hash;
-                self.end(Command::FinishRootRotation { signing, by }).await
+            Step::Compromised => self.replace_compromised(&request.replaces, key_type, by).await,
+            Step::Finish | Step::Undo | Step::DistrustAdopted => {
+                let (command, waits_for) = self.ending(&request, by)?;
+                Ok(v1::RotateRootReply { waits_for, ..self.end(command).await? })
             }
-            Step::Undo => {
-                let signing = self.signing_root()?.1.key_hash;
-                self.end(Command::UndoRootRotation { signing, by }).await
-            }
-            Step::DistrustAdopted => self.end(Command::DistrustAdoptedCa { by }).await,
-            Step::Unspecified => {
+            Step::Prepare | Step::Unspecified => {
                 Err(Diagnostic::new(error_code::BAD_MESSAGE, "the request names no step of a rotation"))
             }
         }
+    }
+
+    /// The command that ends the trust in a root, and the number of certificates that finishing waits for. It names the
+    /// root that signs now: another operator may replace that while this request waits.
+    fn ending(&self, request: &v1::RotateRootRequest, by: SpiffeId) -> Result<(Command, u64), Diagnostic> {
+        let (state, signing) = (&self.managers.state, self.signing_root()?.1.key_hash);
+        match request.step() {
+            Step::Undo => return Ok((Command::UndoRootRotation { signing, by }, 0)),
+            Step::DistrustAdopted => return Ok((Command::DistrustAdoptedCa { by }, 0)),
+            _ => {}
+        }
+        let waits_for = state
+            .scan(|view| certus_ca::finish_waits_for(view, state.now()))
+            .map_err(|error| error.explain())?;
+        if waits_for.is_empty() || request.force == Some(true) {
+            return Ok((Command::FinishRootRotation { signing, by }, 0));
+        }
+        if request.force.is_some() && state.uses(Feature::LifeCycle).map_err(|error| error.explain())? {
+            return Ok((LifeCycleCommand::FinishSoon { signing, by }.into(), waits_for.len() as u64));
+        }
+        let names: Vec<String> = waits_for.iter().take(NAMED_MAX).map(certus_ca::Holder::name).collect();
+        let message = format!("{} valid certificates lead to the former root only", waits_for.len());
+        Err(Diagnostic::new(error_code::ROOT_ROTATION, message)
+            .fact("such as", names.join(", "))
+            .hint("renew them first, or break them: certus cluster root rotate --finish --force"))
     }
 
     /// The subjects of the roots whose cross-certificates lead to the one that signs. A chain has room for a few only.
@@ -110,35 +145,10 @@ impl RootRotator {
         Ok(crosses.iter().map(|ca| ca.issuer.clone()).collect())
     }
 
-    /// Finishes a rotation when its time has come; runs until the manager stops. Only the leader does, so that the
-    /// others do not propose the same.
-    pub(crate) async fn finish_in_time(&self) {
-        loop {
-            tokio::time::sleep(CHECK_EVERY).await;
-            if let Err(why) = self.finish_if_due(self.managers.state.now()).await {
-                warn!(%why, "the rotation of the root could not be finished yet");
-            }
-        }
-    }
-
-    /// Finishes a rotation if its time has come at `now`, and this manager leads.
-    async fn finish_if_due(&self, now: UnixTime) -> Result<(), Diagnostic> {
-        let state = &self.managers.state;
-        let rotation = state.read(|view| certus_ca::root_rotation(view)).map_err(|error| error.explain())?;
-        let is_due = |rotation: &RootRotation| rotation.replaced.is_some() && rotation.finish_at <= now;
-        match rotation.filter(is_due).filter(|_| state.replica.status().leading) {
-            Some(due) => {
-                let (signing, by) = (due.signing, self.managers.own.clone());
-                self.end(Command::FinishRootRotation { signing, by }).await.map(drop)
-            }
-            None => Ok(()),
-        }
-    }
-
     /// Makes a new root for the operator to sign.
-    fn prepare(&self) -> Result<v1::RotateRootReply, Diagnostic> {
+    fn prepare(&self, key_type: Option<KeyType>) -> Result<v1::RotateRootReply, Diagnostic> {
         let (cluster, former) = self.signing_root()?;
-        let new = self.make(&cluster, &former)?;
+        let new = self.make(&cluster, &former, key_type)?;
         let reply = v1::RotateRootReply {
             root: new.certificate.certificate().der.clone(),
             former: former.der.clone(),
@@ -151,6 +161,7 @@ impl RootRotator {
     async fn begin(
         &self,
         replaces: &[u8],
+        key_type: Option<KeyType>,
         overlap: Lifetime,
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
@@ -159,7 +170,7 @@ impl RootRotator {
         let (cluster, former) = self.root_to_replace(replaces)?;
         let cluster_key = self.dir.cluster_key().map_err(|error| error.explain())?;
         let former_key = self.dir.root_key(&cluster, &cluster_key, &former).map_err(explain_offline)?;
-        let new = self.make(&cluster, &former)?;
+        let new = self.make(&cluster, &former, key_type)?;
         let signer = Issuer::from_der(&former.der).map_err(|error| error.explain())?;
         let plan = CaPlan::same_as(new.certificate.certificate(), &cluster, former.not_after);
         let serial = fresh_serial().map_err(|error| error.explain())?;
@@ -197,12 +208,13 @@ impl RootRotator {
     async fn replace_compromised(
         &self,
         replaces: &[u8],
+        key_type: Option<KeyType>,
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
         self.require_ready(Lifetime::from_secs(0)).await?;
         let (cluster, former) = self.root_to_replace(replaces)?;
-        let new = self.make(&cluster, &former)?;
+        let new = self.make(&cluster, &former, key_type)?;
         self.with_new_data_key(&new, None, Lifetime::from_secs(0), by).await
     }
 
@@ -298,7 +310,6 @@ impl RootRotator {
     /// Ends the trust in a root: finishes or undoes the current rotation, or distrusts the adopted CA.
     async fn end(&self, command: Command) -> Result<v1::RotateRootReply, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
-        self.managers.require_majority().await.map_err(|error| error.explain())?;
         let feature = command.feature().unwrap_or(Feature::RootRotation);
         use_feature(&self.managers, feature).await.map_err(|error| error.explain())?;
         let reply = self.managers.state.propose(&command).await.map_err(|error| error.explain())?;
@@ -312,8 +323,10 @@ impl RootRotator {
 
     /// Applies the change here, so that this manager serves the new roots when the command returns.
     fn answer(&self, reply: Reply) -> Result<v1::RotateRootReply, Diagnostic> {
-        let Reply::RootsReplaced { revision, tokens, .. } = reply else {
-            return Err(StateError::Mismatched { request: "rotation of the root" }.explain());
+        let (revision, tokens) = match reply {
+            Reply::RootsReplaced { revision, tokens, .. } => (revision, tokens),
+            Reply::Done { revision } => (revision, 0),
+            _ => return Err(StateError::Mismatched { request: "rotation of the root" }.explain()),
         };
         let generation = self.trust.publisher.current().epoch().generation;
         let epoch = Epoch { generation, revision };
@@ -323,14 +336,18 @@ impl RootRotator {
         Ok(v1::RotateRootReply { epoch, tokens, ..v1::RotateRootReply::default() })
     }
 
-    /// Fails while a manager or a connected node could not follow to another root, or nothing can be decided.
+    /// Fails while a manager or a connected node could not follow to another root.
     async fn require_ready(&self, overlap: Lifetime) -> Result<(), Diagnostic> {
+        self.require_followers(overlap).await?;
+        use_feature(&self.managers, Feature::RootRotation).await.map_err(|error| error.explain())
+    }
+
+    async fn require_followers(&self, overlap: Lifetime) -> Result<(), Diagnostic> {
         if overlap > ROOT_OVERLAP_MAX {
             let message = "the former root would stay trusted for too long";
             return Err(Diagnostic::new(error_code::OUT_OF_BOUNDS, message)
                 .compared(format!("at most {ROOT_OVERLAP_MAX}"), overlap));
         }
-        self.managers.require_majority().await.map_err(|error| error.explain())?;
         let connected = self.view.connected_everywhere().await;
         let older = connected.iter().filter(|(_, presence)| !presence.follows_roots);
         let older: Vec<&str> = older.map(|(node, _)| node.id.as_str()).collect();
@@ -345,7 +362,7 @@ impl RootRotator {
                 .fact("nodes", named)
                 .hint("install this version on them, or stop them: certus node list"));
         }
-        use_feature(&self.managers, Feature::RootRotation).await.map_err(|error| error.explain())
+        Ok(())
     }
 
     fn signing_root(&self) -> Result<(ClusterName, SigningRoot), Diagnostic> {
@@ -370,7 +387,12 @@ impl RootRotator {
     }
 
     /// Generates a root with a name of its own: some verifiers confuse roots of the same name.
-    fn make(&self, cluster: &ClusterName, former: &SigningRoot) -> Result<NewRoot, Diagnostic> {
+    fn make(
+        &self,
+        cluster: &ClusterName,
+        former: &SigningRoot,
+        key_type: Option<KeyType>,
+    ) -> Result<NewRoot, Diagnostic> {
         let replaces = former.key_hash;
         let former = Certificate::from_der(&former.der).map_err(|error| error.explain())?;
         let roots =
@@ -378,7 +400,8 @@ impl RootRotator {
         let validity = Validity::starting(self.managers.state.now(), ROOT_LIFETIME);
         let plan = CaPlan::root(cluster, validity);
         let plan = CaPlan { common_name: format!("{} {}", plan.common_name, roots.len() + 1), ..plan };
-        let key = PrivateKey::generate(former.public_key.key_type()).map_err(|error| error.explain())?;
+        let key = PrivateKey::generate(key_type.unwrap_or(former.public_key.key_type()))
+            .map_err(|error| error.explain())?;
         let serial = fresh_serial().map_err(|error| error.explain())?;
         let certificate = Issuer::self_signed(&plan, serial, &key).map_err(|error| error.explain())?;
         Ok(NewRoot { certificate, key, replaces })
@@ -388,12 +411,16 @@ impl RootRotator {
     fn sign_issuers(&self, new: &NewRoot, cluster: &ClusterName) -> Result<Vec<Vec<u8>>, Diagnostic> {
         let state = &self.managers.state;
         let now: UnixTime = state.now();
-        let issuers = state.read(|view| certus_ca::issuers(view)).map_err(|error| error.explain())?;
+        let issuers =
+            state.read(|view| certus_ca::all_issuers(view, now)).map_err(|error| error.explain())?;
         let ends = new.certificate.certificate().not_after;
         let url = state.public_url().map_err(|error| error.explain())?;
         let root = new.certificate.clone().published_at(url);
         let mut signed = Vec::new();
-        for issuer in issuers.into_iter().filter(|issuer| issuer.active && issuer.not_after >= now) {
+        for issuer in issuers
+            .into_iter()
+            .filter(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.state.is_trusted())
+        {
             let issuer = Certificate::from_der(&issuer.der).map_err(|error| error.explain())?;
             let plan = CaPlan::same_as(&issuer, cluster, ends);
             let serial = fresh_serial().map_err(|error| error.explain())?;
@@ -403,6 +430,14 @@ impl RootRotator {
         }
         Ok(signed)
     }
+}
+
+fn key_type(request: &v1::RotateRootRequest) -> Result<Option<KeyType>, Diagnostic> {
+    let named = Some(&request.root_key_type).filter(|named| !named.is_empty());
+    named
+        .map(|named| certus_wire::parsed("root_key_type", named))
+        .transpose()
+        .map_err(|error| error.explain())
 }
 
 fn seal(new: &NewRoot, cluster: &ClusterName, data_key: &SealingKey) -> Result<Vec<u8>, Diagnostic> {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use certus_ca::{Command, Refusal, Reply};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Feature, error_code};
+use certus_pki::{Feature, SpiffeId, error_code};
 use tracing::{debug, info};
 
 use crate::managers::group::Managers;
@@ -43,6 +43,26 @@ pub(crate) async fn use_feature(managers: &Managers, feature: Feature) -> Result
         }
         _ => Err(StateError::Mismatched { request: "use of a feature" }),
     }
+}
+
+/// The commands that take the feature `life-cycle` into use once `leaving` is gone, for a preview. `None` if another
+/// manager is older or does not answer.
+pub(crate) async fn adoption_of_life_cycle(
+    managers: &Managers,
+    leaving: Option<&SpiffeId>,
+) -> Result<Option<Vec<Command>>, StateError> {
+    let state = &managers.state;
+    if state.uses(Feature::LifeCycle)? {
+        return Ok(Some(Vec::new()));
+    }
+    let mut poll = managers.poll().await?;
+    poll.present.retain(|present| Some(&present.node) != leaving);
+    poll.away.retain(|away| Some(&away.node) != leaving);
+    let members = managers.present()?.into_iter().map(|manager| manager.member).collect();
+    let (feature, by) = (Feature::LifeCycle.name().to_owned(), managers.own.clone());
+    Ok(not_all_know(Feature::LifeCycle, &poll, state.now())
+        .is_none()
+        .then(|| vec![Command::UseFeature { feature, members, by }]))
 }
 
 /// Returns the numbers of all managers. Fails if one does not know `feature`, or does not answer.

@@ -6,13 +6,17 @@ mod same_name;
 use std::time::{Duration, Instant};
 
 use certus_pki::{Diagnostic, UnixTime, error_code};
+use certus_server::EffectReport;
 use certus_wire::v1;
+use certus_wire::v1::event_request::Kind as Event;
+use certus_wire::v1::preview_request::Kind;
 use serde::Serialize;
 
 use self::same_name::StillValid;
-use crate::args::Revoke;
+use crate::args::{Revoke, Selection};
 use crate::client::ManagerClient;
 use crate::commands::Context;
+use crate::commands::effects;
 use crate::commands::format;
 use crate::commands::node::state::{NodeState, ahead};
 use crate::terminal::{Exit, count};
@@ -35,6 +39,8 @@ struct Report<'a> {
     /// Other certificates with the name of the service.
     #[serde(skip_serializing_if = "<[StillValid]>::is_empty")]
     still_valid: &'a [StillValid],
+    /// What it did, to whom, and what remains to do.
+    effects: Vec<EffectReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
     enforcement: Option<EnforcementData>,
 }
@@ -65,18 +71,32 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     }
     let managers = context.managers().await?;
     let now = format::now();
-    let reply = match managers.revoke(&revoke.object, revoke.reason).await {
+    let (reason, selection) = (revoke.reason.number().into(), revoke.selection.to_wire());
+    let object = revoke.object.clone().unwrap_or_else(|| selected(&revoke.selection));
+    let all =
+        selection.map(|selection| Event::RevokeAll(v1::RevokeAll { selection: Some(selection), reason }));
+    if revoke.dry_run {
+        let request = match all {
+            Some(all) => Kind::Event(v1::EventRequest { kind: Some(all) }),
+            None => Kind::Revoke(v1::RevokeRequest { name: object, reason }),
+        };
+        return effects::dry_run(context, &managers, request).await;
+    }
+    let reply = match all {
+        Some(all) => managers.carry_out(all).await.map(as_revocation),
+        None => managers.revoke(&object, revoke.reason).await,
+    };
+    let reply = match reply {
         Err(error) if error.code == error_code::ALREADY_REVOKED => {
             // Users who repeat the command may believe that this was the only one.
-            let others = same_name::still_valid(context, &managers, &revoke.object).await;
+            let others = same_name::still_valid(context, &managers, &object).await;
             return Err(others.iter().fold(error, |error, cert| error.fact("valid", cert.text(now))));
         }
         reply => reply?,
     };
-    let still_valid = match reply.node {
-        Some(_) => Vec::new(),
-        None => same_name::still_valid(context, &managers, &revoke.object).await,
-    };
+    let is_one_cert = reply.node.is_none() && revoke.object.is_some();
+    let still_valid =
+        if is_one_cert { same_name::still_valid(context, &managers, &object).await } else { Vec::new() };
     let epoch = reply.epoch.unwrap_or_default();
     let enforcement = match revoke.wait {
         true => Some(wait(&managers, epoch, Duration::from_secs(revoke.timeout.secs().into())).await?),
@@ -84,11 +104,14 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     };
     let serials = serials(&reply);
     let text = || {
-        let what = reply.node.as_deref().map_or_else(|| revoke.object.clone(), format::short_node);
+        let what = reply.node.as_deref().map_or_else(|| object.clone(), format::short_node);
         let certs = count(serials.len() as u64, "certificate");
         let mut text = format!("revoked   {what}   {certs}   revision {}", epoch.revision);
         if reply.tokens > 0 {
-            text += &format!("\nvoided    {} that named it", count(reply.tokens.into(), "token"));
+            text += &format!(
+                "\nvoided    {} that named it, or that it created",
+                count(reply.tokens.into(), "token")
+            );
         }
         if !still_valid.is_empty() {
             text += &same_name::lines(&still_valid, now);
@@ -97,7 +120,7 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
             text.push('\n');
             text.push_str(&enforced(enforcement, now));
         }
-        text
+        text + &effects::lines(&effects::of(&reply.effects))
     };
     let report = Report {
         node: reply.node.clone(),
@@ -108,15 +131,30 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
         lists_behind: reply.lists_behind.iter().map(|manager| format::short_node(manager)).collect(),
         lists_final: reply.lists_final.iter().map(|manager| format::short_node(manager)).collect(),
         still_valid: &still_valid,
+        effects: effects::of(&reply.effects),
         enforcement: enforcement.as_ref().map(EnforcementData::of),
     };
     context.terminal.report(&report, text);
     note_lists(context, &report.lists_behind, &report.lists_final);
-    if reply.node.is_none() {
-        note_last(context, &managers, &revoke.object).await;
+    if is_one_cert {
+        note_last(context, &managers, &object).await;
     }
     let unfinished = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());
     Ok(if unfinished { Exit::Problems } else { Exit::Done })
+}
+
+/// Names the holders that the options select.
+pub(super) fn selected(selection: &Selection) -> String {
+    match (&selection.token, &selection.account) {
+        (Some(token), _) => format!("all of token {token}"),
+        (_, Some(account)) => format!("all of account {account}"),
+        _ => "all services".to_owned(),
+    }
+}
+
+fn as_revocation(reply: v1::EventReply) -> v1::RevokeReply {
+    let v1::EventReply { epoch, effects, certs, lists_behind, lists_final } = reply;
+    v1::RevokeReply { epoch, effects, certs, lists_behind, lists_final, node: None, tokens: 0 }
 }
 
 /// Notes which revocation lists cannot be signed now. Nodes do not use them.

@@ -7,9 +7,11 @@ use std::path::Path;
 use certus_node::admin;
 use certus_node::files::admin_socket;
 use certus_pki::{Certificate, Diagnostic, Explain, error_code};
+use certus_server::EffectReport;
 use serde::{Deserialize, Serialize};
 
 use crate::args::Rotate;
+use crate::commands::effects;
 use crate::commands::local_manager::Refusal;
 use crate::commands::{Context, format};
 use crate::terminal::Exit;
@@ -27,6 +29,13 @@ struct RequestedReport {
     service: String,
 }
 
+/// Several holders that are to renew.
+#[derive(Serialize)]
+struct SelectedReport {
+    revision: u64,
+    effects: Vec<EffectReport>,
+}
+
 /// A renewed certificate of this machine.
 #[derive(Serialize, Deserialize)]
 struct Renewed {
@@ -39,6 +48,23 @@ struct Renewed {
 pub(crate) async fn run(context: &Context, rotate: Rotate) -> Result<Exit, Diagnostic> {
     if rotate.all {
         return all::run(context, &rotate).await;
+    }
+    if let Some(selection) = rotate.selection.to_wire() {
+        let reply = context
+            .managers()
+            .await?
+            .carry_out(certus_wire::v1::event_request::Kind::RenewAll(selection))
+            .await?;
+        let report = SelectedReport {
+            revision: reply.epoch.unwrap_or_default().revision,
+            effects: effects::of(&reply.effects),
+        };
+        let selected = super::revoke::selected(&rotate.selection);
+        context.terminal.report(&report, || match report.effects.is_empty() {
+            true => format!("requested {selected}: there is no valid certificate"),
+            false => format!("requested {selected}{}", effects::lines(&report.effects)),
+        });
+        return Ok(Exit::Done);
     }
     match (rotate.name.as_ref().or(rotate.node.as_ref()), &rotate.data_dir) {
         (Some(node), _) => notify_node(context, node).await,

@@ -1,11 +1,14 @@
 //! `certus cluster operators`: who may operate the cluster.
 
 use certus_pki::{Diagnostic, Reason};
+use certus_server::EffectReport;
 use certus_wire::v1;
+use certus_wire::v1::preview_request::Kind;
 use serde::Serialize;
 
 use crate::args::{Operators, OperatorsCommand};
 use crate::client::{ManagerClient, PAGE};
+use crate::commands::effects;
 use crate::commands::node::state::NodeState;
 use crate::commands::{Context, format};
 use crate::terminal::{Exit, count, table};
@@ -29,26 +32,65 @@ struct Changed {
     node: String,
     /// What the operator may do now; `None` after a removal.
     grant: Option<String>,
+    /// What it did, to whom, and what remains to do.
+    effects: Vec<EffectReport>,
 }
 
 pub(crate) async fn run(context: &Context, operators: Operators) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
     match operators.command {
         None | Some(OperatorsCommand::List) => list(context, &managers).await?,
-        Some(OperatorsCommand::Grant { id, grant }) => {
-            let node = managers.set_grant(&id, grant.grant()).await?.node;
-            let changed = Changed { node, grant: Some(grant.grant().to_string()) };
-            context
-                .terminal
-                .report(&changed, || format!("changed   {}   it may {}", changed.node, grant.grant()));
+        Some(OperatorsCommand::Grant { id, grant, dry_run }) => {
+            let grant = grant.grant();
+            if dry_run {
+                let request = v1::SetGrantRequest { name: id, grant: grant.to_string() };
+                return effects::dry_run(context, &managers, Kind::SetGrant(request)).await;
+            }
+            let reply = managers.set_grant(&id, grant).await?;
+            let changed = Changed {
+                node: reply.node,
+                grant: Some(grant.to_string()),
+                effects: effects::of(&reply.effects),
+            };
+            let text =
+                || format!("changed   {}   it may {grant}{}", changed.node, effects::lines(&changed.effects));
+            context.terminal.report(&changed, text);
         }
-        Some(OperatorsCommand::Remove { id }) => {
+        Some(OperatorsCommand::Remove { id, compromised, dry_run }) => {
             let name = if id.contains('/') { id } else { format!("client/{id}") };
-            let reply = managers.revoke(&name, Reason::PrivilegeWithdrawn).await?;
-            let changed = Changed { node: reply.node.unwrap_or(name), grant: None };
-            context.terminal.report(&changed, || format!("removed   {}", changed.node));
+            return remove(context, &managers, name, compromised, dry_run).await;
         }
     }
+    Ok(Exit::Done)
+}
+
+async fn remove(
+    context: &Context,
+    managers: &ManagerClient,
+    name: String,
+    compromised: bool,
+    dry_run: bool,
+) -> Result<Exit, Diagnostic> {
+    let (reason, event) =
+        (Reason::PrivilegeWithdrawn, v1::event_request::Kind::CompromisedOperator(name.clone()));
+    if dry_run {
+        let request = match compromised {
+            true => Kind::Event(v1::EventRequest { kind: Some(event) }),
+            false => Kind::Revoke(v1::RevokeRequest { name, reason: reason.number().into() }),
+        };
+        return effects::dry_run(context, managers, request).await;
+    }
+    let (node, effects) = if compromised {
+        let effects = managers.carry_out(event).await?.effects;
+        (managers.node(&name).await?.node.map(|node| node.identity), effects)
+    } else {
+        let reply = managers.revoke(&name, reason).await?;
+        (reply.node, reply.effects)
+    };
+    let changed = Changed { node: node.unwrap_or(name), grant: None, effects: effects::of(&effects) };
+    context
+        .terminal
+        .report(&changed, || format!("removed   {}{}", changed.node, effects::lines(&changed.effects)));
     Ok(Exit::Done)
 }
 

@@ -6,7 +6,9 @@ use std::time::Duration;
 use certus_pki::{
     CaPlan, Certificate, ClusterName, Diagnostic, Explain, Issuer, Lifetime, PrivateKey, Serial, error_code,
 };
+use certus_server::EffectReport;
 use certus_wire::v1;
+use certus_wire::v1::preview_request::Kind;
 use certus_wire::v1::rotate_root_request::Step;
 use serde::Serialize;
 use zeroize::Zeroizing;
@@ -14,13 +16,14 @@ use zeroize::Zeroizing;
 use crate::args::{DistrustAdopted, RotateRoot};
 use crate::client::ManagerClient;
 use crate::commands::cert::revoke::{EnforcementData, enforced, wait};
+use crate::commands::effects;
 use crate::commands::file_io::serials;
 use crate::commands::{Context, file_io, format, secret};
 use crate::terminal::{Exit, count};
 
 #[derive(Serialize)]
 struct Report {
-    /// `begun`, `finished`, `undone`, `compromised` or `adopted_distrusted`.
+    /// `begun`, `finished`, `waiting`, `undone`, `compromised` or `adopted_distrusted`.
     step: &'static str,
     /// The root that signs now.
     root_key_hash: String,
@@ -34,6 +37,8 @@ struct Report {
     enforcement: EnforcementData,
     /// What the operator has to do next.
     next: Vec<String>,
+    /// What it did, to whom, and what remains to do.
+    effects: Vec<EffectReport>,
 }
 
 pub(crate) async fn run(context: &Context, rotate: RotateRoot) -> Result<Exit, Diagnostic> {
@@ -51,8 +56,21 @@ pub(crate) async fn run(context: &Context, rotate: RotateRoot) -> Result<Exit, D
         // Two operators may learn of a theft at the same time.
         request.replaces = managers.known_root().map(|root| root.as_bytes().to_vec()).unwrap_or_default();
     }
+    request.force = Some(rotate.force);
+    request.root_key_type = rotate.root_key_type.unwrap_or_default();
+    if rotate.dry_run {
+        // The key is not read: any value says that it would sign.
+        request.cross = rotate.root_key.iter().map(|_| 0).collect();
+        return effects::dry_run(context, &managers, Kind::RotateRoot(request)).await;
+    }
+    if !request.root_key_type.is_empty() {
+        // An older manager would ignore the key type. It does not know this call either.
+        let cross = rotate.root_key.iter().map(|_| 0).collect();
+        managers.preview(Kind::RotateRoot(v1::RotateRootRequest { cross, ..request.clone() })).await?;
+    }
     if let Some(file) = &rotate.root_key {
-        request.cross = sign_next_root(context, &managers, file, rotate.passphrase_file.as_deref()).await?;
+        let key = (file.as_path(), rotate.passphrase_file.as_deref());
+        request.cross = sign_next_root(context, &managers, key, &request.root_key_type).await?;
     }
     carry_out(context, &managers, (step, name, request), rotate.timeout).await
 }
@@ -90,7 +108,7 @@ async fn carry_out(
     let hash = |der: &[u8]| Certificate::from_der(der).map(|root| root.key_hash().to_string());
     let begun = step == Step::Begin;
     let report = Report {
-        step: name,
+        step: if reply.waits_for > 0 { "waiting" } else { name },
         root_key_hash: hash(&reply.root).unwrap_or_default(),
         former_key_hash: hash(&reply.former).ok().filter(|_| begun),
         finish_at: begun.then(|| format::rfc3339(reply.finish_at)),
@@ -98,6 +116,7 @@ async fn carry_out(
         revision: epoch.revision,
         enforcement: EnforcementData::of(&enforcement),
         next: next(step, &reply),
+        effects: effects::of(&reply.effects),
     };
     context.terminal.report(&report, || text(step, &reply, &enforcement));
     Ok(if enforcement.pending.is_empty() { Exit::Done } else { Exit::Problems })
@@ -118,7 +137,11 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
         let key = former.key_hash().short();
         line("former", format!("{key}   trusted until {} ({})", end.date(), end.relative_to(now)));
     }
-    lines.push(enforced(enforcement, now));
+    if reply.waits_for > 0 {
+        let certs = count(reply.waits_for, "certificate");
+        line("waiting", format!("not finished yet: the former root stays trusted for {certs}"));
+    }
+    lines.push(enforced(enforcement, now) + &effects::lines(&effects::of(&reply.effects)));
     let mut line = |label: &str, value: String| lines.push(format!("{label:<9} {value}"));
     if reply.tokens > 0 {
         line("voided", format!("{}: create new ones", count(reply.tokens, "token")));
@@ -147,6 +170,12 @@ fn next(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
             ));
             add("certus cluster root rotate --finish, or --undo");
         }
+        Step::Finish if reply.waits_for > 0 => {
+            add(
+                "nothing: it finishes by itself when they have renewed or expired; certus cluster status shows that",
+            );
+            add("to finish now and break them: certus cluster root rotate --finish --force");
+        }
         Step::Finish => add("make a backup: older ones restore the former root"),
         Step::Compromised => {
             add(
@@ -170,15 +199,20 @@ fn next(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
 async fn sign_next_root(
     context: &Context,
     managers: &ManagerClient,
-    file: &Path,
-    passphrase_file: Option<&Path>,
+    (file, passphrase_file): (&Path, Option<&Path>),
+    root_key_type: &str,
 ) -> Result<Vec<u8>, Diagnostic> {
     let text = Zeroizing::new(file_io::read_text(file)?);
     let passphrase = secret::given_or_prompt(context, passphrase_file, "passphrase of the root's key:")?;
     let key = PrivateKey::from_pem_with(&text, Some(&passphrase)).map_err(|error| error.explain())?;
     let step = Step::Prepare.into();
-    let prepared =
-        managers.rotate_root(v1::RotateRootRequest { step, ..v1::RotateRootRequest::default() }).await?;
+    let prepared = managers
+        .rotate_root(v1::RotateRootRequest {
+            step,
+            root_key_type: root_key_type.to_owned(),
+            ..v1::RotateRootRequest::default()
+        })
+        .await?;
     let next = Certificate::from_der(&prepared.root).map_err(|error| error.explain())?;
     let cluster: ClusterName = managers.cluster().clone();
     let (former, serial) = (Issuer::from_der(&prepared.former), serials()());

@@ -5,10 +5,12 @@ use std::path::PathBuf;
 use certus_node::admin;
 use certus_node::files::admin_socket;
 use certus_pki::{Diagnostic, Explain, error_code};
+use certus_server::EffectReport;
 use serde::Serialize;
 
 use crate::commands::Context;
-use crate::commands::local_manager;
+use crate::commands::effects;
+use crate::commands::local_manager::LocalManager;
 use crate::commands::local_manager::Refusal;
 use crate::terminal::Exit;
 
@@ -18,11 +20,22 @@ struct Report {
     data_dir: String,
     /// The reply of the manager.
     answer: String,
+    /// What it did, to whom, and what remains to do.
+    effects: Vec<EffectReport>,
 }
 
-pub(crate) async fn run(context: &Context, data_dir: Option<PathBuf>) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(
+    context: &Context,
+    data_dir: Option<PathBuf>,
+    dry_run: bool,
+) -> Result<Exit, Diagnostic> {
     let data_dir = context.data_dir(data_dir, "manager")?;
-    local_manager::require(&data_dir)?;
+    let effects = LocalManager::at(data_dir.clone())?.get::<Vec<EffectReport>>("/leave").await;
+    if dry_run {
+        return Ok(effects::report_dry_run(context, &effects?));
+    }
+    // The request itself explains a refusal. An older manager reports no effects.
+    let effects = effects.unwrap_or_default();
     let asked = admin::post(&admin_socket(&data_dir), "/leave", String::new()).await;
     let (status, answer) = asked.map_err(|error| {
         error.explain().hint(
@@ -38,10 +51,10 @@ pub(crate) async fn run(context: &Context, data_dir: Option<PathBuf>) -> Result<
         let diagnostic = Diagnostic::new(error_code::UNAVAILABLE, "the manager did not leave");
         return Err(diagnostic.fact("because", answer).hint("run `certus manager list`"));
     }
-    let report = Report { data_dir: data_dir.display().to_string(), answer };
+    let report = Report { data_dir: data_dir.display().to_string(), answer, effects };
     context.terminal.report(&report, || match &report.answer[..] {
         "" => "left      the manager is no longer part of the cluster".to_owned(),
-        answer => format!("left      {answer}"),
+        answer => format!("left      {answer}{}", effects::lines(&report.effects)),
     });
     Ok(Exit::Done)
 }

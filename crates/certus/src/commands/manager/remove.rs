@@ -1,17 +1,21 @@
 //! `certus manager remove`: removes a manager from the cluster, and explains the consequences.
 
 use certus_pki::{Diagnostic, error_code};
+use certus_server::EffectReport;
 use certus_wire::v1;
+use certus_wire::v1::preview_request::Kind;
 use inquire::Confirm;
 use serde::Serialize;
 
 use crate::args::Remove;
+use crate::client::ManagerClient;
 use crate::commands::Context;
+use crate::commands::effects;
 use crate::commands::format;
 use crate::terminal::{Exit, Terminal, count};
 
 /// The JSON output; its fields are stable.
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
 struct Report {
     removed: String,
     compromised: bool,
@@ -29,15 +33,27 @@ struct Report {
     clients: Vec<String>,
     /// The remaining managers.
     managers: Vec<String>,
+    /// What it did, to whom, and what remains to do.
+    effects: Vec<EffectReport>,
 }
 
 pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagnostic> {
-    if !remove.yes {
+    if !remove.yes && !remove.dry_run {
         confirm(context.terminal, &remove)?;
     }
     let managers = context.managers().await?;
     let managers = if remove.compromised { managers.avoiding(&remove.id)? } else { managers };
-    let reply = managers.remove(&remove.id, remove.compromised).await?;
+    if remove.dry_run {
+        let request = v1::RemoveManagerRequest { name: remove.id, compromised: remove.compromised };
+        return effects::dry_run(context, &managers, Kind::RemoveManager(request)).await;
+    }
+    let reply = match managers.remove(&remove.id, remove.compromised).await {
+        // A restore or a recovery removes the other managers by itself.
+        Err(why) if why.code == error_code::ALREADY_REVOKED && !remove.compromised => {
+            return removed_before(context, &managers, &remove.id).await;
+        }
+        reply => reply?,
+    };
     managers.keep_trust(context.home()?, reply.epoch).await;
     let report = Report {
         removed: reply.node.clone(),
@@ -50,10 +66,28 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
         tokens: reply.tokens,
         clients: reply.clients.clone(),
         managers: reply.managers.clone(),
+        effects: effects::of(&reply.effects),
     };
-    context.terminal.report(&report, || report_text(&reply, remove.compromised));
+    context
+        .terminal
+        .report(&report, || report_text(&reply, remove.compromised) + &effects::lines(&report.effects));
     // Save a remaining manager for the next command: the removed one may not know of its removal yet.
     managers.remember(context.home()?).await;
+    Ok(Exit::Done)
+}
+
+async fn removed_before(context: &Context, managers: &ManagerClient, id: &str) -> Result<Exit, Diagnostic> {
+    let name = if id.contains('/') { id.to_owned() } else { format!("manager/{id}") };
+    let (detail, left) = (managers.node(&name).await?, managers.list().await?);
+    let report = Report {
+        removed: detail.node.map_or(name, |node| node.identity),
+        revision: left.epoch.unwrap_or_default().revision,
+        removed_at: detail.revoked_at.map(format::rfc3339),
+        managers: left.managers.into_iter().map(|manager| manager.node).collect(),
+        ..Report::default()
+    };
+    let since = report.removed_at.clone().unwrap_or_default();
+    context.terminal.report(&report, || format!("removed   {id}   earlier, at {since}: nothing was changed"));
     Ok(Exit::Done)
 }
 
@@ -120,7 +154,7 @@ fn taken_back(reply: &v1::RemoveManagerReply) -> String {
         short.join(", ")
     };
     let mut text = match reply.tokens {
-        0 => "tokens    none existed that it could have created\n".to_owned(),
+        0 => "tokens    none was open\n".to_owned(),
         revoked => {
             format!(
                 "tokens    {} invalidated, because it may have created them\n",

@@ -5,13 +5,16 @@ mod expired;
 use std::time::Duration;
 
 use certus_pki::{Diagnostic, SpiffeId, error_code};
+use certus_server::EffectReport;
 use certus_wire::v1;
+use certus_wire::v1::preview_request::Kind;
 use inquire::Confirm;
 use serde::Serialize;
 
 use crate::args::RemoveNode;
 use crate::commands::Context;
 use crate::commands::cert::revoke::{EnforcementData, enforced, note_lists, serials, wait};
+use crate::commands::effects;
 use crate::commands::format;
 use crate::terminal::{Exit, Terminal, count};
 
@@ -27,6 +30,8 @@ struct Report {
     lists_behind: Vec<String>,
     /// The removed managers whose revocation list will never have this.
     lists_final: Vec<String>,
+    /// What it did, to whom, and what remains to do.
+    effects: Vec<EffectReport>,
     #[serde(skip_serializing_if = "Option::is_none")]
     enforcement: Option<EnforcementData>,
 }
@@ -41,6 +46,13 @@ pub(crate) async fn run(context: &Context, remove: RemoveNode) -> Result<Exit, D
     // Check this before the prompt.
     refuse_manager(&detail)?;
     let identity = detail.node.as_ref().map(|node| node.identity.clone()).unwrap_or_default();
+    if remove.dry_run {
+        if detail.revoked_at.is_some() {
+            return Ok(effects::report_dry_run(context, &[]));
+        }
+        let request = v1::RevokeRequest { name: identity, reason: remove.reason.number().into() };
+        return effects::dry_run(context, &managers, Kind::Revoke(request)).await;
+    }
     if !remove.yes && detail.revoked_at.is_none() {
         confirm(context.terminal, id, &detail)?;
     }
@@ -65,6 +77,7 @@ pub(crate) async fn run(context: &Context, remove: RemoveNode) -> Result<Exit, D
         reason,
         revision: epoch.revision,
         tokens: reply.tokens,
+        effects: effects::of(&reply.effects),
         lists_behind: reply.lists_behind.iter().map(|manager| format::short_node(manager)).collect(),
         lists_final: reply.lists_final.iter().map(|manager| format::short_node(manager)).collect(),
         enforcement: enforcement.as_ref().map(EnforcementData::of),
@@ -75,7 +88,7 @@ pub(crate) async fn run(context: &Context, remove: RemoveNode) -> Result<Exit, D
             text.push('\n');
             text.push_str(&enforced(enforcement, format::now()));
         }
-        text
+        text + &effects::lines(&report.effects)
     });
     note_lists(context, &report.lists_behind, &report.lists_final);
     let unfinished = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());

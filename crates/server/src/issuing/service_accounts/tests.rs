@@ -8,7 +8,8 @@ use certus_pki::{KeyType, PrivateKey, Signer, UnixTime};
 
 use super::*;
 use crate::issuing::init::{InitOptions, init_cluster};
-use crate::issuing::overdue::{forget_expired, overdue};
+use crate::issuing::overdue::overdue;
+use crate::life_cycle::Leader;
 use crate::{Manager, ManagerOptions};
 
 /// The token `number` of the pod `web-0` in the namespace `shop`.
@@ -34,33 +35,46 @@ async fn a_pod_is_forgotten_after_its_expiry_and_its_name_can_join_again() {
     let any = "127.0.0.1:0".parse().unwrap();
     let options = InitOptions::new("prod".parse().unwrap(), data_dir.clone(), any, id("m1"), id("op"));
     init_cluster(&options, certus_node::system_clock()).await.ok().unwrap();
-    let mut options = ManagerOptions::new(data_dir);
-    let (allowed, keys) = (vec!["shop/web".parse().unwrap()], KeySetSource::File(keys));
-    options.service_accounts = Some(ServiceAccountOptions { allowed, keys });
-    let manager = Manager::start(options).await.ok().unwrap();
-    let context = manager.context();
-    let (state, accounts) = (&context.state, context.service_accounts.get().unwrap());
-    let join = async |number, audience| {
-        let token = token(&key, state.now(), number, audience);
+    let start = async |later: Lifetime| {
+        let mut options = ManagerOptions::new(data_dir.clone());
+        let (allowed, keys) = (vec!["shop/web".parse().unwrap()], KeySetSource::File(keys.clone()));
+        options.service_accounts = Some(ServiceAccountOptions { allowed, keys });
+        options.clock = Arc::new(move || certus_node::system_clock()().plus(later));
+        Manager::start(options).await.ok().unwrap()
+    };
+    let join = async |manager: &Manager, number, audience| {
+        let context = manager.context();
+        let token = token(&key, context.state.now(), number, audience);
+        let accounts = context.service_accounts.get().unwrap();
         let secret_hash = accounts.admit(&token, Role::Worker, &id("web-0.shop")).await.unwrap();
         let public_key = PrivateKey::generate(KeyType::P256).ok().unwrap().public_key().clone();
         let request = JoinRequest { secret_hash, role: Role::Worker, id: id("web-0.shop"), public_key };
-        context.issuance.join(request).await.map(drop)
+        context.issuance.join(request).await.map(drop).unwrap();
     };
-
-    join(1, "certus").await.unwrap();
     let pod = "spiffe://prod/worker/web-0.shop".parse::<SpiffeId>().unwrap();
-    let expired = state.now().plus(LEAF_LIFETIME).plus(Lifetime::from_minutes(1));
-    assert!(state.read(|view| overdue(view, expired, 10)).unwrap().iter().all(|node| node.node != pod));
-    let is_active = || {
-        let pod = state.read(|view| certus_ca::node(view, &pod)).unwrap().unwrap();
-        pod.state == NodeState::Active
+    // As a leader that has led for so long.
+    let is_forgotten = async |manager: &Manager, led: Lifetime| {
+        let (context, now) = (manager.context(), manager.context().state.now());
+        Leader::new(now.minus(led)).pass(context, now).await.unwrap();
+        context.state.read(|view| certus_ca::is_forgotten(view, &pod)).unwrap()
     };
-    forget_expired(&context.managers, expired).await.unwrap();
-    assert!(is_active());
-    forget_expired(&context.managers, expired.plus(PODS_FORGOTTEN_AFTER)).await.unwrap();
-    assert!(!is_active() && state.read(|view| certus_ca::is_forgotten(view, &pod)).unwrap());
-    join(2, "spiffe://prod").await.unwrap();
-    assert!(is_active());
+    let (minute, hour) = (Lifetime::from_minutes(1), Lifetime::from_hours(1));
+
+    let manager = start(Lifetime::from_secs(0)).await;
+    join(&manager, 1, "certus").await;
+    manager.shutdown().await.unwrap();
+
+    let expired = Lifetime::from_secs(LEAF_LIFETIME.secs() + minute.secs());
+    let manager = start(expired).await;
+    let state = &manager.context().state;
+    assert!(state.read(|view| overdue(view, state.now(), 10)).unwrap().iter().all(|node| node.node != pod));
+    assert!(!is_forgotten(&manager, hour).await);
+    manager.shutdown().await.unwrap();
+
+    let manager = start(Lifetime::from_secs(expired.secs() + PODS_FORGOTTEN_AFTER.secs())).await;
+    assert!(!is_forgotten(&manager, minute).await, "it could not renew while no manager led");
+    assert!(is_forgotten(&manager, hour).await);
+    join(&manager, 2, "spiffe://prod").await;
+    assert!(!is_forgotten(&manager, hour).await);
     manager.shutdown().await.unwrap();
 }

@@ -39,9 +39,13 @@ impl Distrusted {
         if *node == self.managers.own {
             return;
         }
-        let managers = self.managers.state.read(|view| certus_ca::managers(view)).unwrap_or_default();
-        let of_node = managers.into_iter().filter(|manager| manager.node == *node);
-        let issuers = of_node.flat_map(|manager| manager.issuers).collect();
+        let state = &self.managers.state;
+        let issuers =
+            state.read(|view| certus_ca::all_issuers(view, state.now())).unwrap_or_default().into_iter();
+        let issuers = issuers
+            .filter(|issuer| issuer.manager.as_ref() == Some(node))
+            .map(|issuer| issuer.key_hash)
+            .collect();
         let mut distrusted = self.known.lock();
         distrusted.retain(|_, suspect| suspect.since.elapsed() < DISTRUSTED_FOR);
         let reported_at = self.managers.state.now();

@@ -10,6 +10,7 @@ use axum::extract::State;
 use axum::handler::Handler;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post_service;
+use certus_ca::Command;
 use certus_node::task::spawn_with_result;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::error_code;
@@ -17,15 +18,28 @@ use tokio::sync::watch;
 use tracing::info;
 
 use crate::admin::socket::answer;
+use crate::effects::EffectReport;
 use crate::managers::remove::removal::Removal;
 use crate::state::replicated_state::StateError;
 
 /// The command waits ten seconds for the answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(9);
 
-/// `POST /leave`. Answers when the manager is removed; then it stops.
+/// `POST /leave` answers when the manager is removed; then it stops. `GET /leave` tells the effects beforehand.
 pub(crate) fn router(removal: Arc<Removal>, left: watch::Sender<bool>) -> Router {
-    Router::new().route("/leave", post_service(leave.with_state((removal, left))))
+    let preview = preview.with_state(removal.clone());
+    Router::new().route("/leave", post_service(leave.with_state((removal, left))).get_service(preview))
+}
+
+async fn preview(State(removal): State<Arc<Removal>>) -> Response {
+    let effects = async {
+        refuse_last(&removal)?;
+        let node = removal.managers.own.clone();
+        let command = Command::RemoveManager { node: node.clone(), compromised: false, by: node };
+        let effects = removal.managers.state.preview(&[command]).await.map_err(|error| error.explain())?;
+        Ok(serde_json::json!(EffectReport::all(&effects)))
+    };
+    answer(effects.await)
 }
 
 async fn leave(State((removal, left)): State<(Arc<Removal>, watch::Sender<bool>)>) -> Response {
@@ -52,18 +66,22 @@ async fn remove_own(removal: &Removal) -> Result<String, Diagnostic> {
     let node = removal.managers.own.clone();
     let refuse = |error: StateError| error.explain();
     let leaves = removal.managers.leaves_of(&node).map_err(refuse)?;
-    let others = removal.managers.present().map_err(refuse)?;
-    let others = others.iter().filter(|manager| manager.node != node).count();
-    if others == 0 {
-        let message = "this is the cluster's only manager, and the cluster would end with it";
-        return Err(Diagnostic::new(error_code::PERMISSION_DENIED, message)
-            .compared("another manager", "none")
-            .hint("certus manager join on another machine first; or stop this one and remove its data"));
-    }
+    refuse_last(removal)?;
     removal.remove(&node, false, &node).await.map_err(refuse)?;
     info!(%node, "this manager left the cluster");
-    let renewals = format!("nodes that now renew at the other managers: {leaves}");
+    let renewals = format!("certificates that are now renewed at the other managers: {leaves}");
     Ok(format!("{node} is no longer a manager; {renewals}; backups made on it cannot be used any more\n"))
+}
+
+fn refuse_last(removal: &Removal) -> Result<(), Diagnostic> {
+    let present = removal.managers.present().map_err(|error| error.explain())?;
+    if present.iter().any(|manager| manager.node != removal.managers.own) {
+        return Ok(());
+    }
+    let message = "this is the cluster's only manager, and the cluster would end with it";
+    Err(Diagnostic::new(error_code::PERMISSION_DENIED, message)
+        .compared("another manager", "none")
+        .hint("certus manager join on another machine first; or stop this one and remove its data"))
 }
 
 fn not_decided_yet() -> Diagnostic {

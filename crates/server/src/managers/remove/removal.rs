@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use certus_ca::{Command, ManagerRecord, NodeState, Refusal, Reply};
+use certus_ca::{Command, IssuerState, ManagerRecord, NodeState, Refusal, Reply};
 use certus_node::task::join_all;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Lifetime, Reason, SpiffeId, UnixTime, error_code};
@@ -153,7 +153,7 @@ impl Removal {
         state.wait_revision(revision, APPLIED_WITHIN).await;
         revoke_tokens_of(state, node, reason, by).await;
         if compromised && let Err(failed) = self.distrust_former(node, by).await {
-            // Issuers of an earlier membership. The leader distrusts them within a minute.
+            // Issuers of an earlier membership. A repeated command distrusts them.
             warn!(explanation = %failed.explain(), "former issuers of the removed manager are not distrusted yet");
         }
     }
@@ -326,25 +326,15 @@ impl Removal {
 
     /// Distrusts the active issuers that `node` had under removed numbers; returns the revision of the last
     /// change, if there was one.
-    ///
-    /// The command is the one that is proposed a minute after a manager left: managers of all versions decide
-    /// it alike.
     async fn distrust_former(&self, node: &SpiffeId, by: &SpiffeId) -> Result<Option<u64>, StateError> {
         let state = &self.managers.state;
-        let active = state.read(|view| {
-            let mut active = Vec::new();
-            for manager in certus_ca::managers(view)? {
-                let former = manager.node == *node && manager.removed_at.is_some();
-                for issuer in manager.issuers.iter().filter(|_| former) {
-                    let known = certus_ca::issuer(view, issuer)?;
-                    active.extend(known.filter(|issuer| issuer.active).map(|_| manager.member));
-                }
-            }
-            active.dedup();
-            Ok(active)
+        let issuers = state.read(|view| certus_ca::all_issuers(view, state.now()))?.into_iter();
+        let retiring = issuers.filter(|issuer| {
+            issuer.manager.as_ref() == Some(node) && matches!(issuer.state, IssuerState::Retiring { .. })
         });
+        let members: BTreeSet<u64> = retiring.filter_map(|issuer| issuer.member).collect();
         let mut last = None;
-        for member in active? {
+        for member in members {
             match state.propose(&Command::DistrustIssuers { member, by: by.clone() }).await? {
                 Reply::IssuersDistrusted { revision, .. } => last = Some(revision),
                 _ => return Err(StateError::Mismatched { request: "removal" }),

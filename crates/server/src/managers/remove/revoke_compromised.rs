@@ -2,18 +2,21 @@
 //!
 //! A manager can write anything into the log, in the name of any node, so the record does not distinguish a
 //! forged token or operator from a real one. Only the operator who reports the manager keeps their identity.
+//!
+//! With the feature `life-cycle` that is one command. While a manager is older, it takes one for each token and operator.
 
 use certus_ca::store::StoreError;
 use certus_ca::{
-    CertFilter, Command, Cursor, NodeFilter, NodeState, Page, Refusal, Reply, ServiceToken, Target,
-    TokenRecord,
+    AnyToken, CertFilter, Command, Cursor, Holder, HolderKind, LifeCycleCommand, NodeFilter, NodeState, Page,
+    Refusal, Reply, Target,
 };
 use certus_node::task::join_all;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Grant, Reason, Role, SpiffeId, UnixTime, error_code};
+use certus_pki::{CertId, Feature, Grant, Reason, Role, Sha256, SpiffeId, UnixTime, error_code};
 use tracing::warn;
 
 use crate::managers::remove::removal::{Removal, Removed};
+use crate::state::features::{adoption_of_life_cycle, use_feature};
 use crate::state::replicated_state::{ReplicatedState, StateError};
 use crate::storage::StateView;
 
@@ -32,6 +35,8 @@ pub(crate) struct CompromiseCleanup {
     pub(crate) tokens: u32,
     /// The clients with a grant that were revoked.
     pub(crate) clients: Vec<SpiffeId>,
+    /// False if a manager is older, so that accounts are not suspended and derived secrets stay.
+    pub(crate) is_complete: bool,
 }
 
 /// The operator who reports a manager as compromised.
@@ -61,29 +66,79 @@ impl Removal {
             state.catch_up().await;
             removed = self.remove(node, true, by.node).await;
         }
-        let refusal = match removed {
-            Ok(removed) => {
-                let revoked = revoke_created(state, by, None).await;
-                return Ok((removed, revoked.map_err(|error| incomplete(node, &error))?));
+        let removed = match removed {
+            Err(StateError::Refused(
+                refusal @ Refusal::AlreadyRevoked { since, reason: Reason::KeyCompromise, .. },
+            )) => {
+                // An operator admitted later would revoke the one who reported the manager first.
+                let known = state.read(|view| certus_ca::node(view, by.node))?;
+                if known.is_none_or(|known| known.admitted_at > since) {
+                    return Err(StateError::Refused(refusal));
+                }
+                Removed { revision: 0, certs: 0, removed_at: Some(since) }
             }
-            Err(StateError::Refused(refusal)) => refusal,
-            Err(error) => return Err(error),
+            removed => removed?,
         };
-        let Refusal::AlreadyRevoked { since, reason: Reason::KeyCompromise, .. } = refusal else {
-            return Err(StateError::Refused(refusal));
-        };
-        // An operator admitted later would revoke the one who reported the manager first.
-        let known = state.read(|view| certus_ca::node(view, by.node))?;
-        if known.is_none_or(|known| known.admitted_at > since) {
-            return Err(StateError::Refused(refusal));
-        }
-        // What the first request revoked may not be applied here yet.
+        // What an earlier request revoked may not be applied here yet.
         state.catch_up().await;
-        revoke_created(state, by, Some(since)).await.map_err(|error| incomplete(node, &error))?;
-        let revision = *state.replica.revision().borrow();
-        let revoked = state.scan(|view| revoked_after(view, by, since))?;
-        Ok((Removed { revision, certs: 0, removed_at: Some(since) }, revoked))
+        let until = removed.removed_at.filter(|_| removed.revision == 0);
+        let cleanup = match use_feature(&self.managers, Feature::LifeCycle).await {
+            Ok(()) => report(state, node, by).await,
+            Err(_) => revoke_created(state, by, until).await,
+        };
+        let cleanup = cleanup.map_err(|error| incomplete(node, &error))?;
+        let revision = removed.revision.max(*state.replica.revision().borrow());
+        Ok((Removed { revision, ..removed }, cleanup))
     }
+
+    /// The commands that [`remove_compromised`](Self::remove_compromised) leads to, for a preview.
+    pub(crate) async fn plan_compromised(
+        &self,
+        node: &SpiffeId,
+        by: &Reporter<'_>,
+    ) -> Result<Vec<Command>, StateError> {
+        let state = &self.managers.state;
+        let (record, known) =
+            state.read(|view| Ok((certus_ca::node(view, node)?, certus_ca::compromise(view, node)?)))?;
+        let mut commands = Vec::new();
+        if record.is_none_or(|record| record.state == NodeState::Active) {
+            commands.push(Command::RemoveManager {
+                node: node.clone(),
+                compromised: true,
+                by: by.node.clone(),
+            });
+        } else if known.is_some_and(|known| known.is_complete) {
+            return Ok(commands);
+        }
+        match adoption_of_life_cycle(&self.managers, Some(node)).await? {
+            Some(adoption) => commands.extend(adoption.into_iter().chain([report_command(node, by)?])),
+            None => commands.extend(state.scan(|view| revocations(view, by, None, state.now()))?),
+        }
+        Ok(commands)
+    }
+}
+
+fn report_command(node: &SpiffeId, by: &Reporter<'_>) -> Result<Command, StateError> {
+    let mut salt = [0; 32];
+    let no_randomness =
+        Diagnostic::new(error_code::UNAVAILABLE, "the system's random number generator failed");
+    aws_lc_rs::rand::fill(&mut salt).map_err(|_| StateError::Explained(no_randomness))?;
+    let (node, salt, cert, by) = (node.clone(), Sha256::from_bytes(salt), by.cert, by.node.clone());
+    Ok(LifeCycleCommand::ReportCompromise { node, salt, cert, by }.into())
+}
+
+/// Completes the response to the compromise, unless an earlier request did, and returns what it withdrew.
+async fn report(
+    state: &ReplicatedState,
+    node: &SpiffeId,
+    by: &Reporter<'_>,
+) -> Result<CompromiseCleanup, StateError> {
+    let read = || state.read(|view| certus_ca::compromise(view, node));
+    if read()?.is_none_or(|known| !known.is_complete) {
+        state.propose(&report_command(node, by)?).await?;
+    }
+    let compromise = read()?.ok_or(StateError::Behind)?;
+    Ok(CompromiseCleanup { tokens: compromise.tokens, clients: compromise.operators, is_complete: true })
 }
 
 /// Revokes all tokens, and all clients with a grant; only those created up to `until`, if it is given.
@@ -136,53 +191,27 @@ fn revocations(
     let clients = clients.filter(|client| is_included(client.admitted_at));
     let mut commands: Vec<Command> = clients.map(|client| revoke(Target::Node(client.identity))).collect();
 
+    for holder in certus_ca::holders(view, now)? {
+        if let Holder::Node(HolderKind::JoiningManager, joining) = holder {
+            commands.extend(is_included(joining.admitted_at).then(|| revoke(Target::Node(joining.identity))));
+        }
+    }
     let own = CertFilter { node: Some(by.node.clone()), live_at: Some(now), ..CertFilter::default() };
     let own = all_rows(|after| certus_ca::certs(view, &own, after, ROWS))?.into_iter();
     let own = own.filter(|own| own.cert != by.cert && is_included(own.issued_at));
     commands.extend(own.map(|own| revoke(Target::Cert(own.cert))));
 
-    let mut tokens = all_rows(|after| certus_ca::tokens(view, after, ROWS))?;
-    tokens.retain(|token| token.is_live(now) && is_included(token.created_at));
-    tokens.sort_by_key(|token| (token.role != Role::Manager, std::cmp::Reverse(token.grant)));
-    let revoke = |token| Command::RevokeToken { token, by: by.node.clone() };
-    commands.extend(tokens.into_iter().map(|token| revoke(token.token)));
     // Accounts of tokens that are used up stay, as workers do.
-    let services = all_rows(|after| certus_ca::service_tokens(view, after, ROWS))?.into_iter();
-    let services = services.filter(|token| token.is_open(now) && is_included(token.created_at));
-    commands.extend(services.map(|token| revoke(token.token)));
+    let mut tokens = certus_ca::open_tokens(view, now)?;
+    tokens.sort_by_key(|token| std::cmp::Reverse(token.needed_grant()));
+    for token in tokens {
+        let (token, created_at) = match token {
+            AnyToken::Node(token) => (token.token, token.created_at),
+            AnyToken::Service(token) => (token.token, token.created_at),
+        };
+        commands.extend(is_included(created_at).then(|| Command::RevokeToken { token, by: by.node.clone() }));
+    }
     Ok(commands)
-}
-
-/// Reads what was revoked because of the removal at `since`. Nothing from before was left, so what an operator revoked
-/// later was created later.
-fn revoked_after(
-    view: &StateView,
-    by: &Reporter<'_>,
-    since: UnixTime,
-) -> Result<CompromiseCleanup, StoreError> {
-    let clients = NodeFilter { role: Some(Role::Client), revoked: true, ..NodeFilter::default() };
-    let mut clients = all_rows(|after| certus_ca::nodes(view, &clients, after, ROWS))?;
-    clients.retain(|client| client.grant != Grant::None && client.identity != *by.node);
-    clients.retain(|client| match client.state {
-        NodeState::Revoked { at, reason } => {
-            reason == Reason::PrivilegeWithdrawn && client.admitted_at <= since && at >= since
-        }
-        NodeState::Active => false,
-    });
-    let mut tokens = all_rows(|after| certus_ca::tokens(view, after, ROWS))?;
-    tokens.retain(|token| {
-        let before = TokenRecord { revoked_at: None, ..token.clone() };
-        token.revoked_at >= Some(since) && token.created_at <= since && before.is_live(since)
-    });
-    let mut services = all_rows(|after| certus_ca::service_tokens(view, after, ROWS))?;
-    services.retain(|token| {
-        let before = ServiceToken { revoked_at: None, ..token.clone() };
-        token.revoked_at >= Some(since) && token.created_at <= since && before.is_open(since)
-    });
-    Ok(CompromiseCleanup {
-        tokens: u32::try_from(tokens.len() + services.len()).unwrap_or(u32::MAX),
-        clients: clients.into_iter().map(|client| client.identity).collect(),
-    })
 }
 
 /// Reads all pages of a list.

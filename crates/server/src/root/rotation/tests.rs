@@ -18,7 +18,12 @@ async fn rotate(cluster: &SingleManager, step: Step) -> v1::RotateRootReply {
 async fn a_rotation_finishes_when_its_time_has_come() {
     let cluster = SingleManager::start().await;
     let context = cluster.manager.context();
-    let (rotation, state) = (&context.root_rotation, &context.state);
+    let state = &context.state;
+    let pass = async |now| {
+        let is_done = crate::life_cycle::Leader::new(now).pass(context, now).await.unwrap();
+        context.trust.apply().unwrap();
+        is_done
+    };
     let begun = rotate(&cluster, Step::Begin).await;
     let trusted = || {
         let current = context.publisher.current();
@@ -26,12 +31,12 @@ async fn a_rotation_finishes_when_its_time_has_come() {
     };
     let [root, former] =
         [&begun.root, &begun.former].map(|der| Certificate::from_der(der).unwrap().key_hash());
-    rotation.finish_if_due(state.now().plus(Lifetime::from_days(29))).await.unwrap();
+    assert!(!pass(state.now().plus(Lifetime::from_days(29))).await);
     assert_eq!(trusted(), [root, former]);
     let later = state.now().plus(OVERLAP);
-    rotation.finish_if_due(later).await.unwrap();
+    assert!(pass(later).await);
     assert_eq!(trusted(), [root]);
-    rotation.finish_if_due(later).await.unwrap();
+    assert!(!pass(later).await);
     assert_eq!(trusted(), [root], "nothing is left to finish");
     cluster.manager.shutdown().await.unwrap();
 }

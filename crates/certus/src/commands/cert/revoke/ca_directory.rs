@@ -24,11 +24,27 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
         return Err(Diagnostic::new(error_code::USAGE, message)
             .hint("run `certus ca crl --ca DIR`, and copy the list to the peers"));
     }
+    let Some(object) = &revoke.object else {
+        let message = "--token, --account and --services are for clusters";
+        return Err(Diagnostic::new(error_code::USAGE, message)
+            .hint("name one certificate: certus cert list --ca DIR"));
+    };
     let now = format::now();
     let mut dir = file_io::open(&revoke.ca_args, None, Access::Change)?;
     let inventory = dir.inventory().map_err(|error| error.explain())?;
-    let object = file_io::serial_of(&revoke.object, &dir)?;
+    let object = file_io::serial_of(object, &dir)?;
     let certs = inventory.find(&object, now).map_err(|error| error.explain())?;
+    if revoke.dry_run {
+        let effect = certus_server::EffectReport {
+            subject: "certificate".to_owned(),
+            outcome: "revoked".to_owned(),
+            count: certs.len() as u64,
+            names: certs.iter().map(|cert| cert.serial.to_string()).collect(),
+            text: "certificates: revoked".to_owned(),
+            remedy: Some("create the list with `certus ca crl`, and copy it to the peers".to_owned()),
+        };
+        return Ok(crate::commands::effects::report_dry_run(context, &[effect]));
+    }
     dir.revoke(&certs, revoke.reason, now).map_err(|error| error.explain())?;
     let report = Report {
         name: certs.first().map(|cert| cert.name.clone()).unwrap_or_default(),

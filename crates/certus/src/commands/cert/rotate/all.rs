@@ -51,6 +51,8 @@ struct Summary {
     failed: u64,
     /// Clients renew when they are used; they are not notified.
     clients: u64,
+    /// Services that are asked to renew, by ACME Renewal Information.
+    services: u64,
     took_ms: u64,
 }
 
@@ -75,7 +77,7 @@ pub(crate) async fn run(context: &Context, rotate: &Rotate) -> Result<Exit, Diag
         terminal: context.terminal,
         listing: Listing::new(context.terminal, "nodes", HEADINGS),
         timeout: Duration::from_secs(rotate.timeout.secs().into()),
-        summary: Summary { rotated: 0, kept: 0, late: 0, failed: 0, clients: 0, took_ms: 0 },
+        summary: Summary { rotated: 0, kept: 0, late: 0, failed: 0, clients: 0, services: 0, took_ms: 0 },
         started: now,
         last_report: now,
         running: JoinSet::new(),
@@ -83,6 +85,7 @@ pub(crate) async fn run(context: &Context, rotate: &Rotate) -> Result<Exit, Diag
     rotation.role(Role::Worker, rotate.at_once.into()).await?;
     rotation.role(Role::Manager, MANAGERS_AT_ONCE).await?;
     rotation.clients().await?;
+    rotation.services().await?;
     Ok(rotation.end())
 }
 
@@ -97,7 +100,7 @@ impl Rotation {
                     self.finish_one().await;
                 }
                 let (managers, timeout) = (self.managers.clone(), self.timeout);
-                self.running.spawn(async move { rotate_one(&managers, &node, role, timeout).await });
+                self.running.spawn(async move { rotate_one(&managers, &node, timeout).await });
             }
             after = page.next;
             if after.is_empty() {
@@ -132,6 +135,21 @@ impl Rotation {
                 return Ok(());
             }
         }
+    }
+
+    async fn services(&mut self) -> Result<(), Diagnostic> {
+        let ask = v1::ListCertsRequest { limit: 1, services: true, without_der: true, ..Default::default() };
+        let page = self.managers.certs(ask).await?;
+        if page.services.is_empty() && page.next.is_empty() {
+            return Ok(());
+        }
+        let all = v1::Selection { kind: Some(v1::selection::Kind::Services(true)) };
+        match self.managers.carry_out(v1::event_request::Kind::RenewAll(all)).await {
+            Ok(reply) => self.summary.services = reply.effects.iter().map(|effect| effect.count).sum(),
+            // The nodes have renewed all the same.
+            Err(why) => self.terminal.warning(&why),
+        }
+        Ok(())
     }
 
     /// Waits for one of the running renewals.
@@ -204,6 +222,12 @@ impl Rotation {
                     count(summary.clients, "client")
                 ));
             }
+            if summary.services > 0 {
+                text.push_str(&format!(
+                    "\nlater     {}: renewed when ARI is read",
+                    count(summary.services, "service")
+                ));
+            }
             text
         };
         match self.terminal.json() || self.listing.shown() > 0 {
@@ -226,7 +250,7 @@ impl Outcome {
 }
 
 /// Notifies one node, and waits until it has another certificate.
-async fn rotate_one(managers: &ManagerClient, node: &v1::NodeRecord, role: Role, timeout: Duration) -> Entry {
+async fn rotate_one(managers: &ManagerClient, node: &v1::NodeRecord, timeout: Duration) -> Entry {
     let entry = |state, serial, why| Entry { node: node.identity.clone(), state, serial, why };
     let started = Instant::now();
     let before = node.newest.as_ref().and_then(format::serial);
@@ -234,7 +258,7 @@ async fn rotate_one(managers: &ManagerClient, node: &v1::NodeRecord, role: Role,
         Ok(diagnostic) => diagnostic,
         Err(why) => return entry(Outcome::Failed, None, Some(why.message)),
     };
-    if !diagnostic.connected && role != Role::Manager {
+    if !diagnostic.connected {
         return entry(Outcome::Kept, None, None);
     }
     let mut trouble = None;

@@ -27,6 +27,18 @@ pub(crate) async fn run(context: &Context, remove: &RemoveNode, since: Lifetime)
     let managers = context.managers().await?;
     let now = format::now();
     let found = expired(&managers, now.minus(since), now).await?;
+    if remove.dry_run {
+        let effect = certus_server::EffectReport {
+            subject: "worker".to_owned(),
+            outcome: "revoked".to_owned(),
+            count: found.len() as u64,
+            names: found.iter().map(|node| format::short_node(&node.node)).collect(),
+            text: "workers: revoked".to_owned(),
+            remedy: None,
+        };
+        let effects = Vec::from_iter((effect.count > 0).then_some(effect));
+        return Ok(crate::commands::effects::report_dry_run(context, &effects));
+    }
     if !remove.yes && !found.is_empty() {
         confirm(context.terminal, found.len(), since)?;
     }

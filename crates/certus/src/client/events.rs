@@ -1,0 +1,34 @@
+//! Dry runs, and events that concern several holders.
+
+use certus_node::ApiError;
+use certus_pki::{Diagnostic, error_code};
+use certus_wire::v1::{self, event_request, preview_request};
+
+use super::{CallResult, ManagerClient};
+
+impl ManagerClient {
+    /// Returns what a request would do.
+    pub(crate) async fn preview(&self, kind: preview_request::Kind) -> CallResult<Vec<v1::Effect>> {
+        let ask = v1::PreviewRequest { kind: Some(kind) };
+        let answer = self.api.cluster(async |mut c| c.preview(ask).await).await;
+        self.explained(answer).map(|reply| reply.effects).map_err(explain_older)
+    }
+
+    /// Carries out an event.
+    pub(crate) async fn carry_out(&self, kind: event_request::Kind) -> CallResult<v1::EventReply> {
+        let ask = v1::EventRequest { kind: Some(kind) };
+        let answer: Result<_, ApiError> = self.api.cluster(async |mut c| c.carry_out(ask).await).await;
+        self.map_change(answer, || "run it again with --dry-run to see what is left".into())
+            .map_err(explain_older)
+    }
+}
+
+/// An older manager refuses a call that it does not know as a bad message.
+fn explain_older(why: Diagnostic) -> Diagnostic {
+    match why.code {
+        error_code::BAD_MESSAGE if why.hint.is_none() => {
+            why.hint("check the arguments; a manager of an older version cannot do this")
+        }
+        _ => why,
+    }
+}

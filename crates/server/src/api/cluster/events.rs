@@ -1,0 +1,166 @@
+//! Events and their effects: dry runs, and the commands that concern several holders.
+
+use certus_ca::{Command, Effects, LifeCycleCommand, Reply, Selection};
+use certus_pki::diagnostic::Diagnostic;
+use certus_pki::{Feature, Grant, Role, SpiffeId, UnixTime, error_code};
+use certus_wire::v1::{self, event_request, preview_request, selection};
+use certus_wire::{cert_id_to_wire, epoch_to_wire, parsed};
+use tonic::Status;
+use tracing::info;
+
+use super::{Cluster, unexpected_reply};
+use crate::api::refuse;
+use crate::effects::to_wire;
+use crate::managers::remove::revoke_compromised::Reporter;
+use crate::state::features::{adoption_of_life_cycle, use_feature};
+
+impl Cluster {
+    /// Proposes a command, and returns its effects too.
+    pub(super) async fn commit(&self, command: Command) -> Result<(Reply, Effects), Status> {
+        // A command that the rules refuse is proposed all the same, for the audit record.
+        let effects = self.context.state.preview(std::slice::from_ref(&command)).await.unwrap_or_default();
+        Ok((self.propose(&command).await?, effects))
+    }
+
+    /// What a request would do. It is refused as the request itself would be.
+    pub(super) async fn effects_of(
+        &self,
+        request: &v1::PreviewRequest,
+        by: &Reporter<'_>,
+    ) -> Result<Vec<v1::Effect>, Status> {
+        use preview_request::Kind;
+        let (context, kind) = (&self.context, request.kind.as_ref().ok_or_else(unknown_kind)?);
+        if matches!(kind, Kind::RemoveManager(_) | Kind::RotateRoot(_) | Kind::SetGrant(_)) {
+            self.require_admin(by.node)?;
+        }
+        context.state.catch_up().await;
+        let commands = match kind {
+            Kind::RemoveManager(remove) => {
+                let effects =
+                    self.effects_of_removal(&self.find_manager(&remove.name)?, remove.compromised, by).await;
+                return effects.map_err(|error| refuse(&error));
+            }
+            Kind::RotateRoot(rotate) => {
+                let effects = context.root_rotation.preview(rotate, by.node).await;
+                return effects.map(|effects| to_wire(&effects)).map_err(|error| refuse(&error));
+            }
+            Kind::Revoke(revoke) => vec![self.revocation(revoke, by.node)?],
+            Kind::SetGrant(change) => {
+                let (node, grant) = self.grant_change(change)?;
+                vec![Command::SetGrant { node, grant, by: by.node.clone() }]
+            }
+            Kind::Event(event) => {
+                let adoption =
+                    adoption_of_life_cycle(&context.managers, None).await.map_err(|error| refuse(&error))?;
+                adoption.into_iter().flatten().chain([self.command_of(event, by.node.clone())?]).collect()
+            }
+        };
+        context
+            .state
+            .preview(&commands)
+            .await
+            .map(|effects| to_wire(&effects))
+            .map_err(|error| refuse(&error))
+    }
+
+    fn require_admin(&self, by: &SpiffeId) -> Result<(), Status> {
+        let caller =
+            self.context.state.read(|view| certus_ca::node(view, by)).map_err(|error| refuse(&error))?;
+        match caller.map_or(Grant::None, |caller| caller.grant) {
+            Grant::Admin => Ok(()),
+            has => Err(refuse(
+                &Diagnostic::new(error_code::PERMISSION_DENIED, format!("{by} may not do this"))
+                    .compared("grant admin", format!("grant {has}"))
+                    .hint(format!("ask an admin for it: certus cluster operators grant {} admin", by.id)),
+            )),
+        }
+    }
+
+    pub(super) async fn event(
+        &self,
+        request: &v1::EventRequest,
+        by: SpiffeId,
+    ) -> Result<v1::EventReply, Status> {
+        let command = self.command_of(request, by.clone())?;
+        use_feature(&self.context.managers, Feature::LifeCycle).await.map_err(|error| refuse(&error))?;
+        self.context.state.catch_up().await;
+        let (Reply::Done { revision }, effects) = self.commit(command).await? else {
+            return Err(unexpected_reply());
+        };
+        let epoch = self.epoch_at(revision);
+        self.context.presence.committed(epoch);
+        self.context.metrics.revoked(effects.revoked.len());
+        info!(?request.kind, revoked = effects.revoked.len(), %by, %epoch, "an event concerns several holders");
+        let without_signer = self.context.revocation_lists.without_signer(&effects.revoked);
+        Ok(v1::EventReply {
+            epoch: Some(epoch_to_wire(epoch)),
+            effects: to_wire(&effects),
+            certs: effects.revoked.into_iter().take(SERIALS_MAX).map(cert_id_to_wire).collect(),
+            lists_behind: without_signer.away,
+            lists_final: without_signer.removed,
+        })
+    }
+
+    fn command_of(&self, request: &v1::EventRequest, by: SpiffeId) -> Result<Command, Status> {
+        use event_request::Kind;
+        let malformed = |error: certus_wire::Malformed| refuse(&error);
+        let command = match request.kind.as_ref().ok_or_else(unknown_kind)? {
+            Kind::RevokeAll(all) => {
+                let selection = read_selection(all.selection.as_ref().ok_or_else(unknown_kind)?)?;
+                LifeCycleCommand::RevokeAll {
+                    selection,
+                    reason: certus_wire::reason(all.reason).map_err(malformed)?,
+                    by,
+                }
+            }
+            Kind::RenewAll(selection) => {
+                LifeCycleCommand::RenewAll { selection: read_selection(selection)?, by }
+            }
+            Kind::CompromisedOperator(name) => {
+                LifeCycleCommand::ReportOperator { node: self.find_operator(name)?, by }
+            }
+            Kind::Confirm(confirm) => LifeCycleCommand::Confirm {
+                account: confirm
+                    .account
+                    .as_deref()
+                    .map(|id| parsed("account", id))
+                    .transpose()
+                    .map_err(malformed)?,
+                unchanged_since: confirm.unchanged_since.map(UnixTime::from_secs),
+                by,
+            },
+        };
+        Ok(command.into())
+    }
+
+    /// The operator and the grant that a request names.
+    pub(super) fn grant_change(&self, request: &v1::SetGrantRequest) -> Result<(SpiffeId, Grant), Status> {
+        let grant = parsed("grant", &request.grant).map_err(|error| refuse(&error))?;
+        Ok((self.find_operator(&request.name)?, grant))
+    }
+
+    /// A bare id means the operator, even if other nodes have the same id.
+    fn find_operator(&self, name: &str) -> Result<SpiffeId, Status> {
+        self.find_node(&if name.contains('/') { name.to_owned() } else { format!("{}/{name}", Role::Client) })
+    }
+}
+
+/// The revoked certificates that one reply names: they fit into a message.
+const SERIALS_MAX: usize = 20_000;
+
+fn read_selection(selection: &v1::Selection) -> Result<Selection, Status> {
+    let read = match selection.kind.as_ref().ok_or_else(unknown_kind)? {
+        selection::Kind::Token(id) => certus_wire::token_id(id).map(Selection::Token),
+        selection::Kind::Account(id) => parsed("account", id).map(Selection::Account),
+        selection::Kind::Services(true) => Ok(Selection::Services),
+        selection::Kind::Services(false) => return Err(unknown_kind()),
+    };
+    read.map_err(|error| refuse(&error))
+}
+
+fn unknown_kind() -> Status {
+    refuse(
+        &Diagnostic::new(error_code::BAD_MESSAGE, "the request names nothing that this manager knows")
+            .hint("upgrade the managers"),
+    )
+}

@@ -1,0 +1,114 @@
+//! Removes a manager at an operator's request.
+
+use certus_ca::Command;
+use certus_pki::{SpiffeId, UnixTime};
+use certus_wire::{epoch_to_wire, v1};
+use tonic::Status;
+
+use super::Cluster;
+use crate::api::refuse;
+use crate::managers::remove::revoke_compromised::{CompromiseCleanup, Reporter};
+use crate::state::replicated_state::StateError;
+
+impl Cluster {
+    pub(super) async fn remove(
+        &self,
+        request: &v1::RemoveManagerRequest,
+        by: &Reporter<'_>,
+    ) -> Result<v1::RemoveManagerReply, Status> {
+        let (context, node) = (&self.context, self.find_manager(&request.name)?);
+        let leaves = context.managers.leaves_of(&node).map_err(|error| refuse(&error))?;
+        let could_open_root = context.managers.root_is_online().map_err(|error| refuse(&error))?;
+        // The removal explains a refusal.
+        let mut effects = self.effects_of_removal(&node, request.compromised, by).await.unwrap_or_default();
+        let removed = match request.compromised {
+            true => context.removal.remove_compromised(&node, by).await,
+            false => context
+                .removal
+                .remove(&node, false, by.node)
+                .await
+                .map(|removed| (removed, CompromiseCleanup::default())),
+        };
+        let (removed, cleanup) = removed.map_err(|error| refuse(&error))?;
+        if node == context.identity {
+            // The reply is still sent while the server drains; no further call is accepted.
+            context.removed.cancel();
+        }
+        if request.compromised
+            && !cleanup.is_complete
+            && effects.iter().all(|effect| effect.outcome != UNDONE)
+        {
+            effects.push(left_undone(&node));
+        }
+        let epoch = self.epoch_at(removed.revision);
+        context.presence.committed(epoch);
+        context.metrics.revoked(removed.certs as usize);
+        let left = context.managers.present().map_err(|error| refuse(&error))?;
+        Ok(v1::RemoveManagerReply {
+            epoch: Some(epoch_to_wire(epoch)),
+            node: node.to_string(),
+            // Whether the root was online while it was a manager is not recorded.
+            could_open_root: could_open_root || removed.removed_at.is_some(),
+            leaves,
+            removed_at: removed.removed_at.map(UnixTime::secs),
+            tokens: cleanup.tokens,
+            clients: cleanup.clients.iter().map(ToString::to_string).collect(),
+            managers: left.iter().map(|manager| manager.node.to_string()).collect(),
+            effects,
+        })
+    }
+
+    /// What the removal of the manager `node` would do.
+    pub(super) async fn effects_of_removal(
+        &self,
+        node: &SpiffeId,
+        compromised: bool,
+        by: &Reporter<'_>,
+    ) -> Result<Vec<v1::Effect>, StateError> {
+        let context = &self.context;
+        let commands = match compromised {
+            true => context.removal.plan_compromised(node, by).await?,
+            false => {
+                context.state.catch_up().await;
+                vec![Command::RemoveManager { node: node.clone(), compromised, by: by.node.clone() }]
+            }
+        };
+        let mut effects = crate::effects::to_wire(&context.state.preview(&commands).await?);
+        if !compromised || commands.is_empty() {
+            return Ok(effects);
+        }
+        // They are options of each manager, and on no record.
+        effects.extend(context.service_accounts.get().map(|accounts| admitted(accounts.admitted())));
+        if !commands.iter().any(|command| matches!(command, Command::LifeCycle(_))) {
+            effects.push(left_undone(node));
+        }
+        Ok(effects)
+    }
+}
+
+const UNDONE: &str = "left_undone";
+
+/// What the commands of older versions cannot do.
+fn left_undone(node: &SpiffeId) -> v1::Effect {
+    v1::Effect {
+        subject: "account".to_owned(),
+        outcome: UNDONE.to_owned(),
+        text: "ACME accounts: not suspended, because a manager is older or away; the intruder can compute new service tokens".to_owned(),
+        remedy: Some(format!("upgrade and start all managers, then repeat: certus manager remove {} --compromised", node.id)),
+        ..v1::Effect::default()
+    }
+}
+
+fn admitted(names: Vec<String>) -> v1::Effect {
+    v1::Effect {
+        subject: "service_account".to_owned(),
+        outcome: "listed".to_owned(),
+        count: names.len() as u64,
+        names,
+        text: "Kubernetes service accounts: their pods still join".to_owned(),
+        remedy: Some(
+            "if the intruder can start such pods, restart the managers without that --service-account"
+                .to_owned(),
+        ),
+    }
+}

@@ -1,0 +1,117 @@
+//! Revokes one node or certificate by its name.
+
+use certus_ca::{Command, NodeRecord, Outcome, Reply, ServiceReply, Subject, Target};
+use certus_pki::diagnostic::Diagnostic;
+use certus_pki::{Grant, SpiffeId, error_code};
+use certus_wire::{cert_id_to_wire, epoch_to_wire, v1};
+use tonic::Status;
+use tracing::info;
+
+use super::{Cluster, unexpected_reply};
+use crate::api::refuse;
+use crate::api::resolve_name::Named;
+use crate::issuing::revocation::revoke_tokens_of;
+
+impl Cluster {
+    pub(super) async fn revoke_named(
+        &self,
+        request: &v1::RevokeRequest,
+        by: SpiffeId,
+    ) -> Result<v1::RevokeReply, Status> {
+        let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
+        let command = self.revocation(request, &by)?;
+        let whole_node = matches!(command, Command::Revoke { target: Target::Node(_), .. });
+        let (reply, effects) = self.commit(command).await?;
+        let (node, mut certs, revision) = match reply {
+            Reply::Revoked { node, certs, revision } => (Some(node), certs, revision),
+            Reply::AdoptedCertRevoked { cert, revision }
+            | Reply::Service(ServiceReply::Revoked { cert, revision }) => (None, vec![cert], revision),
+            _ => return Err(unexpected_reply()),
+        };
+        // Those with the same stolen key.
+        let named: std::collections::BTreeSet<_> = certs.iter().copied().collect();
+        certs.extend(effects.revoked.iter().filter(|cert| !named.contains(cert)));
+        let epoch = self.epoch_at(revision);
+        self.context.presence.committed(epoch);
+        self.context.metrics.revoked(certs.len());
+        let named = node.as_ref().map_or_else(|| request.name.clone(), SpiffeId::to_string);
+        info!(node = named, certificates = certs.len(), %reason, %by, %epoch, "revoked");
+        let node = node.filter(|_| whole_node);
+        let one_by_one = match &node {
+            Some(node) => revoke_tokens_of(&self.context.state, node, reason, &by).await,
+            None => 0,
+        };
+        let closed = u32::try_from(effects.count(Subject::Token, Outcome::Closed)).unwrap_or(u32::MAX);
+        let without_signer = self.context.revocation_lists.without_signer(&certs);
+        Ok(v1::RevokeReply {
+            tokens: closed.max(one_by_one),
+            epoch: Some(epoch_to_wire(epoch)),
+            node: node.map(|node| node.to_string()),
+            lists_behind: without_signer.away,
+            lists_final: without_signer.removed,
+            certs: certs.into_iter().map(cert_id_to_wire).collect(),
+            effects: crate::effects::to_wire(&effects),
+        })
+    }
+
+    /// The command that revokes what `request` names.
+    pub(super) fn revocation(&self, request: &v1::RevokeRequest, by: &SpiffeId) -> Result<Command, Status> {
+        let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
+        let target = match (self.find(&request.name), self.unrecorded(&request.name)) {
+            (Ok(Named::Node(node)), _) => {
+                self.refuse_manager(&node.identity)?;
+                self.refuse_stronger(&node, by)?;
+                Target::Node(node.identity)
+            }
+            (Ok(Named::Cert(cert)), _) => {
+                // Revoking a manager's newest certificate would lock the manager out.
+                let of = self.context.state.read(|view| certus_ca::node(view, &cert.node));
+                if let Some(node) =
+                    of.map_err(|error| refuse(&error))?.filter(|node| node.newest == cert.cert)
+                {
+                    self.refuse_manager(&cert.node)?;
+                    self.refuse_stronger(&node, by)?;
+                }
+                Target::Cert(cert.cert)
+            }
+            (Ok(Named::Adopted(cert)), _) => Target::Cert(cert.cert),
+            (Ok(Named::Service(cert)), _) => Target::Cert(cert.cert),
+            (Err(_), Some(cert)) => return Ok(Command::RevokeUnrecorded { cert, reason, by: by.clone() }),
+            (Err(unknown), None) => return Err(unknown),
+        };
+        Ok(Command::Revoke { target, reason, by: by.clone() })
+    }
+
+    /// Refuses to revoke an operator who may do more than the caller.
+    fn refuse_stronger(&self, node: &NodeRecord, by: &SpiffeId) -> Result<(), Status> {
+        let caller = self.context.state.read(|view| certus_ca::node(view, by));
+        let has = caller.map_err(|error| refuse(&error))?.map_or(Grant::None, |caller| caller.grant);
+        if node.grant <= has {
+            return Ok(());
+        }
+        let message = format!("{} may do more than {by}", node.identity);
+        let compared = (format!("grant {}", node.grant), format!("grant {has}"));
+        Err(refuse(&Diagnostic::new(error_code::PERMISSION_DENIED, message).compared(compared.0, compared.1)))
+    }
+
+    /// Refuses to revoke a manager: it has to leave the Raft membership first.
+    fn refuse_manager(&self, node: &SpiffeId) -> Result<(), Status> {
+        let manager = self.context.state.read(|view| certus_ca::manager(view, node));
+        if manager.map_err(|error| refuse(&error))?.is_none() {
+            return Ok(());
+        }
+        let id = &node.id;
+        let message = format!("{id} is a manager of the cluster: remove it instead of revoking it");
+        Err(refuse(
+            &Diagnostic::new(error_code::PERMISSION_DENIED, message)
+                .compared("a node that is not a manager", node)
+                .fact("what it signed", "is renewed at the other managers when it is removed")
+                .hint(format!("certus manager remove {id} (with --compromised if its keys may have leaked)")),
+        ))
+    }
+
+    /// Finds an unknown certificate that a caller presented, by its serial.
+    fn unrecorded(&self, name: &str) -> Option<certus_ca::UnrecordedCert> {
+        self.context.unrecorded.find(&name.parse().ok()?)
+    }
+}

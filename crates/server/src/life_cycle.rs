@@ -1,0 +1,200 @@
+//! Proposes the steps of the life cycle that are due: renewals after a removal, the end of issuers and rotations, and
+//! forgetting. [`certus_ca::next_steps`] decides on them.
+
+use std::collections::{BTreeSet, HashMap};
+use std::time::{Duration, Instant};
+
+use certus_ca::{Command, IssuerPurpose, IssuerState, LifeCycleCommand, Presence};
+use certus_node::task::join_all;
+use certus_pki::diagnostic::Explain;
+use certus_pki::{Feature, Sha256, SpiffeId, UnixTime};
+use tracing::{debug, info, warn};
+
+use crate::context::ManagerContext;
+use crate::state::replicated_state::StateError;
+
+/// How often the states of the issuers are read. That is a table of a few rows.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How often the steps are computed if nothing has changed. That asks all managers for their nodes.
+const PASS_EVERY: Duration = Duration::from_secs(15);
+/// For so long after a change, each look computes them: the nodes of a removed manager are connecting to the others.
+const CHANGED_FOR: Duration = Duration::from_secs(10);
+/// A node that has not renewed is directed again after this. The pause doubles up to about an hour.
+const DIRECT_AGAIN: Duration = Duration::from_secs(30);
+const DIRECT_DOUBLINGS_MAX: u32 = 7;
+
+/// What a leader remembers between passes.
+pub(crate) struct Leader {
+    since: UnixTime,
+    /// When each node was directed to renew, and how often.
+    directed: HashMap<SpiffeId, (Instant, u32)>,
+}
+
+/// Runs until the manager stops.
+pub(crate) async fn run(context: &ManagerContext) {
+    let state = &context.state;
+    let (mut leader, mut known) = (None, Vec::new());
+    let (mut changed_at, mut passed_at) = (Instant::now(), Instant::now());
+    let mut has_more = false;
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let issuers = state.read(|view| certus_ca::all_issuers(view, state.now())).unwrap_or_default();
+        let ended = issuers.iter().filter(|issuer| issuer.state != IssuerState::Signing);
+        let ended: Vec<(Sha256, IssuerState)> = ended.map(|issuer| (issuer.key_hash, issuer.state)).collect();
+        let is_changed = std::mem::replace(&mut known, ended) != known;
+        if is_changed {
+            changed_at = Instant::now();
+        }
+        let is_urgent = !known.is_empty() && changed_at.elapsed() < CHANGED_FOR;
+        if !(has_more || is_urgent || passed_at.elapsed() >= PASS_EVERY) {
+            continue;
+        }
+        passed_at = Instant::now();
+        let mut passed = disown_forged_issuers(context).await.map(|()| false);
+        if state.replica.leads() {
+            let leader = leader.get_or_insert_with(|| Leader::new(state.now()));
+            passed = passed.and(leader.pass(context, state.now()).await);
+        } else {
+            leader = None;
+        }
+        has_more = passed.unwrap_or_else(|failed| {
+            warn!(explanation = %failed.explain(), "a step that is due has failed, and is tried again");
+            false
+        });
+    }
+}
+
+impl Leader {
+    pub(crate) fn new(since: UnixTime) -> Leader {
+        Leader { since, directed: HashMap::new() }
+    }
+
+    /// Proposes one batch of steps. Returns true if any of them was carried out.
+    pub(crate) async fn pass(&mut self, context: &ManagerContext, now: UnixTime) -> Result<bool, StateError> {
+        let state = &context.state;
+        // The former leader may have committed the same steps.
+        if !state.catch_up().await {
+            return Ok(false);
+        }
+        let mut presence = presence(context, self.since).await?;
+        self.directed
+            .retain(|node, (at, _)| presence.connected.contains(node) || at.elapsed() < DIRECT_AGAIN);
+        let is_recent = |(at, times): &(Instant, u32)| at.elapsed() < DIRECT_AGAIN * (1 << times);
+        presence.directed =
+            self.directed.iter().filter(|(_, last)| is_recent(last)).map(|(node, _)| node.clone()).collect();
+        let steps = state.scan(|view| certus_ca::next_steps(view, &presence, now))?;
+        if steps.iter().any(|step| matches!(step, Command::FinishRootRotation { .. })) {
+            // The former root signs its last list.
+            context.revocation_lists.settle().await;
+        }
+        let mut is_done = false;
+        for (step, reply) in steps.iter().zip(join_all(steps.iter().map(|step| state.propose(step))).await) {
+            if let Command::Direct { node, .. } = step {
+                let times =
+                    self.directed.get(node).map_or(0, |(_, times)| DIRECT_DOUBLINGS_MAX.min(times + 1));
+                self.directed.insert(node.clone(), (Instant::now(), times));
+            }
+            match reply {
+                Ok(_) => {
+                    is_done = true;
+                    log(step);
+                }
+                // An operator or the node itself was faster.
+                Err(StateError::Refused(refusal)) => debug!(%refusal, "a step is no longer due"),
+                Err(failed) => return Err(failed),
+            }
+        }
+        Ok(is_done)
+    }
+}
+
+/// The nodes that are connected to any manager, and those that wait for approval.
+async fn presence(context: &ManagerContext, leads_since: UnixTime) -> Result<Presence, StateError> {
+    let (connected, mut waiting) =
+        tokio::join!(context.view.connected_everywhere(), context.managers.waiting_elsewhere(String::new()));
+    waiting.extend(context.approval_queue.list());
+    let cluster = &context.identity.cluster;
+    // A stranger who asks for the id of a node must not keep it on record.
+    let waiting = waiting.iter().filter(|one| one.known);
+    let waiting =
+        waiting.filter_map(|one| format!("spiffe://{cluster}/{}/{}", one.role, one.id).parse().ok());
+    // Managers read directives from the log.
+    let managers = context.managers.present()?.into_iter().map(|manager| manager.node);
+    Ok(Presence {
+        leader: context.identity.clone(),
+        leads_since,
+        connected: connected.into_keys().chain(managers).collect(),
+        waiting: waiting.collect(),
+        directed: BTreeSet::new(),
+    })
+}
+
+fn log(step: &Command) {
+    match step {
+        Command::Direct { node, .. } => {
+            info!(%node, "a node renews elsewhere: the manager that signed its certificate is gone")
+        }
+        Command::FinishRootRotation { signing, .. } => {
+            info!(root = %signing.short(), "the rotation of the root is finished")
+        }
+        Command::RevokeToken { token, .. } => {
+            info!(%token, "token revoked: its creator or its node was revoked")
+        }
+        Command::LifeCycle(LifeCycleCommand::RetireIssuer { issuer, .. }) => {
+            info!(issuer = %issuer.short(), "an issuer of a removed manager has retired");
+        }
+        Command::LifeCycle(LifeCycleCommand::Forget { node, .. })
+        | Command::Revoke { target: certus_ca::Target::Node(node), .. } => {
+            info!(%node, "forgotten: it has not come back")
+        }
+        _ => {}
+    }
+}
+
+/// Forgets `node` now if its time has come, because another machine joins under its name. Returns whether it did.
+pub(crate) async fn forget_for_successor(
+    context: &ManagerContext,
+    node: &SpiffeId,
+) -> Result<bool, StateError> {
+    let state = &context.state;
+    let holder = state.read(|view| {
+        certus_ca::node_holder(view, node)?.map(|holder| holder.forgotten_from(view)).transpose()
+    })?;
+    if holder.flatten().is_none_or(|from| from >= state.now()) || !state.uses(Feature::LifeCycle)? {
+        return Ok(false);
+    }
+    let presence = presence(context, state.now()).await?;
+    if presence.connected.contains(node) || presence.waiting.contains(node) {
+        return Ok(false);
+    }
+    let forget = LifeCycleCommand::Forget { node: node.clone(), by: context.identity.clone() }.into();
+    state.propose(&forget).await?;
+    log(&forget);
+    Ok(true)
+}
+
+/// A compromised manager can have added an issuer in this one's name. Only this one knows that it has no such key.
+async fn disown_forged_issuers(context: &ManagerContext) -> Result<(), StateError> {
+    let (state, own) = (&context.state, &context.identity);
+    let (issuers, compromised_at) = state.read(|view| {
+        let mut last = None;
+        for manager in certus_ca::managers(view)? {
+            last = last.max(certus_ca::compromise(view, &manager.node)?.map(|compromise| compromise.at));
+        }
+        Ok((certus_ca::all_issuers(view, state.now())?, last))
+    })?;
+    for issuer in issuers {
+        let is_own = issuer.state == IssuerState::Signing && issuer.manager.as_ref() == Some(own);
+        let has_key = || match issuer.purpose {
+            IssuerPurpose::Nodes => context.dir.has_issuer_key(&issuer.key_hash),
+            IssuerPurpose::Services => context.dir.has_service_issuer_key(&issuer.key_hash),
+        };
+        if is_own && Some(issuer.added_at) <= compromised_at && !has_key() {
+            state
+                .propose(&LifeCycleCommand::DisownIssuer { issuer: issuer.key_hash, by: own.clone() }.into())
+                .await?;
+            warn!(issuer = %issuer.key_hash.short(), "distrusted an issuer in this manager's name: it does not have the key");
+        }
+    }
+    Ok(())
+}

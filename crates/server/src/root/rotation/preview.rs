@@ -1,0 +1,57 @@
+//! The effects of a step of a rotation, found without the root's key.
+
+use certus_ca::{Command, Effects, RotateRoot};
+use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::{KeyType, Lifetime, SpiffeId};
+use certus_wire::v1;
+use certus_wire::v1::rotate_root_request::Step;
+
+use super::{RootRotator, explain_offline};
+use crate::issuing::keys::KeysError;
+use crate::state::features::adoption_of_life_cycle;
+
+impl RootRotator {
+    /// What `request` would do. For a root whose key is offline, any cross-certificate stands for its signature.
+    pub(crate) async fn preview(
+        &self,
+        request: &v1::RotateRootRequest,
+        by: &SpiffeId,
+    ) -> Result<Effects, Diagnostic> {
+        let state = &self.managers.state;
+        state.catch_up().await;
+        let adoption = adoption_of_life_cycle(&self.managers, None).await.map_err(|error| error.explain())?;
+        let mut commands = adoption.unwrap_or_default();
+        commands.push(match request.step() {
+            Step::Begin | Step::Compromised => Command::RotateRoot(self.stand_in(request, by).await?),
+            _ => self.ending(request, by.clone())?.0,
+        });
+        state.preview(&commands).await.map_err(|error| error.explain())
+    }
+
+    /// A rotation to a root that is thrown away.
+    async fn stand_in(
+        &self,
+        request: &v1::RotateRootRequest,
+        by: &SpiffeId,
+    ) -> Result<RotateRoot, Diagnostic> {
+        let overlap = Lifetime::from_secs(request.overlap_secs);
+        self.require_followers(overlap).await?;
+        let (cluster, former) = self.root_to_replace(&request.replaces)?;
+        let is_planned = request.step() == Step::Begin;
+        if is_planned && former.is_offline() && request.cross.is_empty() {
+            return Err(explain_offline(KeysError::RootOffline { root: former.key_hash }));
+        }
+        let new = self.make(&cluster, &former, Some(KeyType::P256))?;
+        let root_der = new.certificate.certificate().der.clone();
+        Ok(RotateRoot {
+            replaces: new.replaces,
+            key_sealed: vec![0],
+            has_new_data_key: !is_planned || !request.cross.is_empty(),
+            cross: is_planned.then(|| root_der.clone()),
+            issuers: self.sign_issuers(&new, &cluster)?,
+            finish_at: self.managers.state.now().plus(overlap),
+            root_der,
+            by: by.clone(),
+        })
+    }
+}
