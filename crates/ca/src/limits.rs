@@ -72,7 +72,8 @@ pub const CHANGES_AT_ONCE: usize = 2 * CERTS_PER_NODE_MAX as usize;
 /// The most commands in one batch of [`next_steps`](crate::next_steps). Each is an entry in the log.
 pub const STEPS_AT_ONCE: usize = 200;
 
-/// A new leader forgets nobody for this long: nodes could not renew while no manager led.
+/// A new leader forgets no node for this long, or for the lifetime of the node's certificate if that is shorter. The
+/// node could not renew while no manager led.
 pub const FORGETS_AFTER_LEADING: Lifetime = Lifetime::from_hours(1);
 
 /// RFC 5280 3.3: a revoked certificate stays in the list until the one that is issued after its expiry.

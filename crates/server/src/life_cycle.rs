@@ -45,17 +45,18 @@ pub(crate) async fn run(context: &ManagerContext) {
         if is_changed {
             changed_at = Instant::now();
         }
+        match state.replica.leads() {
+            true => leader = leader.or_else(|| Some(Leader::new(state.now()))),
+            false => leader = None,
+        }
         let is_urgent = !known.is_empty() && changed_at.elapsed() < CHANGED_FOR;
         if !(has_more || is_urgent || passed_at.elapsed() >= PASS_EVERY) {
             continue;
         }
         passed_at = Instant::now();
         let mut passed = disown_forged_issuers(context).await.map(|()| false);
-        if state.replica.leads() {
-            let leader = leader.get_or_insert_with(|| Leader::new(state.now()));
+        if let Some(leader) = &mut leader {
             passed = passed.and(leader.pass(context, state.now()).await);
-        } else {
-            leader = None;
         }
         has_more = passed.unwrap_or_else(|failed| {
             warn!(explanation = %failed.explain(), "a step that is due has failed, and is tried again");

@@ -63,9 +63,7 @@ pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result
             }
         }
     }
-    if presence.leads_since.plus(FORGETS_AFTER_LEADING) <= now {
-        steps.extend(forget(view, &cluster, presence, now)?);
-    }
+    steps.extend(forget(view, &cluster, presence, now)?);
     steps.truncate(STEPS_AT_ONCE);
     Ok(steps)
 }
@@ -101,6 +99,11 @@ fn forget(
         let Some(holder) = read::node_holder(view, &node)? else { return Ok(None) };
         let is_there = presence.connected.contains(&node) || presence.waiting.contains(&node);
         if is_there || holder.forgotten_from(view)?.is_none_or(|from| from >= now) {
+            return Ok(None);
+        }
+        let lifetime = read::cert(view, &holder.cert())?
+            .map_or(i64::MAX, |cert| cert.not_after.secs_since(cert.issued_at));
+        if now.secs_since(presence.leads_since) < lifetime.min(FORGETS_AFTER_LEADING.secs().into()) {
             return Ok(None);
         }
         Ok(match &holder {
