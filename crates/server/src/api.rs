@@ -1,7 +1,7 @@
 //! The managers' API: authentication, authorisation and the services.
 
 pub(crate) mod approval_queue;
-mod approvals;
+pub(crate) mod approvals;
 mod audit;
 mod auth_layer;
 pub mod authorise;

@@ -10,6 +10,7 @@ use certus_pki::diagnostic::Explain;
 use certus_pki::{Feature, Sha256, SpiffeId, UnixTime};
 use tracing::{debug, info, warn};
 
+use crate::api::approvals;
 use crate::context::ManagerContext;
 use crate::state::replicated_state::StateError;
 
@@ -111,9 +112,8 @@ impl Leader {
 
 /// The nodes that are connected to any manager, and those that wait for approval.
 async fn presence(context: &ManagerContext, leads_since: UnixTime) -> Result<Presence, StateError> {
-    let (connected, mut waiting) =
-        tokio::join!(context.view.connected_everywhere(), context.managers.waiting_elsewhere(String::new()));
-    waiting.extend(context.approval_queue.list());
+    let (connected, waiting) = tokio::join!(context.view.connected_everywhere(), approvals::waiting(context));
+    let waiting = waiting.map_err(StateError::Explained)?;
     let cluster = &context.identity.cluster;
     // A stranger who asks for the id of a node must not keep it on record.
     let waiting = waiting.iter().filter(|one| one.known);
