@@ -97,6 +97,7 @@ pub(super) fn nodes(book: &Book) {
     }
     ask("certus cert rotate --node", &["cert", "rotate", "--node", "web-1"]);
     ask("certus cert rotate --all", &["cert", "rotate", "--all"]);
+    ask("certus cert rotate --services", &["cert", "rotate", "--services"]);
     ask("certus cert revoke", &["cert", "revoke", "web-2", "--wait"]);
     ask("certus node remove", &["node", "remove", "away", "--yes", "--wait"]);
     ask("certus node remove --expired", &["node", "remove", "--expired", "1d", "--yes"]);
@@ -222,6 +223,7 @@ pub(super) fn managers(book: &Book) {
     assert_eq!(second.ended(), 0);
     let third = joined("m3", &[]);
     until("m3 votes", || vote("m3"), || first.log());
+    ask("certus manager remove --dry-run", &["manager", "remove", "m3", "--dry-run"]);
     ask("certus manager remove", &["manager", "remove", "m3", "--yes"]);
     drop(third);
     let fourth = joined("m4", &[]);
