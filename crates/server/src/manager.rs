@@ -422,7 +422,9 @@ impl Handles {
         };
         let distrusted = Arc::new(Distrusted::new(managers.clone()));
         let removal_notice = Arc::new(RemovalNotice::new(managers.clone()));
+        let revocation_lists = Arc::new(RevocationLists::new(managers.clone(), dir.clone(), metrics.clone()));
         let removal = Arc::new(Removal {
+            lists: revocation_lists.clone(),
             managers: managers.clone(),
             presence: presence.clone(),
             distrusted: distrusted.clone(),
@@ -473,11 +475,9 @@ impl Handles {
             prepared: Mutex::default(),
         };
 
-        let revocation_lists = RevocationLists::new(managers.clone(), dir.clone(), metrics.clone());
-
         ManagerContext {
             stopping: CancellationToken::new(),
-            revocation_lists: Arc::new(revocation_lists),
+            revocation_lists,
             removed,
             contact: Contact::new(),
             older_data: OlderData::new(managers.clone()),

@@ -175,8 +175,8 @@ pub(crate) fn note_lists(context: &Context, behind: &[String], removed: &[String
 pub(crate) fn final_list(manager: &str) -> String {
     format!(
         "{manager} was removed, so the revocation list of its retiring issuer cannot grow: nginx and other programs \
-         that read such lists accept what was revoked since, until it expires. Nodes and OCSP know the revocation. To \
-         end the issuer with all its certificates: certus manager remove {manager} --compromised"
+         that read such lists accept what was revoked since, until it expires. Nodes and OCSP know the revocation. This \
+         ends the issuer, and much else that --dry-run shows: certus manager remove {manager} --compromised"
     )
 }
 

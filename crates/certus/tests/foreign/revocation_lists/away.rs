@@ -52,6 +52,17 @@ fn nginx_asks_another_manager_while_that_of_the_issuer_is_away() {
     assert!(said.contains("can sign the revocation list") && said.contains("does not answer"), "{said}");
     until("nginx refuses bob", || status(&world, "bob", listen) == refused, || second.log());
     assert_eq!(status(&world, "home", listen), accepted);
+
+    // Its issuer retires.
+    world.run(&["--manager", &at, "manager", "remove", "m1", "--yes"]).ok();
+    let said = world.run(&["--manager", &at, "cluster", "crl"]).ok().stderr;
+    assert!(
+        said.contains("cannot grow") && said.contains("certus manager remove m1 --compromised"),
+        "{said}"
+    );
+    assert!(!said.contains("does not answer"), "{said}");
+    assert_eq!(status(&world, "bob", listen), refused);
+    assert_eq!(status(&world, "home", listen), accepted);
     assert_eq!((second.end(), third.end()), (0, 0));
 }
 

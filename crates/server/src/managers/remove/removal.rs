@@ -20,6 +20,7 @@ use parking_lot::Mutex;
 use tonic::Code;
 use tracing::{info, warn};
 
+use crate::crl::RevocationLists;
 use crate::issuing::revocation::revoke_tokens_of;
 use crate::managers::group::Managers;
 use crate::managers::remove::distrusted::Distrusted;
@@ -48,6 +49,7 @@ const CLOCKS_DIFFER: Lifetime = Lifetime::from_minutes(1);
 
 /// Removes managers.
 pub(crate) struct Removal {
+    pub(crate) lists: Arc<RevocationLists>,
     pub(crate) managers: Arc<Managers>,
     pub(crate) presence: Arc<Presence>,
     pub(crate) distrusted: Arc<Distrusted>,
@@ -93,6 +95,10 @@ impl Removal {
         self.managers.require_majority().await?;
         let until = Instant::now() + DONE_WITHIN;
         let since = self.managers.state.now().minus(CLOCKS_DIFFER);
+        if !compromised {
+            // Its issuers sign their last lists.
+            self.lists.settle().await;
+        }
         let mut begun = false;
         loop {
             if compromised {
