@@ -78,8 +78,8 @@ async fn require_known(managers: &Managers, feature: Feature) -> Result<Vec<Memb
 /// Takes the features of the log into use as soon as every manager can read them; returns then.
 ///
 /// No request must wait for a manager that is away, so the leader asks the others by itself, every `interval`.
-/// An upgrade can be undone until a new feature is in use. So all managers must know one twice in a row, unless the log
-/// uses the newest one already.
+/// An upgrade can be undone until a new feature is in use. So all managers must know one twice in a row, unless it
+/// shuts out no further version: the second released one knows all but `life-cycle`, and the first one none.
 pub(crate) async fn adopt_features(managers: &Managers, interval: Duration) {
     let state = &managers.state;
     let mut were_known = Vec::new();
@@ -96,7 +96,7 @@ pub(crate) async fn adopt_features(managers: &Managers, interval: Duration) {
                 continue;
             }
             are_known.push(feature);
-            if !were_known.contains(&feature) && is_lacking(&Feature::LifeCycle) {
+            if !were_known.contains(&feature) && (in_use.is_empty() || feature == Feature::LifeCycle) {
                 continue;
             }
             if let Err(failed) = use_feature(managers, feature).await {

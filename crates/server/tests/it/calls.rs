@@ -224,14 +224,22 @@ async fn operate_makes_no_operator() {
     denied(operate.api().cluster(async |mut c| c.revoke(revoke).await).await.err(), "a revocation");
     assert_eq!(operators().await, before);
 
-    // A token that was permitted is refused after its victim was promoted.
+    // Also without a grant, such a token would give the identity that listeners name in `allow`.
+    denied(create(&operate, token("client", Some("read"), "")).await.err(), "the identity of a reader");
+
+    // A token that was permitted is refused after its creator was lowered.
+    let set_grant = async |name: &str, grant: &str| {
+        let change = v1::SetGrantRequest { name: name.to_owned(), grant: grant.to_owned() };
+        cluster.operator().api().cluster(async |mut c| c.set_grant(change).await).await.unwrap();
+    };
+    set_grant("operate", "admin").await;
     let early = create(&operate, token("client", Some("read"), "")).await.unwrap().token.parse().unwrap();
-    let promote = v1::SetGrantRequest { name: "read".to_owned(), grant: "admin".to_owned() };
-    cluster.operator().api().cluster(async |mut c| c.set_grant(promote).await).await.unwrap();
+    set_grant("operate", "operate").await;
+    set_grant("read", "admin").await;
     let (address, id) = (cluster.address().to_string(), "read".parse().unwrap());
     let joined =
         certus_node::join(&address, &early, Role::Client, &id, &new_key(), &system_clock()).await.err();
-    assert_eq!(joined.map(|error| error.explain().code), Some(error_code::PERMISSION_DENIED));
+    assert_eq!(joined.map(|error| error.explain().code), Some(error_code::TOKEN_REVOKED));
 
     // The last admin stays one, also if an admin says otherwise.
     create(&reader, token("client", Some("cli-test"), "read")).await.unwrap();

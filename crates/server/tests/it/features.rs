@@ -49,7 +49,9 @@ fn forget_features(cluster: &Cluster) {
     let database = Database::open(cluster.data_dir("m1").join("manager/store/state.redb")).unwrap();
     let txn = database.begin_write().unwrap();
     let rows = TableDefinition::<&[u8], &[u8]>::new("meta");
-    assert!(txn.open_table(rows).unwrap().remove(&b"features"[..]).unwrap().is_some());
+    for row in ["features", "life cycle"] {
+        assert!(txn.open_table(rows).unwrap().remove(row.as_bytes()).unwrap().is_some());
+    }
     txn.commit().unwrap();
 }
 
@@ -71,6 +73,15 @@ async fn only_managers_that_can_read_the_log_may_join() {
     let request = v1::RemoveManagerRequest { name: "old-1".to_owned(), compromised: false };
     cluster.operator().api().cluster(async |mut c| c.remove_manager(request).await).await.unwrap();
 
+    let request = v1::ListAuditRequest { last: 1, ..v1::ListAuditRequest::default() };
+    let restarted_at = cluster
+        .operator()
+        .api()
+        .cluster(async |mut c| c.list_audit(request).await)
+        .await
+        .unwrap()
+        .last_number;
+
     // A single manager records each start in its log, in an entry that the first version cannot read.
     cluster.stop_manager().await;
     cluster.start_manager().await;
@@ -85,7 +96,13 @@ async fn only_managers_that_can_read_the_log_may_join() {
     })
     .await;
     let newer = [Features::own_names(), vec!["of a later version".to_owned()]].concat();
-    // The address of requests is the last of the features that come into use by themselves.
+    eventually("the last feature of the second release is used", async || {
+        let request =
+            v1::ListAuditRequest { after_number: Some(restarted_at), ..v1::ListAuditRequest::default() };
+        let list = cluster.operator().api().cluster(async |mut c| c.list_audit(request).await).await.unwrap();
+        list.entries.iter().flat_map(|entry| &entry.facts).any(|fact| fact.value == "pod-certificates")
+    })
+    .await;
     let (member, issuer) = enlist(&cluster, "newer", newer).await.unwrap();
     assert!(member == 3 && issuer.starts_with("CN=prod issuer newer,serialNumber="), "{member} {issuer}");
 }
