@@ -453,6 +453,9 @@ impl Refusal {
             }
             Refusal::RootOnline { .. } => new.hint("certus cluster root take-offline FILE"),
             Refusal::Service(refusal) => refusal.explain(new),
+            Refusal::NotPermitted { by, .. } if by.role == Role::Client => {
+                new.hint(format!("ask an admin to do it, or for more: certus cluster operators grant {} GRANT", by.id))
+            }
             Refusal::NotPermitted { .. } => {
                 new.hint("use another identity (certus --home DIR), or get a token from an admin")
             }

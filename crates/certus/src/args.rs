@@ -46,7 +46,7 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 use crate::spelling::is_misspelt;
 
-pub(crate) use acme::AcmeCommand;
+pub(crate) use acme::{AcmeCommand, AcmeConfirm};
 pub(crate) use backup::{Backup, Recover, Restore};
 pub(crate) use ca::{AddIssuer, CaCommand, CaCrl, CaInit, CaRotate};
 pub(crate) use cert::{CertCommand, Info, List, Revoke, Rotate, Selection, SortOrder};
@@ -78,7 +78,7 @@ pub(crate) use node::{
 pub(crate) use operators::{Operators, OperatorsCommand, SetPolicy};
 pub(crate) use renew::Renew;
 pub(crate) use server::{ServerArgs, Starttls};
-pub(crate) use token::{Create, TokenCommand, TokenRole};
+pub(crate) use token::{Create, OrDefault, SetToken, TokenCommand, TokenRole, TokenTerms};
 pub(crate) use trust::{TrustArgs, TrustCommand, TrustStoreName};
 
 /// The whole command line.

@@ -2,6 +2,7 @@
 
 mod events;
 mod saved;
+mod settings;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use certus_node::{Api, ApiError, Stored, system_clock};
 use certus_pki::{
     Bundle, Certificate, ClusterName, Diagnostic, Explain, Grant, Reason, Role, Root, Serial, Sha256,
-    SpiffeId, TokenId, UnixTime, defaults, error_code, renewal,
+    SpiffeId, TokenId, UnixTime, defaults, error_code,
 };
 use certus_tls::Credentials;
 use certus_wire::v1;
@@ -413,10 +414,11 @@ fn no_other_manager(name: &str, why: &Diagnostic) -> Diagnostic {
     )
 }
 
-/// Returns whether two thirds of a certificate's lifetime are over.
+/// Returns whether a third of a certificate's lifetime is over. An operator renews only by a command, and so earlier than
+/// a daemon: after any command, two thirds of the lifetime are left.
 fn is_renewal_due(leaf: &Certificate) -> bool {
     let issued = leaf.not_before.plus(defaults::BACKDATE);
-    renewal::renew_at(issued, leaf.not_after, 0) <= system_clock()()
+    system_clock()().secs_since(issued) >= leaf.not_after.secs_since(issued) / 3
 }
 
 /// Explains a failed call to an operator, who recovers in another way than a node.
@@ -427,9 +429,7 @@ fn explain_to_operator(error: &ApiError, own: &certus_tls::Identity, now: UnixTi
     if end < now && matches!(error, ApiError::Handshake { .. }) {
         let message = format!("this operator's certificate expired {}", end.relative_to(now));
         return Diagnostic::new(diagnostic.code, message).fact("now", now).fact("not after", end).hint(
-            format!(
-                "{back}. An operator's certificate renews when it is used in the last third of its lifetime"
-            ),
+            format!("{back}. An operator's certificate renews when it is used after a third of its lifetime"),
         );
     }
     // This code is about the requested node, not about the operator.

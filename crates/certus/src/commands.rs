@@ -127,6 +127,7 @@ fn dispatch(context: &Context, command: Command) -> Running<'_> {
             Box::pin(manager::leave::run(context, data_dir, dry_run))
         }
         Command::Token(TokenCommand::Create(create)) => Box::pin(token::create::run(context, create)),
+        Command::Token(TokenCommand::Set(set)) => Box::pin(token::set::run(context, set)),
         Command::Token(TokenCommand::List) => Box::pin(token::list::run(context)),
         Command::Token(TokenCommand::Revoke { id }) => Box::pin(token::revoke::run(context, id)),
         Command::Cert(CertCommand::Issue(issue)) => Box::pin(cert::issue::run(context, *issue)),

@@ -8,6 +8,7 @@ mod identity;
 mod machine;
 mod managers;
 mod operators;
+mod outstanding;
 mod process;
 mod store;
 mod targets;

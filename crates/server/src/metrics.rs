@@ -2,6 +2,8 @@
 //!
 //! Values that no event changes are updated when the metrics are read.
 
+mod outstanding;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,6 +45,7 @@ struct Values {
     root_offline: Gauge,
     issuing_until: Gauge,
     last_backup: Gauge,
+    outstanding: outstanding::OutstandingValues,
     revocation_lists_incomplete: Gauge,
 }
 
@@ -135,6 +138,7 @@ impl Default for Values {
             root_offline: Gauge::default(),
             issuing_until: Gauge::default(),
             last_backup: Gauge::default(),
+            outstanding: outstanding::OutstandingValues::default(),
             revocation_lists_incomplete: Gauge::default(),
         }
     }
@@ -175,6 +179,7 @@ impl ManagerMetrics {
         );
         registry.register("tokens_usable", "Tokens that can still admit a node", n.tokens.clone());
         self.register_log(registry);
+        n.outstanding.register(registry);
         registry.register("root_offline", "1 while the root's key is offline", n.root_offline.clone());
         registry.register(
             "issuing_until_timestamp_seconds",

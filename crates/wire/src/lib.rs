@@ -80,6 +80,8 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/ListWaiting",
     "/certus.v1.Cluster/Approve",
     "/certus.v1.Cluster/SetPolicy",
+    "/certus.v1.Cluster/SetSettings",
+    "/certus.v1.Cluster/SetTerms",
     "/certus.v1.Cluster/SetGrant",
     "/certus.v1.Cluster/RevocationLists",
     "/certus.v1.Cluster/CreateServiceToken",

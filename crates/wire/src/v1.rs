@@ -422,6 +422,10 @@ pub struct ClusterStatus {
     /// The number of revocations and distrusted issuers that nodes report and that are not on record.
     #[prost(uint32, tag = "91")]
     pub kept: u32,
+    #[prost(message, optional, tag = "100")]
+    pub settings: ::core::option::Option<Settings>,
+    #[prost(message, optional, tag = "101")]
+    pub outstanding: ::core::option::Option<Outstanding>,
 }
 /// What operators can change while the cluster runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -436,6 +440,87 @@ pub struct Policy {
     /// manager of an older version answers without it.
     #[prost(string, optional, tag = "3")]
     pub public_url: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// The lifetimes of new certificates, and the key type of new issuers.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Settings {
+    #[prost(uint32, tag = "1")]
+    pub leaf_lifetime_secs: u32,
+    #[prost(uint32, tag = "2")]
+    pub issuer_lifetime_secs: u32,
+    #[prost(uint32, tag = "3")]
+    pub operator_lifetime_secs: u32,
+    /// Such as `p256` or `rsa2048`.
+    #[prost(string, tag = "4")]
+    pub key_type: ::prost::alloc::string::String,
+}
+/// What is missing stays as it is.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetSettingsRequest {
+    #[prost(uint32, optional, tag = "1")]
+    pub leaf_lifetime_secs: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "2")]
+    pub issuer_lifetime_secs: ::core::option::Option<u32>,
+    /// Zero for the default.
+    #[prost(uint32, optional, tag = "3")]
+    pub operator_lifetime_secs: ::core::option::Option<u32>,
+    #[prost(string, optional, tag = "4")]
+    pub key_type: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// What is missing or empty stays as it is.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetTermsRequest {
+    #[prost(bytes = "vec", tag = "1")]
+    pub id: ::prost::alloc::vec::Vec<u8>,
+    /// Zero for that of the cluster.
+    #[prost(uint32, optional, tag = "2")]
+    pub leaf_lifetime_secs: ::core::option::Option<u32>,
+    /// Zero for that of the cluster.
+    #[prost(uint32, optional, tag = "3")]
+    pub forget_after_secs: ::core::option::Option<u32>,
+    /// The only profiles that its accounts may order; `all` permits every one.
+    #[prost(string, repeated, tag = "4")]
+    pub profiles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub add_sans: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "6")]
+    pub remove_sans: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// What waits for an operator or a holder.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Outstanding {
+    /// Requests that wait for approval, as ROLE/ID.
+    #[prost(message, optional, tag = "1")]
+    pub approvals: ::core::option::Option<Names>,
+    /// The services and pods that an unfinished rotation of the root waits for.
+    #[prost(message, optional, tag = "2")]
+    pub finish_waits_for: ::core::option::Option<Names>,
+    /// Services that have not renewed in time.
+    #[prost(message, optional, tag = "3")]
+    pub overdue_services: ::core::option::Option<Names>,
+    #[prost(message, optional, tag = "4")]
+    pub suspended_accounts: ::core::option::Option<Names>,
+    #[prost(message, repeated, tag = "5")]
+    pub retiring: ::prost::alloc::vec::Vec<RetiringIssuers>,
+}
+/// A number, and the first names.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Names {
+    #[prost(uint64, tag = "1")]
+    pub count: u64,
+    #[prost(string, repeated, tag = "2")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The issuers of a removed manager, which stay trusted until their certificates have expired.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetiringIssuers {
+    /// Empty if a restore has lost the manager.
+    #[prost(string, tag = "1")]
+    pub manager: ::prost::alloc::string::String,
+    #[prost(int64, tag = "2")]
+    pub until: i64,
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    pub key_hashes: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetGrantRequest {
@@ -914,6 +999,14 @@ pub struct Token {
     pub by: ::prost::alloc::string::String,
     #[prost(bool, tag = "11")]
     pub replace: bool,
+    /// Its terms; missing if the cluster's settings apply.
+    #[prost(uint32, optional, tag = "12")]
+    pub leaf_lifetime_secs: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "13")]
+    pub forget_after_secs: ::core::option::Option<u32>,
+    /// The only profiles that its accounts may order; empty for all.
+    #[prost(string, repeated, tag = "14")]
+    pub profiles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TokenList {
@@ -1049,6 +1142,9 @@ pub struct Cert {
     pub newest: bool,
     #[prost(bytes = "vec", tag = "11")]
     pub der: ::prost::alloc::vec::Vec<u8>,
+    /// Whether its issuer is no longer trusted.
+    #[prost(bool, tag = "12")]
+    pub untrusted: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListCertsRequest {
@@ -1136,6 +1232,12 @@ pub struct ServiceCert {
     /// The pod of Kubernetes that has it, as NAMESPACE/NAME. Then `account` and `manager` are empty.
     #[prost(string, tag = "14")]
     pub pod: ::prost::alloc::string::String,
+    /// Whether its issuer or its root is no longer trusted.
+    #[prost(bool, tag = "15")]
+    pub untrusted: bool,
+    /// Whether it should be renewed before its usual time.
+    #[prost(bool, tag = "16")]
+    pub renew_now: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateServiceTokenRequest {
@@ -1193,6 +1295,9 @@ pub struct Account {
     /// When it was deactivated, or its token was revoked.
     #[prost(int64, optional, tag = "6")]
     pub ended_at: ::core::option::Option<i64>,
+    /// Set while it gets no certificates, until an admin confirms it.
+    #[prost(int64, optional, tag = "7")]
+    pub suspended_at: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeactivateAccountRequest {
@@ -2204,6 +2309,20 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::Policy> {
             self.0.unary("/certus.v1.Cluster/SetPolicy", request.into_request())
         }
+        /// Changes the lifetimes of certificates, and the key type of issuers.
+        pub fn set_settings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetSettingsRequest>,
+        ) -> rpc::Reply<'_, super::Settings> {
+            self.0.unary("/certus.v1.Cluster/SetSettings", request.into_request())
+        }
+        /// Changes what a token of either kind gives to the holders that it admitted.
+        pub fn set_terms(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetTermsRequest>,
+        ) -> rpc::Reply<'_, super::Token> {
+            self.0.unary("/certus.v1.Cluster/SetTerms", request.into_request())
+        }
         /// Changes what an operator may do.
         pub fn set_grant(
             &mut self,
@@ -2350,6 +2469,16 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::Policy>,
         ) -> Result<tonic::Response<super::Policy>, tonic::Status>;
+        /// Changes the lifetimes of certificates, and the key type of issuers.
+        async fn set_settings(
+            &self,
+            request: tonic::Request<super::SetSettingsRequest>,
+        ) -> Result<tonic::Response<super::Settings>, tonic::Status>;
+        /// Changes what a token of either kind gives to the holders that it admitted.
+        async fn set_terms(
+            &self,
+            request: tonic::Request<super::SetTermsRequest>,
+        ) -> Result<tonic::Response<super::Token>, tonic::Status>;
         /// Changes what an operator may do.
         async fn set_grant(
             &self,
@@ -2489,6 +2618,12 @@ pub mod cluster_server {
                 }
                 "/certus.v1.Cluster/SetPolicy" => {
                     call.unary(service, |service, request| service.set_policy(request))
+                }
+                "/certus.v1.Cluster/SetSettings" => {
+                    call.unary(service, |service, request| service.set_settings(request))
+                }
+                "/certus.v1.Cluster/SetTerms" => {
+                    call.unary(service, |service, request| service.set_terms(request))
                 }
                 "/certus.v1.Cluster/SetGrant" => {
                     call.unary(service, |service, request| service.set_grant(request))

@@ -1,5 +1,6 @@
 //! The persisted records of the feature `life-cycle`. Without a row, a cluster behaves as it did before the feature.
 
+use certus_pki::defaults::ISSUER_OVER_LEAF;
 use certus_pki::{
     CertId, Grant, KeyType, LeafPlan, Lifetime, NodeId, PublicKey, Reason, Role, San, Serial, Sha256,
     SpiffeId, TokenId, UnixTime, Validity,
@@ -32,6 +33,12 @@ impl ClusterState {
     pub fn longest_lifetime(&self) -> Lifetime {
         let now = self.lifetime_of(Role::Client).max(self.lifetime_of(Role::Worker));
         self.life_cycle.as_ref().map_or(now, |state| state.longest_lifetime.max(now))
+    }
+
+    /// The longest lifetime that issuers are planned for. Issuers that were shortened no longer sign earlier lifetimes.
+    pub fn signed_lifetime(&self) -> Lifetime {
+        self.longest_lifetime()
+            .min(Lifetime::from_secs(self.settings.issuer_lifetime.secs() / ISSUER_OVER_LEAF))
     }
 
     /// The key type of new issuers; `None` if they get that of the issuer that they replace.

@@ -1,5 +1,6 @@
 //! `certus acme …`.
 
+use certus_pki::UnixTime;
 use clap::{Args, Subcommand};
 
 use super::node::LocalNode;
@@ -24,6 +25,8 @@ Examples:
   certus acme accounts
   certus acme accounts --json")]
     Accounts,
+    /// Let accounts get certificates again that were suspended after a compromise
+    Confirm(AcmeConfirm),
     /// End the account of an ACME client; its certificates stay valid
     #[command(after_help = "To end all accounts of a token, use `certus token revoke`.
 
@@ -44,4 +47,26 @@ pub(crate) struct AcmeRenew {
     pub(crate) name: Option<String>,
     #[command(flatten)]
     pub(crate) node: LocalNode,
+}
+
+/// `certus acme confirm`.
+#[derive(Args)]
+#[command(
+    after_help = "An intruder may have created or changed any account. `certus acme deactivate` ends those that are not yours.
+
+Examples:
+  certus acme confirm 3f09c1a2b4d5-1
+  certus acme confirm --unchanged-since 2026-11-20T08:00:00Z
+      all accounts from before the intrusion; also lists the workers that were admitted later"
+)]
+pub(crate) struct AcmeConfirm {
+    /// Id of the account, as `certus acme accounts` shows it
+    #[arg(value_name = "ID", required_unless_present = "unchanged_since")]
+    pub(crate) id: Option<String>,
+    /// All accounts that were neither created nor changed at this time or later
+    #[arg(long, value_name = "TIME", conflicts_with = "id")]
+    pub(crate) unchanged_since: Option<UnixTime>,
+    /// Only show what it would do
+    #[arg(long)]
+    pub(crate) dry_run: bool,
 }

@@ -211,7 +211,7 @@ pub(crate) struct Revoke {
 #[derive(Args)]
 #[group(id = "selection", multiple = false)]
 pub(crate) struct Selection {
-    /// All nodes or services that this token admitted; `certus token list --all` shows the ids
+    /// All nodes or services that this token admitted; `certus token list` shows the ids
     #[arg(long, value_name = "ID")]
     pub(crate) token: Option<TokenId>,
     /// All certificates of this ACME account; `certus acme accounts` shows the ids

@@ -34,7 +34,7 @@ Examples:
     Operator(Operator),
     /// List the operators, change what they may do, or remove them
     Operators(Operators),
-    /// Show or change how long expired workers can come back, and the address in certificates
+    /// Show or change lifetimes, the key type, the policy for expired workers, and the address in certificates
     Set(SetPolicy),
     /// Protect a manager's keys with an unlock key that is needed after each restart
     #[command(subcommand, arg_required_else_help = true)]
@@ -201,7 +201,7 @@ pub(crate) struct Init {
     /// Key type of the root: p256, p384, ed25519, rsa2048, rsa3072, rsa4096
     #[arg(long, value_name = "TYPE", default_value = "p256")]
     pub(crate) root_key_type: KeyType,
-    /// Key type of issuers, managers and workers
+    /// Key type of issuers, the first manager and the first operator
     #[arg(long, value_name = "TYPE", default_value = "p256")]
     pub(crate) key_type: KeyType,
     /// Encrypt the cluster key with an unlock key, which is printed once and needed after every restart

@@ -5,6 +5,7 @@ use certus_pki::{Lifetime, PublicUrl};
 use clap::{Args, Subcommand};
 
 use super::login::GrantWord;
+use super::token::OrDefault;
 
 /// `certus cluster operators`.
 #[derive(Args)]
@@ -64,7 +65,13 @@ Examples:
 #[derive(Args)]
 #[command(after_help = "Without options it shows the settings.
 
+Lifetimes apply to the next certificate of each holder; `certus cert rotate --all` renews the nodes now.
+Issuers must live three times as long as any certificate that they sign.
+
 Examples:
+  certus cluster set --leaf-lifetime 7d --operator-lifetime 30d
+  certus cluster set --key-type rsa2048
+      every manager replaces its issuers, for nodes and for services
   certus cluster set --recover-within 7d
       a worker that was off for longer waits for `certus approve`
   certus cluster set --recover-within 1h --forget-after 1d
@@ -72,6 +79,18 @@ Examples:
   certus cluster set --url http://ca.internal:7444
       certificates say where their revocation list is; --url '' ends that")]
 pub(crate) struct SetPolicy {
+    /// Lifetime of the certificates of nodes and services, unless their token has another
+    #[arg(long, value_name = "TIME")]
+    pub(crate) leaf_lifetime: Option<Lifetime>,
+    /// Lifetime of the certificates of operators
+    #[arg(long, value_name = "TIME|default")]
+    pub(crate) operator_lifetime: Option<OrDefault>,
+    /// Lifetime of new issuers
+    #[arg(long, value_name = "TIME")]
+    pub(crate) issuer_lifetime: Option<Lifetime>,
+    /// Key type of issuers and managers; workers and services choose their own
+    #[arg(long, value_name = "TYPE", value_parser = ["p256", "p384", "ed25519", "rsa2048", "rsa3072", "rsa4096"])]
+    pub(crate) key_type: Option<String>,
     /// How long after its expiry a worker's certificate can still be renewed; `never` leaves that to you
     #[arg(long, value_name = "TIME|never", value_parser = recover_within)]
     pub(crate) recover_within: Option<Lifetime>,

@@ -1,7 +1,9 @@
 //! `certus token …`.
 
+use std::str::FromStr;
+
 use certus_pki::{Lifetime, NodeId, San, TokenId, defaults};
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{ArgGroup, Args, Subcommand, ValueEnum};
 
 use super::login::GrantWord;
 
@@ -10,6 +12,8 @@ use super::login::GrantWord;
 pub(crate) enum TokenCommand {
     /// Create a token, and print it on standard output
     Create(Create),
+    /// Change what a token gives to its nodes or ACME accounts, from their next renewal on
+    Set(SetToken),
     /// List the tokens
     #[command(after_help = "Examples:
   certus token list
@@ -45,6 +49,8 @@ pub(crate) enum TokenRole {
       for many nodes at once
   certus token create --role worker --id web-1 --replace
       a re-installed web-1 can join again, with a new key
+  certus token create --uses 1000 --ttl 30d --leaf-lifetime 1d --forget-after 1d
+      for machines that exist for hours: they leave the lists by themselves
   certus token create --role manager --id m2 > m2.token
       for `certus manager join`
   certus token create --role client --id ci --grant operate > ci.token
@@ -79,4 +85,66 @@ pub(crate) struct Create {
     /// Let a node join with an id that exists, because its key was lost
     #[arg(long, requires = "id")]
     pub(crate) replace: bool,
+    #[command(flatten)]
+    pub(crate) terms: TokenTerms,
+}
+
+/// `certus token set`.
+#[derive(Args)]
+#[command(after_help = "It also works after the token has expired or is used up. `certus node info NODE` shows the token of a node.
+
+Examples:
+  certus token set 3f09c1a2b4d5 --leaf-lifetime 1d --forget-after 7d
+  certus token set 3f09c1a2b4d5 --san db.internal --remove-san db-old.internal
+  certus token set 3f09c1a2b4d5 --profile short
+      its ACME accounts can order only this profile
+  certus token set 3f09c1a2b4d5 --leaf-lifetime default --profile all
+      takes that back",
+    group = ArgGroup::new("change").required(true).multiple(true)
+        .args(["san", "remove_san", "leaf_lifetime", "forget_after", "profile"]))]
+pub(crate) struct SetToken {
+    /// Id of the token, as `certus token list` shows it
+    #[arg(value_name = "ID")]
+    pub(crate) id: TokenId,
+    /// Add this DNS name or IP address; may be repeated
+    #[arg(long, value_name = "NAME|IP", value_delimiter = ',')]
+    pub(crate) san: Vec<San>,
+    /// Remove this DNS name or IP address; may be repeated
+    #[arg(long, value_name = "NAME|IP", value_delimiter = ',')]
+    pub(crate) remove_san: Vec<San>,
+    #[command(flatten)]
+    pub(crate) terms: TokenTerms,
+}
+
+/// The terms of a token.
+#[derive(Args)]
+pub(crate) struct TokenTerms {
+    /// Lifetime of its holders' certificates, instead of the cluster's; a longer one needs the grant admin
+    #[arg(long, value_name = "TIME|default")]
+    pub(crate) leaf_lifetime: Option<OrDefault>,
+    /// For workers: how long after its expiry each is removed, instead of the cluster's setting
+    #[arg(long, value_name = "TIME|default")]
+    pub(crate) forget_after: Option<OrDefault>,
+    /// For ACME accounts: the only profiles that they may order; may be repeated
+    #[arg(long, value_name = "PROFILE", value_delimiter = ',', value_parser = ["server", "mutual", "short", "all"])]
+    pub(crate) profile: Vec<String>,
+}
+
+/// A time, or the word `default`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct OrDefault(Option<Lifetime>);
+
+impl OrDefault {
+    /// The time as requests have it: zero for the default.
+    pub(crate) fn secs(self) -> u32 {
+        self.0.map_or(0, Lifetime::secs)
+    }
+}
+
+impl FromStr for OrDefault {
+    type Err = certus_pki::time::LifetimeError;
+
+    fn from_str(text: &str) -> Result<OrDefault, Self::Err> {
+        (text != "default").then(|| text.parse()).transpose().map(OrDefault)
+    }
 }

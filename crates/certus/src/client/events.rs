@@ -24,7 +24,7 @@ impl ManagerClient {
 }
 
 /// An older manager refuses a call that it does not know as a bad message.
-fn explain_older(why: Diagnostic) -> Diagnostic {
+pub(super) fn explain_older(why: Diagnostic) -> Diagnostic {
     match why.code {
         error_code::BAD_MESSAGE if why.hint.is_none() => {
             why.hint("check the arguments; a manager of an older version cannot do this")

@@ -120,6 +120,8 @@ pub(super) enum State {
     Overdue,
     /// There is a newer certificate.
     Replaced,
+    /// Its issuer or its root is no longer trusted.
+    Untrusted,
     /// It was revoked.
     Revoked,
     /// It has expired.
@@ -135,6 +137,8 @@ impl State {
             State::Expired
         } else if !cert.newest {
             State::Replaced
+        } else if cert.untrusted {
+            State::Untrusted
         } else if at(cert.renew_by) < now {
             State::Overdue
         } else {
@@ -148,6 +152,9 @@ impl State {
             State::Ok => "ok".to_owned(),
             State::Overdue => "not renewed in time: check the node's log".to_owned(),
             State::Replaced => "replaced".to_owned(),
+            State::Untrusted => {
+                "refused until it is renewed: its issuer or root is no longer trusted".to_owned()
+            }
             State::Expired if cert.newest => "expired without a renewal: check the node's log".to_owned(),
             State::Expired => "expired".to_owned(),
             State::Revoked => {
@@ -242,6 +249,7 @@ pub(super) fn of_service(cert: &v1::ServiceCert) -> v1::Cert {
         revoked_at: cert.revoked_at,
         reason: cert.reason,
         der: cert.der.clone(),
+        untrusted: cert.untrusted,
     }
 }
 
@@ -272,6 +280,7 @@ mod tests {
         assert_eq!(State::of(&good, now), State::Ok);
         assert_eq!(State::of(&v1::Cert { renew_by: 900, ..good.clone() }, now), State::Overdue);
         assert_eq!(State::of(&v1::Cert { newest: false, ..good.clone() }, now), State::Replaced);
+        assert_eq!(State::of(&v1::Cert { untrusted: true, ..good.clone() }, now), State::Untrusted);
         assert_eq!(State::of(&v1::Cert { not_after: 999, ..good.clone() }, now), State::Expired);
         let revoked = v1::Cert { revoked_at: Some(940), reason: 1, ..good };
         assert_eq!(State::of(&revoked, now).text(&revoked, now), "revoked 60 s ago, key-compromise");

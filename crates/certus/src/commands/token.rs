@@ -5,3 +5,4 @@ pub(crate) mod create;
 pub(crate) mod list;
 pub(crate) mod revoke;
 mod service;
+pub(crate) mod set;

@@ -106,6 +106,7 @@ pub(super) fn renewals(replies: &ManagerReplies) -> Check {
     let now = UnixTime::from_secs(status.now);
     let mut findings = overdue(&status.overdue, now);
     findings.extend(refused(&status.refused));
+    findings.extend(super::outstanding::findings(status));
     findings.extend(status.older_data.clone().and_then(explanation_from_wire).map(failure));
     let last = |all: &[v1::Authority]| all.iter().map(|one| UnixTime::from_secs(one.not_after)).max();
     let room = Lifetime::from_secs(status.leaf_lifetime_secs.saturating_mul(2));

@@ -49,8 +49,10 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/ListWaiting", Repeat::Freely),
     // A repeated call reports that it was approved before, and by whom.
     ("/certus.v1.Cluster/Approve", Repeat::Never),
-    // The same policy or grant again changes nothing.
+    // The same policy, settings, terms or grant again changes nothing.
     ("/certus.v1.Cluster/SetPolicy", Repeat::Freely),
+    ("/certus.v1.Cluster/SetSettings", Repeat::Freely),
+    ("/certus.v1.Cluster/SetTerms", Repeat::Freely),
     ("/certus.v1.Cluster/SetGrant", Repeat::Freely),
     ("/certus.v1.Cluster/RevocationLists", Repeat::Freely),
     // As with `CreateToken`, the first one is useless.

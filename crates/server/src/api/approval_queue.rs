@@ -148,6 +148,12 @@ impl ApprovalQueue {
         requests.values().filter(is_listed).cloned().collect()
     }
 
+    /// The number of requests that no operator has answered.
+    pub(crate) fn unanswered(&self) -> usize {
+        let now = Instant::now();
+        self.0.lock().values().filter(|pending| pending.ends > now && pending.answer.is_none()).count()
+    }
+
     /// Refuses the request with this code. Its asker learns of it.
     pub(crate) fn refuse(&self, code: &str) {
         let mut requests = self.0.lock();

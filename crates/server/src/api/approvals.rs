@@ -332,12 +332,3 @@ fn id_in_use(node: &SpiffeId, has_older_key: bool) -> Diagnostic {
         ),
     })
 }
-
-/// Only an admin makes operators, whatever they may do.
-pub(crate) fn require_grant(has: Grant, given: Grant, by: &SpiffeId) -> Result<(), Diagnostic> {
-    if given == Grant::None || has == Grant::Admin {
-        return Ok(());
-    }
-    Err(Diagnostic::new(error_code::PERMISSION_DENIED, format!("{by} may not make an operator"))
-        .compared("grant admin", format!("grant {has}")))
-}

@@ -200,7 +200,7 @@ fn note_unknown_certificate(
         return Ok(());
     }
     let now = context.state.now();
-    let standing = Unrecorded::standing(view, &peer.peer, now)?;
+    let standing = Unrecorded::standing(view, &peer.peer, &caller.chain, now)?;
     if standing == OnRecord::Yes {
         return Ok(());
     }

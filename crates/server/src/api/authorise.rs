@@ -47,9 +47,12 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/RemoveManager", Requirement::Grant(Grant::Admin)),
     ("/certus.v1.Cluster/ListAudit", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/ListWaiting", Requirement::Grant(Grant::Read)),
-    // For a client it takes the grant admin: `approvals.rs`.
+    // For a client it takes the grant admin, as every token of that role does.
     ("/certus.v1.Cluster/Approve", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Cluster/SetPolicy", Requirement::Grant(Grant::Admin)),
+    ("/certus.v1.Cluster/SetSettings", Requirement::Grant(Grant::Admin)),
+    // It takes the grant that created the token, and admin for a longer lifetime than the cluster's.
+    ("/certus.v1.Cluster/SetTerms", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Cluster/SetGrant", Requirement::Grant(Grant::Admin)),
     // They are public. Nodes write them into files for their neighbours.
     ("/certus.v1.Cluster/RevocationLists", Requirement::Member),
@@ -128,8 +131,13 @@ pub fn decide(call: &str, caller: Option<&CallerRights>) -> Result<(), Diagnosti
     match (requirement, caller.grant) {
         (_, None) => Err(refused("an active node of this cluster", "no active node record")),
         (Requirement::Grant(needed), Some(has)) if has < needed => {
-            Err(refused(&format!("grant {needed}"), &format!("grant {has}"))
-                .hint("run the command as an operator; `certus cluster operator` creates one"))
+            let hint = match caller.identity.role {
+                Role::Client => {
+                    format!("ask an admin: certus cluster operators grant {} {needed}", caller.identity.id)
+                }
+                Role::Worker | Role::Manager => "run the command as an operator: certus login".to_owned(),
+            };
+            Err(refused(&format!("grant {needed}"), &format!("grant {has}")).hint(hint))
         }
         (Requirement::Manager, _) if !caller.is_manager => {
             Err(refused("one of the cluster's managers", "a node that is not a manager"))

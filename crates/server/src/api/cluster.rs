@@ -1,15 +1,17 @@
 //! The `Cluster` service: status, tokens, nodes, certificates and managers.
 
 mod events;
+mod outstanding;
 mod policy;
 mod remove;
 mod revoke;
+mod settings;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::rand::fill;
-use certus_ca::{Command, CreateToken, Reply, RootRecord, RootRotation};
+use certus_ca::{Command, CreateToken, IssuerPurpose, Reply, RootRecord, RootRotation};
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{
     Certificate, Directive, Epoch, Feature, Grant, JoinToken, Lifetime, Role, SpiffeId, UnixTime, error_code,
@@ -57,7 +59,7 @@ impl v1::cluster_server::Cluster for Cluster {
                 certus_ca::cluster(view)?,
                 certus_ca::roots(view)?,
                 (certus_ca::root_rotation(view)?, certus_ca::adopted_ca(view)?, certus_ca::policy(view)?),
-                certus_ca::issuers(view)?,
+                certus_ca::all_issuers(view, now)?,
                 overdue(view, now, NAMED_MAX)?,
                 certus_ca::active_nodes(view)?,
                 Outlook::read(view, now)?,
@@ -70,8 +72,12 @@ impl v1::cluster_server::Cluster for Cluster {
         let managers = context.managers.on_record().map_err(|error| refuse(&error))?;
         let rotation = rotation.map(|rotation| rotation_state(&rotation, &roots, now));
         let roots = roots.iter().filter(|root| root.active).map(|root| authority(&root.der));
-        let issuers = issuers.iter().filter(|issuer| issuer.active).map(|issuer| authority(&issuer.der));
-        let (seen, poll) = tokio::join!(context.view.seen_everywhere(), context.managers.poll());
+        let issuers = issuers
+            .iter()
+            .filter(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.ended_at.is_none());
+        let issuers = issuers.map(|issuer| authority(&issuer.der));
+        let (seen, poll, outstanding) =
+            tokio::join!(context.view.seen_everywhere(), context.managers.poll(), self.outstanding());
         let poll = poll.map_err(|error| refuse(&error))?;
         let followers = context.state.scan(|view| Followers::read(view, &seen.connected));
         let followers = followers.map_err(|error| refuse(&error))?;
@@ -115,6 +121,8 @@ impl v1::cluster_server::Cluster for Cluster {
             kept: 0,
             rotation: rotation.map(|rotation| followers.shown_in(rotation)),
             adopted: adopted.map(|adopted| authority(&adopted.root_der)),
+            settings: Some(self.settings(&cluster)),
+            outstanding: Some(outstanding?),
             policy: Some(policy_to_wire(policy, cluster.urls.current.as_ref())),
         }))
     }
@@ -290,6 +298,14 @@ impl v1::cluster_server::Cluster for Cluster {
         self.change_policy(request.into_inner(), by).await.map(Response::new)
     }
 
+    async fn set_settings(&self, request: Request<v1::SetSettingsRequest>) -> Answer<v1::Settings> {
+        self.change_settings(request.get_ref(), caller_of(&request)?).await.map(Response::new)
+    }
+
+    async fn set_terms(&self, request: Request<v1::SetTermsRequest>) -> Answer<v1::Token> {
+        self.change_terms(request.get_ref(), caller_of(&request)?).await.map(Response::new)
+    }
+
     async fn set_grant(&self, request: Request<v1::SetGrantRequest>) -> Answer<v1::SetGrantReply> {
         let by = caller_of(&request)?;
         let (node, grant) = self.grant_change(request.get_ref())?;
@@ -380,6 +396,10 @@ impl Cluster {
     }
 
     pub(super) fn find_node(&self, name: &str) -> Result<SpiffeId, Status> {
+        let node = self.context.state.read(|view| resolve_name::find_node(view, name));
+        if let Some(node) = node.map_err(|error| refuse(&error))?.map_err(|error| refuse(&error))? {
+            return Ok(node.identity);
+        }
         match self.find(name)? {
             Named::Node(node) => Ok(node.identity),
             Named::Cert(cert) => Ok(cert.node),
@@ -411,9 +431,6 @@ impl Cluster {
             "" => Grant::None,
             grant => parsed("grant", grant).map_err(malformed)?,
         };
-        let operator = self.context.state.read(|view| certus_ca::node(view, &by)).map_err(|e| refuse(&e))?;
-        let has = operator.map_or(Grant::None, |operator| operator.grant);
-        approvals::require_grant(has, grant, &by).map_err(|error| refuse(&error))?;
         let create = CreateToken {
             secret_hash: token.secret_hash(),
             root,

@@ -3,9 +3,12 @@
 //! Every list is paged, and every page reads a bounded number of rows.
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{AdoptedCert, CertFilter, CertOrder, CertRecord, NodeFilter, NodeRecord, NodeState};
+use certus_ca::{
+    AdoptedCert, AnyToken, CertFilter, CertOrder, CertRecord, Credential, NodeFilter, NodeRecord, NodeState,
+    Standings, Terms,
+};
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Role, UnixTime, error_code};
+use certus_pki::{Lifetime, Role, UnixTime, error_code};
 use certus_wire::v1;
 use certus_wire::{cert_id_to_wire, parsed};
 use tonic::Status;
@@ -34,6 +37,7 @@ impl Cluster {
         let seen = self.context.view.seen_everywhere().await;
         let read = self.context.state.scan(|view| {
             let page = certus_ca::nodes(view, &filter, after.as_ref(), limit)?;
+            let standings = Standings::read(view, self.context.state.now())?;
             let mut nodes = Vec::with_capacity(page.items.len());
             for node in page.items {
                 let is_connected = seen.connected.contains_key(&node.identity);
@@ -45,7 +49,8 @@ impl Cluster {
                 };
                 if wanted {
                     let newest = certus_ca::cert(view, &node.newest)?;
-                    nodes.push(node_record(node, newest, &seen, request.without_der));
+                    let newest = newest.map(|cert| certificate(&standings, cert, true, request.without_der));
+                    nodes.push(node_record(node, newest, &seen));
                 }
             }
             Ok(v1::NodeList { nodes, next: cursor(page.next) })
@@ -59,26 +64,16 @@ impl Cluster {
             return Ok(listed);
         }
         let (after, limit) = page_of(&request.after, request.limit);
-        let page = self.context.state.scan(|view| certus_ca::tokens(view, after.as_ref(), limit));
-        let page = page.map_err(|error| refuse(&error))?;
-        let token = |token: certus_ca::TokenRecord| v1::Token {
-            id: token.token.as_bytes().to_vec(),
-            role: token.role.to_string(),
-            node_id: token.id.map(|id| id.to_string()),
-            sans: token.sans.iter().map(ToString::to_string).collect(),
-            created_at: token.created_at.secs(),
-            expires_at: token.expires_at.secs(),
-            uses: token.uses,
-            used: token.used,
-            revoked_at: token.revoked_at.map(UnixTime::secs),
-            by: token.by.to_string(),
-            replace: token.replace,
-        };
-        let next = match page.next {
+        let page = self.context.state.scan(|view| {
+            let page = certus_ca::tokens(view, after.as_ref(), limit)?;
+            Ok((tokens_to_wire(view, page.items.into_iter().map(AnyToken::Node))?, page.next))
+        });
+        let (tokens, next) = page.map_err(|error| refuse(&error))?;
+        let next = match next {
             None => services::after_tokens(&self.context).map_err(|error| refuse(&error))?,
             next => cursor(next),
         };
-        Ok(v1::TokenList { tokens: page.items.into_iter().map(token).collect(), next })
+        Ok(v1::TokenList { tokens, next })
     }
 
     pub(super) fn certs(&self, request: v1::ListCertsRequest) -> Result<v1::CertList, Status> {
@@ -121,9 +116,10 @@ impl Cluster {
         let expired = |cert: &CertRecord| request.revoked && !request.all && cert.not_after < now;
         let read = self.context.state.scan(|view| {
             let page = certus_ca::certs(view, &filter, after.as_ref(), limit)?;
+            let standings = Standings::read(view, now)?;
             let mut certs = Vec::with_capacity(page.items.len());
             for cert in page.items.into_iter().filter(|cert| !expired(cert)) {
-                certs.push(cert_to_wire(view, cert, request.without_der)?);
+                certs.push(cert_to_wire(view, &standings, cert, request.without_der)?);
             }
             Ok(v1::CertList { certs, next: cursor(page.next), ..v1::CertList::default() })
         });
@@ -131,9 +127,14 @@ impl Cluster {
     }
 
     pub(super) fn cert(&self, name: &str) -> Result<v1::CertList, Status> {
+        let now = self.context.state.now();
         let found = match self.find(name)? {
             Named::Service(cert) => {
-                let services = vec![services::cert_to_wire(*cert, false)];
+                let read = self
+                    .context
+                    .state
+                    .read(|view| services::cert_to_wire(&Standings::read(view, now)?, *cert, false));
+                let services = vec![read.map_err(|error| refuse(&error))?];
                 return Ok(v1::CertList { services, ..v1::CertList::default() });
             }
             found => found,
@@ -151,8 +152,9 @@ impl Cluster {
             return Err(refuse(&diagnostic));
         }
         let cert = read.map_err(|error| refuse(&error))?;
-        let converted =
-            self.context.state.read(|view| cert.map(|cert| cert_to_wire(view, cert, false)).transpose());
+        let converted = self.context.state.read(|view| {
+            cert.map(|cert| cert_to_wire(view, &Standings::read(view, now)?, cert, false)).transpose()
+        });
         let certs = converted.map_err(|error| refuse(&error))?.into_iter().collect();
         Ok(v1::CertList { certs, ..v1::CertList::default() })
     }
@@ -163,11 +165,16 @@ impl Cluster {
         let seen = self.context.view.seen_everywhere().await;
         let (now, identity) = (self.context.state.now(), node.identity.clone());
         let read = self.context.state.scan(|view| {
-            let newest = certus_ca::cert(view, &node.newest)?;
+            let standings = Standings::read(view, now)?;
+            let newest =
+                certus_ca::cert(view, &node.newest)?.map(|cert| certificate(&standings, cert, true, true));
             let all = certus_ca::live_certs(view, &identity, now)?;
             let more = all.len() > LISTED_CERTS_MAX;
-            let live =
-                all.into_iter().rev().take(LISTED_CERTS_MAX).map(|cert| cert_to_wire(view, cert, true));
+            let live = all
+                .into_iter()
+                .rev()
+                .take(LISTED_CERTS_MAX)
+                .map(|cert| cert_to_wire(view, &standings, cert, true));
             Ok((newest, live.collect::<Result<Vec<_>, StoreError>>()?, more))
         });
         let (newest, live, more) = read.map_err(|error| refuse(&error))?;
@@ -182,11 +189,53 @@ impl Cluster {
             admitted_by: node.admitted_by.map(|token| token.as_bytes().to_vec()).unwrap_or_default(),
             enforced: seen.connected.get(&identity).and_then(|presence| presence.enforced),
             departed_at: self.context.presence.departed_at(&identity).map(UnixTime::secs),
-            node: Some(node_record(*node, newest, &seen, true)),
+            node: Some(node_record(*node, newest, &seen)),
             live,
             more,
             manager: managers.into_iter().find(|manager| manager.node == identity.to_string()),
         })
+    }
+}
+
+/// Tokens with their terms.
+pub(super) fn tokens_to_wire(
+    view: &dyn View,
+    tokens: impl Iterator<Item = AnyToken>,
+) -> Result<Vec<v1::Token>, StoreError> {
+    let with_terms = |token: AnyToken| {
+        let terms = match token.credential() {
+            Credential::Token(id) | Credential::ServiceToken(id) => certus_ca::terms(view, &id)?,
+            Credential::Account(_) => None,
+        };
+        Ok(token_to_wire(token, terms))
+    };
+    tokens.map(with_terms).collect()
+}
+
+pub(super) fn token_to_wire(token: AnyToken, terms: Option<Terms>) -> v1::Token {
+    let terms = terms.unwrap_or_default();
+    let wire = match token {
+        AnyToken::Service(token) => services::token_to_wire(token),
+        AnyToken::Node(token) => v1::Token {
+            id: token.token.as_bytes().to_vec(),
+            role: token.role.to_string(),
+            node_id: token.id.map(|id| id.to_string()),
+            sans: token.sans.iter().map(ToString::to_string).collect(),
+            created_at: token.created_at.secs(),
+            expires_at: token.expires_at.secs(),
+            uses: token.uses,
+            used: token.used,
+            revoked_at: token.revoked_at.map(UnixTime::secs),
+            by: token.by.to_string(),
+            replace: token.replace,
+            ..v1::Token::default()
+        },
+    };
+    v1::Token {
+        leaf_lifetime_secs: terms.leaf_lifetime.map(Lifetime::secs),
+        forget_after_secs: terms.forget_after.map(Lifetime::secs),
+        profiles: terms.profiles.iter().map(|profile| profile.name().to_owned()).collect(),
+        ..wire
     }
 }
 
@@ -198,12 +247,7 @@ fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-fn node_record(
-    node: NodeRecord,
-    newest: Option<CertRecord>,
-    seen: &Seen,
-    without_der: bool,
-) -> v1::NodeRecord {
+fn node_record(node: NodeRecord, newest: Option<v1::Cert>, seen: &Seen) -> v1::NodeRecord {
     v1::NodeRecord {
         connected_since: seen.connected.get(&node.identity).map(|presence| presence.since),
         identity: node.identity.to_string(),
@@ -211,7 +255,7 @@ fn node_record(
         revoked: node.state != NodeState::Active,
         admitted_at: node.admitted_at.secs(),
         sans: node.sans.iter().map(ToString::to_string).collect(),
-        newest: newest.map(|cert| certificate(cert, true, without_der)),
+        newest,
         copied: seen.copied.get(&node.identity.to_string()).cloned(),
         refused: seen.refused.get(&node.identity.to_string()).cloned(),
         later_generation: seen
@@ -222,9 +266,14 @@ fn node_record(
 }
 
 /// A certificate, converted to the protocol's message.
-fn cert_to_wire(view: &dyn View, cert: CertRecord, without_der: bool) -> Result<v1::Cert, StoreError> {
+fn cert_to_wire(
+    view: &dyn View,
+    standings: &Standings<'_>,
+    cert: CertRecord,
+    without_der: bool,
+) -> Result<v1::Cert, StoreError> {
     let newest = certus_ca::node(view, &cert.node)?.is_some_and(|node| node.newest == cert.cert);
-    Ok(certificate(cert, newest, without_der))
+    Ok(certificate(standings, cert, newest, without_der))
 }
 
 fn adopted_cert(cert: AdoptedCert) -> v1::AdoptedCert {
@@ -239,7 +288,7 @@ fn adopted_cert(cert: AdoptedCert) -> v1::AdoptedCert {
     }
 }
 
-fn certificate(cert: CertRecord, newest: bool, without_der: bool) -> v1::Cert {
+fn certificate(standings: &Standings<'_>, cert: CertRecord, newest: bool, without_der: bool) -> v1::Cert {
     v1::Cert {
         id: Some(cert_id_to_wire(cert.cert)),
         node: cert.node.to_string(),
@@ -257,6 +306,7 @@ fn certificate(cert: CertRecord, newest: bool, without_der: bool) -> v1::Cert {
         revoked_at: cert.revoked.map(|(at, _)| at.secs()),
         reason: cert.revoked.map_or(0, |(_, reason)| reason.number().into()),
         newest,
+        untrusted: !standings.trusts(&cert.cert.issuer),
         der: if without_der { Vec::new() } else { cert.der },
     }
 }

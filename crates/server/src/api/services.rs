@@ -4,15 +4,18 @@ use std::time::{Duration, Instant};
 
 use aws_lc_rs::rand::fill;
 use base64ct::{Base64UrlUnpadded, Encoding};
+use certus_ca::store::StoreError;
 use certus_ca::{
-    AccountChange, AccountId, CreateServiceToken, ServiceCert, ServiceCertFilter, ServiceCommand,
-    ServiceHolder, ServiceReply, ServiceToken, service_token, service_tokens,
+    Acceptance, AccountChange, AccountId, AnyToken, CreateServiceToken, Credential, Holder, Permit,
+    ServiceCert, ServiceCertFilter, ServiceCommand, ServiceHolder, ServiceReply, ServiceToken, Standings,
+    service_token, service_tokens,
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Feature, Lifetime, San, SpiffeId, TokenId, UnixTime, error_code};
 use certus_wire::{cert_id_to_wire, parsed, v1};
 use tracing::info;
 
+use super::lists::tokens_to_wire;
 use super::page::{cursor, page_of};
 use crate::context::ManagerContext;
 use crate::state::features::use_feature;
@@ -84,10 +87,13 @@ pub(super) fn tokens(
 ) -> Result<Option<v1::TokenList>, Diagnostic> {
     let Some(after) = request.after.strip_prefix(SERVICES) else { return Ok(None) };
     let (after, limit) = page_of(after, request.limit);
-    let page = context.state.scan(|view| service_tokens(view, after.as_ref(), limit));
-    let page = page.map_err(|error| error.explain())?;
-    let next = page.next.map_or_else(Vec::new, |next| [SERVICES, next.as_bytes()].concat());
-    Ok(Some(v1::TokenList { tokens: page.items.into_iter().map(token_to_wire).collect(), next }))
+    let page = context.state.scan(|view| {
+        let page = service_tokens(view, after.as_ref(), limit)?;
+        Ok((tokens_to_wire(view, page.items.into_iter().map(AnyToken::Service))?, page.next))
+    });
+    let (tokens, next) = page.map_err(|error| error.explain())?;
+    let next = next.map_or_else(Vec::new, |next| [SERVICES, next.as_bytes()].concat());
+    Ok(Some(v1::TokenList { tokens, next }))
 }
 
 /// The cursor after the last token for a node, if there are tokens for services.
@@ -96,11 +102,11 @@ pub(super) fn after_tokens(context: &ManagerContext) -> Result<Vec<u8>, Diagnost
     Ok(if first.items.is_empty() { Vec::new() } else { SERVICES.to_vec() })
 }
 
-fn token_to_wire(token: ServiceToken) -> v1::Token {
+/// A token without its terms.
+pub(super) fn token_to_wire(token: ServiceToken) -> v1::Token {
     v1::Token {
         id: token.token.as_bytes().to_vec(),
         role: "service".to_owned(),
-        node_id: None,
         sans: token.names.iter().map(San::to_string).collect(),
         created_at: token.created_at.secs(),
         expires_at: token.expires_at.secs(),
@@ -108,7 +114,7 @@ fn token_to_wire(token: ServiceToken) -> v1::Token {
         used: token.used,
         revoked_at: token.revoked_at.map(UnixTime::secs),
         by: token.by.to_string(),
-        replace: false,
+        ..v1::Token::default()
     }
 }
 
@@ -124,6 +130,11 @@ pub(super) fn accounts(
         for account in page.items {
             let token = service_token(view, &account.id.token)?;
             let ended_at = account.deactivated_at.or(token.as_ref().and_then(|token| token.revoked_at));
+            let suspended_at =
+                match certus_ca::permits(view, Credential::Account(account.id), context.state.now())? {
+                    Permit::Suspended { since } => Some(since.secs()),
+                    Permit::Open | Permit::Closed | Permit::Ended => None,
+                };
             accounts.push(v1::Account {
                 id: account.id.to_string(),
                 proven: token.as_ref().is_some_and(|token| token.proven),
@@ -131,6 +142,7 @@ pub(super) fn accounts(
                 contacts: account.contacts,
                 created_at: account.created_at.secs(),
                 ended_at: ended_at.map(UnixTime::secs),
+                suspended_at,
             });
         }
         Ok(v1::AccountList { accounts, next: cursor(page.next) })
@@ -179,23 +191,32 @@ pub(super) fn certs(
         expiring_before: request.expiring_before.map(UnixTime::from_secs),
         prefix: request.id_prefix,
     };
-    let page = context.state.scan(|view| certus_ca::service_certs(view, &filter, after.as_ref(), limit));
-    let page = page.map_err(|error| error.explain())?;
     let is_listed = |cert: &ServiceCert| !request.revoked || request.all || cert.not_after >= now;
-    let certs = page.items.into_iter().filter(is_listed);
-    let services = certs.map(|cert| cert_to_wire(cert, request.without_der)).collect();
-    Ok(v1::CertList { services, next: cursor(page.next), ..v1::CertList::default() })
+    let read = context.state.scan(|view| {
+        let page = certus_ca::service_certs(view, &filter, after.as_ref(), limit)?;
+        let standings = Standings::read(view, now)?;
+        let certs = page.items.into_iter().filter(is_listed);
+        let services = certs.map(|cert| cert_to_wire(&standings, cert, request.without_der));
+        let services = services.collect::<Result<_, _>>()?;
+        Ok(v1::CertList { services, next: cursor(page.next), ..v1::CertList::default() })
+    });
+    read.map_err(|error| error.explain())
 }
 
 /// A certificate, converted to the protocol's message.
-pub(super) fn cert_to_wire(cert: ServiceCert, without_der: bool) -> v1::ServiceCert {
+pub(super) fn cert_to_wire(
+    standings: &Standings<'_>,
+    cert: ServiceCert,
+    without_der: bool,
+) -> Result<v1::ServiceCert, StoreError> {
+    let standing = standings.of(&Holder::Service(cert.clone()))?;
     let [mut account, mut manager, mut pod] = <[String; 3]>::default();
     match &cert.holder {
         ServiceHolder::Account { account: id, .. } => account = id.to_string(),
         ServiceHolder::Manager(node) => manager = node.to_string(),
         ServiceHolder::Pod { pod: name, .. } => pod.clone_from(name),
     }
-    v1::ServiceCert {
+    Ok(v1::ServiceCert {
         id: Some(cert_id_to_wire(cert.cert)),
         names: cert.names.iter().map(San::to_string).collect(),
         account,
@@ -209,6 +230,8 @@ pub(super) fn cert_to_wire(cert: ServiceCert, without_der: bool) -> v1::ServiceC
         replaced: cert.replaced_by.is_some(),
         revoked_at: cert.revoked.map(|(at, _)| at.secs()),
         reason: cert.revoked.map_or(0, |(_, reason)| reason.number().into()),
+        untrusted: standing.acceptance == Acceptance::Untrusted,
+        renew_now: standing.renew_now.is_some(),
         der: if without_der { Vec::new() } else { cert.der },
-    }
+    })
 }

@@ -9,7 +9,6 @@ use std::time::{Duration, Instant};
 
 use certus_ca::{ClusterState, Command, Reply};
 use certus_node::renewal_schedule::{retry_after, time_until};
-use certus_pki::defaults::ISSUER_OVER_LEAF;
 use certus_pki::diagnostic::Explain;
 use certus_pki::issue::IssueError;
 use certus_pki::{
@@ -30,7 +29,7 @@ use crate::state::trust_updates::TrustUpdates;
 /// A new issuer signs when every connected node knows it, or after this.
 const ISSUER_KNOWN_WITHIN: Duration = Duration::from_secs(30);
 /// How long a command waits for the issuer that a new setting needs. Its client waits ten seconds.
-const REPLACED_WITHIN: Duration = Duration::from_secs(4);
+pub(crate) const REPLACED_WITHIN: Duration = Duration::from_secs(4);
 const REPLACED_CHECK: Duration = Duration::from_millis(20);
 /// An issuer is replaced when less than this many lifetimes of the longest-lived certificates that it signs
 /// are left.
@@ -70,10 +69,15 @@ impl Issuers {
         }
     }
 
-    /// Waits a moment until this manager signs with an issuer that has the cluster's URL and key type.
+    /// Waits a moment until this manager signs with an issuer that has the cluster's URL and key type, and lives
+    /// long enough for its certificates.
     pub(crate) async fn wait_until_current(&self) {
         let until = Instant::now() + REPLACED_WITHIN;
-        while self.must_follow() && Instant::now() < until {
+        let is_short = || {
+            let longest = self.signing_root().map(|(cluster, _)| cluster.signed_lifetime());
+            longest.is_ok_and(|longest| self.current_not_after() < self.managers.state.now().plus(longest))
+        };
+        while (self.must_follow() || is_short()) && Instant::now() < until {
             tokio::time::sleep(REPLACED_CHECK).await;
         }
     }
@@ -208,8 +212,7 @@ impl Issuers {
         // This manager first: what it signs from here on must verify against the bundle that it sends.
         self.trust.apply()?;
         // The current issuer must still be able to sign meanwhile.
-        let left =
-            self.current_not_after().secs_since(now) - i64::from(cluster.settings.leaf_lifetime.secs());
+        let left = self.current_not_after().secs_since(now) - i64::from(cluster.signed_lifetime().secs());
         let patience = Duration::from_secs(u64::try_from(left / 2).unwrap_or(0)).min(ISSUER_KNOWN_WITHIN);
         let known = self.presence.wait_enforced(epoch, patience).await;
         info!(known_to = known.enforced, not_yet_to = known.pending.len(), "a new issuer was made");
@@ -278,7 +281,8 @@ impl Issuers {
 pub(super) struct Demands {
     url: Option<PublicUrl>,
     key_type: Option<KeyType>,
-    longest_lifetime: Lifetime,
+    /// Those of leaves and of issuers.
+    lifetimes: (Lifetime, Lifetime),
     /// The root that signs, and whether it is offline.
     root: (Sha256, bool),
 }
@@ -287,7 +291,7 @@ impl Demands {
     pub(super) fn of(state: &ReplicatedState) -> Option<Demands> {
         let (cluster, root) = state.read(|view| signing_root(view)).ok()??;
         Some(Demands {
-            longest_lifetime: cluster.longest_lifetime(),
+            lifetimes: (cluster.signed_lifetime(), cluster.settings.issuer_lifetime),
             key_type: cluster.key_type(),
             url: cluster.urls.current,
             root: (root.key_hash, root.is_offline()),
@@ -357,8 +361,6 @@ pub(crate) fn sign_issuer(
 
 /// When `issuer` is to be replaced.
 fn issuer_due(issuer: &Issuer, cluster: &ClusterState) -> UnixTime {
-    // A new issuer must not be due at once, whatever lifetime was granted.
-    let longest =
-        cluster.longest_lifetime().secs().min(cluster.settings.issuer_lifetime.secs() / ISSUER_OVER_LEAF);
-    UnixTime::from_secs(issuer.certificate().not_after.secs() - ISSUER_AHEAD * i64::from(longest))
+    let lifetime = i64::from(cluster.signed_lifetime().secs());
+    UnixTime::from_secs(issuer.certificate().not_after.secs() - ISSUER_AHEAD * lifetime)
 }

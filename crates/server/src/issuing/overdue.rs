@@ -37,7 +37,7 @@ pub(crate) fn overdue(view: &StateView, now: UnixTime, limit: usize) -> Result<V
 }
 
 /// Warns when a node misses its renewal, once for each deadline, so that no certificate expires unnoticed.
-/// Also counts tokens. Runs until the manager stops.
+/// Also updates the metrics that need many rows. Runs until the manager stops.
 pub(crate) async fn watch_deadlines(managers: &Managers, metrics: &ManagerMetrics) {
     let state = &managers.state;
     let mut logged: HashMap<SpiffeId, UnixTime> = HashMap::new();
@@ -45,6 +45,11 @@ pub(crate) async fn watch_deadlines(managers: &Managers, metrics: &ManagerMetric
         let now = state.now();
         if let Ok(open) = state.scan(|view| certus_ca::open_tokens(view, now)) {
             metrics.tokens(open.iter().filter(|token| matches!(token, AnyToken::Node(_))).count());
+        }
+        let read =
+            state.scan(|view| Ok((certus_ca::outstanding(view, now)?, certus_ca::all_issuers(view, now)?)));
+        if let Ok((outstanding, issuers)) = read {
+            metrics.outstanding(&outstanding, &issuers);
         }
         match state.scan(|view| overdue(view, now, OVERDUE_MAX)) {
             Ok(overdue) => {

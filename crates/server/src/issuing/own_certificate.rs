@@ -127,7 +127,7 @@ impl OwnCertificate {
 
     /// Signs a certificate over a new key, and records it in the log like every other.
     async fn renew(&self, own: &Identity) -> Result<UnixTime, MaintenanceError> {
-        let key = PrivateKey::generate(own.leaf().public_key.key_type()).map_err(MaintenanceError::Key)?;
+        let key = self.new_key(own)?;
         let issuer = own.chain().get(1).ok_or(MaintenanceError::NoIdentity)?;
         let issuer = Certificate::from_der(issuer).map_err(|_| MaintenanceError::NoIdentity)?.key_hash();
         let from = CertId { issuer, serial: own.leaf().serial };
@@ -135,6 +135,15 @@ impl OwnCertificate {
         let ask = RenewRequest { node: self.managers.own.clone(), from, public_key };
         let chain = self.issuance.renew(ask).await.map_err(MaintenanceError::Issue)?;
         self.put_in_force(&key, &chain)
+    }
+
+    /// Generates a key of the cluster's key type, or else of the type of the current key.
+    fn new_key(&self, own: &Identity) -> Result<PrivateKey, MaintenanceError> {
+        let cluster =
+            self.managers.state.read(|view| certus_ca::cluster(view)).map_err(MaintenanceError::State)?;
+        let key_type = cluster.and_then(|cluster| cluster.key_type());
+        PrivateKey::generate(key_type.unwrap_or_else(|| own.leaf().public_key.key_type()))
+            .map_err(MaintenanceError::Key)
     }
 
     /// Uses a new certificate from now on. Returns when it is due for renewal.
@@ -199,7 +208,7 @@ impl OwnCertificate {
             return Err(MaintenanceError::State(StateError::Proposal(no_leader)));
         }
         self.trust.apply()?;
-        let key = PrivateKey::generate(own.leaf().public_key.key_type()).map_err(MaintenanceError::Key)?;
+        let key = self.new_key(own)?;
         let chain = self.request_certificate(&key).await.map_err(MaintenanceError::State)?;
         self.put_in_force(&key, &chain)?;
         // The next certificate comes from the manager's own issuer, as soon as that can sign.

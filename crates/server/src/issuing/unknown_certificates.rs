@@ -50,14 +50,19 @@ pub(crate) enum OnRecord {
 impl Unrecorded {
     /// Whether the certificate of `peer` is on record. Only a cluster that was restored from a backup can
     /// lack one.
-    pub(crate) fn standing(view: &dyn View, peer: &Peer, now: UnixTime) -> Result<OnRecord, StoreError> {
-        if certus_ca::cert(view, &peer.cert)?.is_some() {
+    pub(crate) fn standing(
+        view: &dyn View,
+        peer: &Peer,
+        chain: &[Vec<u8>],
+        now: UnixTime,
+    ) -> Result<OnRecord, StoreError> {
+        let is_known = peer.identity.is_none() || certus_ca::cert(view, &peer.cert)?.is_some();
+        if is_known || certus_ca::cluster(view)?.is_none() {
             return Ok(OnRecord::Yes);
         }
-        let Some(identity) = &peer.identity else { return Ok(OnRecord::Yes) };
-        let Some(cluster) = certus_ca::cluster(view)? else { return Ok(OnRecord::Yes) };
-        let issued_at = peer.not_after.minus(cluster.settings.lifetime_of(identity.role));
-        let young = now.secs_since(issued_at) < RECORDED_WITHIN_SECS;
+        let leaf = chain.first().and_then(|der| certus_pki::Certificate::from_der(der).ok());
+        let issued_at = leaf.map(|leaf| leaf.not_before.plus(certus_pki::defaults::BACKDATE));
+        let young = issued_at.is_some_and(|at| now.secs_since(at) < RECORDED_WITHIN_SECS);
         Ok(if young { OnRecord::PerhapsSoon } else { OnRecord::No })
     }
 

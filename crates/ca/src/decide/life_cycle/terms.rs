@@ -102,10 +102,7 @@ fn check_terms_fit(draft: &ChangeSet<'_>, issuer_lifetime: Lifetime) -> Result<(
 
 /// A lifetime for which the issuers were not planned may need new ones at once, so the root must be able to sign them.
 fn check_issuers_can_follow(draft: &ChangeSet<'_>, lifetime: Lifetime) -> Result<(), Abort> {
-    let cluster = &draft.cluster;
-    let planned =
-        cluster.longest_lifetime().secs().min(cluster.settings.issuer_lifetime.secs() / ISSUER_OVER_LEAF);
-    if lifetime.secs() <= planned {
+    if lifetime <= draft.cluster.signed_lifetime() {
         return Ok(());
     }
     let root = read::signing_root(draft.view)?.ok_or(Refusal::NotInitialised)?;

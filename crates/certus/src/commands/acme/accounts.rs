@@ -1,11 +1,12 @@
-//! `certus acme accounts` and `deactivate`: the accounts of ACME clients at the cluster.
+//! `certus acme accounts`, `confirm` and `deactivate`: the accounts of ACME clients at the cluster.
 
 use certus_pki::{Diagnostic, UnixTime};
-use certus_wire::v1;
+use certus_server::EffectReport;
+use certus_wire::v1::{self, event_request, preview_request};
 use serde::Serialize;
 
-use crate::commands::Context;
-use crate::commands::format;
+use crate::args::AcmeConfirm;
+use crate::commands::{Context, effects, format};
 use crate::terminal::{Exit, count, table};
 
 #[derive(Serialize)]
@@ -23,6 +24,15 @@ struct AccountData {
     created_at: String,
     /// When it was deactivated, or its token was revoked.
     ended_at: Option<String>,
+    /// Since when it gets no certificates, until an admin confirms it.
+    suspended_at: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Confirmed {
+    /// The number of accounts that were suspended.
+    confirmed: u64,
+    effects: Vec<EffectReport>,
 }
 
 #[derive(Serialize)]
@@ -34,6 +44,24 @@ pub(super) async fn list(context: &Context) -> Result<Exit, Diagnostic> {
     let accounts = context.managers().await?.accounts().await?;
     let report = Report { accounts: accounts.iter().map(data).collect() };
     context.terminal.report(&report, || report_text(&accounts, format::now()));
+    Ok(Exit::Done)
+}
+
+pub(super) async fn confirm(context: &Context, confirm: AcmeConfirm) -> Result<Exit, Diagnostic> {
+    let managers = context.managers().await?;
+    let (account, unchanged_since) = (confirm.id, confirm.unchanged_since.map(UnixTime::secs));
+    let kind = event_request::Kind::Confirm(v1::ConfirmAccounts { account, unchanged_since });
+    if confirm.dry_run {
+        let request = preview_request::Kind::Event(v1::EventRequest { kind: Some(kind) });
+        return effects::dry_run(context, &managers, request).await;
+    }
+    let effects = effects::of(&managers.carry_out(kind).await?.effects);
+    let confirmed =
+        effects.iter().filter(|effect| effect.subject == "account" && effect.outcome == "confirmed");
+    let report = Confirmed { confirmed: confirmed.map(|effect| effect.count).sum(), effects };
+    context.terminal.report(&report, || {
+        format!("confirmed {}{}", count(report.confirmed, "account"), effects::lines(&report.effects))
+    });
     Ok(Exit::Done)
 }
 
@@ -55,14 +83,16 @@ fn data(account: &v1::Account) -> AccountData {
         contacts: account.contacts.clone(),
         created_at: format::rfc3339(account.created_at),
         ended_at: account.ended_at.map(format::rfc3339),
+        suspended_at: account.suspended_at.map(format::rfc3339),
     }
 }
 
 fn report_text(accounts: &[v1::Account], now: UnixTime) -> String {
     let rows = accounts.iter().map(|account| {
-        let state = match account.ended_at {
-            Some(at) => format!("ended {}", format::at(at).relative_to(now)),
-            None => "ok".to_owned(),
+        let state = match (account.ended_at, account.suspended_at) {
+            (Some(at), _) => format!("ended {}", format::at(at).relative_to(now)),
+            (None, Some(at)) => format!("suspended {}", format::at(at).relative_to(now)),
+            (None, None) => "ok".to_owned(),
         };
         let created = format::at(account.created_at).relative_to(now);
         vec![account.id.clone(), account.names.join(", "), account.contacts.join(", "), created, state]

@@ -110,7 +110,7 @@ fn row(cert: &v1::Cert, now: UnixTime) -> Vec<String> {
         State::Overdue => {
             format::at(now.secs()).relative_to(format::at(cert.renew_by)).replace("in ", "overdue ")
         }
-        State::Replaced | State::Revoked | State::Expired => "-".to_owned(),
+        State::Replaced | State::Untrusted | State::Revoked | State::Expired => "-".to_owned(),
     };
     vec![
         format::short_node(&cert.node),

@@ -1,11 +1,10 @@
-//! `certus cluster set`: how long expired workers can come back, when they are forgotten, and the address in
-//! certificates.
+//! `certus cluster set`: lifetimes, the key type, the policy for expired workers, and the address in certificates.
 
 use certus_pki::{Diagnostic, Lifetime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 
-use crate::args::SetPolicy;
+use crate::args::{OrDefault, SetPolicy};
 use crate::commands::Context;
 use crate::terminal::Exit;
 
@@ -16,11 +15,55 @@ struct Report {
     forget_after_secs: Option<u32>,
     /// `None` if certificates do not say where their revocation list is.
     url: Option<String>,
+    /// `None` if an older manager answers.
+    settings: Option<SettingsData>,
+}
+
+/// The lifetimes of new certificates and the key type of new issuers, as data.
+#[derive(Serialize)]
+pub(super) struct SettingsData {
+    leaf_lifetime_secs: u32,
+    operator_lifetime_secs: u32,
+    issuer_lifetime_secs: u32,
+    key_type: String,
+}
+
+impl SettingsData {
+    pub(super) fn of(settings: &v1::Settings) -> SettingsData {
+        let v1::Settings { leaf_lifetime_secs, issuer_lifetime_secs, operator_lifetime_secs, key_type } =
+            settings.clone();
+        SettingsData { leaf_lifetime_secs, operator_lifetime_secs, issuer_lifetime_secs, key_type }
+    }
+}
+
+/// Formats the settings, as labels and values.
+pub(super) fn settings_text(settings: &v1::Settings) -> [(&'static str, String); 2] {
+    let [leaf, operator, issuer] =
+        [settings.leaf_lifetime_secs, settings.operator_lifetime_secs, settings.issuer_lifetime_secs]
+            .map(Lifetime::from_secs);
+    [
+        (
+            "lifetimes",
+            format!("{leaf} for nodes and services, {operator} for operators, {issuer} for issuers"),
+        ),
+        ("key type", format!("{} for issuers and managers", settings.key_type)),
+    ]
 }
 
 pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
-    let mut policy = managers.status().await?.policy.unwrap_or_default();
+    let status = managers.status().await?;
+    let (mut policy, mut settings) = (status.policy.unwrap_or_default(), status.settings);
+    let change = v1::SetSettingsRequest {
+        leaf_lifetime_secs: set.leaf_lifetime.map(Lifetime::secs),
+        issuer_lifetime_secs: set.issuer_lifetime.map(Lifetime::secs),
+        operator_lifetime_secs: set.operator_lifetime.map(OrDefault::secs),
+        key_type: set.key_type.clone(),
+    };
+    let is_changed = change != v1::SetSettingsRequest::default();
+    if is_changed {
+        settings = Some(managers.set_settings(change).await?);
+    }
     if set.recover_within.is_some() || set.forget_after.is_some() || set.url.is_some() {
         if let Some(within) = set.recover_within {
             policy.recover_within_secs = within.secs();
@@ -39,7 +82,12 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
     }
     let v1::Policy { recover_within_secs, forget_after_secs, public_url } = policy;
     let url = public_url.filter(|url| !url.is_empty());
-    let report = Report { recover_within_secs, forget_after_secs, url };
+    let report = Report {
+        recover_within_secs,
+        forget_after_secs,
+        url,
+        settings: settings.as_ref().map(SettingsData::of),
+    };
     context.terminal.report(&report, || {
         let forget = match forget_after_secs {
             Some(after) => format!("{} after its certificate expired", Lifetime::from_secs(after)),
@@ -55,7 +103,23 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             Some(url) => format!("{url}, which new certificates contain"),
             None => "none: certificates do not say where their revocation list is".to_owned(),
         };
-        format!("recover   {recover}\nforget    {forget}\nurl       {url}")
+        let lines = settings.iter().flat_map(settings_text).chain([
+            ("recover", recover),
+            ("forget", forget),
+            ("url", url),
+        ]);
+        lines.map(|(label, value)| format!("{label:<9} {value}")).collect::<Vec<_>>().join("\n")
     });
+    if set.key_type.is_some() && status.root_state.is_some_and(|root| root.offline) {
+        context.terminal.note(
+            "the root's key is offline: issuers get this key type after `certus cluster root bring-online`",
+        );
+    }
+    if is_changed {
+        let renew = context.next_command("cert rotate --all");
+        context
+            .terminal
+            .info(&format!("certificates follow at their next renewal; to renew the nodes now: {renew}"));
+    }
     Ok(Exit::Done)
 }

@@ -1,5 +1,6 @@
 //! `certus cluster status`: shows the managers, the issuers and the health of the cluster.
 
+mod outstanding;
 mod rotation;
 
 use certus_pki::{Diagnostic, Lifetime, UnixTime};
@@ -8,11 +9,13 @@ use serde::Serialize;
 
 use crate::commands::cert::revoke::away;
 use crate::commands::cluster::autolock::plaintext_managers;
+use crate::commands::cluster::policy::{SettingsData, settings_text};
 use crate::commands::format;
 use crate::commands::node::state::{NodeState, ahead, refusal};
 use crate::commands::{Context, login_url};
 use crate::doctor::expiring_root;
 use crate::terminal::{Exit, count};
+use outstanding::OutstandingData;
 use rotation::RotationData;
 
 #[derive(Serialize)]
@@ -67,6 +70,10 @@ struct Report {
     /// The adopted CA, whose certificates nodes accept by their names.
     #[serde(skip_serializing_if = "Option::is_none")]
     adopted: Option<Authority>,
+    /// `None` if an older manager answers.
+    settings: Option<SettingsData>,
+    /// What waits for an operator or a holder; `None` if an older manager answers.
+    outstanding: Option<OutstandingData>,
     /// The argument for `certus login` on other machines.
     login_url: Option<String>,
 }
@@ -162,8 +169,14 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     if let Some(adopted) = &status.adopted {
         line("adopted CA", format!("{}: certus cert list --adopted", authority(adopted, now)));
     }
-    for issuer in &status.issuers {
+    for issuer in status.issuers.iter().filter(|issuer| outstanding::is_signing(status, issuer)) {
         line("issuer", authority(issuer, now));
+    }
+    for value in outstanding::retiring(status, now) {
+        line("retiring", value);
+    }
+    for (label, value) in status.settings.iter().flat_map(settings_text) {
+        line(label, value);
     }
     for (label, value) in root_words(status, now) {
         line(label, value);
@@ -222,6 +235,9 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     }
     if status.overdue.is_empty() {
         line("renewals", format!("all in time ({})", count(status.nodes, "node")));
+    }
+    for (label, value) in status.outstanding.iter().flat_map(outstanding::text) {
+        line(label, value);
     }
     if let Some(alert) = &status.older_data {
         let hint = alert.hint.as_deref().unwrap_or_default();
@@ -378,6 +394,8 @@ impl Report {
             offline: status.offline.iter().map(offline).collect(),
             root_rotation: status.rotation.as_ref().map(RotationData::of),
             adopted: status.adopted.as_ref().map(authority),
+            settings: status.settings.as_ref().map(SettingsData::of),
+            outstanding: status.outstanding.as_ref().map(OutstandingData::of),
             login_url: None,
         }
     }

@@ -19,6 +19,8 @@ pub(crate) enum NodeState {
     Overdue,
     /// Its certificate has expired.
     Expired,
+    /// The issuer of its newest certificate is no longer trusted.
+    Untrusted,
     /// Its newest certificate was revoked, but not the node.
     CertificateRevoked,
     /// Several installations use its identity at the same time.
@@ -49,6 +51,7 @@ impl NodeState {
         match node.newest.as_ref().map(|cert| State::of(cert, now)) {
             Some(State::Revoked) => NodeState::CertificateRevoked,
             Some(State::Expired) => NodeState::Expired,
+            Some(State::Untrusted) => NodeState::Untrusted,
             Some(State::Overdue) => NodeState::Overdue,
             Some(State::Ok | State::Replaced) | None => {
                 // Only workers stay connected: managers use the log, and clients connect for each command.
@@ -66,6 +69,7 @@ impl NodeState {
             NodeState::Overdue => "overdue",
             NodeState::Expired => "expired",
             NodeState::CertificateRevoked => "certificate revoked",
+            NodeState::Untrusted => "untrusted",
             NodeState::InUseTwice => "in use twice",
             NodeState::Refused => "refused",
             NodeState::LaterGeneration => "later generation",
@@ -92,6 +96,10 @@ impl NodeState {
             NodeState::LaterGeneration => {
                 Some("it ignores every revocation: `certus cluster status` shows the remedy".to_owned())
             }
+            NodeState::Untrusted => Some(
+                "other nodes refuse it until it has renewed, which it does when it reaches a manager"
+                    .to_owned(),
+            ),
             NodeState::InUseTwice => Some("stop the copy".to_owned()),
             NodeState::Expired if format::role(node) == "worker" => Some(format!(
                 "start it: it renews by itself; if it is too late for that, certus approve {}",

@@ -5,7 +5,7 @@ use certus_wire::v1;
 use serde::Serialize;
 use zeroize::Zeroizing;
 
-use super::service;
+use super::{service, set};
 use crate::args::{Create, TokenRole};
 use crate::commands::Context;
 use crate::commands::format;
@@ -53,6 +53,7 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         .parse::<JoinToken>()
         .map_err(|error| Diagnostic::new(error_code::BAD_MESSAGE, error.to_string()))?
         .id();
+    set::of_new(&managers, id, &create.terms).await?;
     let expires = format::at(reply.expires_at);
     let report = Report {
         token: &token,

@@ -1,6 +1,6 @@
 //! `certus token list`: lists the tokens, without their secrets.
 
-use certus_pki::{Diagnostic, TokenId, UnixTime};
+use certus_pki::{Diagnostic, Lifetime, TokenId, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -14,7 +14,7 @@ struct Report {
 }
 
 #[derive(Serialize)]
-struct TokenData {
+pub(super) struct TokenData {
     id: String,
     role: String,
     node_id: Option<String>,
@@ -27,6 +27,11 @@ struct TokenData {
     revoked_at: Option<String>,
     created_by: String,
     replace: bool,
+    /// `None` if the cluster's setting applies.
+    leaf_lifetime_secs: Option<u32>,
+    forget_after_secs: Option<u32>,
+    /// Empty if all are permitted.
+    profiles: Vec<String>,
 }
 
 pub(crate) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
@@ -47,13 +52,24 @@ fn report_text(tokens: &[v1::Token], now: UnixTime) -> String {
             format!("{} of {}", token.used, token.uses),
             state(token, now).replace('_', " "),
             format::short_node(&token.by),
+            Some(terms(token)).filter(|terms| !terms.is_empty()).unwrap_or_else(|| "-".to_owned()),
         ]
     });
-    let table = table(&["TOKEN", "ROLE", "ID", "EXPIRES", "USED", "STATE", "BY"], rows);
+    let table = table(&["TOKEN", "ROLE", "ID", "EXPIRES", "USED", "STATE", "BY", "TERMS"], rows);
     format!("{table}\n{}", count(tokens.len() as u64, "token"))
 }
 
-fn data(token: &v1::Token, now: UnixTime) -> TokenData {
+/// Formats the terms that differ from the cluster's settings.
+pub(super) fn terms(token: &v1::Token) -> String {
+    let time =
+        |label: &str, secs: Option<u32>| secs.map(|secs| format!("{label} {}", Lifetime::from_secs(secs)));
+    let profiles = (!token.profiles.is_empty()).then(|| format!("only {}", token.profiles.join(" or ")));
+    let terms =
+        [time("lifetime", token.leaf_lifetime_secs), time("forget after", token.forget_after_secs), profiles];
+    terms.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+pub(super) fn data(token: &v1::Token, now: UnixTime) -> TokenData {
     TokenData {
         id: id(token),
         role: token.role.clone(),
@@ -67,6 +83,9 @@ fn data(token: &v1::Token, now: UnixTime) -> TokenData {
         revoked_at: token.revoked_at.map(format::rfc3339),
         created_by: token.by.clone(),
         replace: token.replace,
+        leaf_lifetime_secs: token.leaf_lifetime_secs,
+        forget_after_secs: token.forget_after_secs,
+        profiles: token.profiles.clone(),
     }
 }
 

@@ -43,9 +43,11 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
     };
     let managers = context.managers().await?;
     let reply = managers.create_service_token(request).await?;
-    let id = <[u8; 6]>::try_from(&reply.id[..]).map(|id| TokenId::from_bytes(id).to_string());
+    let id = <[u8; 6]>::try_from(&reply.id[..]).map(TokenId::from_bytes);
     let id =
         id.map_err(|_| Diagnostic::new(error_code::BAD_MESSAGE, "a manager sent an invalid token id"))?;
+    super::set::of_new(&managers, id, &create.terms).await?;
+    let id = id.to_string();
     let bundle = managers.bundle().await?;
     let binding = AccountBinding {
         key_id: &id,

@@ -65,6 +65,7 @@ fn row(service: &v1::ServiceCert, now: UnixTime) -> Vec<String> {
         account => format!("account {account}"),
     };
     let state = match State::of(&cert, now) {
+        State::Ok if service.renew_now => "valid, and should renew now".to_owned(),
         State::Overdue => "not renewed in time: check its ACME client".to_owned(),
         State::Expired if cert.newest && service.pod.is_empty() => {
             "expired without a renewal: check its ACME client".to_owned()

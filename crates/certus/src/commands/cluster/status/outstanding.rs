@@ -1,0 +1,114 @@
+//! The part of `certus cluster status` that waits for an operator or a holder.
+
+use certus_pki::UnixTime;
+use certus_wire::v1;
+use serde::Serialize;
+
+use crate::commands::format;
+use crate::terminal::count;
+
+/// Names of one kind that the text shows.
+const NAMED_MAX: usize = 5;
+
+/// What waits, as data.
+#[derive(Serialize)]
+pub(super) struct OutstandingData {
+    approvals: Names,
+    finish_waits_for: Names,
+    overdue_services: Names,
+    suspended_accounts: Names,
+    retiring_issuers: Vec<Retiring>,
+}
+
+#[derive(Serialize)]
+struct Names {
+    count: u64,
+    /// The first of them.
+    names: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Retiring {
+    /// `None` if a restore has lost the manager.
+    manager: Option<String>,
+    until: String,
+    key_hashes: Vec<String>,
+}
+
+impl OutstandingData {
+    pub(super) fn of(outstanding: &v1::Outstanding) -> OutstandingData {
+        let names = |names: &Option<v1::Names>| {
+            let v1::Names { count, names } = names.clone().unwrap_or_default();
+            Names { count, names }
+        };
+        let retiring = |issuers: &v1::RetiringIssuers| Retiring {
+            manager: Some(issuers.manager.clone()).filter(|manager| !manager.is_empty()),
+            until: format::rfc3339(issuers.until),
+            key_hashes: issuers
+                .key_hashes
+                .iter()
+                .filter_map(|hash| Some(format::full_hash(hash)?.to_string()))
+                .collect(),
+        };
+        OutstandingData {
+            approvals: names(&outstanding.approvals),
+            finish_waits_for: names(&outstanding.finish_waits_for),
+            overdue_services: names(&outstanding.overdue_services),
+            suspended_accounts: names(&outstanding.suspended_accounts),
+            retiring_issuers: outstanding.retiring.iter().map(retiring).collect(),
+        }
+    }
+}
+
+/// Returns true if the issuer signs. Older managers report no others.
+pub(super) fn is_signing(status: &v1::ClusterStatus, issuer: &v1::Authority) -> bool {
+    let mut retiring = status.outstanding.iter().flat_map(|outstanding| &outstanding.retiring);
+    !retiring.any(|issuers| issuers.key_hashes.contains(&issuer.key_hash))
+}
+
+/// Formats the retiring issuers, one line for each manager.
+pub(super) fn retiring(status: &v1::ClusterStatus, now: UnixTime) -> impl Iterator<Item = String> {
+    status.outstanding.iter().flat_map(|outstanding| &outstanding.retiring).map(move |issuers| {
+        let manager = match issuers.manager.as_str() {
+            "" => "lost managers".to_owned(),
+            manager => format::short_node(manager),
+        };
+        let until = format::at(issuers.until);
+        format!("issuers of {manager}, until {} ({})", until.date(), until.relative_to(now))
+    })
+}
+
+/// Formats the rest, as labels and values.
+pub(super) fn text(outstanding: &v1::Outstanding) -> Vec<(&'static str, String)> {
+    let line = |label, names: &Option<v1::Names>, noun: &str, what: &str, next: &str| {
+        let names = names.as_ref().filter(|names| names.count > 0)?;
+        let shown = &names.names[..names.names.len().min(NAMED_MAX)];
+        let more = if names.count > shown.len() as u64 { ", …" } else { "" };
+        Some((label, format!("{} {what} ({}{more}): {next}", count(names.count, noun), shown.join(", "))))
+    };
+    let lines = [
+        line(
+            "rotation",
+            &outstanding.finish_waits_for,
+            "certificate",
+            "below the former root",
+            "the rotation finishes after their renewal",
+        ),
+        line(
+            "services",
+            &outstanding.overdue_services,
+            "certificate",
+            "not renewed in time",
+            "certus cert list --services",
+        ),
+        line(
+            "suspended",
+            &outstanding.suspended_accounts,
+            "ACME account",
+            "without new certificates",
+            "certus acme confirm",
+        ),
+        line("waiting", &outstanding.approvals, "request", "for approval", "certus approve"),
+    ];
+    lines.into_iter().flatten().collect()
+}

@@ -1,0 +1,53 @@
+//! `certus token set`: changes the terms and the names of a token.
+
+use certus_pki::{Diagnostic, San, TokenId};
+use certus_wire::v1;
+
+use super::list;
+use crate::args::{OrDefault, SetToken, TokenTerms};
+use crate::client::ManagerClient;
+use crate::commands::{Context, format};
+use crate::terminal::Exit;
+
+pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagnostic> {
+    let names = |names: &[San]| names.iter().map(San::to_string).collect();
+    let (add_sans, remove_sans) = (names(&set.san), names(&set.remove_san));
+    let request = v1::SetTermsRequest { add_sans, remove_sans, ..request(set.id, &set.terms) };
+    let token = context.managers().await?.set_terms(request).await?;
+    context.terminal.report(&list::data(&token, format::now()), || {
+        let or = |text: String, otherwise: &str| if text.is_empty() { otherwise.to_owned() } else { text };
+        format!(
+            "token     {id}\nnames     {}\nterms     {}\napplies   at the next renewal of each holder; to renew now: {}",
+            or(token.sans.join(", "), "none"),
+            or(list::terms(&token), "those of the cluster"),
+            context.next_command(&format!("cert rotate --token {}", set.id)),
+            id = set.id,
+        )
+    });
+    Ok(Exit::Done)
+}
+
+/// Records the terms of a token that nobody has seen yet. If that fails, the token is revoked and must not be printed.
+pub(super) async fn of_new(
+    managers: &ManagerClient,
+    id: TokenId,
+    terms: &TokenTerms,
+) -> Result<(), Diagnostic> {
+    if terms.leaf_lifetime.is_none() && terms.forget_after.is_none() && terms.profile.is_empty() {
+        return Ok(());
+    }
+    let Err(why) = managers.set_terms(request(id, terms)).await else { return Ok(()) };
+    // Without its secret, the token admits nobody in any case.
+    let _ = managers.revoke_token(id).await;
+    Err(why)
+}
+
+fn request(id: TokenId, terms: &TokenTerms) -> v1::SetTermsRequest {
+    v1::SetTermsRequest {
+        id: id.as_bytes().to_vec(),
+        leaf_lifetime_secs: terms.leaf_lifetime.map(OrDefault::secs),
+        forget_after_secs: terms.forget_after.map(OrDefault::secs),
+        profiles: terms.profile.clone(),
+        ..v1::SetTermsRequest::default()
+    }
+}

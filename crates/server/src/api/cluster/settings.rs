@@ -1,0 +1,176 @@
+//! Changes the lifetimes and the key type of the cluster, and the terms of its tokens.
+
+use certus_ca::{
+    AnyToken, ClusterState, IssuerState, IssuerView, LifeCycleCommand, Refusal, ServiceProfile, Settings,
+};
+use certus_pki::diagnostic::Diagnostic;
+use certus_pki::{Certificate, Feature, KeyType, Lifetime, Role, San, SpiffeId, error_code};
+use certus_wire::{parsed, v1};
+use tonic::Status;
+use tracing::info;
+
+use super::{Cluster, not_initialised};
+use crate::api::lists::token_to_wire;
+use crate::api::refuse;
+use crate::issuing::issuers::REPLACED_WITHIN;
+use crate::state::features::use_feature;
+
+/// In a list of profiles, this permits every one.
+const ALL_PROFILES: &str = "all";
+
+impl Cluster {
+    /// The settings that apply to new certificates.
+    pub(super) fn settings(&self, cluster: &ClusterState) -> v1::Settings {
+        v1::Settings {
+            leaf_lifetime_secs: cluster.settings.leaf_lifetime.secs(),
+            issuer_lifetime_secs: cluster.settings.issuer_lifetime.secs(),
+            operator_lifetime_secs: cluster.lifetime_of(Role::Client).secs(),
+            // As options spell it.
+            key_type: self.key_type(cluster).to_string().to_lowercase().replace('-', ""),
+        }
+    }
+
+    fn key_type(&self, cluster: &ClusterState) -> KeyType {
+        cluster
+            .key_type()
+            .unwrap_or_else(|| self.context.issuance.key().issuer.certificate().public_key.key_type())
+    }
+
+    pub(super) async fn change_settings(
+        &self,
+        asked: &v1::SetSettingsRequest,
+        by: SpiffeId,
+    ) -> Result<v1::Settings, Status> {
+        let key_type = asked.key_type.as_deref().map(|name| parsed("key_type", name)).transpose();
+        let key_type = key_type.map_err(|error| refuse(&error))?;
+        let (before, issuers) = self.prepare_change().await?;
+        let settings = Settings {
+            leaf_lifetime: asked
+                .leaf_lifetime_secs
+                .map_or(before.settings.leaf_lifetime, Lifetime::from_secs),
+            issuer_lifetime: asked
+                .issuer_lifetime_secs
+                .map_or(before.settings.issuer_lifetime, Lifetime::from_secs),
+        };
+        let of_operators = before.life_cycle.as_ref().and_then(|state| state.operator_lifetime);
+        let operator_lifetime = asked.operator_lifetime_secs.map_or(of_operators, unless_zero);
+        let is_new_type = key_type.is_some_and(|key_type| key_type != self.key_type(&before));
+        let key_type = key_type.or(before.key_type());
+        let set = LifeCycleCommand::SetSettings { settings, operator_lifetime, key_type, by: by.clone() };
+        self.propose(&set.into()).await?;
+        info!(?asked, %by, "the settings were changed");
+        let after = self.wait_for_issuers(&before, &issuers, is_new_type).await?;
+        Ok(self.settings(&after))
+    }
+
+    pub(super) async fn change_terms(
+        &self,
+        asked: &v1::SetTermsRequest,
+        by: SpiffeId,
+    ) -> Result<v1::Token, Status> {
+        let id = certus_wire::token_id(&asked.id).map_err(|error| refuse(&error))?;
+        let (added, removed) = (read_names(&asked.add_sans)?, read_names(&asked.remove_sans)?);
+        let (before, issuers) = self.prepare_change().await?;
+        let read = || {
+            let read = self
+                .context
+                .state
+                .read(|view| Ok((AnyToken::read(view, &id)?, certus_ca::terms(view, &id)?)));
+            let (token, terms) = read.map_err(|error| refuse(&error))?;
+            Ok::<_, Status>((token.ok_or_else(|| refuse(&Refusal::UnknownToken { token: id }))?, terms))
+        };
+        let (token, terms) = read()?;
+        let mut terms = terms.unwrap_or_default();
+        terms.leaf_lifetime = asked.leaf_lifetime_secs.map_or(terms.leaf_lifetime, unless_zero);
+        terms.forget_after = asked.forget_after_secs.map_or(terms.forget_after, unless_zero);
+        if !asked.profiles.is_empty() {
+            terms.profiles = read_profiles(&asked.profiles)?;
+        }
+        let mut names = match token {
+            AnyToken::Node(token) => token.sans,
+            AnyToken::Service(token) => token.names,
+        };
+        names.retain(|name| !removed.contains(name));
+        for name in added {
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        self.propose(&LifeCycleCommand::SetTerms { token: id, terms, names, by: by.clone() }.into()).await?;
+        info!(token = %id, %by, "the terms of a token were changed");
+        self.wait_for_issuers(&before, &issuers, false).await?;
+        let (token, terms) = read()?;
+        Ok(token_to_wire(token, terms))
+    }
+
+    /// Takes the feature into use, and returns the current state with its signing issuers.
+    async fn prepare_change(&self) -> Result<(ClusterState, Vec<IssuerView>), Status> {
+        use_feature(&self.context.managers, Feature::LifeCycle).await.map_err(|error| refuse(&error))?;
+        self.context.state.catch_up().await;
+        self.signing_issuers()
+    }
+
+    fn signing_issuers(&self) -> Result<(ClusterState, Vec<IssuerView>), Status> {
+        let state = &self.context.state;
+        let read =
+            state.read(|view| Ok((certus_ca::cluster(view)?, certus_ca::all_issuers(view, state.now())?)));
+        let (cluster, mut issuers) = read.map_err(|error| refuse(&error))?;
+        issuers.retain(|issuer| issuer.state == IssuerState::Signing);
+        Ok((cluster.ok_or_else(|| refuse(&not_initialised()))?, issuers))
+    }
+
+    /// Waits a moment until every manager has the issuers that a change demands, because the operator's next command may
+    /// renew all holders. Returns the state after the change.
+    async fn wait_for_issuers(
+        &self,
+        before: &ClusterState,
+        former: &[IssuerView],
+        is_new_type: bool,
+    ) -> Result<ClusterState, Status> {
+        let (state, (after, _)) = (&self.context.state, self.signing_issuers()?);
+        let is_offline = self.context.issuers.signing_root().is_ok_and(|(_, root)| root.is_offline());
+        if is_offline || (!is_new_type && after.signed_lifetime() <= before.signed_lifetime()) {
+            return Ok(after);
+        }
+        let is_fit = |issuer: &IssuerView| {
+            let is_new = former.iter().all(|one| one.key_hash != issuer.key_hash);
+            issuer.not_after >= state.now().plus(after.signed_lifetime())
+                && (is_new || !is_new_type)
+                && Certificate::from_der(&issuer.der).is_ok_and(|issuer| issuer.not_before <= state.now())
+        };
+        let are_replaced = || {
+            let Ok((_, issuers)) = self.signing_issuers() else { return true };
+            let fit: Vec<&IssuerView> = issuers.iter().filter(|issuer| is_fit(issuer)).collect();
+            issuers
+                .iter()
+                .all(|one| fit.iter().any(|fit| (fit.member, fit.purpose) == (one.member, one.purpose)))
+        };
+        let all = tokio::time::timeout(REPLACED_WITHIN, state.until(are_replaced));
+        let _ = tokio::join!(all, self.context.issuers.wait_until_current());
+        Ok(after)
+    }
+}
+
+fn unless_zero(secs: u32) -> Option<Lifetime> {
+    (secs > 0).then(|| Lifetime::from_secs(secs))
+}
+
+fn read_names(names: &[String]) -> Result<Vec<San>, Status> {
+    names.iter().map(|name| parsed("san", name).map_err(|error| refuse(&error))).collect()
+}
+
+/// Returns no profile if all are permitted.
+fn read_profiles(names: &[String]) -> Result<Vec<ServiceProfile>, Status> {
+    let known = ServiceProfile::ALL.map(ServiceProfile::name);
+    if let Some(unknown) = names.iter().find(|name| *name != ALL_PROFILES && !known.contains(&name.as_str()))
+    {
+        let unknown: String = unknown.chars().take(40).collect();
+        let why = Diagnostic::new(error_code::BAD_MESSAGE, "there is no such profile");
+        return Err(refuse(&why.compared(known.join(", "), unknown)));
+    }
+    let is_named = |wanted: &str| names.iter().any(|name| name == wanted);
+    Ok(ServiceProfile::ALL
+        .into_iter()
+        .filter(|profile| is_named(profile.name()) && !is_named(ALL_PROFILES))
+        .collect())
+}
