@@ -2,6 +2,7 @@
 //! and `crates/certus/tests` has networks of its own for that.
 
 mod client;
+mod events;
 mod judge;
 mod status;
 

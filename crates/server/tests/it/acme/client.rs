@@ -144,9 +144,12 @@ pub(super) async fn obtain(account: &Account, name: &str) -> Result<Obtained, Er
 }
 
 pub(super) async fn finish(order: &mut Order, name: &str) -> Result<Obtained, Error> {
-    let key = PrivateKey::generate(KeyType::P256).ok().unwrap();
+    finish_with(order, name, &PrivateKey::generate(KeyType::P256).ok().unwrap()).await
+}
+
+pub(super) async fn finish_with(order: &mut Order, name: &str, key: &PrivateKey) -> Result<Obtained, Error> {
     let names = Names::new([AltName::from(name.parse::<San>().unwrap())]).unwrap();
-    let csr = Csr::make_for(&key, &Subject::empty(), &names).ok().unwrap();
+    let csr = Csr::make_for(key, &Subject::empty(), &names).ok().unwrap();
     order.finalize_csr(&csr).await?;
     let pem = order.certificate().await?.expect("finalize answers with a valid order");
     let chain = Certificate::many_from_pem(&pem).unwrap();
