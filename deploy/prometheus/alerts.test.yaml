@@ -237,6 +237,82 @@ tests:
               description: 'Bring the key back: certus cluster root bring-online FILE (CT-4124).'
   - interval: 1m
     input_series:
+      - series: 'certus_manager_services_overdue{instance="m1:9743"}'
+        values: '2x90'
+      - series: 'certus_manager_services_overdue{instance="m2:9743"}'
+        values: '0x90'
+      - series: 'certus_manager_leading{instance="m1:9743"}'
+        values: '1x90'
+      - series: 'certus_manager_leading{instance="m2:9743"}'
+        values: '1x90'
+    alert_rule_test:
+      - alertname: CertusServicesOverdue
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: 'm1:9743'
+            exp_annotations:
+              summary: '2 ACME services did not renew in time'
+              description: 'certus cluster status names them. Check their ACME clients.'
+  - interval: 1m
+    input_series:
+      - series: 'certus_manager_accounts_suspended{instance="m1:9743"}'
+        values: '3x90'
+      - series: 'certus_manager_accounts_suspended{instance="m2:9743"}'
+        values: '0x90'
+      - series: 'certus_manager_leading{instance="m1:9743"}'
+        values: '1x90'
+      - series: 'certus_manager_leading{instance="m2:9743"}'
+        values: '1x90'
+    alert_rule_test:
+      - alertname: CertusAccountsSuspended
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: 'm1:9743'
+            exp_annotations:
+              summary: '3 ACME accounts are suspended, and get no certificates'
+              description: 'Check them with certus acme accounts, then run certus acme confirm.'
+  - interval: 1m
+    input_series:
+      - series: 'certus_manager_approvals_waiting{instance="m1:9743"}'
+        values: '1x90'
+      - series: 'certus_manager_approvals_waiting{instance="m2:9743"}'
+        values: '0x90'
+    alert_rule_test:
+      - alertname: CertusApprovalsWait
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: 'm1:9743'
+            exp_annotations:
+              summary: '1 requests wait for approval'
+              description: 'certus approve lists them.'
+  - interval: 1m
+    input_series:
+      - series: 'certus_manager_rotation_finish_timestamp_seconds{instance="m1:9743"}'
+        values: '60x90'
+      - series: 'certus_manager_rotation_finish_timestamp_seconds{instance="m2:9743"}'
+        values: '0x90'
+      - series: 'certus_manager_leading{instance="m1:9743"}'
+        values: '1x90'
+      - series: 'certus_manager_leading{instance="m2:9743"}'
+        values: '1x90'
+    alert_rule_test:
+      - alertname: CertusRotationUnfinished
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: 'm1:9743'
+            exp_annotations:
+              summary: 'The rotation of the root is due to finish, and the former root is still trusted'
+              description: 'certus cluster status names the services and pods that it waits for.'
+  - interval: 1m
+    input_series:
       - series: 'certus_manager_last_backup_timestamp_seconds{instance="m1:9743"}'
         values: '-172800+0x70 4200x10'
       - series: 'certus_manager_leading{instance="m1:9743"}'

@@ -151,6 +151,38 @@ groups:
         annotations:
           summary: 'In less than 30 days, the managers can issue nothing without the root''s key'
           description: 'Bring the key back: certus cluster root bring-online FILE (CT-4124).'
+      - alert: CertusServicesOverdue
+        expr: 'certus_manager_services_overdue > 0 and certus_manager_leading == 1'
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $value }} ACME services did not renew in time'
+          description: 'certus cluster status names them. Check their ACME clients.'
+      - alert: CertusAccountsSuspended
+        expr: 'certus_manager_accounts_suspended > 0 and certus_manager_leading == 1'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} ACME accounts are suspended, and get no certificates'
+          description: 'Check them with certus acme accounts, then run certus acme confirm.'
+      - alert: CertusApprovalsWait
+        expr: 'certus_manager_approvals_waiting > 0'
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: '{{ $value }} requests wait for approval'
+          description: 'certus approve lists them.'
+      - alert: CertusRotationUnfinished
+        expr: '(certus_manager_rotation_finish_timestamp_seconds > 0) < time() and certus_manager_leading == 1'
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The rotation of the root is due to finish, and the former root is still trusted'
+          description: 'certus cluster status names the services and pods that it waits for.'
       - alert: CertusBackupOld
         expr: 'time() - certus_manager_last_backup_timestamp_seconds > 2 * 86400 and certus_manager_leading == 1'
         for: 1h

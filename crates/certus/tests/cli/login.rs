@@ -276,7 +276,8 @@ fn refusals_are_on_the_audit_record_in_bounded_numbers() {
         );
     }
     for _ in 0..12 {
-        as_user(&world, "rita-home", &["token", "create"]).failed(1, "CT-2201");
+        let said = as_user(&world, "rita-home", &["token", "create"]).failed(1, "CT-2201").stderr;
+        assert!(said.contains("certus cluster operators grant rita operate"), "{said}");
     }
     assert_eq!(refused("rita").len(), 10);
     as_user(&world, "rita-home", &["token", "revoke", "3f09c1a2b4d5"]).failed(1, "CT-2201");

@@ -7,10 +7,10 @@ use serde_json::Value;
 use crate::harness::{Daemon, World, ask, port, until};
 
 /// The name of the service.
-const NAME: &str = "web.apps.internal";
+pub(crate) const NAME: &str = "web.apps.internal";
 
 /// Starts a manager with its port for ACME clients at `port`.
-fn manager(world: &World, port: u16) -> Daemon {
+pub(crate) fn manager(world: &World, port: u16) -> Daemon {
     assert_eq!(world.manager().end(), 0);
     let address = format!("127.0.0.1:{port}");
     let manager = world.daemon(&["manager", "start", "--data-dir", "m1", "--public-listen", &address]);
@@ -19,11 +19,11 @@ fn manager(world: &World, port: u16) -> Daemon {
 }
 
 /// Gives each of these agents an account, and a certificate with the same name. Then stops them, so that they do not
-/// renew.
-fn agents(world: &World, manager: &Daemon, agents: &[&str]) {
+/// renew. Returns the id of their token, which has the options `terms`.
+pub(crate) fn agents(world: &World, manager: &Daemon, agents: &[&str], terms: &[&str]) -> String {
     let uses = agents.len().to_string();
     let create = ["token", "create", "--service", "--proven", "--san", NAME, "--uses", &uses, "--json"];
-    let created = world.run(&create).ok().json();
+    let created = world.run(&[&create[..], terms].concat()).ok().json();
     let text = |name: &str| created[name].as_str().unwrap();
     world.run(&["cluster", "bundle", "--output", "roots.pem"]).ok();
     world.write_secret("eab.key", text("hmac_key"));
@@ -46,10 +46,11 @@ fn agents(world: &World, manager: &Daemon, agents: &[&str]) {
     for agent in running {
         assert_eq!(agent.end(), 0);
     }
+    text("id").to_owned()
 }
 
 /// The certificates with the name.
-fn listed(world: &World, option: &str) -> Vec<Value> {
+pub(crate) fn listed(world: &World, option: &str) -> Vec<Value> {
     let list = world.run(&["cert", "list", "--prefix", NAME, option, "--json"]).ok().json();
     list["certificates"].as_array().unwrap().clone()
 }
@@ -58,7 +59,7 @@ fn listed(world: &World, option: &str) -> Vec<Value> {
 fn a_revocation_by_name_names_the_certificates_that_stay_valid() {
     let world = World::new();
     let manager = manager(&world, port());
-    agents(&world, &manager, &["a", "b"]);
+    agents(&world, &manager, &["a", "b"], &[]);
     let revoked = world.run(&["cert", "revoke", NAME, "--json"]).ok().json();
     let others = revoked["still_valid"].as_array().unwrap();
     assert_eq!(others.len(), 1, "{revoked}");

@@ -79,6 +79,7 @@ pub(super) fn nodes(book: &Book) {
     ask("certus token create", &["token", "create", "--role", "worker", "--id", "x"]);
     ask("certus token list", &["token", "list"]);
     let id = json(&world, &["token", "list"])["tokens"][0]["id"].as_str().unwrap().to_owned();
+    ask("certus token set", &["token", "set", &id, "--leaf-lifetime", "1d"]);
     ask("certus token revoke", &["token", "revoke", &id]);
     ask("certus token list", &["token", "list"]);
     ask("certus node list", &["node", "list"]);
@@ -310,6 +311,7 @@ pub(super) fn services(book: &Book) {
     ask("certus cert rotate NAME", &["cert", "rotate", "web.apps.internal"]);
     ask("certus cert revoke", &["cert", "revoke", "web.apps.internal"]);
     ask("certus acme accounts", &["acme", "accounts"]);
+    ask("certus acme confirm", &["acme", "confirm", &account]);
     ask("certus acme deactivate", &["acme", "deactivate", &account]);
     ask("certus acme accounts", &["acme", "accounts"]);
     assert_eq!((agent.end(), manager.end()), (0, 0));
