@@ -58,6 +58,23 @@ impl TrustedRoots {
         path.into_iter().map(|certificate| certificate.der).collect()
     }
 
+    /// Returns the chain of a node that was given `issued` and has presented `presented` under other roots.
+    ///
+    /// After a restore the roots can be older than before. The chain then goes back to what the restored managers know,
+    /// because only that has revocation lists. If only a later root signed the issuer, the chain stays.
+    pub fn chain_after(&self, issued: &[Vec<u8>], presented: &[Vec<u8>]) -> Vec<Vec<u8>> {
+        let next = self.chain_for(issued);
+        let is_below_root = |der: &Vec<u8>| {
+            let signer = Certificate::from_der(der).ok().and_then(|ca| ca.authority_key_id);
+            self.roots.iter().any(|root| signer.as_deref() == Some(&root.key_hash().as_bytes()[..20]))
+        };
+        let leads_to_root = |chain: &[Vec<u8>]| chain.iter().skip(1).any(is_below_root);
+        if next == presented || leads_to_root(&next) || !leads_to_root(presented) {
+            return next;
+        }
+        presented.to_vec()
+    }
+
     /// Returns the issuers with this name, DER. A verifier needs them for peers that still present an issuer
     /// that a former root signed.
     pub(crate) fn issuers_named<'a>(&'a self, name_der: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {

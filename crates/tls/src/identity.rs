@@ -17,6 +17,8 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 pub struct Identity {
     key: Arc<dyn SigningKey>,
     chain: Vec<Vec<u8>>,
+    /// The chain as it was given, before any change of the roots.
+    issued: Arc<[Vec<u8>]>,
     /// The ends of the cross-certificates, which are the certificates above the issuer.
     cross_ends: Vec<UnixTime>,
     leaf: Certificate,
@@ -65,7 +67,16 @@ impl Identity {
         let pkcs8 = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(&pkcs8[..]));
         let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(&pkcs8)
             .map_err(|_| IdentityError::Key(KeyError::Unreadable))?;
-        Ok(Identity { key, chain, cross_ends, leaf, id, cert, foreign: true })
+        Ok(Identity {
+            key,
+            issued: chain.as_slice().into(),
+            chain,
+            cross_ends,
+            leaf,
+            id,
+            cert,
+            foreign: true,
+        })
     }
 
     /// The SPIFFE ID; always set in a cluster.
@@ -95,14 +106,25 @@ impl Identity {
     /// The same identity with the chain that leads to `trusted`: after the root was replaced, the issuer has
     /// another certificate.
     pub(crate) fn below(self: &Arc<Identity>, trusted: &TrustedRoots) -> Arc<Identity> {
-        let chain = if self.foreign { self.chain.clone() } else { trusted.chain_for(&self.chain) };
+        let chain =
+            if self.foreign { self.chain.clone() } else { trusted.chain_after(&self.issued, &self.chain) };
         if chain == self.chain {
             return self.clone();
         }
         let (key, leaf, id) = (self.key.clone(), self.leaf.clone(), self.id.clone());
         let above = chain.iter().skip(2).filter_map(|der| Certificate::from_der(der).ok());
         let cross_ends = above.map(|above| above.not_after).collect();
-        Arc::new(Identity { key, chain, cross_ends, leaf, id, cert: self.cert, foreign: self.foreign })
+        let issued = self.issued.clone();
+        Arc::new(Identity {
+            key,
+            chain,
+            issued,
+            cross_ends,
+            leaf,
+            id,
+            cert: self.cert,
+            foreign: self.foreign,
+        })
     }
 
     /// The number of certificates to present at `now`. A cross-certificate that has expired leads nowhere, nor do
