@@ -37,8 +37,8 @@ pub use life_cycle::{
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use plan::{
-    ServiceDecision, check_chain, open_service_account, plan_join, plan_renew, plan_service, plan_token,
-    unconfirmed,
+    ServiceDecision, check_chain, distrust_unknown, open_service_account, plan_join, plan_renew,
+    plan_service, plan_token, unconfirmed,
 };
 pub use read::{
     AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit, all_issuers,

@@ -81,6 +81,8 @@ pub(crate) const META_REVOCATION: &[u8] = b"revocation/";
 pub(crate) const META_REVOKED_POD: &[u8] = b"revoked pod/";
 /// Followed by the key of a root that was replaced or undone by plan.
 pub(crate) const META_FORMER_ROOT: &[u8] = b"former root/";
+/// Followed by the key identifier of a root that was undone. The value names the root that signed it.
+pub(crate) const META_UNDONE_ROOT: &[u8] = b"undone root/";
 /// Followed by the id of a token that has terms.
 pub(crate) const META_TERMS: &[u8] = b"terms/";
 /// Followed by the id of a suspended ACME account.
@@ -270,6 +272,10 @@ pub(crate) mod key {
 
     pub(crate) fn former_root(key_hash: &Sha256) -> Vec<u8> {
         [META_FORMER_ROOT, key_hash.as_bytes()].concat()
+    }
+
+    pub(crate) fn undone_root(root_id: &[u8]) -> Vec<u8> {
+        [META_UNDONE_ROOT, root_id].concat()
     }
 
     pub(crate) fn suspended(account: &AccountId) -> Vec<u8> {

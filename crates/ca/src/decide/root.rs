@@ -2,13 +2,13 @@
 //!
 //! The key is encrypted and never decrypted here: the manager that proposes the command has verified it.
 
-use certus_pki::{Sha256, SpiffeId};
+use certus_pki::{Certificate, Sha256, SpiffeId};
 
 use super::{ChangeSet, root_rotation};
 use crate::command::Reply;
 use crate::limits::ROOT_KEY_SEALED_MAX;
 use crate::plan::Abort;
-use crate::read;
+use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
 use crate::record::{Event, RootRecord};
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -27,9 +27,35 @@ pub(super) fn take_offline(draft: &mut ChangeSet<'_>, root: &Sha256, by: &Spiffe
     if record.is_offline() {
         return Err(Refusal::RootOffline { root: *root }.into());
     }
+    if draft.has_life_cycle() {
+        require_service_issuers_below(draft, root)?;
+    }
     put(draft, RootRecord { key_sealed: Vec::new(), ..record });
     draft.audit(Some(by.clone()), Event::RootTakenOffline { root: *root }, None);
     Ok(Reply::RootTakenOffline { root: *root })
+}
+
+/// Each manager has its issuer for services signed again after a rotation. Without the root's key, one that has not done
+/// so yet would go on issuing below a root that nobody trusts.
+fn require_service_issuers_below(draft: &ChangeSet<'_>, root: &Sha256) -> Result<(), Abort> {
+    let mut issuers = read::all_issuers(draft.view, draft.at)?;
+    issuers
+        .retain(|issuer| issuer.purpose == IssuerPurpose::Services && issuer.state == IssuerState::Signing);
+    let is_below = |issuer: &IssuerView| {
+        let root_id = Certificate::from_der(&issuer.der).ok().and_then(|issuer| issuer.authority_key_id);
+        root_id.as_deref() == Some(&root.as_bytes()[..20])
+    };
+    let has_none = |manager: &&SpiffeId| {
+        !issuers.iter().any(|issuer| issuer.manager.as_ref() == Some(manager) && is_below(issuer))
+    };
+    match issuers.iter().filter_map(|issuer| issuer.manager.as_ref()).find(has_none) {
+        Some(manager) => {
+            let expected = "every manager running, with its issuer for services below this root".to_owned();
+            Err(Refusal::RotationState { expected, actual: format!("that of {} below another", manager.id) }
+                .into())
+        }
+        None => Ok(()),
+    }
 }
 
 pub(super) fn bring_online(

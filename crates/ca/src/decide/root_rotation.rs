@@ -11,7 +11,7 @@ use crate::command::{Reply, RotateRoot};
 use crate::limits::{CROSS_CERTIFICATES_MAX, FORMER_ROOTS_MAX, ROOT_KEY_SEALED_MAX};
 use crate::plan::Abort;
 use crate::read::{self, AnyToken};
-use crate::record::{Event, IssuerRecord, RootRecord, RootRotation};
+use crate::record::{ChainRoot, Event, IssuerRecord, RootRecord, RootRotation};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table};
 use crate::tables::{META_ROOT_ROTATION, key};
@@ -154,6 +154,10 @@ pub(super) fn undo(draft: &mut ChangeSet<'_>, signing: &Sha256, by: &SpiffeId) -
     rotation.replaced = None;
     let tokens = revoke_tokens(draft, |pinned| *pinned == from)?;
     undone.into_iter().for_each(|root| retire_by_plan(draft, root));
+    if draft.has_life_cycle() {
+        let above = ChainRoot { root_id: former.key_hash.as_bytes()[..20].to_vec() };
+        draft.put(Table::Meta, key::undone_root(&from.as_bytes()[..20]), &above);
+    }
     replace(draft, rotation);
     draft.audit(Some(by.clone()), Event::RootRotationUndone { root: from }, None);
     Ok(Reply::RootsReplaced { signing: former.key_hash, revision: draft.next_revision(), tokens })

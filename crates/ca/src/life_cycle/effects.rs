@@ -204,7 +204,8 @@ impl Comparison<'_> {
                 is_later || self.is_of(token, doubt)?
             }
             (_, Some(Credential::Account(account))) => is_later || self.is_of(account.token, doubt)?,
-            (_, None) => false,
+            // The first manager, and nodes that were approved after a restore. A manager can approve in any name.
+            (kind, None) => is_later && kind != HolderKind::Adopted,
         })
     }
 
@@ -289,7 +290,7 @@ impl Comparison<'_> {
             self.report.add(Subject::Issuer, outcome, name, issuer.added_at);
             match issuer.state {
                 IssuerState::Retiring { until } => self.report.lasts(Subject::Issuer, outcome, until),
-                _ => verifiers.extend(self.after_distrust()?),
+                _ => verifiers.extend(self.after_distrust(issuer)?),
             }
         }
         if let Some(adopted) =
@@ -327,10 +328,12 @@ impl Comparison<'_> {
     }
 
     /// A root lists a distrusted issuer only if the managers have its key.
-    fn after_distrust(&self) -> Result<Vec<Outcome>, StoreError> {
+    fn after_distrust(&self, issuer: &read::IssuerView) -> Result<Vec<Outcome>, StoreError> {
         let mut outcomes = vec![Outcome::Distrusted];
-        let roots = read::roots(self.after)?;
-        if roots.iter().any(|root| root.active && root.is_offline()) {
+        if read::has_unlisted_chain(self.after, issuer)? {
+            outcomes.push(Outcome::NeedsNewRoot);
+        }
+        if read::signing_root(self.after)?.is_some_and(|root| root.is_offline()) {
             outcomes.push(Outcome::RootOffline);
         }
         if !read::former_roots(self.after, self.now)?.is_empty() {

@@ -91,6 +91,8 @@ pub enum Outcome {
     ReplacesRoot,
     /// A verifier that trusts a former root only must replace its file: that root's list cannot grow.
     ReplacesFormerRoot,
+    /// A verifier accepts a distrusted issuer below a trusted root, until that root is replaced.
+    NeedsNewRoot,
     /// A verifier learns of a distrusted issuer only when the root's key is online.
     RootOffline,
     /// A verifier learns of a revocation by OCSP only: the issuer's manager was removed.
@@ -143,6 +145,7 @@ impl Outcome {
             Outcome::Confirmed => "confirmed",
             Outcome::ReplacesRoot => "replaces_root",
             Outcome::ReplacesFormerRoot => "replaces_former_root",
+            Outcome::NeedsNewRoot => "needs_new_root",
             Outcome::RootOffline => "root_offline",
             Outcome::ListCannotGrow => "list_cannot_grow",
             Outcome::NoList => "no_list",
@@ -240,6 +243,12 @@ fn of_verifier(outcome: Outcome) -> Words {
         Outcome::ReplacesFormerRoot => (
             "accept the distrusted issuers if they have a former root: its list cannot grow",
             Some(NEW_ROOT_FILE),
+        ),
+        Outcome::NeedsNewRoot => (
+            "accept the distrusted issuers below an undone or offline former root: its list cannot grow",
+            Some(
+                "replace the root unless a rotation is unfinished (certus cluster root rotate), finish it (--finish), then give other programs the new root: certus cluster bundle --output ca.crt --force",
+            ),
         ),
         Outcome::RootOffline => (
             "accept the distrusted issuers until the root signs a new list",

@@ -199,8 +199,11 @@ impl<'a> Standings<'a> {
                 None => Some(issuer_root),
             };
             is_replaced = root != Some(&roots.signing[..]);
-            needs_former_root =
-                is_replaced && !roots.cross_signed.iter().any(|signed| root == Some(&signed[..]));
+            // The chain of an undone root goes on to the root that signed it.
+            let above = root.map(|root| read::above_undone(self.view, root)).transpose()?.flatten();
+            let root = above.as_deref().or(root);
+            needs_former_root = root != Some(&roots.signing[..])
+                && !roots.cross_signed.iter().any(|signed| root == Some(&signed[..]));
             let is_trusted = root.is_some() && root == roots.replaced.as_deref();
             needs_former_root |= is_trusted;
             has_root = !needs_former_root || is_trusted;

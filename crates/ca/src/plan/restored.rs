@@ -5,6 +5,7 @@ use certus_pki::verify::CHAIN_MAX;
 use certus_pki::{CertId, Certificate, Issuer, IssuerRef, KeptTrust, Revocation, Role, SpiffeId, UnixTime};
 
 use super::{Abort, check_key_not_revoked, initialised_cluster, separate_refusal};
+use crate::command::{Command, LifeCycleCommand};
 use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
 use crate::record::{NodeRecord, NodeState};
 use crate::refusal::Refusal;
@@ -43,6 +44,20 @@ pub fn unconfirmed(view: &dyn View, at: UnixTime, kept: &KeptTrust) -> Result<Ke
         distrusted: kept.distrusted.into_iter().filter(|issuer| is_new(issuer) || retires(issuer)).collect(),
         accepted: kept.accepted.into_iter().filter(is_new).collect(),
     })
+}
+
+/// The command that follows the report of a compromised manager, if nodes have kept issuers that are on no record.
+///
+/// Each may be that manager's, and nodes would accept it until it expires. A false report distrusts no known issuer.
+pub fn distrust_unknown(
+    view: &dyn View,
+    at: UnixTime,
+    accepted: Vec<IssuerRef>,
+    by: &SpiffeId,
+) -> Result<Option<Command>, StoreError> {
+    let distrusted = unconfirmed(view, at, &KeptTrust { accepted, ..KeptTrust::default() })?.accepted;
+    let (revocations, by) = (Vec::new(), by.clone());
+    Ok((!distrusted.is_empty()).then(|| LifeCycleCommand::ConfirmKept { revocations, distrusted, by }.into()))
 }
 
 fn is_unconfirmed(view: &dyn View, revocation: &Revocation) -> Result<bool, StoreError> {

@@ -43,7 +43,8 @@ pub enum Permit {
 /// What `credential` gives at `now`. A token gives no more than its creator may give now.
 pub fn permits(view: &dyn View, credential: Credential, now: UnixTime) -> Result<Permit, StoreError> {
     let of_token = |token: AnyToken| {
-        let is_open = token.is_open(now) && token.withdrawn_since(view)?.is_none();
+        let is_open =
+            token.is_open(now) && token.withdrawn_since(view)?.is_none() && !token.is_outdated(view)?;
         Ok(if is_open { Permit::Open } else { Permit::Closed })
     };
     match credential {
@@ -158,6 +159,16 @@ impl AnyToken {
             AnyToken::Node(token) => token.is_live(at),
             AnyToken::Service(token) => token.is_open(at),
         }
+    }
+
+    /// Returns true for an approval whose node has got another certificate since.
+    fn is_outdated(&self, view: &dyn View) -> Result<bool, StoreError> {
+        let AnyToken::Node(TokenRecord { token, id: Some(id), role, by, .. }) = self else {
+            return Ok(false);
+        };
+        let Some(origin) = origin(view, token)? else { return Ok(false) };
+        let named = SpiffeId { cluster: by.cluster.clone(), role: *role, id: id.clone() };
+        Ok(node(view, &named)?.is_some_and(|node| node.newest != origin.replaces))
     }
 
     /// Since when its reason is gone: its creator could not create it now, or the node that it names was revoked

@@ -4,9 +4,9 @@ use certus_pki::cert::CertificateError;
 use certus_pki::{CertId, Certificate, Reason, Revocation, RevokedCert, Sha256, SpiffeId, UnixTime};
 
 use super::issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, further_certs};
-use super::{cluster, revocations_from, roots, trusted_roots};
+use super::{cluster, revocations_from, root_rotation, roots, trusted_roots};
 use crate::limits::LISTED_AFTER_EXPIRY;
-use crate::record::RootRecord;
+use crate::record::{ChainRoot, RootRecord};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, key};
 
@@ -93,6 +93,30 @@ pub(crate) fn former_roots(view: &dyn View, at: UnixTime) -> Result<Vec<RootReco
         }
     }
     Ok(former)
+}
+
+/// The key identifier of the root that signed an undone root; `None` if `root_id` is not that of an undone root.
+pub(crate) fn above_undone(view: &dyn View, root_id: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    Ok(get::<ChainRoot>(view, Table::Meta, &key::undone_root(root_id))?.map(|above| above.root_id))
+}
+
+/// Returns true if a chain leads from `issuer` to a trusted root through a root whose list cannot grow: one that was
+/// undone, or the former root of a rotation while its key is offline.
+pub(crate) fn has_unlisted_chain(view: &dyn View, issuer: &IssuerView) -> Result<bool, StoreError> {
+    let trusted: Vec<RootRecord> = roots(view)?.into_iter().filter(|root| root.active).collect();
+    let find = |id: &[u8]| trusted.iter().find(|root| root.key_hash.as_bytes()[..20] == *id);
+    let former = root_rotation(view)?.and_then(|rotation| rotation.replaced);
+    let on_record = parse(Table::Issuers, &issuer.der)?.authority_key_id;
+    for root_id in
+        further_certs(view, &issuer.key_hash)?.into_iter().map(|cert| cert.root_id).chain(on_record)
+    {
+        if find(&root_id).is_some_and(|root| root.is_offline() && Some(root.key_hash) == former)
+            || above_undone(view, &root_id)?.is_some_and(|above| find(&above).is_some())
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Every unexpired certificate of the issuers that were retired or distrusted, with the key identifier of its root.

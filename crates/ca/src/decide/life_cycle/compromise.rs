@@ -37,9 +37,17 @@ pub(super) fn manager(
         Some(begun) => begun,
         None => manager::contain(draft, node, by)?,
     };
-    for own in read::live_certs(draft.view, by, draft.at)? {
-        if own.cert != *cert && own.issued_at <= compromise.at {
-            draft.revoke(&own, Reason::PrivilegeWithdrawn);
+    let reporter = draft.require_active(by)?;
+    let own = read::live_certs(draft.view, by, draft.at)?;
+    for other in own.iter().filter(|other| other.cert != *cert && other.issued_at <= compromise.at) {
+        draft.revoke(other, Reason::PrivilegeWithdrawn);
+        // After two forged renewals, the reporter's own certificate would renew no more.
+        if other.cert == reporter.newest && own.iter().any(|own| own.cert == *cert) {
+            draft.put(
+                Table::Nodes,
+                key::node(by),
+                &NodeRecord { newest: *cert, previous: None, ..reporter.clone() },
+            );
         }
     }
     draft.put(Table::Meta, key::compromise(node), &Compromise { is_complete: true, ..compromise });
