@@ -1,0 +1,523 @@
+//! The events, as an operator runs them: the commands, then the remedies that they print.
+
+use std::sync::Arc;
+
+use certus_ca::{
+    BeginGeneration, Command, HolderKind, LifeCycleCommand, Outcome, RotateRoot, Subject, Target,
+};
+use certus_pki::defaults::ROOT_OVERLAP;
+use certus_pki::{CaPlan, Grant, Lifetime, Reason, Role, Signer, UnixTime};
+
+use crate::matrix::{Event, Kind};
+use crate::model::{LONGEST, Model, Name, Status};
+use crate::population::role;
+use crate::rows::Habit::{Deaf, Gone, Listens};
+use crate::rows::credential_row;
+use crate::tasks::MONTH;
+use crate::thief::LOOT;
+use crate::world::{ADMIN, Backup, Ca, World, admin, cluster, identity, settings};
+use crate::{Checked, Variant};
+
+/// Certificates that were signed 40 days before it expire meanwhile, and can still renew.
+const OUTAGE: Lifetime = Lifetime::from_days(55);
+/// A certificate that was signed 40 days ago outlives two of these.
+const SHORT: Lifetime = Lifetime::from_days(33);
+
+/// A fact after which the command need not list anybody.
+pub(crate) fn fact(change: impl FnOnce(&mut Model)) -> impl FnOnce(&mut Model) -> Vec<Name> {
+    |model| {
+        change(model);
+        Vec::new()
+    }
+}
+
+impl World {
+    /// A cluster that is 40 days old, with a backup of its first day. The first manager has replaced its issuer.
+    pub(crate) fn populated(seed: u64, variant: Variant) -> Checked<World> {
+        let mut world = World::initialised(seed, variant)?;
+        let slot = crate::rows::Slot { kind: Kind::JoiningManager, habit: Gone, is_exposed: false };
+        let keeper = world.enrol("keeper", slot, ADMIN)?;
+        world.enlist(&keeper)?;
+        world.managers.swap(0, 1);
+        world.replenish()?;
+        let founder = world.managers[1].name.clone();
+        world.managers[1].for_nodes = world.new_issuer(&founder);
+        world.apply(Command::AddIssuer {
+            der: world.managers[1].for_nodes.der(),
+            by: identity(Role::Manager, &founder),
+        })?;
+        world.follow()?;
+        world.back_up();
+        world.bundle_away = world.bundle.clone();
+        world.wait(Lifetime::from_days(40));
+        world.settle()?;
+        world.replenish()?;
+        world.check_settled()?;
+        Ok(world)
+    }
+
+    /// Runs an event after a backup. Checks at once, and again when all have reacted and the remedies were tried.
+    pub(crate) fn run(&mut self, event: Event) -> Checked {
+        self.replenish()?;
+        self.back_up();
+        self.wait(Lifetime::from_minutes(10));
+        if self.variant == Variant::ManagerOff && self.off.is_none() && self.managers.len() > 2 {
+            let place = 1 + self.below(2);
+            self.off = Some(self.managers[place].name.clone());
+        }
+        let began_at = self.now();
+        self.committed.clear();
+        self.cause(event)?;
+        let has_row = self.committed.contains(&event)
+            || matches!(event, Event::Outage | Event::Month | Event::RemoveOperator);
+        ensure!(has_row, "no command has this event as its row");
+        self.check()?;
+        self.settle()?;
+        if !self.to_do.is_empty() {
+            self.try_remedies(began_at)?;
+            self.settle()?;
+        }
+        self.check_loot()?;
+        self.check_settled()
+    }
+
+    /// Lets a month pass, after the manager that was off and the node that was away have come back.
+    pub(crate) fn pass_month(&mut self) -> Checked {
+        self.come_back()?;
+        self.wait(MONTH);
+        self.settle()
+    }
+
+    fn come_back(&mut self) -> Checked {
+        if self.off.take().is_some() {
+            self.settle()?;
+        }
+        if self.bundle_away.epoch() != self.bundle.epoch() {
+            self.bundle_away = self.whole_bundle_after(&self.bundle_away)?;
+            self.check_other_node("a node that was away", &self.bundle_away)?;
+        }
+        Ok(())
+    }
+
+    fn cause(&mut self, event: Event) -> Checked {
+        match event {
+            Event::JoinManager => self.join_manager(),
+            Event::RemoveManager => self.remove_manager().map(drop),
+            Event::CompromiseManager => self.compromise_manager(),
+            Event::CompromiseRemoved => self.compromise_removed(),
+            Event::Rotate => self.finish().and_then(|()| self.replace_root(false)),
+            Event::Finish => self.require_rotation().and_then(|()| self.finish()),
+            Event::ForceFinish => {
+                self.require_rotation()?;
+                let command =
+                    Command::FinishRootRotation { signing: self.root().issuer.key_hash(), by: admin() };
+                self.commit(vec![command], fact(|model| model.record.former = None)).map(drop)
+            }
+            Event::Undo => {
+                self.require_rotation()?;
+                let command =
+                    Command::UndoRootRotation { signing: self.root().issuer.key_hash(), by: admin() };
+                self.commit(vec![command], fact(Model::undo)).map(drop)
+            }
+            Event::CompromiseRoot => self.compromise_root(),
+            Event::RootOffline => self.take_root_offline(),
+            Event::Revoke => self.revoke_one_of_each(),
+            Event::RevokeAll => self.revoke_by_credentials(),
+            Event::RemoveOperator => self.revoke(&self.deputy.clone(), Reason::PrivilegeWithdrawn),
+            Event::LowerOperator => {
+                let deputy = std::mem::take(&mut self.deputy);
+                let command =
+                    Command::SetGrant { node: self.identity_of(&deputy), grant: Grant::Operate, by: admin() };
+                self.commit(vec![command], fact(|model| model.lower(&deputy, Grant::Operate))).map(drop)
+            }
+            Event::CompromiseOperator => self.compromise_operator(),
+            Event::ChangeTerms => self.change_terms(),
+            Event::Outage => {
+                self.come_back()?;
+                self.wait(OUTAGE);
+                self.leads_since = self.now();
+                Ok(())
+            }
+            Event::Month => self.pass_month(),
+            Event::Restore => self.restore(),
+            Event::Recover => self.begin_generation(None),
+        }
+    }
+
+    /// A manager joins, and signs for a worker and a service. No earlier backup has its issuers.
+    fn join_manager(&mut self) -> Checked {
+        self.bring_root_online()?;
+        if self.managers.len() == 5 {
+            self.remove_manager()?;
+        }
+        self.enlist(&self.holder(Kind::JoiningManager, Gone, true))?;
+        let manager = self.managers.last().unwrap().clone();
+        for kind in [Kind::Worker, Kind::Service] {
+            let key = self.public_key();
+            self.renew_at(&self.holder(kind, Listens, false), key, &manager)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn remove_manager(&mut self) -> Checked<Name> {
+        let name = self.exposed_manager()?;
+        self.leave(&name);
+        let command =
+            Command::RemoveManager { node: self.identity_of(&name), compromised: false, by: admin() };
+        self.commit(vec![command], fact(|model| model.remove_manager(&name)))?;
+        Ok(name)
+    }
+
+    /// The manager that is removed next. It has signed its lists, unless it is off.
+    pub(crate) fn exposed_manager(&mut self) -> Checked<Name> {
+        if self.managers.len() == 1 {
+            self.bring_root_online()?;
+            self.replenish()?;
+        }
+        self.sign_lists();
+        Ok(self.managers[1].name.clone())
+    }
+
+    pub(crate) fn leave(&mut self, name: &str) {
+        self.managers.retain(|manager| manager.name != name);
+        self.off.take_if(|off| off == name);
+    }
+
+    fn require_rotation(&mut self) -> Checked {
+        if self.model.record.former.is_none() {
+            self.replace_root(false)?;
+            self.settle()?;
+        }
+        Ok(())
+    }
+
+    /// Makes a root that signs the issuers for nodes. The former root signs it, unless that one was stolen.
+    pub(crate) fn replace_root(&mut self, is_stolen: bool) -> Checked {
+        self.sign_lists();
+        let (former, new) = (self.root(), self.new_root());
+        let sign = |of: &Ca, by: &Ca| {
+            let plan =
+                CaPlan::same_as(of.issuer.certificate(), &cluster(), by.issuer.certificate().not_after);
+            let serial = certus_pki::Sha256::of(&[of.der(), by.der()].concat());
+            let serial = certus_pki::Serial::from_random(*serial.as_bytes().first_chunk().unwrap());
+            let issuer = by.issuer.sign_ca(&plan, of.key.public_key(), serial, &*by.key).unwrap();
+            Ca { issuer, key: of.key.clone(), owner: of.owner.clone(), root: by.root }
+        };
+        let cross = (!is_stolen).then(|| sign(&new, &former).der());
+        let mut issuers = Vec::new();
+        for record in certus_ca::issuers(&self.store).unwrap().into_iter().filter(|issuer| issuer.active) {
+            let known = self.issuers.iter().find(|known| known.issuer.key_hash() == record.key_hash).unwrap();
+            issuers.push(self.keep(sign(&known.clone(), &new)).der());
+        }
+        let finish_at = self.now().plus(ROOT_OVERLAP);
+        let command = Command::RotateRoot(RotateRoot {
+            replaces: former.issuer.key_hash(),
+            root_der: new.der(),
+            key_sealed: b"sealed".to_vec(),
+            has_new_data_key: is_stolen || self.is_root_offline(),
+            cross: cross.clone(),
+            issuers,
+            finish_at,
+            by: admin(),
+        });
+        self.roots.push((new, cross));
+        self.commit(vec![command], fact(|model| model.replace_root((!is_stolen).then_some(finish_at))))
+            .map(drop)
+    }
+
+    /// Finishes an unfinished rotation. It must wait for the holders below the former root, until they have renewed.
+    fn finish(&mut self) -> Checked {
+        let Some((former, due)) = self.model.record.former else { return Ok(()) };
+        let command = LifeCycleCommand::FinishSoon { signing: self.root().issuer.key_hash(), by: admin() };
+        self.commit(
+            vec![command.into()],
+            fact(|model| model.record.former = Some((former, due.min(model.now)))),
+        )?;
+        self.settle()?;
+        let waited_for = self.model.waited_for();
+        let named = certus_ca::finish_waits_for(&self.store, self.now()).unwrap();
+        let mut named: Vec<Name> = named.iter().map(|holder| holder.name().replace(".test", "")).collect();
+        named.sort();
+        ensure!(named == waited_for, "the rotation waits for {named:?}, and not for {waited_for:?}");
+        ensure!(self.bundle.roots().len() == self.model.trusted().len(), "the rotation did not wait");
+        for name in waited_for {
+            match self.is_present(&name) {
+                true => self.renew(&name)?,
+                false => self.revoke_on_record(&name, Reason::CessationOfOperation)?,
+            }
+        }
+        self.settle()?;
+        ensure!(self.model.record.former.is_none(), "the rotation does not finish");
+        Ok(())
+    }
+
+    /// It must be refused while a manager that is off still needs the root's signature.
+    fn take_root_offline(&mut self) -> Checked {
+        self.finish()?;
+        self.bring_root_online()?;
+        self.settle()?;
+        let command = Command::TakeRootOffline { root: self.root().issuer.key_hash(), by: admin() };
+        if self.managers.iter().any(|manager| manager.for_services.root != self.model.record.signing) {
+            let reply = certus_ca::decide(&self.store, self.now(), &command).unwrap().reply;
+            ensure!(reply.is_err(), "the root goes offline while a manager issues below a former one");
+            self.come_back()?;
+        }
+        self.commit(vec![command], fact(|model| model.record.offline.extend([model.record.signing])))
+            .map(drop)
+    }
+
+    fn bring_root_online(&mut self) -> Checked {
+        if self.model.record.offline.remove(&self.model.record.signing) {
+            let (root, key_sealed) = (self.root().issuer.key_hash(), b"sealed".to_vec());
+            self.apply(Command::BringRootOnline { root, key_sealed, by: admin() })?;
+        }
+        Ok(())
+    }
+
+    fn revoke_one_of_each(&mut self) -> Checked {
+        // A service that keeps its key: the theft of the key ends both certificates.
+        let (service, key, keeper) =
+            (self.holder(Kind::Service, Listens, false), self.public_key(), self.managers[0].clone());
+        self.renew_at(&service, key.clone(), &keeper)?;
+        let first = self.model.holding[&service];
+        self.renew_at(&service, key, &keeper)?;
+        self.revoke(&service, Reason::KeyCompromise)?;
+        self.model.revoke_cert(first);
+        for slot in crate::rows::slots() {
+            let is_target = match slot.kind {
+                Kind::Worker | Kind::Pod => slot.habit == Listens && slot.is_exposed,
+                Kind::Service => slot.habit == Deaf,
+                _ => true,
+            };
+            if is_target {
+                self.revoke(
+                    &self.holder(slot.kind, slot.habit, slot.is_exposed),
+                    Reason::PrivilegeWithdrawn,
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Revokes a node, or the certificate that another holder uses.
+    fn revoke(&mut self, name: &str, reason: Reason) -> Checked {
+        if role(self.parties[name].slot.kind).is_some() || self.model.recorded(name).is_some() {
+            return self.revoke_on_record(name, reason);
+        }
+        // It was signed after the restored backup was made. No verifier accepts it if its root is gone.
+        let cert = self.model.holding[name];
+        if self.model.programs_accept(cert, &self.model.trusted()) == Some(true) {
+            let command =
+                LifeCycleCommand::RevokeChain { chain: self.certs[cert].chain.to_vec(), reason, by: admin() };
+            self.commit(vec![command.into()], fact(|model| model.revoke_cert(cert)))?;
+        }
+        Ok(())
+    }
+
+    /// If other programs cannot learn of the revocation, the report must say so.
+    fn revoke_on_record(&mut self, name: &str, reason: Reason) -> Checked {
+        let (kind, cert) = (self.parties[name].slot.kind, self.model.record.holders[name].cert);
+        let is_node = role(kind).is_some();
+        let target =
+            if is_node { Target::Node(self.identity_of(name)) } else { Target::Cert(self.certs[cert].id) };
+        let expected = match self.model.record.issuers.get(&self.model.certs[cert].issuer) {
+            None => Some(Outcome::NoList),
+            Some(issuers) if issuers.is_distrusted || self.model.certs[cert].not_after < self.now() => None,
+            Some(issuers) if issuers.retiring_since.is_some() => Some(Outcome::ListCannotGrow),
+            Some(_) => Some(Outcome::Revoked),
+        };
+        let revoke = fact(|model| if is_node { model.revoke(name) } else { model.revoke_cert(cert) });
+        let effects = self.commit(vec![Command::Revoke { target, reason, by: admin() }], revoke)?;
+        let is_said = expected.is_none_or(|outcome| effects.find(Subject::Verifier, outcome).is_some());
+        ensure!(is_said, "the revocation of {name} does not report {expected:?} for other programs");
+        Ok(())
+    }
+
+    fn revoke_by_credentials(&mut self) -> Checked {
+        let credential =
+            |kind, habit| self.model.record.holders[&self.holder(kind, habit, true)].admitted_by.clone();
+        let service_token = credential(Kind::Service, Deaf)
+            .and_then(|account| self.model.record.rights[&account].token.clone());
+        let credentials =
+            [credential(Kind::Worker, Listens), credential(Kind::Service, Listens), service_token];
+        credentials.into_iter().flatten().try_for_each(|name| self.revoke_all(&name))?;
+        let is_open =
+            |name: &&Name| name.starts_with("open-client") && self.model.right(name) == Status::Valid;
+        let name = self.credentials.keys().find(is_open).unwrap().clone();
+        let command = Command::RevokeToken { token: self.credentials[&name].1.into(), by: admin() };
+        self.commit(vec![command], fact(|model| model.revoke_all(&name))).map(drop)
+    }
+
+    fn revoke_all(&mut self, name: &str) -> Checked {
+        let (selection, reason) = (credential_row(self.credentials[name].0).2, Reason::PrivilegeWithdrawn);
+        let command = LifeCycleCommand::RevokeAll { selection, reason, by: admin() };
+        self.commit(vec![command.into()], fact(|model| model.revoke_all(name))).map(drop)
+    }
+
+    /// Shortens the lifetime of the cluster, or lengthens it again. One token gets a lifetime of its own.
+    fn change_terms(&mut self) -> Checked {
+        let lifetime = if self.model.record.lifetime == Some(SHORT) { LONGEST } else { SHORT };
+        let command = LifeCycleCommand::SetSettings {
+            settings: settings(lifetime),
+            operator_lifetime: None,
+            key_type: None,
+            by: admin(),
+        };
+        self.commit(vec![command.into()], fact(|model| model.record.lifetime = Some(lifetime)))?;
+        let worker = self.holder(Kind::Worker, Listens, true);
+        let Some(token) = self.model.record.holders[&worker].admitted_by.clone() else { return Ok(()) };
+        self.set_terms(&token, Some(Lifetime::from_days(45)), None)?;
+        let command = LifeCycleCommand::RenewAll {
+            selection: credential_row(self.credentials[&token].0).2,
+            by: admin(),
+        };
+        self.commit(vec![command.into()], fact(|model| model.request_renewal(&token))).map(drop)
+    }
+
+    fn back_up(&mut self) {
+        self.sign_lists();
+        self.backups.push(Arc::new(Backup {
+            made_at: self.now(),
+            store: self.store.clone(),
+            record: self.model.record.clone(),
+            lists: self.lists.clone(),
+            keeper: self.managers[0].clone(),
+        }));
+    }
+
+    /// Restores the backup from before the previous event. After an interruption, the seed chooses any.
+    fn restore(&mut self) -> Checked {
+        let count = self.backups.len();
+        let place =
+            if self.variant == Variant::Interrupted { self.below(count) } else { count.saturating_sub(2) };
+        let backup = self.backups[place].clone();
+        (self.store, self.lists) = (backup.store.clone(), backup.lists.clone());
+        self.managers[0] = backup.keeper.clone();
+        self.model.go_back(backup.record.clone(), &backup.keeper.name);
+        self.begin_generation(Some(backup.made_at))?;
+        self.renew(&backup.keeper.name)?;
+        // Nobody has approved anything yet: traffic goes on, and what was withdrawn stays out.
+        self.check()?;
+        if !self.model.may_renew(ADMIN) {
+            self.readmit(ADMIN)?;
+            self.follow()?;
+        }
+        let kept = certus_ca::unconfirmed(&self.store, self.now(), self.bundle.kept()).unwrap();
+        let (revocations, distrusted) = (kept.revocations, kept.distrusted);
+        let command = LifeCycleCommand::ConfirmKept { revocations, distrusted, by: admin() };
+        self.commit(vec![command.into()], fact(Model::confirm_kept))?;
+        self.approve_restored()?;
+        self.check_other_node("a node that joins now", &certus_ca::bundle(&self.store).unwrap().unwrap())
+    }
+
+    /// Approves the workers and operators whose certificates are not on record. Pods join again by themselves.
+    fn approve_restored(&mut self) -> Checked {
+        for (name, party) in self.parties.clone() {
+            let cert = self.model.holding[&name];
+            let is_node = matches!(party.slot.kind, Kind::Worker | Kind::Pod | Kind::Operator);
+            if !is_node || self.model.recorded(&name).is_some() {
+                continue;
+            }
+            let chain = self.certs[cert].chain.to_vec();
+            if !self.model.nodes_accept(cert) {
+                let is_refused = certus_ca::check_chain(&self.store, self.now(), &chain).unwrap().is_err();
+                ensure!(is_refused, "{name} has ended, and can be approved");
+            } else if party.slot.habit != Gone && party.slot.kind == Kind::Pod {
+                self.readmit(&name)?;
+            } else if party.slot.habit != Gone {
+                self.apply(LifeCycleCommand::RecordChain { chain, grant: Grant::Admin, by: admin() })?;
+                self.model.hold(cert, None);
+            }
+        }
+        self.follow()
+    }
+
+    fn begin_generation(&mut self, backup_made_at: Option<UnixTime>) -> Checked {
+        self.managers.truncate(1);
+        (self.off, self.leads_since) = (None, self.now());
+        let (command, keeper) = (
+            BeginGeneration { backup_made_at, generation: None, by: self.keeper() },
+            self.managers[0].name.clone(),
+        );
+        let known = self.bundle.epoch();
+        self.commit(
+            vec![command.into()],
+            fact(|model| model.begin_generation(&keeper, backup_made_at.is_some())),
+        )?;
+        let epoch = certus_ca::epoch(&self.store).unwrap();
+        ensure!(
+            epoch.generation > known.generation,
+            "nodes are at {known}, and the managers begin at {epoch}"
+        );
+        Ok(())
+    }
+
+    /// Does what the reports said. The admin knows her own holders and accounts, and when the event began.
+    fn try_remedies(&mut self, began_at: UnixTime) -> Checked {
+        while !self.to_do.is_empty() {
+            // A service can renew only after its account was confirmed. The slowest remedy comes last.
+            self.to_do.sort_by_key(|effect| {
+                (effect.subject != Subject::Account, effect.outcome == Outcome::NeedsNewRoot)
+            });
+            let effect = self.to_do.remove(0);
+            let (loot, own): (Vec<Name>, Vec<Name>) =
+                self.names_in(&effect).into_iter().partition(|name| name.starts_with(LOOT));
+            match (effect.subject, effect.outcome) {
+                (Subject::Account, Outcome::Suspended) => {
+                    self.confirm(&own, began_at)?;
+                    loot.iter().try_for_each(|account| self.revoke_all(account))?;
+                }
+                (Subject::Holder(_), Outcome::Listed) => {
+                    for name in loot {
+                        if !self.has_ended(&name) {
+                            self.revoke(&name, Reason::PrivilegeWithdrawn)?;
+                        }
+                    }
+                }
+                (Subject::Holder(HolderKind::Service | HolderKind::PodCertificate), Outcome::Distrusted) => {
+                    for name in own {
+                        if self.is_present(&name) && self.model.may_renew(&name) {
+                            self.renew(&name)?;
+                        }
+                    }
+                }
+                (Subject::Verifier, Outcome::ReplacesRoot | Outcome::ReplacesFormerRoot) => {
+                    self.model.replace_files()
+                }
+                (Subject::Verifier, Outcome::NeedsNewRoot) => {
+                    self.require_rotation()?;
+                    self.finish()?;
+                    self.model.replace_files();
+                }
+                (Subject::Verifier, Outcome::RootOffline) => self.bring_root_online()?,
+                // `finish` tries this remedy.
+                (Subject::Holder(HolderKind::Service), Outcome::BelowFormerRoot) => {}
+                (Subject::Account | Subject::Issuer | Subject::AdoptedCa, Outcome::Listed)
+                    if loot.is_empty() => {}
+                _ => return Err(format!("the remedy of {effect:?} has no row")),
+            }
+        }
+        Ok(())
+    }
+
+    /// Confirms the accounts that are older than the event: one by one, or all by their time.
+    fn confirm(&mut self, accounts: &[Name], began_at: UnixTime) -> Checked {
+        let confirm = |account, unchanged_since| {
+            LifeCycleCommand::Confirm { account, unchanged_since, by: admin() }.into()
+        };
+        let singly = accounts.iter().filter_map(|name| match self.credentials[name].0 {
+            certus_ca::Credential::Account(account) => Some(confirm(Some(account), None)),
+            _ => None,
+        });
+        let mut commands: Vec<Command> = singly.collect();
+        if commands.is_empty() || self.below(2) == 0 {
+            commands = vec![confirm(None, Some(began_at))];
+        }
+        let confirmed = |model: &mut Model| {
+            accounts
+                .iter()
+                .for_each(|name| model.record.rights.get_mut(name).unwrap().status = Status::Valid);
+        };
+        self.commit(commands, fact(confirmed)).map(drop)
+    }
+}

@@ -1,0 +1,173 @@
+//! What each event means for each kind of holder, as data. It uses nothing of `certus_ca`.
+
+use certus_pki::Lifetime;
+
+/// The kinds of holders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Worker,
+    Pod,
+    Operator,
+    Manager,
+    JoiningManager,
+    Service,
+    PodCertificate,
+    ManagerPort,
+    Adopted,
+}
+
+/// What an event does to a holder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cell {
+    /// It stays valid.
+    Stays,
+    /// It stays valid, and presents another chain for the same certificate.
+    Follows,
+    /// It stays valid, and is asked to renew.
+    Renews,
+    /// It stays valid below the former root, and the rotation waits for it.
+    Waits,
+    /// It stays, and the command names it with a remedy.
+    Listed,
+    /// It is refused until it has renewed.
+    Refused,
+    Revoked,
+}
+
+/// What gives a holder its next certificate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Renewal {
+    /// Its recorded certificate, until so long after its expiry.
+    Within(Lifetime),
+    /// Its recorded certificate, at any time.
+    ByRecord,
+    /// It enlists, while its token has not expired.
+    Enlists,
+    ByAccount,
+    /// A manager asks on its behalf.
+    Always,
+    Never,
+}
+
+/// When the managers forget a node, which frees its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Forgotten {
+    Never,
+    /// As the terms of its token say, unless it was revoked.
+    ByTerms,
+    /// So long after its expiry, also if it was revoked.
+    After(Lifetime),
+    /// When its token expires.
+    WithToken,
+}
+
+/// The verifiers that accept a holder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verifiers {
+    All,
+    Nodes,
+    /// Programs with a file of roots and the revocation lists.
+    Foreign,
+}
+
+/// The outcomes for one kind. A holder below a distrusted issuer is refused, whatever its kind.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Row {
+    /// The manager that signed its certificate is removed by plan.
+    pub(crate) manager_removed: Cell,
+    pub(crate) root_replaced: Cell,
+    /// The reporter is exempt.
+    pub(crate) manager_compromised: Cell,
+    /// For a holder that the operator admitted.
+    pub(crate) operator_compromised: Cell,
+    pub(crate) root_compromised: Cell,
+    /// Also a recovery. The manager that remains is exempt.
+    pub(crate) restored: Cell,
+    pub(crate) renewal: Renewal,
+    pub(crate) forgotten: Forgotten,
+    pub(crate) verifiers: Verifiers,
+}
+
+impl Kind {
+    #[rustfmt::skip]
+    pub(crate) fn row(self) -> Row {
+        use Cell::{Follows, Listed, Refused, Renews, Revoked, Stays, Waits};
+        use Forgotten::{After, ByTerms, Never, WithToken};
+        use Renewal::{Always, ByAccount, ByRecord, Enlists, Within};
+        use Verifiers::{All, Foreign, Nodes};
+        let days = Lifetime::from_days;
+        let (cells, renewal, forgotten, verifiers) = match self {
+            //                        manager root     compromised:               restored
+            //                        removed replaced manager  operator root
+            Kind::Worker =>         ([Renews, Follows, Listed,  Listed,  Follows, Stays],   Within(days(30)), ByTerms,        All),
+            Kind::Pod =>            ([Renews, Follows, Listed,  Listed,  Follows, Stays],   Within(days(30)), After(days(1)), All),
+            Kind::Operator =>       ([Renews, Follows, Revoked, Revoked, Follows, Stays],   Within(days(0)),  Never,          All),
+            Kind::Manager =>        ([Renews, Follows, Listed,  Listed,  Follows, Revoked], ByRecord,         Never,          All),
+            Kind::JoiningManager => ([Stays,  Follows, Revoked, Revoked, Revoked, Revoked], Enlists,          WithToken,      All),
+            Kind::Service =>        ([Renews, Waits,   Stays,   Stays,   Refused, Stays],   ByAccount,        Never,          Foreign),
+            Kind::PodCertificate => ([Stays,  Waits,   Listed,  Stays,   Refused, Stays],   Always,           Never,          Foreign),
+            Kind::ManagerPort =>    ([Stays,  Renews,  Stays,   Stays,   Refused, Stays],   Always,           Never,          Foreign),
+            Kind::Adopted =>        ([Stays,  Stays,   Stays,   Stays,   Stays,   Stays],   Renewal::Never,   Never,          Nodes),
+        };
+        let [manager_removed, root_replaced, manager_compromised, operator_compromised, root_compromised, restored] = cells;
+        Row {
+            manager_removed, root_replaced, manager_compromised, operator_compromised, root_compromised, restored,
+            renewal, forgotten, verifiers,
+        }
+    }
+}
+
+/// The events. Each first does what it needs: `Undo` begins a rotation if none is unfinished.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Event {
+    JoinManager,
+    RemoveManager,
+    CompromiseManager,
+    /// The keys of a manager that was removed by plan are stolen.
+    CompromiseRemoved,
+    Rotate,
+    Finish,
+    ForceFinish,
+    Undo,
+    CompromiseRoot,
+    RootOffline,
+    /// Revokes a holder of each kind.
+    Revoke,
+    /// Revokes all holders of a token of each kind, and of an account.
+    RevokeAll,
+    RemoveOperator,
+    LowerOperator,
+    CompromiseOperator,
+    ChangeTerms,
+    /// Everything is off for 55 days.
+    Outage,
+    /// 31 days pass, and with them the deadlines of tokens and rotations.
+    Month,
+    Restore,
+    Recover,
+}
+
+impl Event {
+    pub(crate) const ALL: [Event; 20] = [
+        Event::JoinManager,
+        Event::RemoveManager,
+        Event::CompromiseManager,
+        Event::CompromiseRemoved,
+        Event::Rotate,
+        Event::Finish,
+        Event::ForceFinish,
+        Event::Undo,
+        Event::CompromiseRoot,
+        Event::RootOffline,
+        Event::Revoke,
+        Event::RevokeAll,
+        Event::RemoveOperator,
+        Event::LowerOperator,
+        Event::CompromiseOperator,
+        Event::ChangeTerms,
+        Event::Outage,
+        Event::Month,
+        Event::Restore,
+        Event::Recover,
+    ];
+}

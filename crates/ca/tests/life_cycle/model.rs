@@ -1,0 +1,245 @@
+//! The reference model: who is entitled to what. It learns facts, applies the matrix, and uses nothing of `certus_ca`.
+
+mod facts;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use certus_pki::{Grant, Lifetime, UnixTime};
+
+use crate::matrix::{Cell, Kind, Renewal, Verifiers};
+
+/// The name of a holder or a credential. None is used twice.
+pub(crate) type Name = String;
+/// The number of a certificate, in the order of signing.
+pub(crate) type CertNumber = usize;
+/// The number of a root, in the order of creation.
+pub(crate) type RootNumber = usize;
+
+/// No certificate of the cluster lives longer.
+pub(crate) const LONGEST: Lifetime = Lifetime::from_days(90);
+
+#[derive(Clone, Default)]
+pub(crate) struct Model {
+    pub(crate) now: UnixTime,
+    pub(crate) certs: Vec<Cert>,
+    /// The certificate that each holder uses.
+    pub(crate) holding: BTreeMap<Name, CertNumber>,
+    /// For each root, the one that signed it.
+    parents: Vec<Option<RootNumber>>,
+    pub(crate) record: Record,
+    /// What nodes know. A restore takes nothing from it.
+    revoked: BTreeSet<CertNumber>,
+    distrusted: BTreeSet<Name>,
+    /// Roots that programs no longer have, because a command said to replace their file.
+    replaced_files: BTreeSet<RootNumber>,
+}
+
+/// What the managers know. A restore puts an older one back.
+#[derive(Clone, Default)]
+pub(crate) struct Record {
+    certs: BTreeSet<CertNumber>,
+    pub(crate) holders: BTreeMap<Name, Entry>,
+    pub(crate) rights: BTreeMap<Name, Right>,
+    /// By manager: all its issuers have the same state.
+    pub(crate) issuers: BTreeMap<Name, Issuers>,
+    revoked: BTreeSet<CertNumber>,
+    /// The revocations that a signed list has.
+    listed: BTreeSet<CertNumber>,
+    requested: BTreeSet<CertNumber>,
+    roots: BTreeSet<RootNumber>,
+    pub(crate) signing: RootNumber,
+    /// The former root of an unfinished rotation, and when that is due.
+    pub(crate) former: Option<(RootNumber, UnixTime)>,
+    pub(crate) offline: BTreeSet<RootNumber>,
+    pub(crate) lifetime: Option<Lifetime>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Cert {
+    pub(crate) holder: Name,
+    pub(crate) kind: Kind,
+    /// The manager that signed it.
+    pub(crate) issuer: Name,
+
+    /// The root above its issuer, in the chain that it came with.
+    pub(crate) root: RootNumber,
+    /// Its holder presents the chain that leads to the newest root.
+    pub(crate) follows: bool,
+    pub(crate) not_after: UnixTime,
+}
+
+#[derive(Clone)]
+pub(crate) struct Entry {
+    pub(crate) kind: Kind,
+    pub(crate) cert: CertNumber,
+    /// Its token or account.
+    pub(crate) admitted_by: Option<Name>,
+    pub(crate) is_revoked: bool,
+    pub(crate) is_forgotten: bool,
+}
+
+/// A token or an account.
+#[derive(Clone)]
+pub(crate) struct Right {
+    pub(crate) status: Status,
+    pub(crate) by: Name,
+    /// The grant that its creator must have.
+    pub(crate) needs: Grant,
+    /// `None` for an account.
+    pub(crate) until: Option<UnixTime>,
+    /// The token of an account.
+    pub(crate) token: Option<Name>,
+    /// The root that a token for nodes pins.
+    pub(crate) pins: Option<RootNumber>,
+    /// The only node that it admits.
+    pub(crate) names: Option<Name>,
+    pub(crate) lifetime: Option<Lifetime>,
+    pub(crate) forget_after: Option<Lifetime>,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Issuers {
+    pub(crate) retiring_since: Option<UnixTime>,
+    pub(crate) is_distrusted: bool,
+    /// When they last signed their lists; `None` if the managers have none.
+    pub(crate) listed_at: Option<UnixTime>,
+}
+
+/// The status of a holder or a credential.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Status {
+    Valid,
+    Renews,
+    Waits,
+    Refused,
+    Expired,
+    Revoked,
+    Closed,
+    Suspended,
+}
+
+impl Status {
+    pub(crate) fn is_accepted(self) -> bool {
+        matches!(self, Status::Valid | Status::Renews | Status::Waits)
+    }
+}
+
+impl Model {
+    /// The status of everything on record.
+    pub(crate) fn survey(&self) -> BTreeMap<Name, Status> {
+        let holders = self.record.holders.iter().map(|(name, entry)| (name.clone(), self.status(entry)));
+        holders.chain(self.record.rights.keys().map(|name| (name.clone(), self.right(name)))).collect()
+    }
+
+    /// The status of a holder's newest certificate on record.
+    pub(crate) fn status(&self, entry: &Entry) -> Status {
+        let (cert, row, record) = (&self.certs[entry.cert], entry.kind.row(), &self.record);
+        let issuers = record.issuers.get(&cert.issuer).cloned().unwrap_or_default();
+        let has_own_chain = row.root_compromised == Cell::Refused;
+        let leads_to = |root| self.roots_above(cert.root).contains(&root);
+        if entry.is_revoked || entry.is_forgotten || record.revoked.contains(&entry.cert) {
+            Status::Revoked
+        } else if cert.not_after < self.now {
+            Status::Expired
+        } else if issuers.is_distrusted || (has_own_chain && !self.trusted().into_iter().any(leads_to)) {
+            Status::Refused
+        } else if row.root_replaced == Cell::Waits && !leads_to(record.signing) {
+            Status::Waits
+        } else if (has_own_chain && cert.root != record.signing)
+            || (row.manager_removed == Cell::Renews && issuers.retiring_since.is_some())
+            || record.requested.contains(&entry.cert)
+        {
+            Status::Renews
+        } else {
+            Status::Valid
+        }
+    }
+
+    /// The status of a token or an account; revoked if it is not on record.
+    pub(crate) fn right(&self, name: &str) -> Status {
+        match self.record.rights.get(name) {
+            Some(right) if right.until.is_some_and(|until| until <= self.now) => Status::Closed,
+            Some(right) => right.status,
+            None => Status::Revoked,
+        }
+    }
+
+    /// The entry of a holder, if it has the certificate that the holder uses.
+    pub(crate) fn recorded(&self, name: &str) -> Option<&Entry> {
+        self.record.holders.get(name).filter(|entry| Some(&entry.cert) == self.holding.get(name))
+    }
+
+    /// Returns true if a holder gets another certificate without an operator.
+    pub(crate) fn may_renew(&self, name: &str) -> bool {
+        let cert = &self.certs[self.holding[name]];
+        let credential = self.record.holders.get(name).and_then(|entry| entry.admitted_by.as_ref());
+        let is_known = self.recorded(name).is_some_and(|entry| self.status(entry) != Status::Revoked);
+        match cert.kind.row().renewal {
+            Renewal::Within(window) => is_known && self.now <= cert.not_after.plus(window),
+            Renewal::ByRecord => is_known,
+            Renewal::Enlists => {
+                is_known && credential.is_some_and(|token| Some(self.now) <= self.record.rights[token].until)
+            }
+            Renewal::ByAccount => credential.is_some_and(|account| self.right(account) == Status::Valid),
+            Renewal::Always => true,
+            Renewal::Never => false,
+        }
+    }
+
+    /// Returns true if the certificate that a holder uses was revoked, also before a restore.
+    pub(crate) fn was_revoked(&self, name: &str) -> bool {
+        self.revoked.contains(&self.holding[name])
+    }
+
+    /// Whether a connected node accepts a certificate.
+    pub(crate) fn nodes_accept(&self, number: CertNumber) -> bool {
+        let cert = &self.certs[number];
+        cert.kind.row().verifiers != Verifiers::Foreign
+            && self.now <= cert.not_after
+            && !self.revoked.contains(&number)
+            && !self.distrusted.contains(&cert.issuer)
+    }
+
+    /// Whether a program with these roots and all lists accepts a certificate; `None` if nothing is promised.
+    pub(crate) fn programs_accept(&self, number: CertNumber, file: &[RootNumber]) -> Option<bool> {
+        let (cert, record) = (&self.certs[number], &self.record);
+        // A restore loses the lists of later issuers and roots.
+        let issuers = record.issuers.get(&cert.issuer).filter(|_| record.roots.contains(&cert.root))?;
+        let listed_at = issuers.listed_at?;
+        let above = self.roots_above(if cert.follows { record.signing } else { cert.root });
+        let has_root = file.iter().any(|root| above.contains(root));
+        if cert.not_after < self.now || issuers.is_distrusted || record.listed.contains(&number) || !has_root
+        {
+            return Some(false);
+        }
+        (!self.revoked.contains(&number) && self.now <= listed_at.plus(LONGEST)).then_some(true)
+    }
+
+    /// The roots that nodes trust.
+    pub(crate) fn trusted(&self) -> Vec<RootNumber> {
+        [self.record.signing].into_iter().chain(self.record.former.map(|(root, _)| root)).collect()
+    }
+
+    /// The root in the file of a program that has slept through two rotations.
+    pub(crate) fn oldest_file(&self) -> RootNumber {
+        let roots = self.roots_above(self.record.signing).into_iter().take(3);
+        roots.take_while(|root| !self.replaced_files.contains(root)).last().unwrap_or(self.record.signing)
+    }
+
+    /// `root`, and the roots to which a chain leads from it: it has room for three cross-certificates.
+    pub(crate) fn roots_above(&self, root: RootNumber) -> Vec<RootNumber> {
+        std::iter::successors(Some(root), |root| self.parents[*root]).take(4).collect()
+    }
+
+    /// The lifetime of a holder's next certificate.
+    pub(crate) fn lifetime(&self, kind: Kind, credential: Option<&Name>) -> Lifetime {
+        let of_cluster = self.record.lifetime.filter(|_| kind != Kind::Operator);
+        credential.and_then(|name| self.record.rights[name].lifetime).or(of_cluster).unwrap_or(LONGEST)
+    }
+
+    /// The holders for which a rotation waits.
+    pub(crate) fn waited_for(&self) -> Vec<Name> {
+        let waits = |(_, entry): &(&Name, &Entry)| self.status(entry) == Status::Waits;
+        self.record.holders.iter().filter(waits).map(|(name, _)| name.clone()).collect()
+    }
+}
