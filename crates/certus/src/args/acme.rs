@@ -1,6 +1,6 @@
 //! `certus acme …`.
 
-use certus_pki::UnixTime;
+use certus_pki::{Lifetime, UnixTime};
 use clap::{Args, Subcommand};
 
 use super::node::LocalNode;
@@ -63,10 +63,14 @@ pub(crate) struct AcmeConfirm {
     /// Id of the account, as `certus acme accounts` shows it
     #[arg(value_name = "ID", required_unless_present = "unchanged_since")]
     pub(crate) id: Option<String>,
-    /// All accounts that were neither created nor changed at this time or later
-    #[arg(long, value_name = "TIME", conflicts_with = "id")]
+    /// All accounts that were neither created nor changed at this time or later; `3d` means three days ago
+    #[arg(long, value_name = "TIME", conflicts_with = "id", value_parser = time_or_age)]
     pub(crate) unchanged_since: Option<UnixTime>,
     /// Only show what it would do
     #[arg(long)]
     pub(crate) dry_run: bool,
+}
+
+fn time_or_age(text: &str) -> Result<UnixTime, certus_pki::time::TimeError> {
+    text.parse::<Lifetime>().map(|age| certus_node::system_clock()().minus(age)).or_else(|_| text.parse())
 }

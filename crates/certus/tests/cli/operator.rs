@@ -1,5 +1,7 @@
 //! The user who runs the manager replaces a lost operator identity, and the old one is revoked.
 
+mod settings;
+
 use crate::harness::World;
 
 #[test]

@@ -1,5 +1,7 @@
 //! Certificates of services, which get them from the managers over ACME.
 
+mod outstanding;
+
 use std::net::TcpListener;
 
 use serde_json::Value;

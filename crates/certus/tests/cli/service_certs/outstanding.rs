@@ -39,12 +39,17 @@ fn issuers_retire_and_accounts_wait_for_a_confirmation() {
     let world = World::new();
     let manager = manager(&world, port());
     agents(&world, &manager, &["a"], &[]);
-    world.write_secret("token", &world.run(&["token", "create", "--role", "manager", "--id", "m2"]).ok().stdout);
+    world.write_secret(
+        "token",
+        &world.run(&["token", "create", "--role", "manager", "--id", "m2"]).ok().stdout,
+    );
     let (address, listen) = (world.manager_address(), format!("127.0.0.1:{}", port()));
     let join = ["manager", "join", "--manager", &address, "--token-file", "token", "--data-dir", "m2"];
     world.run(&[&join[..], &["--listen", &listen, "--learner", "--no-start"]].concat()).ok();
     let status = || world.run(&["cluster", "status"]).ok().stdout;
-    let issuers = |status: &str| status.lines().filter(|line| line.starts_with("issuer ") && line.contains("m2")).count();
+    let issuers = |status: &str| {
+        status.lines().filter(|line| line.starts_with("issuer ") && line.contains("m2")).count()
+    };
     assert_eq!(issuers(&status()), 1, "{}", status());
     world.run(&["manager", "remove", "m2", "--yes"]).ok();
     let planned = status();
@@ -54,10 +59,14 @@ fn issuers_retire_and_accounts_wait_for_a_confirmation() {
     let account = || world.run(&["acme", "accounts", "--json"]).ok().json()["accounts"][0].clone();
     assert!(account()["suspended_at"].is_string() && !status().contains("retiring"), "{}", status());
     assert_eq!(outstanding(&world, "suspended_accounts"), json!([account()["id"]]));
-    let confirm = |options: &[&str]| world.run(&[&["acme", "confirm", "--json"], options].concat()).ok().json();
+    let confirm =
+        |options: &[&str]| world.run(&[&["acme", "confirm", "--json"], options].concat()).ok().json();
     assert_eq!(confirm(&["--unchanged-since", "2020-01-01"])["confirmed"], 0, "it was created later");
     let id = account()["id"].as_str().unwrap().to_owned();
     confirm(&[&id, "--dry-run"]);
     assert_eq!(confirm(&[&id])["confirmed"], 1);
-    assert_eq!((account()["suspended_at"].clone(), outstanding(&world, "suspended_accounts")), (Value::Null, json!([])));
+    assert_eq!(
+        (account()["suspended_at"].clone(), outstanding(&world, "suspended_accounts")),
+        (Value::Null, json!([]))
+    );
 }

@@ -21,7 +21,8 @@ fn short_issuers(world: &World) -> Daemon {
 fn worker(world: &World, options: &[&str]) -> (Daemon, String) {
     let created = world.run(&[&["token", "create", "--id", "web-1", "--json"], options].concat()).ok().json();
     world.write_secret("token", created["token"].as_str().unwrap());
-    let start = ["worker", "start", "--manager", &world.manager_address(), "--id", "web-1", "--data-dir", "w1"];
+    let start =
+        ["worker", "start", "--manager", &world.manager_address(), "--id", "web-1", "--data-dir", "w1"];
     let node = world.daemon(&[&start[..], &["--token-file", "token"]].concat());
     node.wait_for_log("watching the managers");
     (node, created["id"].as_str().unwrap().to_owned())
@@ -37,7 +38,8 @@ fn node(world: &World, id: &str) -> Value {
 #[track_caller]
 fn assert_lifetime(cert: &Value, expected: &str) {
     let time = |name: &str| cert[name].as_str().unwrap().parse::<UnixTime>().unwrap();
-    let short_by = i64::from(expected.parse::<Lifetime>().unwrap().secs()) - time("expires_at").secs_since(time("issued_at"));
+    let short_by = i64::from(expected.parse::<Lifetime>().unwrap().secs())
+        - time("expires_at").secs_since(time("issued_at"));
     assert!((0..10).contains(&short_by), "not {expected}: {cert:#}");
 }
 
@@ -68,8 +70,7 @@ fn lifetimes_grow_and_shrink() {
     let refused = set(&shorter);
     assert!(refused.code == 1 && (refused.stdout + &refused.stderr).contains(&token));
     world.run(&["token", "set", &token, "--leaf-lifetime", "default"]).ok();
-    let expected =
-        json!({"leaf_lifetime_secs": 3600, "operator_lifetime_secs": 3600, "issuer_lifetime_secs": 10_800, "key_type": "p256"});
+    let expected = json!({"leaf_lifetime_secs": 3600, "operator_lifetime_secs": 3600, "issuer_lifetime_secs": 10_800, "key_type": "p256"});
     assert_eq!(set(&shorter).ok().json()["settings"], expected);
     assert_eq!(world.run(&["cluster", "status", "--json"]).ok().json()["settings"], expected);
     assert_lifetime(&renewed(&world, &web)["newest"], "1h");
@@ -78,7 +79,18 @@ fn lifetimes_grow_and_shrink() {
 
     // Only the root can sign the issuers that a longer lifetime needs.
     world.write_secret("pass", "a passphrase for this test");
-    world.run(&["cluster", "root", "take-offline", "root.key", "--data-dir", "m1", "--passphrase-file", "pass"]).ok();
+    world
+        .run(&[
+            "cluster",
+            "root",
+            "take-offline",
+            "root.key",
+            "--data-dir",
+            "m1",
+            "--passphrase-file",
+            "pass",
+        ])
+        .ok();
     set(&["--leaf-lifetime", "30d", "--issuer-lifetime", "90d"]).failed(1, "CT-4122");
 }
 
@@ -102,11 +114,13 @@ fn the_key_type_applies_to_issuers_of_both_purposes() {
 fn the_terms_of_a_token_apply_at_the_next_renewal() {
     let world = World::new();
     let _manager = world.manager();
-    let (web, token) = worker(&world, &["--san", "old.internal", "--leaf-lifetime", "1d", "--forget-after", "2d"]);
+    let (web, token) =
+        worker(&world, &["--san", "old.internal", "--leaf-lifetime", "1d", "--forget-after", "2d"]);
     assert_lifetime(&node(&world, "web-1")["newest"], "1d");
     let list = world.run(&["token", "list"]).ok().stdout;
     assert!(list.contains("lifetime 1d, forget after 2d"), "{list}");
-    let change = ["--san", "new.internal", "--remove-san", "old.internal", "--leaf-lifetime", "default", "--json"];
+    let change =
+        ["--san", "new.internal", "--remove-san", "old.internal", "--leaf-lifetime", "default", "--json"];
     let changed = world.run(&[&["token", "set", &token], &change[..]].concat()).ok().json();
     assert_eq!(changed["forget_after_secs"], 2 * 86_400, "what is not named stays");
     let record = renewed(&world, &web);
