@@ -25,8 +25,8 @@ use crate::https::HttpsError;
 const PATIENCE: Duration = Duration::from_secs(120);
 /// The first wait between two questions. It doubles.
 const FIRST_QUESTION: Duration = Duration::from_millis(250);
-/// A CA may refuse every other nonce (RFC 8555 §6.5).
-const NONCE_TRIES: usize = 10;
+/// A CA may refuse every other nonce (RFC 8555 §6.5). Then two of three tries of an order with several names fail.
+const NONCE_TRIES: usize = 30;
 /// An order with which the CA does not go on is replaced after so many tries.
 const ORDER_TRIES: u32 = 3;
 /// When to ask again what the CA suggests, after a failure.
