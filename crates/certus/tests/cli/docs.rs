@@ -353,6 +353,8 @@ fn value(begun: &[String], word: &str) -> String {
     match (option, word) {
         ("--listen" | "--metrics-listen", "ADDR") => "127.0.0.1:7443",
         ("revoke", "ID") if begun[0] == "token" => "0123456789ab",
+        ("--token", "ID") => "0123456789ab",
+        (_, "GRANT") => "read",
         (_, "ROLE") => "worker",
         (_, "TIME" | "DURATION") => "30d",
         (_, word) => word,
