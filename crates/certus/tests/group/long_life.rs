@@ -40,10 +40,11 @@ fn a_cluster_lives_for_three_years() {
     let seed = named.unwrap_or_else(|| system_clock()().secs().unsigned_abs());
     println!("CERTUS_LIFE_SEED={seed}");
     let older = std::env::var_os("CERTUS_OTHER_VERSION").map(PathBuf::from);
-    let mut group = Group::of(3, older, &LIFETIMES);
+    let events = Events::default();
+    let mut group = events.during(Kind::ManagerChanges, "m2 and m3", || Group::of(3, older, &LIFETIMES));
     group.binary = None;
     group.world.write("pass", "correct horse\n");
-    let (traffic, events) = (Traffic::start(&group), Events::default());
+    let traffic = Traffic::start(&group);
     let mut sleepers = Sleepers::join(&group, &events, seed, LEFT + RECOVER_WITHIN);
     // The upgrade, if the managers began with an older version.
     for id in ["m1", "m2", "m3"] {

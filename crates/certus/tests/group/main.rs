@@ -34,6 +34,7 @@ mod put_back;
 mod recovery;
 mod removal;
 mod reports;
+mod retiring;
 mod root_rotation;
 mod slept;
 mod undecided;
