@@ -19,6 +19,7 @@ mod refusal_audit;
 pub(crate) mod rejected_nodes;
 pub(crate) mod rejection_log;
 mod resolve_name;
+mod restored;
 mod services;
 
 use std::net::SocketAddr;

@@ -4,6 +4,7 @@ pub(crate) mod holders;
 pub(crate) mod init;
 pub(crate) mod issuance;
 pub(crate) mod issuers;
+pub(crate) mod kept_reports;
 pub(crate) mod keys;
 pub(crate) mod overdue;
 pub(crate) mod own_certificate;

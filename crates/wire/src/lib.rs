@@ -87,6 +87,9 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/CreateServiceToken",
     "/certus.v1.Cluster/ListAccounts",
     "/certus.v1.Cluster/DeactivateAccount",
+    "/certus.v1.Cluster/Preview",
+    "/certus.v1.Cluster/CarryOut",
+    "/certus.v1.Cluster/ListRestored",
     "/certus.v1.Quorum/Replicate",
     "/certus.v1.Quorum/Snapshot",
     "/certus.v1.Quorum/Propose",
@@ -99,6 +102,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Quorum/RollCall",
     "/certus.v1.Quorum/Waiting",
     "/certus.v1.Quorum/Redeem",
+    "/certus.v1.Quorum/RestoredHere",
 ];
 
 #[cfg(test)]

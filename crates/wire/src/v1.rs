@@ -790,7 +790,7 @@ pub struct ManagerState {
     #[prost(int64, optional, tag = "4")]
     pub heard: ::core::option::Option<i64>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnrecordedCert {
     #[prost(message, optional, tag = "1")]
     pub id: ::core::option::Option<CertId>,
@@ -807,6 +807,17 @@ pub struct UnrecordedCert {
     pub last_seen: i64,
     #[prost(string, tag = "7")]
     pub address: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "8")]
+    pub key_hash: ::prost::alloc::vec::Vec<u8>,
+    /// The certificate, then what leads to the root. Empty in a status.
+    #[prost(bytes = "vec", repeated, tag = "9")]
+    pub chain: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// Why it cannot be recorded.
+    #[prost(message, optional, tag = "10")]
+    pub refused: ::core::option::Option<Explanation>,
+    /// Whether its issuer is not on record either.
+    #[prost(bool, tag = "11")]
+    pub is_issuer_unknown: bool,
 }
 /// The state of the root's key, and how long certificates can be issued without it.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1396,14 +1407,14 @@ pub struct Effect {
     #[prost(string, optional, tag = "6")]
     pub remedy: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PreviewRequest {
     #[prost(oneof = "preview_request::Kind", tags = "1, 2, 3, 4, 5")]
     pub kind: ::core::option::Option<preview_request::Kind>,
 }
 /// Nested message and enum types in `PreviewRequest`.
 pub mod preview_request {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {
         #[prost(message, tag = "1")]
         Revoke(super::RevokeRequest),
@@ -1459,14 +1470,14 @@ pub struct ConfirmAccounts {
     #[prost(int64, optional, tag = "2")]
     pub unchanged_since: ::core::option::Option<i64>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EventRequest {
-    #[prost(oneof = "event_request::Kind", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "event_request::Kind", tags = "1, 2, 3, 4, 20, 21, 22")]
     pub kind: ::core::option::Option<event_request::Kind>,
 }
 /// Nested message and enum types in `EventRequest`.
 pub mod event_request {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {
         /// Revokes holders, and ends the token or account that selects them.
         #[prost(message, tag = "1")]
@@ -1479,7 +1490,58 @@ pub mod event_request {
         CompromisedOperator(::prost::alloc::string::String),
         #[prost(message, tag = "4")]
         Confirm(super::ConfirmAccounts),
+        /// Records the certificate of a worker or an operator that was issued after the restored backup was made.
+        #[prost(message, tag = "20")]
+        RecordChain(super::RecordChain),
+        /// Revokes a certificate that is not on record.
+        #[prost(message, tag = "21")]
+        RevokeChain(super::RevokeChain),
+        /// Records revocations and distrusted issuers that nodes have kept.
+        #[prost(message, tag = "22")]
+        ConfirmKept(super::KeptTrust),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecordChain {
+    /// The certificate, then what leads to the root.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub chain: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// What an operator may do; `none` for a worker.
+    #[prost(string, tag = "2")]
+    pub grant: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RevokeChain {
+    /// The certificate, then what leads to the root.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub chain: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// RFC 5280 5.3.1.
+    #[prost(uint32, tag = "2")]
+    pub reason: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoredRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Restored {
+    #[prost(message, repeated, tag = "1")]
+    pub certs: ::prost::alloc::vec::Vec<UnrecordedCert>,
+    /// Whether there are more certificates.
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+    #[prost(message, repeated, tag = "3")]
+    pub reports: ::prost::alloc::vec::Vec<KeptReport>,
+}
+/// What some nodes have kept.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeptReport {
+    #[prost(message, optional, tag = "1")]
+    pub kept: ::core::option::Option<KeptTrust>,
+    /// The holder of each revoked certificate; empty for one that is not on record.
+    #[prost(string, repeated, tag = "2")]
+    pub holders: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The nodes that report it.
+    #[prost(string, repeated, tag = "3")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EventReply {
@@ -2372,6 +2434,13 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::EventReply> {
             self.0.unary("/certus.v1.Cluster/CarryOut", request.into_request())
         }
+        /// What nodes have shown to any manager, and the record lacks since a restore or a recovery.
+        pub fn list_restored(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoredRequest>,
+        ) -> rpc::Reply<'_, super::Restored> {
+            self.0.unary("/certus.v1.Cluster/ListRestored", request.into_request())
+        }
     }
 }
 pub mod cluster_server {
@@ -2514,6 +2583,11 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::EventRequest>,
         ) -> Result<tonic::Response<super::EventReply>, tonic::Status>;
+        /// What nodes have shown to any manager, and the record lacks since a restore or a recovery.
+        async fn list_restored(
+            &self,
+            request: tonic::Request<super::RestoredRequest>,
+        ) -> Result<tonic::Response<super::Restored>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct ClusterServer {
@@ -2658,6 +2732,12 @@ pub mod cluster_server {
                 "/certus.v1.Cluster/CarryOut" => {
                     call.unary(service, |service, request| service.carry_out(request))
                 }
+                "/certus.v1.Cluster/ListRestored" => {
+                    call.unary(
+                        service,
+                        |service, request| service.list_restored(request),
+                    )
+                }
                 _ => call.unimplemented(),
             }
         }
@@ -2778,6 +2858,13 @@ pub mod quorum_client {
         ) -> rpc::Reply<'_, super::RedeemReply> {
             self.0.unary("/certus.v1.Quorum/Redeem", request.into_request())
         }
+        /// Like Cluster.ListRestored, for this manager only.
+        pub fn restored_here(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RestoredRequest>,
+        ) -> rpc::Reply<'_, super::Restored> {
+            self.0.unary("/certus.v1.Quorum/RestoredHere", request.into_request())
+        }
     }
 }
 pub mod quorum_server {
@@ -2851,6 +2938,11 @@ pub mod quorum_server {
             &self,
             request: tonic::Request<super::RedeemRequest>,
         ) -> Result<tonic::Response<super::RedeemReply>, tonic::Status>;
+        /// Like Cluster.ListRestored, for this manager only.
+        async fn restored_here(
+            &self,
+            request: tonic::Request<super::RestoredRequest>,
+        ) -> Result<tonic::Response<super::Restored>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct QuorumServer {
@@ -2928,6 +3020,12 @@ pub mod quorum_server {
                 }
                 "/certus.v1.Quorum/Redeem" => {
                     call.unary(service, |service, request| service.redeem(request))
+                }
+                "/certus.v1.Quorum/RestoredHere" => {
+                    call.unary(
+                        service,
+                        |service, request| service.restored_here(request),
+                    )
                 }
                 _ => call.unimplemented(),
             }

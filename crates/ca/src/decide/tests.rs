@@ -9,6 +9,7 @@ mod managers;
 mod policy;
 mod renew;
 mod restore;
+mod restored;
 mod revoke;
 mod root;
 mod root_rotation;

@@ -176,6 +176,8 @@ pub(crate) struct Info {
   certus cert revoke 7c01f0…e9 --reason superseded
   certus cert revoke shop.apps.internal
       the newest certificate of a service with this name
+  certus cert revoke shop.crt
+      the first certificate in this file, also if a restore has lost its record
   certus cert revoke --account 3f09c1a2b4d5-1 --reason key-compromise
       all certificates of an ACME account; the account ends
   certus cert revoke --token 3f09c1a2b4d5 --dry-run
@@ -188,8 +190,12 @@ privilege-withdrawn (RFC 5280 5.3.1)")]
 pub(crate) struct Revoke {
     #[command(flatten)]
     pub(crate) ca_args: CaSelection,
-    /// Node id, ROLE/ID, name of a service, or serial
-    #[arg(value_name = "NODE|SERIAL", required_unless_present = "selection", conflicts_with = "selection")]
+    /// Node id, ROLE/ID, name of a service, serial, or a file with the certificate and its issuer
+    #[arg(
+        value_name = "NODE|SERIAL|FILE",
+        required_unless_present = "selection",
+        conflicts_with = "selection"
+    )]
     pub(crate) object: Option<String>,
     #[command(flatten)]
     pub(crate) selection: Selection,

@@ -53,8 +53,13 @@ Examples:
   certus approve KMXP-TFRT --grant operate --key 3f9a --yes
   certus approve web-1
       a node that was off for too long
-  certus approve KMXP-TFRT --refuse"
+  certus approve KMXP-TFRT --refuse
+  certus approve --restored
+      after a restore: records the workers and the revocations from after the backup
+  certus approve --restored ann --grant admin --key 3f9a
+      an operator whose certificate is from after the backup"
 )]
+#[command(group(clap::ArgGroup::new("subject").args(["name", "restored"]).multiple(true)))]
 pub(crate) struct Approve {
     /// The code that the machine shows, or the id that it asks for: ID or ROLE/ID
     #[arg(value_name = "CODE|ID")]
@@ -69,8 +74,17 @@ pub(crate) struct Approve {
     #[arg(long, requires = "name")]
     pub(crate) refuse: bool,
     /// Do not ask for confirmation; more than `read` also needs --key
-    #[arg(long, requires = "name")]
+    #[arg(long, requires = "subject")]
     pub(crate) yes: bool,
+    /// Record what nodes know and a restore has lost; with an id or a serial, only that certificate. Needs an admin
+    #[arg(long, conflicts_with = "refuse")]
+    pub(crate) restored: bool,
+    /// Distrust this issuer from after the backup, by the beginning of its key hash. Repeat the option for each
+    #[arg(long, value_name = "ISSUER", requires = "restored", conflicts_with = "name")]
+    pub(crate) distrust: Vec<String>,
+    /// Show what --restored would record, and change nothing
+    #[arg(long, requires = "restored")]
+    pub(crate) dry_run: bool,
 }
 
 /// What an operator may do.

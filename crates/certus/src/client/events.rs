@@ -7,6 +7,12 @@ use certus_wire::v1::{self, event_request, preview_request};
 use super::{CallResult, ManagerClient};
 
 impl ManagerClient {
+    /// Returns what nodes have shown, and the record lacks since a restore.
+    pub(crate) async fn restored(&self) -> CallResult<v1::Restored> {
+        let answer = self.api.cluster(async |mut c| c.list_restored(v1::RestoredRequest {}).await).await;
+        self.explained(answer).map_err(explain_older)
+    }
+
     /// Returns what a request would do.
     pub(crate) async fn preview(&self, kind: preview_request::Kind) -> CallResult<Vec<v1::Effect>> {
         let ask = v1::PreviewRequest { kind: Some(kind) };

@@ -1,5 +1,7 @@
 //! `certus approve`: who waits for admission, and the answer to them.
 
+mod restored;
+
 use certus_pki::{Diagnostic, Grant, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
@@ -42,12 +44,21 @@ struct Report {
 const KEY_DIGITS_MIN: usize = 4;
 
 pub(crate) async fn run(context: &Context, approve: Approve) -> Result<Exit, Diagnostic> {
+    if approve.restored {
+        return restored::run(context, &approve, approve.grant.map_or(Grant::Read, |grant| grant.grant()))
+            .await;
+    }
     let managers = context.managers().await?;
     let (all, now) = (managers.waiting().await?, format::now());
     let (waiting, approved): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| one.approved_by.is_empty());
     let Some(name) = &approve.name else {
         let list = List { waiting: waiting.iter().map(entry).collect() };
         context.terminal.report(&list, || list_text(&waiting, now));
+        if managers.restored().await.is_ok_and(|restored| !restored.certs.is_empty()) {
+            context
+                .terminal
+                .note("certificates from after the restored backup wait too: certus approve --restored");
+        }
         return Ok(Exit::Done);
     };
     let found = find(&waiting, name);

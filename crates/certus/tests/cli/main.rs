@@ -39,6 +39,7 @@ mod operator;
 mod pebble;
 mod recording;
 mod released;
+mod restore;
 mod root_rotation;
 mod secrets;
 mod service_account;

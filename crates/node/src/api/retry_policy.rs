@@ -63,6 +63,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/Preview", Repeat::Freely),
     // A repeated call would report no effects.
     ("/certus.v1.Cluster/CarryOut", Repeat::Never),
+    ("/certus.v1.Cluster/ListRestored", Repeat::Freely),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),
@@ -76,6 +77,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Quorum/RollCall", Repeat::Never),
     ("/certus.v1.Quorum/Waiting", Repeat::Never),
     ("/certus.v1.Quorum/Redeem", Repeat::Never),
+    ("/certus.v1.Quorum/RestoredHere", Repeat::Never),
 ];
 
 /// Returns what to do if `call` gets no answer.

@@ -62,6 +62,7 @@ pub const TABLE: &[(&str, Requirement)] = &[
     // Both also take the grant of the event: `cluster/events.rs`.
     ("/certus.v1.Cluster/Preview", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Cluster/CarryOut", Requirement::Grant(Grant::Operate)),
+    ("/certus.v1.Cluster/ListRestored", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Quorum/Replicate", Requirement::Manager),
     ("/certus.v1.Quorum/Snapshot", Requirement::Manager),
     ("/certus.v1.Quorum/Propose", Requirement::Manager),
@@ -74,6 +75,7 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Quorum/RollCall", Requirement::Manager),
     ("/certus.v1.Quorum/Waiting", Requirement::Manager),
     ("/certus.v1.Quorum/Redeem", Requirement::Manager),
+    ("/certus.v1.Quorum/RestoredHere", Requirement::Manager),
 ];
 
 /// What a node with an expired certificate may call: its renewal, and for a manager Raft messages. If the

@@ -18,14 +18,14 @@ use certus_pki::{
 };
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
-use certus_wire::{cert_id_to_wire, epoch_to_wire, parsed};
+use certus_wire::{epoch_to_wire, parsed};
 use tonic::{Request, Response, Status};
 use tracing::info;
 
 use self::policy::policy_to_wire;
 use super::resolve_name;
 use super::resolve_name::Named;
-use super::{approvals, enforcement, services};
+use super::{approvals, enforcement, restored, services};
 use super::{caller_of, peer_of, refuse};
 use crate::context::ManagerContext;
 use crate::issuing::overdue::overdue;
@@ -63,10 +63,10 @@ impl v1::cluster_server::Cluster for Cluster {
                 overdue(view, now, NAMED_MAX)?,
                 certus_ca::active_nodes(view)?,
                 Outlook::read(view, now)?,
-                context.unrecorded.list(view, now)?,
+                certus_ca::last_backup(view)?,
             ))
         });
-        let (cluster, roots, (rotation, adopted, policy), issuers, overdue, nodes, outlook, unrecorded) =
+        let (cluster, roots, (rotation, adopted, policy), issuers, overdue, nodes, outlook, last_backup) =
             read.map_err(|error| refuse(&error))?;
         let cluster = cluster.ok_or_else(|| refuse(&not_initialised()))?;
         let managers = context.managers.on_record().map_err(|error| refuse(&error))?;
@@ -76,8 +76,13 @@ impl v1::cluster_server::Cluster for Cluster {
             .iter()
             .filter(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.ended_at.is_none());
         let issuers = issuers.map(|issuer| authority(&issuer.der));
-        let (seen, poll, outstanding) =
-            tokio::join!(context.view.seen_everywhere(), context.managers.poll(), self.outstanding());
+        let (seen, poll, restored, outstanding) = tokio::join!(
+            context.view.seen_everywhere(),
+            context.managers.poll(),
+            restored::everywhere(context),
+            self.outstanding()
+        );
+        let restored = restored.map_err(|error| refuse(&error))?;
         let poll = poll.map_err(|error| refuse(&error))?;
         let followers = context.state.scan(|view| Followers::read(view, &seen.connected));
         let followers = followers.map_err(|error| refuse(&error))?;
@@ -109,7 +114,11 @@ impl v1::cluster_server::Cluster for Cluster {
             overdue: overdue.collect(),
             managers: managers.into_iter().map(|manager| manager.node).collect(),
             root_state: outlook.map(|outlook| root_state(&outlook, now, context, &poll)),
-            unrecorded: unrecorded.into_iter().map(unrecorded_cert).collect(),
+            unrecorded: restored
+                .certs
+                .into_iter()
+                .map(|cert| v1::UnrecordedCert { chain: Vec::new(), ..cert })
+                .collect(),
             older_data: context.older_data.explain().as_ref().map(certus_wire::status::explanation_to_wire),
             manager_states: std::iter::once(own).chain(poll.states()).collect(),
             copied: seen.copied.into_values().take(NAMED_MAX).collect(),
@@ -117,8 +126,8 @@ impl v1::cluster_server::Cluster for Cluster {
             undecided: undecided.as_ref().map(certus_wire::status::explanation_to_wire),
             refused: seen.refused.into_values().take(NAMED_MAX).collect(),
             offline,
-            last_backup_at: None,
-            kept: 0,
+            last_backup_at: cluster.life_cycle.as_ref().map(|_| last_backup.map_or(0, UnixTime::secs)),
+            kept: restored::count_kept(&restored.reports),
             rotation: rotation.map(|rotation| followers.shown_in(rotation)),
             adopted: adopted.map(|adopted| authority(&adopted.root_der)),
             settings: Some(self.settings(&cluster)),
@@ -280,6 +289,10 @@ impl v1::cluster_server::Cluster for Cluster {
         }
         let rotated = self.context.root_rotation.handle(request.into_inner(), by).await;
         rotated.map(Response::new).map_err(|error| refuse(&error))
+    }
+
+    async fn list_restored(&self, _request: Request<v1::RestoredRequest>) -> Answer<v1::Restored> {
+        restored::everywhere(&self.context).await.map(Response::new).map_err(|error| refuse(&error))
     }
 
     async fn list_waiting(&self, _request: Request<v1::ListWaitingRequest>) -> Answer<v1::WaitingList> {
@@ -491,18 +504,6 @@ fn authority(der: &[u8]) -> v1::Authority {
         key_hash: certificate.as_ref().map(|c| c.key_hash().as_bytes().to_vec()).unwrap_or_default(),
         not_after: certificate.as_ref().map(|c| c.not_after.secs()).unwrap_or_default(),
         subject: certificate.map(|c| c.subject).unwrap_or_default(),
-    }
-}
-
-fn unrecorded_cert(seen: crate::issuing::unknown_certificates::Seen) -> v1::UnrecordedCert {
-    v1::UnrecordedCert {
-        id: Some(cert_id_to_wire(seen.cert.cert)),
-        node: seen.cert.node.to_string(),
-        fingerprint: seen.fingerprint.as_bytes().to_vec(),
-        not_after: seen.cert.not_after.secs(),
-        first_seen: seen.first_seen.secs(),
-        last_seen: seen.last_seen.secs(),
-        address: seen.address.to_string(),
     }
 }
 

@@ -46,6 +46,17 @@ pub(super) async fn cluster_wide(
     let ahead = connected.values().filter(|node| later_generation(node, generation).is_some());
     all.ahead = ahead.take(NAMED_MAX).cloned().collect();
     all.offline = offline(context, &connected)?;
+    // Workers that joined after a restored backup was made serve, and cannot watch.
+    let unrecorded = super::restored::everywhere(context).await.map_err(|error| refuse(&error))?.certs;
+    for cert in unrecorded.into_iter().filter(|cert| cert.refused.is_none()) {
+        let is_away = cert
+            .node
+            .parse()
+            .is_ok_and(|node: SpiffeId| node.role == Role::Worker && !connected.contains_key(&node));
+        if is_away && all.offline.iter().all(|offline| offline.node != cert.node) {
+            all.offline.push(v1::Offline { node: cert.node, since: None });
+        }
+    }
     all.offline.retain(|offline| !all.moving.contains(&offline.node));
     Ok(all)
 }

@@ -102,6 +102,7 @@ impl v1::node_server::Node for Node {
         let from = address.map(tracing::field::display);
         info!(%node, enforces = %has, from, "watch started");
         context.older_data.compare_epoch(&node, has);
+        context.unrecorded.kept.report(&node, &first.kept.unwrap_or_default(), context.state.now());
         let report_request = match address {
             Some(address) => context.copies.opened(&node, stream, &first.installation, address),
             None => Arc::default(),
@@ -198,6 +199,9 @@ impl Watcher<'_> {
                     Some(Ok(report)) => {
                         let enforced = certus_wire::epoch(report.enforced.as_ref());
                         self.context.presence.reported(self.node, self.stream, enforced, report.cut);
+                        if let Some(kept) = &report.kept {
+                            self.context.unrecorded.kept.report(self.node, kept, self.context.state.now());
+                        }
                         self.context.copies.sign_of_life(self.node, self.stream);
                         match self.send_holders(&report.holders).await {
                             Ok(()) => {}

@@ -151,6 +151,10 @@ impl v1::quorum_server::Quorum for Quorum {
         Ok(Response::new(v1::WaitingList { waiting }))
     }
 
+    async fn restored_here(&self, _request: Request<v1::RestoredRequest>) -> Answer<v1::Restored> {
+        super::restored::here(&self.context).map(Response::new).map_err(|error| refuse(&error))
+    }
+
     async fn redeem(&self, request: Request<v1::RedeemRequest>) -> Answer<v1::RedeemReply> {
         let acme = self.context.acme.get().and_then(Option::as_ref);
         let accepted = acme.is_some_and(|acme| acme.redeem(&request.get_ref().nonce));

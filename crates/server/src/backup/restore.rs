@@ -13,6 +13,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use certus_ca::Effects;
 use certus_ca::store::Store;
 use certus_node::files::{NewCredentials, NodeDir};
 use certus_node::task::boxed;
@@ -95,6 +96,10 @@ pub struct Restored {
     pub listen: Option<SocketAddr>,
     /// The other managers of the backup. They are no members of the new group and have to join again.
     pub other_managers: Vec<SpiffeId>,
+    /// The removed managers whose issuers stay trusted. They may have been distrusted since the backup.
+    pub retiring: Vec<NodeId>,
+    /// What the restore does to the holders and credentials in the backup.
+    pub effects: Effects,
     /// The roots that the cluster trusts again. They may have been replaced since the backup.
     pub roots: Vec<Root>,
 }
@@ -159,6 +164,8 @@ impl Restored {
             root_brought_online: started.root_brought_online,
             listen: dir.listen().ok(),
             other_managers: started.other_managers,
+            retiring: started.retiring,
+            effects: started.effects,
             roots: started.bundle.roots().to_vec(),
         }
     }

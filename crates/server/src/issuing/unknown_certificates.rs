@@ -13,6 +13,8 @@ use certus_ca::store::{StoreError, View};
 use certus_pki::{CertId, Peer, Serial, Sha256, UnixTime};
 use parking_lot::{Mutex, MutexGuard};
 
+use super::kept_reports::KeptReports;
+
 /// A whole fleet may have renewed after the backup. The one that was not seen for the longest time is forgotten first.
 const SEEN_MAX: usize = 20_000;
 /// The record of a younger certificate may not have reached this manager yet, so there is no warning.
@@ -22,6 +24,8 @@ const RECORDED_WITHIN_SECS: i64 = 60;
 #[derive(Default)]
 pub(crate) struct Unrecorded {
     seen: Mutex<BTreeMap<CertId, Seen>>,
+    /// What else the record lacks.
+    pub(crate) kept: KeptReports,
 }
 
 /// A certificate that is not on record, and its calls.

@@ -160,6 +160,13 @@ impl Managers {
         lists.into_iter().flat_map(|list| list.waiting).collect()
     }
 
+    /// What nodes have shown to the other managers, and the record lacks.
+    pub(crate) async fn restored_elsewhere(&self) -> Vec<v1::Restored> {
+        let request =
+            |mut client: ManagerClient| async move { client.restored_here(v1::RestoredRequest {}).await };
+        self.request_others(request, REPLY_WITHIN).await
+    }
+
     /// How many nodes of the other managers enforce an epoch.
     pub(crate) async fn enforcement_elsewhere(
         &self,

@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{Command, NodeState};
+use certus_ca::{BeginGeneration, Command, Effects, NodeState};
 use certus_node::api::is_manager_of;
 use certus_node::files::{FileError, NodeDir};
 use certus_node::task::{boxed, join_all};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Epoch, NodeId, Role, SpiffeId, error_code};
+use certus_pki::{Epoch, NodeId, Role, SpiffeId, UnixTime, error_code};
 use certus_tls::Clock;
 
 use crate::issuing::keys::{KeysError, ManagerDir};
@@ -43,6 +43,8 @@ pub struct RecoveryPreview {
     pub applied: Option<u64>,
     /// The last entry of the log. All entries are kept.
     pub last: Option<u64>,
+    /// What the recovery does to holders and credentials.
+    pub effects: Effects,
 }
 
 impl RecoveryPreview {
@@ -98,7 +100,7 @@ pub struct Recovered {
 /// # Errors
 /// The manager runs, does not exist, or is the only one already.
 pub fn preview(data_dir: &Path) -> Result<RecoveryPreview, RecoverError> {
-    Stopped::open(data_dir)?.preview()
+    Stopped::open(data_dir)?.preview(certus_node::system_clock()())
 }
 
 /// Makes the manager in `data_dir` the only voter of its group, and starts a new generation.
@@ -109,12 +111,8 @@ pub fn preview(data_dir: &Path) -> Result<RecoveryPreview, RecoverError> {
 #[boxed]
 pub async fn recover(data_dir: &Path, clock: Clock) -> Result<Recovered, RecoverError> {
     let stopped = Stopped::open(data_dir)?;
-    let preview = stopped.preview()?;
-    let command = Command::from(certus_ca::BeginGeneration {
-        backup_made_at: None,
-        generation: None,
-        by: preview.manager.clone(),
-    });
+    let preview = stopped.preview(clock())?;
+    let command = recovery(&preview.manager);
     let at = clock().secs();
     let member = stopped.member;
     blocking(|| make_single_voter::<CaMachine>(&stopped.storage, member, at, &command))?;
@@ -132,6 +130,10 @@ pub async fn recover(data_dir: &Path, clock: Clock) -> Result<Recovered, Recover
         return Err(RecoverError::NotBegun { manager: preview.manager, epoch });
     }
     Ok(Recovered { preview, epoch })
+}
+
+fn recovery(manager: &SpiffeId) -> Command {
+    BeginGeneration { backup_made_at: None, generation: None, by: manager.clone() }.into()
 }
 
 /// A stopped manager. Its directory is locked, so that it does not start meanwhile.
@@ -159,24 +161,28 @@ impl Stopped {
         Ok(Stopped { ids, member, storage, path, _dir: dir })
     }
 
-    fn preview(&self) -> Result<RecoveryPreview, RecoverError> {
+    fn preview(&self, now: UnixTime) -> Result<RecoveryPreview, RecoverError> {
         let group = group::<CaMachine>(&self.storage)?;
         let is_alone = group.voters.len() == 1 && group.voters.contains(&self.member);
         let read = read_after_log::<CaMachine, _>(&self.storage, |view| {
             let Some(manager) = self.identity(view)? else { return Ok(None) };
             let managers = certus_ca::managers(view)?;
-            Ok(Some(RecoveryPreview {
+            let epoch = certus_ca::epoch(view)?;
+            let effects = certus_ca::preview(view, now, &[recovery(&manager)])?;
+            Ok(Some(effects.map(|effects| RecoveryPreview {
+                effects,
                 manager,
                 voters: group.voters.len(),
                 others: group.members.into_iter().filter(|(id, _)| *id != self.member).collect(),
                 names: managers.into_iter().map(|manager| (manager.member, manager.node)).collect(),
-                epoch: certus_ca::epoch(view)?,
+                epoch,
                 applied: group.applied,
                 last: group.last,
-            }))
+            })))
         });
         let preview = read?.map_err(RecoverError::Store)?;
         let preview = preview.ok_or_else(|| RecoverError::NoData { path: self.path.clone() })?;
+        let preview = preview.map_err(|refusal| RecoverError::StateError(StateError::Refused(refusal)))?;
         if is_alone { Err(SingleVoterError::Already.into()) } else { Ok(preview) }
     }
 

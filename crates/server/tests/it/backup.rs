@@ -117,18 +117,28 @@ async fn i10_a_manager_distrusted_after_the_backup_is_not_trusted_after_the_rest
     let request = v1::RemoveManagerRequest { name: "m2".into(), compromised: true };
     let api = cluster.operator_at(&cluster.address().to_string());
     api.cluster(async |mut c| c.remove_manager(request).await).await.unwrap();
+    let knows = async || issuers(node.credentials().current().bundle()) == (0, 1);
+    eventually("the worker distrusts its issuer", knows).await;
     cluster.stop_other("m2").await;
     cluster.stop_manager().await;
 
     let (done, manager) = restored(&cluster, &file, "restored").await;
     assert_eq!(done.other_managers, ["spiffe://prod/manager/m2".parse().unwrap()]);
-    // Checked before any node can have called it.
-    assert_eq!(issuers(manager.credentials().current().bundle()), (0, 1));
+    assert_eq!(done.retiring, ["m2".parse().unwrap()]);
     eventually("the worker has the new log generation", async || {
         node.credentials().current().epoch() >= done.epoch
     })
     .await;
-    assert_eq!(issuers(node.credentials().current().bundle()), (0, 1));
+    assert_eq!(issuers(node.credentials().current().bundle()).0, 0, "the node remembers");
+    eventually("the node reports it", async || status(&cluster).await.kept > 0).await;
+    manager.shutdown().await.unwrap();
+
+    let mut options = RestoreOptions::new(file, passphrase(), cluster.data_dir("distrusting"));
+    (options.listen, options.distrust) = (Some(cluster.address()), vec!["m2".parse().unwrap()]);
+    assert!(restore(&options, system_clock(), |_| ()).await.unwrap().retiring.is_empty());
+    let manager = Manager::start(ManagerOptions::new(cluster.data_dir("distrusting"))).await.ok().unwrap();
+    // Checked before any node can have called it.
+    assert_eq!(issuers(manager.credentials().current().bundle()), (0, 1));
     manager.shutdown().await.unwrap();
 }
 

@@ -3,9 +3,10 @@
 mod ca_directory;
 mod same_name;
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
-use certus_pki::{Diagnostic, UnixTime, error_code};
+use certus_pki::{Certificate, Diagnostic, UnixTime, error_code};
 use certus_server::EffectReport;
 use certus_wire::v1;
 use certus_wire::v1::event_request::Kind as Event;
@@ -17,8 +18,8 @@ use crate::args::{Revoke, Selection};
 use crate::client::ManagerClient;
 use crate::commands::Context;
 use crate::commands::effects;
-use crate::commands::format;
 use crate::commands::node::state::{NodeState, ahead};
+use crate::commands::{file_io, format};
 use crate::terminal::{Exit, count};
 
 /// The longest wait of one call, shorter than the managers' limit.
@@ -72,9 +73,19 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     let managers = context.managers().await?;
     let now = format::now();
     let (reason, selection) = (revoke.reason.number().into(), revoke.selection.to_wire());
-    let object = revoke.object.clone().unwrap_or_else(|| selected(&revoke.selection));
-    let all =
+    let mut object = revoke.object.clone().unwrap_or_else(|| selected(&revoke.selection));
+    let mut all =
         selection.map(|selection| Event::RevokeAll(v1::RevokeAll { selection: Some(selection), reason }));
+    if let Some(chain) = revoke.object.as_deref().map(chain_in_file).transpose()?.flatten() {
+        object = chain[0].serial.to_string();
+        let is_unknown = |error: &Diagnostic| {
+            [error_code::UNKNOWN_NODE, error_code::UNKNOWN_CERTIFICATE].contains(&error.code)
+        };
+        if managers.find_certs(&object).await.is_err_and(|error| is_unknown(&error)) {
+            let chain = chain.into_iter().map(|certificate| certificate.der).collect();
+            all = Some(Event::RevokeChain(v1::RevokeChain { chain, reason }));
+        }
+    }
     if revoke.dry_run {
         let request = match all {
             Some(all) => Kind::Event(v1::EventRequest { kind: Some(all) }),
@@ -141,6 +152,18 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     }
     let unfinished = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());
     Ok(if unfinished { Exit::Problems } else { Exit::Done })
+}
+
+/// Returns the certificates in the file that `object` names, if it does. A file in the working directory must not take
+/// the place of a node with the same name, so it needs a path or the extension of a certificate.
+fn chain_in_file(object: &str) -> Result<Option<Vec<Certificate>>, Diagnostic> {
+    let path = Path::new(object);
+    let is_named =
+        object.contains('/') || [".crt", ".pem", ".cer", ".der"].iter().any(|end| object.ends_with(end));
+    if !is_named || !path.is_file() {
+        return Ok(None);
+    }
+    file_io::certificates(path).map(|chain| Some(chain).filter(|chain| !chain.is_empty()))
 }
 
 /// Names the holders that the options select.

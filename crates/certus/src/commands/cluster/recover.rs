@@ -2,12 +2,14 @@
 
 use certus_node::system_clock;
 use certus_pki::{Diagnostic, Explain, error_code};
+use certus_server::EffectReport;
 use certus_server::managers::recover;
 use certus_server::managers::recover::RecoveryPreview;
 use serde::Serialize;
 
 use crate::args::Recover;
-use crate::commands::Context;
+use crate::commands::cluster::restore::AFTERWARDS;
+use crate::commands::{Context, effects};
 use crate::terminal::Exit;
 
 #[derive(Serialize)]
@@ -19,6 +21,7 @@ struct Report {
     applied: Option<u64>,
     last_entry: Option<u64>,
     given_up: Vec<Other>,
+    effects: Vec<EffectReport>,
 }
 
 #[derive(Serialize)]
@@ -48,8 +51,10 @@ pub(crate) async fn run(context: &Context, args: Recover) -> Result<Exit, Diagno
         ));
     }
     if args.dry_run {
-        context.terminal.info("\nThis was a dry run: nothing was changed.");
-        return Ok(Exit::Done);
+        return Ok(effects::report_dry_run(context, &EffectReport::all(&preview.effects)));
+    }
+    if !args.yes {
+        context.terminal.info(effects::lines(&EffectReport::all(&preview.effects)).trim_start());
     }
     if !args.yes && !confirmed(context)? {
         return Err(Diagnostic::new(error_code::USAGE, "nothing was changed")
@@ -71,16 +76,20 @@ pub(crate) async fn run(context: &Context, args: Recover) -> Result<Exit, Diagno
         applied: recovered.preview.applied,
         last_entry: recovered.preview.last,
         given_up: recovered.preview.others.iter().map(other).collect(),
+        effects: EffectReport::all(&recovered.preview.effects),
     };
     let text = || {
         format!(
-            "recovered {}   now the only voter\nnow       generation {}, revision {}",
-            report.manager, report.generation, report.revision
+            "recovered {}   now the only voter\nnow       generation {}, revision {}{}",
+            report.manager,
+            report.generation,
+            report.revision,
+            effects::lines(&report.effects)
         )
     };
     context.terminal.report(&report, text);
     context.terminal.info(&format!(
-        "\nnext      certus manager start --data-dir {}",
+        "\nnext      certus manager start --data-dir {}\n{AFTERWARDS}",
         certus_node::files::in_shell(&data_dir)
     ));
     Ok(Exit::Done)

@@ -6,13 +6,14 @@ use std::time::Instant;
 
 use certus_node::system_clock;
 use certus_pki::{Bundle, Diagnostic, Epoch, Explain, PrivateKey, Root};
+use certus_server::EffectReport;
 use certus_server::backup::{self, RestoreOptions, Restored};
 use serde::Serialize;
 
 use crate::args::Restore;
 use crate::commands::cluster::backup::{BackupData, file_or_newest, passphrase, show_progress, what};
 use crate::commands::format;
-use crate::commands::{Context, file_io, secret};
+use crate::commands::{Context, effects, file_io, secret};
 use crate::terminal::{Exit, count, table, thousands};
 
 #[derive(Serialize)]
@@ -34,6 +35,9 @@ struct Report {
     root_brought_online: bool,
     listen: Option<String>,
     other_managers: Vec<String>,
+    /// The removed managers whose issuers stay trusted.
+    retiring: Vec<String>,
+    effects: Vec<EffectReport>,
     backup: BackupData,
     took_ms: u64,
     /// Whether the root was replaced after the backup, as far as this user knows, and whether nodes follow back.
@@ -74,6 +78,10 @@ impl RootReplaced {
         }
     }
 }
+
+/// The step after a restore or a recovery.
+pub(super) const AFTERWARDS: &str =
+    "then      certus approve --restored   records the certificates and revocations that only nodes know";
 
 pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagnostic> {
     let passphrase = passphrase(context, args.passphrase_file.as_deref(), false)?;
@@ -118,6 +126,8 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         root_brought_online: restored.root_brought_online,
         listen: restored.listen.map(|address| address.to_string()),
         other_managers: restored.other_managers.iter().map(ToString::to_string).collect(),
+        retiring: restored.retiring.iter().map(ToString::to_string).collect(),
+        effects: EffectReport::all(&restored.effects),
         backup: BackupData::of(&restored.backup),
         took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
         root_replaced: own.and_then(|own| is_replaced(&own.bundle)),
@@ -130,11 +140,10 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         )
     });
     if args.dry_run {
-        context.terminal.info("\nThis was a dry run: nothing was changed.");
         return Ok(Exit::Done);
     }
     context.terminal.info(&format!(
-        "\nnext      certus manager start --data-dir {}",
+        "\nnext      certus manager start --data-dir {}\n{AFTERWARDS}",
         certus_node::files::in_shell(report.data_dir.as_ref())
     ));
     Ok(Exit::Done)
@@ -166,7 +175,12 @@ fn contents(file: &str, backup: &backup::Backup) -> String {
 
 fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
     let mut lines = vec![
-        format!("restored  {}   {} in {took}", report.data_dir, count(restored.backup.rows, "row")),
+        match report.dry_run {
+            true => "dry run   nothing was changed".to_owned(),
+            false => {
+                format!("restored  {}   {} in {took}", report.data_dir, count(restored.backup.rows, "row"))
+            }
+        },
         what(&restored.backup),
         format!("now       generation {}, revision {}", report.generation, report.revision),
         format!("manager   {}", report.manager),
@@ -183,7 +197,18 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
     for other in &report.other_managers {
         lines.push(format!("removed   {other}   must not start again; let it join as a new manager"));
     }
-    lines.join("\n")
+    if !report.retiring.is_empty() {
+        lines.push(format!(
+            "trusted   the issuers of {}. If one was stolen or distrusted after the backup, restore with --distrust ID",
+            report.retiring.join(", ")
+        ));
+    }
+    lines.push(
+        "unknown   workers from after the backup serve and wait for approval; such operators have no grant"
+            .to_owned(),
+    );
+    lines.push("          such pods join again; such ACME accounts need a new token, and their certificates stay valid".to_owned());
+    lines.join("\n") + &effects::lines(&report.effects)
 }
 
 #[cfg(test)]

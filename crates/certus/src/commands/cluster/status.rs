@@ -50,6 +50,9 @@ struct Report {
     lock_unknown: Vec<String>,
     /// The number of certificates in use that are not on record.
     unknown: usize,
+    /// The number of revocations and distrusted issuers that only nodes know.
+    unconfirmed: u32,
+    last_backup_at: Option<String>,
     /// The problem, if an older copy of a manager's data was restored.
     older_data: Option<String>,
     /// Identities that several installations use at the same time.
@@ -247,9 +250,25 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         let (node, from) = (format::short_node(&copied.node), copied.addresses.join(" and "));
         line("copied", format!("{node}   used by two machines, {from}: stop the copy"));
     }
+    match status.last_backup_at {
+        Some(0) => line("backup", "none on record: certus cluster backup FILE".to_owned()),
+        Some(at) => {
+            line("backup", format!("{} ({})", format::at(at).relative_to(now), format::at(at).date()))
+        }
+        None => {}
+    }
     if !status.unrecorded.is_empty() {
         let certs = count(status.unrecorded.len() as u64, "certificate");
-        lines.push(format!("{:<10} {certs} in use but not on record: certus cert list --unknown", "unknown"));
+        line(
+            "unknown",
+            format!(
+                "{certs} in use but not on record: certus cert list --unknown, certus approve --restored"
+            ),
+        );
+    }
+    if status.kept > 0 {
+        let kept = count(status.kept.into(), "revocation");
+        line("alert", format!("nodes report {kept} that the managers have lost: certus approve --restored"));
     }
     lines.join("\n")
 }
@@ -385,6 +404,8 @@ impl Report {
             in_clear: root.map(|root| root.in_clear.clone()).unwrap_or_default(),
             lock_unknown: root.map(|root| root.lock_unknown.clone()).unwrap_or_default(),
             unknown: status.unrecorded.len(),
+            unconfirmed: status.kept,
+            last_backup_at: status.last_backup_at.filter(|at| *at != 0).map(format::rfc3339),
             older_data: status.older_data.as_ref().map(|alert| alert.message.clone()),
             copied: status.copied.iter().map(copied).collect(),
             can_decide: if status.undecided.is_some() { Some(false) } else { leader.as_ref().map(|_| true) },

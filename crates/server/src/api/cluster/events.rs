@@ -44,7 +44,7 @@ impl Cluster {
                 let effects = context.root_rotation.preview(rotate, by.node).await;
                 return effects.map(|effects| to_wire(&effects)).map_err(|error| refuse(&error));
             }
-            Kind::Revoke(revoke) => vec![self.revocation(revoke, by.node)?],
+            Kind::Revoke(revoke) => self.revocations(revoke, by.node).await?,
             Kind::SetGrant(change) => {
                 let (node, grant) = self.grant_change(change)?;
                 vec![Command::SetGrant { node, grant, by: by.node.clone() }]
@@ -90,7 +90,7 @@ impl Cluster {
         let epoch = self.epoch_at(revision);
         self.context.presence.committed(epoch);
         self.context.metrics.revoked(effects.revoked.len());
-        info!(?request.kind, revoked = effects.revoked.len(), %by, %epoch, "an event concerns several holders");
+        info!(revoked = effects.revoked.len(), %by, %epoch, "an event concerns several holders");
         let without_signer = self.context.revocation_lists.without_signer(&effects.revoked);
         Ok(v1::EventReply {
             epoch: Some(epoch_to_wire(epoch)),
@@ -118,6 +118,22 @@ impl Cluster {
             }
             Kind::CompromisedOperator(name) => {
                 LifeCycleCommand::ReportOperator { node: self.find_operator(name)?, by }
+            }
+            Kind::RecordChain(record) => {
+                let grant = parsed("grant", &record.grant).map_err(malformed)?;
+                LifeCycleCommand::RecordChain { chain: record.chain.clone(), grant, by }
+            }
+            Kind::RevokeChain(revoke) => {
+                let reason = certus_wire::reason(revoke.reason).map_err(malformed)?;
+                LifeCycleCommand::RevokeChain { chain: revoke.chain.clone(), reason, by }
+            }
+            Kind::ConfirmKept(kept) => {
+                let kept = certus_wire::kept_from_wire(kept).map_err(malformed)?;
+                LifeCycleCommand::ConfirmKept {
+                    revocations: kept.revocations,
+                    distrusted: kept.distrusted,
+                    by,
+                }
             }
             Kind::Confirm(confirm) => LifeCycleCommand::Confirm {
                 account: confirm

@@ -1,6 +1,8 @@
 //! Revokes one node or certificate by its name.
 
-use certus_ca::{Command, NodeRecord, Outcome, Reply, ServiceReply, Subject, Target};
+use certus_ca::{
+    Command, LifeCycleCommand, NodeRecord, NodeState, Outcome, Reply, ServiceReply, Subject, Target,
+};
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Grant, SpiffeId, error_code};
 use certus_wire::{cert_id_to_wire, epoch_to_wire, v1};
@@ -8,8 +10,8 @@ use tonic::Status;
 use tracing::info;
 
 use super::{Cluster, unexpected_reply};
-use crate::api::refuse;
 use crate::api::resolve_name::Named;
+use crate::api::{refuse, restored};
 use crate::issuing::revocation::revoke_tokens_of;
 
 impl Cluster {
@@ -19,16 +21,27 @@ impl Cluster {
         by: SpiffeId,
     ) -> Result<v1::RevokeReply, Status> {
         let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
-        let command = self.revocation(request, &by)?;
-        let whole_node = matches!(command, Command::Revoke { target: Target::Node(_), .. });
-        let (reply, effects) = self.commit(command).await?;
-        let (node, mut certs, revision) = match reply {
-            Reply::Revoked { node, certs, revision } => (Some(node), certs, revision),
-            Reply::AdoptedCertRevoked { cert, revision }
-            | Reply::Service(ServiceReply::Revoked { cert, revision }) => (None, vec![cert], revision),
-            _ => return Err(unexpected_reply()),
-        };
-        // Those with the same stolen key.
+        let commands = self.revocations(request, &by).await?;
+        let whole_node = matches!(commands.first(), Some(Command::Revoke { target: Target::Node(_), .. }));
+        // A command that the rules refuse is proposed all the same, for the audit record.
+        let effects = self.context.state.preview(&commands).await.unwrap_or_default();
+        let (mut node, mut certs, mut revision) = (None, Vec::new(), 0);
+        for command in &commands {
+            revision = match self.propose(command).await? {
+                Reply::Revoked { node: of, certs: revoked, revision } => {
+                    (node, certs) = (Some(of), revoked);
+                    revision
+                }
+                Reply::AdoptedCertRevoked { cert, revision }
+                | Reply::Service(ServiceReply::Revoked { cert, revision }) => {
+                    certs.push(cert);
+                    revision
+                }
+                Reply::Done { revision } => revision,
+                _ => return Err(unexpected_reply()),
+            };
+        }
+        // Those with the same stolen key, and those that were not on record.
         let named: std::collections::BTreeSet<_> = certs.iter().copied().collect();
         certs.extend(effects.revoked.iter().filter(|cert| !named.contains(cert)));
         let epoch = self.epoch_at(revision);
@@ -54,8 +67,51 @@ impl Cluster {
         })
     }
 
-    /// The command that revokes what `request` names.
-    pub(super) fn revocation(&self, request: &v1::RevokeRequest, by: &SpiffeId) -> Result<Command, Status> {
+    /// The commands that revoke what `request` names. After a restore that includes the certificates that managers have
+    /// seen and that are not on record.
+    pub(super) async fn revocations(
+        &self,
+        request: &v1::RevokeRequest,
+        by: &SpiffeId,
+    ) -> Result<Vec<Command>, Status> {
+        let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
+        let (name, on_record) = (&request.name, self.revocation(request, by));
+        let node = match &on_record {
+            Ok(Command::Revoke { target: Target::Node(node), .. }) => Some(node.clone()),
+            Ok(Command::Revoke { .. }) => return on_record.map(|command| vec![command]),
+            _ => None,
+        };
+        let mut seen = restored::everywhere(&self.context).await.map_err(|error| refuse(&error))?.certs;
+        let read = |node: &SpiffeId| self.context.state.read(|view| certus_ca::node(view, node));
+        let is_unknown = |node: &str| node.parse().is_ok_and(|node| matches!(read(&node), Ok(None)));
+        seen.retain(|cert| match &node {
+            Some(node) => cert.node == node.to_string(),
+            None if certus_wire::cert_id(cert.id.as_ref())
+                .is_ok_and(|id| name.parse().ok() == Some(id.serial)) =>
+            {
+                true
+            }
+            None => cert.node.ends_with(&format!("/{name}")) && is_unknown(&cert.node),
+        });
+        let is_one_node = seen.iter().all(|cert| cert.node == seen[0].node);
+        let mut commands = Vec::new();
+        for cert in seen.into_iter().filter(|_| is_one_node) {
+            let command = LifeCycleCommand::RevokeChain { chain: cert.chain, reason, by: by.clone() }.into();
+            // Refused if its issuer is distrusted, so that nobody accepts it, or if managers lack the feature.
+            if self.context.state.preview(std::slice::from_ref(&command)).await.is_ok() {
+                commands.push(command);
+            }
+        }
+        // A node that was revoked before may have called with such a certificate since.
+        let record = node.as_ref().map(read).transpose().map_err(|error| refuse(&error))?.flatten();
+        if commands.is_empty() || record.is_some_and(|record| record.state == NodeState::Active) {
+            commands.insert(0, on_record?);
+        }
+        Ok(commands)
+    }
+
+    /// The command that revokes what `request` names, as far as one command does.
+    fn revocation(&self, request: &v1::RevokeRequest, by: &SpiffeId) -> Result<Command, Status> {
         let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
         let target = match (self.find(&request.name), self.unrecorded(&request.name)) {
             (Ok(Named::Node(node)), _) => {

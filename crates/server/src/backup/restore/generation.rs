@@ -1,8 +1,11 @@
 //! Begins the new generation in a restored state, and issues what the manager needs in order to serve.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use certus_ca::{BeginGeneration, ClusterState, Command, IssueDecision, RenewRequest, Reply};
+use certus_ca::{
+    BeginGeneration, ClusterState, Command, Effects, IssueDecision, IssuerState, RenewRequest, Reply,
+};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
     Bundle, Epoch, Issuer, KeyType, NodeId, PrivateKey, Sha256, Signer, SpiffeId, UnixTime, Validity,
@@ -28,6 +31,8 @@ pub(super) struct NewGeneration {
     pub(super) new_issuer: bool,
     pub(super) root_brought_online: bool,
     pub(super) other_managers: Vec<SpiffeId>,
+    pub(super) retiring: Vec<NodeId>,
+    pub(super) effects: Effects,
 }
 
 pub(super) async fn begin(
@@ -41,12 +46,18 @@ pub(super) async fn begin(
     let other_managers = other_managers(state, by)?;
     let restore =
         BeginGeneration { backup_made_at: Some(made_at), generation: options.generation, by: by.clone() };
-    let Reply::Restored { epoch, tokens } = state.propose(&restore.into()).await.map_err(state_error)? else {
+    let commands = [vec![restore.into()], distrust(state, &options.distrust, by)?].concat();
+    let effects = state.preview(&commands).await.map_err(state_error)?;
+    let Reply::Restored { epoch, tokens } = state.propose(&commands[0]).await.map_err(state_error)? else {
         return Err(state_error(StateError::Mismatched { request: "restore" }));
     };
-    for command in distrust(state, &options.distrust, by)? {
-        state.propose(&command).await.map_err(state_error)?;
+    for command in &commands[1..] {
+        state.propose(command).await.map_err(state_error)?;
     }
+    let issuers = state.read(|view| certus_ca::all_issuers(view, state.now())).map_err(state_error)?;
+    let retiring = issuers.into_iter().filter(|issuer| matches!(issuer.state, IssuerState::Retiring { .. }));
+    let retiring: BTreeSet<NodeId> = retiring.filter_map(|issuer| Some(issuer.manager?.id)).collect();
+    let retiring = retiring.into_iter().collect();
     let root_brought_online = match &options.root_key {
         Some(key) => bring_root_online(state, manager_dir, key, by).await?,
         None => false,
@@ -60,7 +71,18 @@ pub(super) async fn begin(
         snapshot.check(state.now()).map_err(|error| error.explain())
     });
     usable.map_err(|why| no_certificate(by, why))?;
-    Ok(NewGeneration { epoch, tokens, key, chain, bundle, new_issuer, root_brought_online, other_managers })
+    Ok(NewGeneration {
+        epoch,
+        tokens,
+        key,
+        chain,
+        bundle,
+        new_issuer,
+        root_brought_online,
+        other_managers,
+        retiring,
+        effects,
+    })
 }
 
 /// Returns the commands that distrust the issuers of these managers before any node learns of the new generation.

@@ -1,0 +1,71 @@
+//! What nodes know and the record lacks since a restore: revocations, and issuers.
+//!
+//! Local to this manager: nodes repeat their reports when they connect. A report changes nothing until an admin
+//! confirms it, because a worker can lie.
+
+use std::collections::BTreeSet;
+
+use certus_ca::NodeState;
+use certus_ca::store::{StoreError, View};
+use certus_pki::{KeptTrust, SpiffeId, UnixTime};
+use certus_wire::{KEPT_AT_ONCE, kept_from_wire, kept_to_wire, v1};
+use parking_lot::Mutex;
+
+/// Different reports. Honest nodes differ only by when they were connected last, and each node has one report.
+const REPORTS_MAX: usize = 256;
+
+/// The reports, each with the nodes that sent it.
+#[derive(Default)]
+pub(crate) struct KeptReports(Mutex<Vec<(KeptTrust, BTreeSet<SpiffeId>)>>);
+
+impl KeptReports {
+    /// Replaces the report of `node`. A malformed one counts as empty.
+    pub(crate) fn report(&self, node: &SpiffeId, kept: &v1::KeptTrust, now: UnixTime) {
+        let kept = kept_from_wire(kept).unwrap_or_default().live(now, KEPT_AT_ONCE);
+        let mut reports = self.0.lock();
+        reports.retain_mut(|(_, nodes)| {
+            nodes.remove(node);
+            !nodes.is_empty()
+        });
+        if let Some((_, nodes)) = reports.iter_mut().find(|(known, _)| *known == kept) {
+            nodes.insert(node.clone());
+        } else if !kept.is_empty() && reports.len() < REPORTS_MAX {
+            reports.push((kept, BTreeSet::from([node.clone()])));
+        }
+    }
+
+    /// Returns the reports of active nodes, without what is on record by now.
+    pub(crate) fn list(&self, view: &dyn View, now: UnixTime) -> Result<Vec<v1::KeptReport>, StoreError> {
+        let reports = self.0.lock().clone();
+        let mut listed = Vec::new();
+        for (kept, reporters) in reports {
+            let kept = certus_ca::unconfirmed(view, now, &kept)?;
+            let mut nodes = Vec::new();
+            for node in reporters.iter().filter(|_| !kept.is_empty()) {
+                let is_active =
+                    certus_ca::node(view, node)?.is_some_and(|node| node.state == NodeState::Active);
+                nodes.extend(is_active.then(|| node.to_string()));
+            }
+            if nodes.is_empty() {
+                continue;
+            }
+            let mut holders = Vec::new();
+            for revocation in &kept.revocations {
+                holders.push(holder_name(view, &revocation.cert)?.unwrap_or_default());
+            }
+            listed.push(v1::KeptReport { kept: Some(kept_to_wire(&kept)), holders, nodes });
+        }
+        Ok(listed)
+    }
+}
+
+/// Returns the name of the holder of a certificate of any kind, if it is on record.
+fn holder_name(view: &dyn View, cert: &certus_pki::CertId) -> Result<Option<String>, StoreError> {
+    if let Some(record) = certus_ca::cert(view, cert)? {
+        return Ok(Some(record.node.to_string()));
+    }
+    if let Some(record) = certus_ca::service_cert(view, cert)? {
+        return Ok(record.names.first().map(ToString::to_string));
+    }
+    Ok(certus_ca::adopted_cert(view, cert)?.map(|record| record.name))
+}
