@@ -205,12 +205,14 @@ fn the_first_steps_work_as_written() {
 
 #[test]
 fn managers_are_joined_backed_up_locked_and_brought_back_as_written() {
-    let mut reader = Reader::new(&["10.0.0.1:7443", "10.0.0.2:7443", "10.0.0.3:7443"]);
+    let mut reader = Reader::new(&["10.0.0.1:7443", "10.0.0.2:7443", "10.0.0.3:7443", "127.0.0.1:17443"]);
     let (cluster, runbooks) = ("docs/cluster.md", "docs/runbooks.md");
     reader.follow_first(cluster, "### The same by hand");
     reader.follow_first(runbooks, "### Join it anew");
     reader.type_in(cluster, "(umask 077; echo 'a passphrase' > backup.pass)");
     reader.follow_first(cluster, "## Backups");
+    reader.follow_first(runbooks, "### A restore drill");
+    reader.stop("drill/m1");
     reader.follow_first(cluster, "## Restarting and upgrading");
     for manager in ["m1", "m2", "m3"] {
         reader.stop(manager);

@@ -185,6 +185,7 @@ pub(super) fn backups(book: &Book) {
     let unknown = || json(&world, &["cert", "list", "--unknown"]);
     until("the late one called", || !unknown()["certificates"].as_array().unwrap().is_empty(), || late.log());
     book.holds("certus cert list --unknown", &unknown());
+    ask("certus approve --restored", &["approve", "--restored", "--yes"]);
     assert_eq!(manager.end(), 0);
 }
 
