@@ -268,6 +268,34 @@ fn openssl_and_curl_ask_a_manager() {
     assert_eq!(manager.end(), 0);
 }
 
+#[test]
+fn issuers_and_lists_follow_the_key_type_and_a_longer_lifetime() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let (manager, port) = manager_for_others(&world);
+    world.run(&["token", "create", "--service", "--san", "web.internal"]).ok();
+    world.run(&["cluster", "set", "--key-type", "p384", "--leaf-lifetime", "120d"]).ok();
+    join(&world, "web-1");
+    let chain = chain("web-1");
+    let text = run(&world, &format!("openssl storeutl -noout -text -certs {chain}")).1;
+    assert!(text.contains("P-384"), "{text}");
+    let in_119_days = certus_node::system_clock()().secs() + 119 * 86_400;
+    let files = format!("-CRLfile all.pem -CAfile roots.pem -untrusted {chain} {chain}");
+    let verify = || {
+        world.run(&["cluster", "crl", "--output", "all.pem", "--force"]).ok();
+        run(&world, &format!("openssl verify -attime {in_119_days} -crl_check_all {files}"))
+    };
+    until("the list outlives the certificate", || verify().0 == 0, || verify().1);
+
+    // The issuer for services signs the port's certificate.
+    world.run(&["cert", "revoke", "localhost"]).ok();
+    let shown = || run(&world, &format!("openssl s_client -connect {port}")).1;
+    until("the port has a P-384 issuer", || shown().contains("PKEY: id-ecPublicKey, 384"), shown);
+    assert_eq!(manager.end(), 0);
+}
+
 /// Asks about a revoked certificate by a GET request (RFC 6960 appendix A.1), as caches need it.
 fn asks_by_path(world: &World, url: &str) {
     let about = "-no_nonce -issuer issuer.pem -cert leaf.pem";

@@ -54,10 +54,13 @@ fn nginx_asks_another_manager_while_that_of_the_issuer_is_away() {
     assert_eq!(status(&world, "home", listen), accepted);
 
     // Its issuer retires.
-    world.run(&["--manager", &at, "manager", "remove", "m1", "--yes"]).ok();
+    let is_first = |(id, _): &(String, bool)| !id.ends_with("/m2") && !id.ends_with("/m3");
+    let (identity, _) = voters(&world, &at).into_iter().find(is_first).unwrap();
+    let id = identity.rsplit('/').next().unwrap();
+    world.run(&["--manager", &at, "manager", "remove", id, "--yes"]).ok();
     let said = world.run(&["--manager", &at, "cluster", "crl"]).ok().stderr;
     assert!(
-        said.contains("cannot grow") && said.contains("certus manager remove m1 --compromised"),
+        said.contains("cannot grow") && said.contains(&format!("manager remove {id} --compromised")),
         "{said}"
     );
     assert!(!said.contains("does not answer"), "{said}");
