@@ -55,7 +55,13 @@ impl Kind {
                 ("CT-1102", Handshake),
             ],
             Kind::Ends => &[("CT-1115", Handshake), ("CT-1116", Handshake)],
-            Kind::ManagerChanges => &[("CT-2212", Anybody), ("CT-1115", Handshake), ("CT-1116", Handshake)],
+            Kind::ManagerChanges => &[
+                // A node closes its connection to the API of a manager that has left. It carries no traffic.
+                ("cut a live connection name=\"managers\"", AboutNode),
+                ("CT-2212", Anybody),
+                ("CT-1115", Handshake),
+                ("CT-1116", Handshake),
+            ],
             Kind::IsUnknown => &[("CT-2204", AboutNode)],
         }
     }
