@@ -38,9 +38,13 @@ fn worker(world: &World, id: &str, manager: &str, more: &str) -> Daemon {
     node
 }
 
+fn token_for(world: &World, file: &str, options: &[&str]) {
+    world.write_secret(file, &world.run(&[&["token", "create"], options].concat()).ok().stdout);
+}
+
 fn join(world: &World, id: &str) -> (Daemon, String) {
     let (token, address) = (format!("{id}.token"), format!("127.0.0.1:{}", port()));
-    world.token(&token, &["--role", "manager", "--id", id, "--replace"]);
+    token_for(world, &token, &["--role", "manager", "--id", id, "--replace"]);
     let join = ["manager", "join", "--manager", &world.manager_address(), "--token-file", &token];
     let manager = world.daemon(&[&join[..], &["--id", id, "--data-dir", id, "--listen", &address]].concat());
     manager.ready(&world.path(id));
@@ -148,7 +152,7 @@ fn an_unrecorded_certificate_gives_no_grant_and_can_be_revoked() {
     let (_renewed, url) = (worker(&world, "web-1", &address, ""), format!("certus://{address}"));
     backup(&world);
     world.run(&["cert", "rotate", "--data-dir", "web-1"]).ok();
-    world.token("ann.token", &["--role", "client", "--id", "ann", "--grant", "admin"]);
+    token_for(&world, "ann.token", &["--role", "client", "--id", "ann", "--grant", "admin"]);
     world.run(&["--home", "ann", "login", &url, "--token-file", "ann.token"]).ok();
     assert_eq!(worker(&world, "off", &address, "").end(), 0);
     let _manager = lose(&world, manager, &[]);
