@@ -57,7 +57,7 @@ fn lifetimes_grow_and_shrink() {
     let manager = short_issuers(&world);
     // The issuer for services exists before the change too.
     world.run(&["token", "create", "--service", "--san", "other.internal"]).ok();
-    let set = |options: &[&str]| world.run(&[&["cluster", "set", "--json"], options].concat());
+    let set = |options: &[&str]| world.run(&[&["cluster", "set"], options].concat());
     set(&["--leaf-lifetime", "30d"]).failed(1, "CT-2205");
     set(&["--leaf-lifetime", "30d", "--issuer-lifetime", "90d"]).ok();
     agents(&world, &manager, &["a"], &[]);
@@ -68,10 +68,11 @@ fn lifetimes_grow_and_shrink() {
 
     let shorter = ["--leaf-lifetime", "1h", "--issuer-lifetime", "3h"];
     let refused = set(&shorter);
-    assert!(refused.code == 1 && (refused.stdout + &refused.stderr).contains(&token));
+    assert!(refused.code == 1 && refused.stderr.contains(&token), "{}", refused.stderr);
     world.run(&["token", "set", &token, "--leaf-lifetime", "default"]).ok();
     let expected = json!({"leaf_lifetime_secs": 3600, "operator_lifetime_secs": 3600, "issuer_lifetime_secs": 10_800, "key_type": "p256"});
-    assert_eq!(set(&shorter).ok().json()["settings"], expected);
+    set(&shorter).ok();
+    assert_eq!(set(&["--json"]).ok().json()["settings"], expected);
     assert_eq!(world.run(&["cluster", "status", "--json"]).ok().json()["settings"], expected);
     assert_lifetime(&renewed(&world, &web)["newest"], "1h");
     let revoked = world.run(&["cert", "revoke", "web-1", "--json"]).ok().json();
