@@ -16,7 +16,7 @@ use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
     META_ADOPTED_CA, META_ADOPTED_CERT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT, META_SERVICE_CERT,
-    META_SERVICE_ISSUER, META_SERVICE_TOKEN, META_SUSPENDED, decode,
+    META_SERVICE_ISSUER, META_SERVICE_TOKEN, META_SUSPENDED, META_UNRECORDED_DISTRUSTED, decode,
 };
 
 /// What `commands` do at `now`, one after the other, or why the first that fails is refused. Changes nothing.
@@ -292,6 +292,9 @@ impl Comparison<'_> {
                 IssuerState::Retiring { until } => self.report.lasts(Subject::Issuer, outcome, until),
                 _ => verifiers.extend(self.after_distrust(issuer)?),
             }
+        }
+        for unknown in self.written::<certus_pki::IssuerRef>(Table::Meta, META_UNRECORDED_DISTRUSTED)? {
+            self.report.add(Subject::Issuer, Outcome::Distrusted, unknown.key_hash.short(), self.now);
         }
         if let Some(adopted) =
             read::adopted_ca(self.after)?.filter(|ca| doubt.since.is_some_and(|since| ca.adopted_at >= since))

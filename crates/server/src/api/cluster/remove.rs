@@ -1,12 +1,14 @@
 //! Removes a manager at an operator's request.
 
+use std::collections::BTreeSet;
+
 use certus_ca::Command;
-use certus_pki::{SpiffeId, UnixTime};
-use certus_wire::{epoch_to_wire, v1};
+use certus_pki::{Feature, IssuerRef, SpiffeId, UnixTime};
+use certus_wire::{KEPT_AT_ONCE, epoch_to_wire, kept_from_wire, v1};
 use tonic::Status;
 
 use super::Cluster;
-use crate::api::refuse;
+use crate::api::{refuse, restored};
 use crate::managers::remove::revoke_compromised::{CompromiseCleanup, Reporter};
 use crate::state::replicated_state::StateError;
 
@@ -21,6 +23,8 @@ impl Cluster {
         let could_open_root = context.managers.root_is_online().map_err(|error| refuse(&error))?;
         // The removal explains a refusal.
         let mut effects = self.effects_of_removal(&node, request.compromised, by).await.unwrap_or_default();
+        // Read first: the nodes may have reported them to the manager that is removed.
+        let unknown = if request.compromised { self.distrust_unknown(by).await } else { Ok(None) };
         let removed = match request.compromised {
             true => context.removal.remove_compromised(&node, by).await,
             false => context
@@ -29,7 +33,11 @@ impl Cluster {
                 .await
                 .map(|removed| (removed, CompromiseCleanup::default())),
         };
-        let (removed, cleanup) = removed.map_err(|error| refuse(&error))?;
+        let (mut removed, cleanup) = removed.map_err(|error| refuse(&error))?;
+        if let Some(command) = unknown.map_err(|error| refuse(&error))? {
+            context.state.propose(&command).await.map_err(|error| refuse(&error))?;
+            removed.revision = removed.revision.max(*context.state.replica.revision().borrow());
+        }
         if node == context.identity {
             // The reply is still sent while the server drains; no further call is accepted.
             context.removed.cancel();
@@ -58,6 +66,19 @@ impl Cluster {
         })
     }
 
+    /// The command that ends the issuers that nodes have kept across a restore, and that are on no record.
+    async fn distrust_unknown(&self, by: &Reporter<'_>) -> Result<Option<Command>, StateError> {
+        let state = &self.context.state;
+        if !state.uses(Feature::LifeCycle)? {
+            return Ok(None);
+        }
+        let reports = restored::everywhere(&self.context).await.map_err(StateError::Explained)?.reports;
+        let kept = reports.iter().filter_map(|report| kept_from_wire(report.kept.as_ref()?).ok());
+        let accepted: BTreeSet<IssuerRef> = kept.flat_map(|kept| kept.accepted).collect();
+        let accepted: Vec<IssuerRef> = accepted.into_iter().take(KEPT_AT_ONCE).collect();
+        state.read(|view| certus_ca::distrust_unknown(view, state.now(), accepted, by.node))
+    }
+
     /// What the removal of the manager `node` would do.
     pub(super) async fn effects_of_removal(
         &self,
@@ -67,7 +88,10 @@ impl Cluster {
     ) -> Result<Vec<v1::Effect>, StateError> {
         let context = &self.context;
         let commands = match compromised {
-            true => context.removal.plan_compromised(node, by).await?,
+            true => {
+                let planned = context.removal.plan_compromised(node, by).await?;
+                planned.into_iter().chain(self.distrust_unknown(by).await?).collect()
+            }
             false => {
                 context.state.catch_up().await;
                 vec![Command::RemoveManager { node: node.clone(), compromised, by: by.node.clone() }]
