@@ -46,8 +46,8 @@ enum Variant {
 const VARIANTS: [Variant; 3] = [Variant::Plain, Variant::ManagerOff, Variant::Interrupted];
 /// After the last event: tokens expire and rotations finish, then certificates expire, then issuers retire.
 const MONTHS: usize = 3;
-const WALKS: usize = 60;
-const WALK_EVENTS: usize = 50;
+/// The number of walks and of their events: usually, and in a full run.
+const WALKS: [(usize, usize); 2] = [(6, 6), (60, 50)];
 /// The failures that are shortened and printed.
 const PRINTED_MAX: usize = 12;
 
@@ -67,21 +67,24 @@ fn every_pair_of_events_ends_as_the_matrix_says() {
 
 #[test]
 fn every_triple_of_events_ends_as_the_matrix_says() {
+    if !is_full() {
+        return;
+    }
     let (run, count) = (Run::new(seed()), Event::ALL.len());
-    run.each(if is_full() { count * count } else { 0 }, |job| {
+    run.each(count * count, |job| {
         let variant = VARIANTS[(mix(run.seed ^ job as u64) % 3) as usize];
         run.branch(variant, &[Event::ALL[job / count], Event::ALL[job % count]], Event::ALL.into_iter());
     });
 }
 
 #[test]
-fn long_walks_end_as_the_matrix_says() {
-    let run = Run::new(seed());
-    run.each(if is_full() { WALKS } else { 0 }, |job| {
+fn walks_end_as_the_matrix_says() {
+    let (run, (walks, length)) = (Run::new(seed()), WALKS[usize::from(is_full())]);
+    run.each(walks, |job| {
         let numbers =
             std::iter::successors(Some(mix(mix(run.seed) ^ job as u64)), |number| Some(mix(*number)));
         let events = numbers.map(|number| Event::ALL[(number % Event::ALL.len() as u64) as usize]);
-        let events: Vec<Event> = events.take(WALK_EVENTS).collect();
+        let events: Vec<Event> = events.take(length).collect();
         let variant = VARIANTS[job % VARIANTS.len()];
         run.note(variant, &events, run.sequence(variant, &events));
     });

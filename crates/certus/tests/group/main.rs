@@ -29,6 +29,7 @@ mod damage;
 mod disk;
 mod end;
 mod keys;
+mod life_cycle;
 mod long_life;
 mod put_back;
 mod recovery;
