@@ -6,6 +6,7 @@ mod adoption;
 pub(crate) mod examples;
 mod features;
 mod generation;
+mod life_cycle;
 mod policy;
 mod roots;
 mod rotation;
@@ -87,13 +88,14 @@ fn the_encodings_match_the_first_release() {
     assert!(today == DOCUMENTS, "documents.hex would now be:\n{today}");
 }
 
-#[test]
-fn the_log_of_the_first_release_leads_to_the_same_state() {
+/// Applies a log, and compares the state with the hash in its last line. Returns the number of commands that were not
+/// refused.
+fn replay(name: &str, log: &str) -> usize {
     let mut store = MemStore::default();
     let mut answers = 0;
-    for line in LOG.lines() {
+    for line in log.lines() {
         match line.split_once(' ').unwrap() {
-            ("state", hash) => assert_eq!(state_hash(&store).unwrap().to_string(), hash),
+            ("state", hash) => assert_eq!(state_hash(&store).unwrap().to_string(), hash, "{name}"),
             (at, command) => {
                 let command = decode_command(&unhex(command)).unwrap();
                 let at = UnixTime::from_secs(at.parse().unwrap());
@@ -101,7 +103,22 @@ fn the_log_of_the_first_release_leads_to_the_same_state() {
             }
         }
     }
-    assert_eq!(answers, 7);
+    answers
+}
+
+#[test]
+fn the_log_of_the_first_release_leads_to_the_same_state() {
+    assert_eq!(replay("log.hex", LOG), 7);
+}
+
+/// That version wrote these logs and hashes. They have the events that the feature `life-cycle` decides differently.
+#[test]
+fn the_logs_of_the_second_release_lead_to_the_same_states() {
+    let logs = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/b521768a")).unwrap();
+    let replayed = logs
+        .map(|log| log.unwrap().path())
+        .map(|log| replay(&log.display().to_string(), &std::fs::read_to_string(&log).unwrap()));
+    assert!(replayed.sum::<usize>() > 30);
 }
 
 /// Shows how `log.hex` was made: a short life cycle with one command of each kind.

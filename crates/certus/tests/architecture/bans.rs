@@ -73,6 +73,13 @@ const BANS: &[Ban] = &[
         except: NEVER,
     },
     Ban {
+        crates: &["server", "certus"],
+        words: &["certus_ca::issuers", "service_issuers", "manager.issuers"],
+        instead: "`certus_ca::all_issuers`, which has the issuers of both purposes with their states",
+        // Who may send Raft messages depends on the issuers for nodes alone, also while the state is incomplete.
+        except: |file| file.path == "crates/server/src/api/raft_sender.rs",
+    },
+    Ban {
         crates: &[],
         words: &["println!", "eprintln!", "print!", "eprint!", "dbg!"],
         instead: "tracing in libraries, `terminal` in the binary",

@@ -92,7 +92,10 @@ impl Cluster {
         let issuers = match &request.issuer {
             None => None,
             Some(text) => {
-                let found = self.context.state.read(|view| resolve_name::issuers(view, text));
+                let found = self
+                    .context
+                    .state
+                    .read(|view| resolve_name::issuers(view, text, self.context.state.now()));
                 Some(found.map_err(|error| refuse(&error))?.map_err(|error| refuse(&error))?)
             }
         };

@@ -173,14 +173,20 @@ pub(crate) fn not_a_node(name: &str) -> Diagnostic {
 
 /// The issuers that `text` refers to: those of a manager, or those whose key hash begins with it. The short
 /// form of a hash, `5f1c…a2`, works too.
-pub(crate) fn issuers(view: &dyn View, text: &str) -> Result<Result<Vec<Sha256>, Diagnostic>, StoreError> {
-    let managers = certus_ca::managers(view)?;
+pub(crate) fn issuers(
+    view: &dyn View,
+    text: &str,
+    now: certus_pki::UnixTime,
+) -> Result<Result<Vec<Sha256>, Diagnostic>, StoreError> {
+    let issuers = certus_ca::all_issuers(view, now)?;
     let id = text.strip_prefix("manager/").unwrap_or(text);
-    let of_manager = managers.into_iter().filter(|manager| manager.node.id.as_str() == id);
-    let mut found: Vec<Sha256> = of_manager.flat_map(|manager| manager.issuers).collect();
+    let of_manager = issuers
+        .iter()
+        .filter(|issuer| issuer.manager.as_ref().is_some_and(|manager| manager.id.as_str() == id));
+    let mut found: Vec<Sha256> = of_manager.map(|issuer| issuer.key_hash).collect();
     let (begins, ends) = text.split_once('…').unwrap_or((text, ""));
     if found.is_empty() && begins.len() >= HASH_DIGITS_MIN {
-        let hashes = certus_ca::issuers(view)?.into_iter().map(|issuer| issuer.key_hash);
+        let hashes = issuers.iter().map(|issuer| issuer.key_hash);
         let begins = begins.to_ascii_lowercase();
         found = hashes
             .filter(|hash| {

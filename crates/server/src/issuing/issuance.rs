@@ -100,7 +100,7 @@ impl Issuance {
         if current.subject_key_id.as_deref().is_some_and(signed_by) {
             return Ok(vec![leaf, current.der.clone()]);
         }
-        let issuers = self.state.read(|view| certus_ca::issuers(view))?;
+        let issuers = self.state.read(|view| certus_ca::all_issuers(view, self.state.now()))?;
         let issuer = issuers.into_iter().find(|issuer| signed_by(&issuer.key_hash.as_bytes()[..20]));
         let issuer = issuer.ok_or(StateError::Mismatched { request: "certificate of a known issuer" })?;
         Ok(vec![leaf, issuer.der])

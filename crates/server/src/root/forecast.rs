@@ -4,10 +4,10 @@
 //! It reads tables. It uses no clock and changes nothing.
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{ClusterState, NodeFilter, RootRecord};
+use certus_ca::{ClusterState, IssuerPurpose, IssuerState, NodeFilter, RootRecord};
 use certus_pki::defaults::ROOT_ENDS_SOON;
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{CaPlan, Certificate, Role, Sha256, UnixTime, error_code};
+use certus_pki::{Role, Sha256, UnixTime, error_code};
 use tracing::{error, info, warn};
 
 use crate::root::signing_root;
@@ -95,23 +95,20 @@ impl Outlook {
     }
 }
 
-/// The active managers, each with the expiry of its last issuer, if it has one.
+/// The active managers, each with the expiry of its last issuer for nodes, if it has one.
 pub(crate) fn ends_of_managers(
     view: &dyn View,
     cluster: &ClusterState,
 ) -> Result<Vec<(certus_pki::SpiffeId, Option<UnixTime>)>, StoreError> {
-    let active = certus_ca::issuers(view)?.into_iter().filter(|issuer| issuer.active);
-    let issuers: Vec<(String, UnixTime)> = active
-        .filter_map(|issuer| {
-            let certificate = Certificate::from_der(&issuer.der).ok()?;
-            Some((certificate.common_name().to_owned(), issuer.not_after))
-        })
-        .collect();
+    // As of the beginning, so that expired ones count too.
+    let mut issuers = certus_ca::all_issuers(view, cluster.founded_at)?;
+    issuers.retain(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.state == IssuerState::Signing);
     let filter = NodeFilter { role: Some(Role::Manager), active: true, ..Default::default() };
     let managers = certus_ca::nodes(view, &filter, None, MANAGERS_MAX)?;
     let ends = managers.items.into_iter().map(|manager| {
-        let name = CaPlan::issuer_name(&cluster.name, &manager.identity.id);
-        let end = issuers.iter().filter(|(of, _)| *of == name).map(|(_, end)| *end).max();
+        let own =
+            issuers.iter().filter(|issuer| issuer.manager.as_ref().is_none_or(|of| *of == manager.identity));
+        let end = own.map(|issuer| issuer.not_after).max();
         (manager.identity, end)
     });
     Ok(ends.collect())
