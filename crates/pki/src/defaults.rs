@@ -227,8 +227,8 @@ table! {
     "root lifetime", ROOT_LIFETIME, "fixed", "a planned rotation replaces it before it expires";
     "warning before the root expires", ROOT_ENDS_SOON, "fixed", "two lifetimes of an issuer; other programs need the new root in time";
     "root rotation: the former root stays trusted", ROOT_OVERLAP, "`cluster root rotate --overlap`", "tokens that pin it have expired by then";
-    "issuer lifetime", ISSUER_LIFETIME, "`cluster init --issuer-lifetime`", "the issuer of a lost manager expires soon";
-    "node certificate lifetime", LEAF_LIFETIME, "`cluster init --leaf-lifetime`", "two thirds leave 30 days to notice that renewals fail";
+    "issuer lifetime", ISSUER_LIFETIME, "`--issuer-lifetime` of `cluster init`, `cluster set`", "the issuer of a lost manager expires soon";
+    "node certificate lifetime", LEAF_LIFETIME, "`--leaf-lifetime` of `cluster init`, `cluster set`, `token create`", "two thirds leave 30 days to notice that renewals fail";
     "shortest node certificate lifetime", LEAF_LIFETIME_MIN, "fixed", "a renewal needs time for retries";
     "issuer lifetime over leaf lifetime", format!("{ISSUER_OVER_LEAF} times"), "fixed", "an issuer never shortens a leaf";
     "notBefore back-dated by", BACKDATE, "fixed", "clocks of joining machines are often a few minutes behind";
@@ -284,7 +284,7 @@ table! {
     "ACME: a program sets a DNS record", ACME_HOOK_TIMEOUT, "`dns_hook_timeout`", "the API of a DNS provider answers sooner";
     "file descriptors that a daemon needs", OPEN_FILES_MIN, "`LimitNOFILE`", "it raises its limit as far as allowed, and warns below this";
     "port for programs that are no nodes", PUBLIC_PORT, "`cluster init --public-listen`, `manager start --public-listen`", "beside the API's, at the same address";
-    "service certificate lifetime", "that of nodes", "`cluster init --leaf-lifetime`", "the profile `short` has six days";
+    "service certificate lifetime", "that of nodes", "`--leaf-lifetime` of `cluster init`, `cluster set`, `token create`", "the profile `short` has six days";
     "ACME order can be finished for", ORDER_LIFETIME, "fixed", "a person may have to set a DNS record";
     "proof of a name counts for", PROOF_LIFETIME, "fixed", "renewals within this time need no new one";
     "failed proofs of one account for one name within an hour", FAILED_PROOFS_MAX, "fixed", "more would only repeat the error";

@@ -1,4 +1,4 @@
-//! Workers that missed an outage, another root or another cluster: they come back, and their logs tell the truth.
+//! Workers that missed an outage, another root or another cluster: they come back, and their logs say what happens.
 
 use std::fs;
 

@@ -16,13 +16,15 @@ const NAMED_MAX: usize = 100;
 #[derive(Serialize)]
 pub(super) struct StillValid {
     serial: String,
-    /// The ACME account that has it; `None` if it is for the port of a manager.
+    /// The ACME account that has it; `None` if it is for a pod, or for the port of a manager.
     account: Option<String>,
     expires_at: String,
     /// The command that revokes it.
     revoke: String,
     #[serde(skip)]
     not_after: UnixTime,
+    #[serde(skip)]
+    pod: String,
 }
 
 /// Returns the valid certificates with this name, earliest expiry first. A serial is no name, and has none.
@@ -80,6 +82,7 @@ impl StillValid {
             revoke: context.next_command(&format!("cert revoke {serial}")),
             serial,
             not_after: format::at(cert.not_after),
+            pod: cert.pod.clone(),
         }
     }
 
@@ -87,6 +90,7 @@ impl StillValid {
     pub(super) fn text(&self, now: UnixTime) -> String {
         let holder = match &self.account {
             Some(account) => format!("account {account}"),
+            None if !self.pod.is_empty() => format!("pod {}", self.pod),
             None => "the port of a manager".to_owned(),
         };
         format!("{}   {holder}, expires {}", self.revoke, self.not_after.relative_to(now))
@@ -111,6 +115,7 @@ mod tests {
     #[test]
     fn each_has_the_command_that_revokes_it() {
         let cert = |serial: &str, account: Option<&str>| StillValid {
+            pod: String::new(),
             serial: serial.to_owned(),
             account: account.map(str::to_owned),
             expires_at: String::new(),
