@@ -87,7 +87,7 @@ impl Binding {
         let unauthorized = |detail: &str| Problem::new(ProblemKind::Unauthorized, detail);
         if !self.jws.is_signed_with(secret) {
             return Err(unauthorized(
-                "the external account binding is not signed with the HMAC key of its key id (HS256)",
+                "the external account binding is not signed with the HMAC key of its key id (HS256), or that token was closed after a compromise",
             ));
         }
         let payload: Option<Value> = serde_json::from_slice(self.jws.payload()).ok();

@@ -78,3 +78,6 @@ pub const FORGETS_AFTER_LEADING: Lifetime = Lifetime::from_hours(1);
 
 /// RFC 5280 3.3: a revoked certificate stays in the list until the one that is issued after its expiry.
 pub const LISTED_AFTER_EXPIRY: Lifetime = Lifetime::from_days(2);
+
+/// The highest generation that an operator can choose. Later ones must follow it, and readers of JSON keep 53 bits.
+pub const GENERATION_MAX: u64 = 1 << 52;

@@ -17,6 +17,7 @@ pub(crate) use credential::{grant_of, origin, suspended_accounts, suspended_sinc
 pub use crl::{ListingCa, active_issuers, listing_cas, revocation};
 pub(crate) use crl::{above_undone, former_roots, has_unlisted_chain};
 pub use holder::{Successor, successor};
+pub(crate) use issuers::further_certs;
 pub(crate) use issuers::unrecorded_distrusted;
 pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers};
 pub use list::{
@@ -43,8 +44,8 @@ use certus_pki::{
 use crate::format::Document;
 use crate::limits::CHUNK;
 use crate::record::{
-    CertRecord, ClusterState, Compromise, IssuerRecord, ManagerRecord, NodeRecord, NodeState, Policy,
-    PublicUrls, RootRecord, RootRotation, Since, TokenRecord,
+    AuditRecord, CertRecord, ClusterState, Compromise, IssuerRecord, ManagerRecord, NodeRecord, NodeState,
+    Policy, PublicUrls, RootRecord, RootRotation, Since, TokenRecord,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -408,6 +409,17 @@ pub fn live_certs(view: &dyn View, identity: &SpiffeId, at: UnixTime) -> Result<
         Ok(true)
     })?;
     Ok(live)
+}
+
+/// Calls `each` for every change in the audit record, oldest first.
+pub(crate) fn each_change(view: &dyn View, mut each: impl FnMut(AuditRecord)) -> Result<(), StoreError> {
+    walk(view, Table::Audit, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
+        let record: AuditRecord = decode(Table::Audit, &value)?;
+        if record.refused.is_none() {
+            each(record);
+        }
+        Ok(true)
+    })
 }
 
 /// Reads all rows of a small table.

@@ -419,7 +419,7 @@ impl Refusal {
                     .map_or_else(|_| format!("{needed}s"), |secs| Lifetime::from_secs(secs).to_string());
                 new.compared(format!("an issuer lifetime of at least {needed}"), issuer_lifetime)
                     .fact("leaf lifetime", leaf_lifetime)
-                    .hint(format!("--issuer-lifetime {needed}, or a shorter --leaf-lifetime"))
+                    .hint(format!("choose a shorter lifetime, or give `cluster init` or `cluster set` --issuer-lifetime {needed}"))
             }
             Refusal::SignerExpiresFirst { signer, signer_ends, signed_ends } => new
                 .fact(&format!("{signer} expires"), signer_ends)

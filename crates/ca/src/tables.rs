@@ -299,6 +299,11 @@ pub(crate) mod key {
         [&b"issuer cert/"[..], key_hash.as_bytes(), b"/"].concat()
     }
 
+    /// The last certificate of a series.
+    pub(crate) fn service_series(series: &Sha256) -> Vec<u8> {
+        [&b"service series/"[..], series.as_bytes()].concat()
+    }
+
     pub(crate) fn chain_root(id: &CertId) -> Vec<u8> {
         [&b"chain root/"[..], &cert(id)].concat()
     }

@@ -213,7 +213,7 @@ impl CredentialTask {
                 Err(RenewError::Api(refused)) => recovery.run(refused).await,
                 renewed => renewed,
             };
-            let _ = events.send(CredentialEvent::Renewed(renewed)).await;
+            let _ = events.send(CredentialEvent::Renewed(Box::new(renewed))).await;
         });
     }
 
@@ -250,7 +250,7 @@ impl CredentialTask {
                 self.handle_watch_end(&error, pause, was_open).await
             }
             CredentialEvent::PodToken(file) => self.pod_token = Some(file),
-            CredentialEvent::Renewed(outcome) => self.finish_renewal(outcome).await,
+            CredentialEvent::Renewed(outcome) => self.finish_renewal(*outcome).await,
             CredentialEvent::Reconfigured(managers, staleness) => {
                 if !managers.is_empty() {
                     self.api.configure(managers);

@@ -16,7 +16,7 @@ pub(crate) enum CredentialEvent {
     /// An event of the watch stream.
     Watch(WatchEvent),
     /// A renewal attempt has finished.
-    Renewed(Result<Renewed, RenewError>),
+    Renewed(Box<Result<Renewed, RenewError>>),
     /// A new configuration: the managers' addresses (empty if it names none), and the staleness policy.
     Reconfigured(Vec<String>, Staleness),
     /// A request for a new certificate now. The sender is answered when it is in force.

@@ -21,6 +21,7 @@ pub(crate) mod rejection_log;
 mod resolve_name;
 mod restored;
 mod services;
+mod tokens;
 
 use std::net::SocketAddr;
 use std::sync::Arc;

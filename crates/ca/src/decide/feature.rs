@@ -66,6 +66,7 @@ fn begin_life_cycle(draft: &mut ChangeSet<'_>) -> Result<(), Abort> {
             AnyToken::Service(token) => draft.index_token(token.expires_at, &token.token, true),
         }
     }
+    super::service::series::begin(draft)?;
     let Some(rotation) = read::root_rotation(draft.view)? else { return Ok(()) };
     let before = rotation.before.into_iter().flat_map(|before| before.intermediates);
     for issuer in rotation.trusted.intermediates.into_iter().chain(before).filter(|ca| ca.path_len == Some(0))

@@ -7,7 +7,7 @@ use certus_pki::{Epoch, Feature, Reason, SpiffeId, UnixTime};
 
 use super::{ChangeSet, feature, withdraw};
 use crate::command::{BeginGeneration, Reply, UnrecordedCert};
-use crate::limits::CHUNK;
+use crate::limits::{CHUNK, GENERATION_MAX};
 use crate::plan::Abort;
 use crate::read;
 use crate::record::{CertRecord, Event, IssueReason, ManagerRecord, NodeState, Since, TokenRecord};
@@ -19,8 +19,9 @@ pub(super) fn begin(draft: &mut ChangeSet<'_>, begin: &BeginGeneration) -> Resul
     let current = draft.cluster.epoch.generation;
     let by_time = u64::try_from(draft.at.secs()).unwrap_or(0).max(current.saturating_add(1));
     let generation = begin.generation.unwrap_or(by_time);
-    if generation <= current {
-        return Err(Refusal::out_of_bounds("generation", format!("more than {current}"), generation).into());
+    if generation <= current || begin.generation > Some(GENERATION_MAX) {
+        let allowed = format!("more than {current}, and at most {GENERATION_MAX}");
+        return Err(Refusal::out_of_bounds("generation", allowed, generation).into());
     }
     feature::take_into_use(draft, Feature::LifeCycle.name())?;
     enter(draft, generation, begin.backup_made_at, &begin.by)

@@ -1,6 +1,6 @@
 //! Commands of operators: revoking nodes and certificates, and sending directives to nodes.
 
-use certus_pki::{CertId, Change, Directive, Feature, Reason, Role, SpiffeId};
+use certus_pki::{CertId, Change, Directive, Feature, Grant, Reason, Role, SpiffeId};
 
 use super::{ChangeSet, adopt, service, withdraw};
 use crate::command::{Reply, Target};
@@ -63,6 +63,8 @@ fn revoke_cert(
     }
     if let Some(node) = read::node(draft.view, &record.node)?.filter(|node| node.newest == *cert) {
         check_not_last(draft.view, &node)?;
+        // An operator is out without her newest certificate.
+        withdraw::tokens_above(draft, &node.identity, Grant::None)?;
     }
     let certs = vec![draft.revoke(&record, reason)];
     withdraw::stolen_keys(draft, &[record.key_hash], reason, &[])?;

@@ -2,6 +2,8 @@
 //!
 //! Managers check the requests of clients before they propose a command, and name themselves as its sender.
 
+pub(super) mod series;
+
 use certus_pki::defaults::{FAILED_PROOFS_MAX, TOKEN_TTL_MAX, TOKEN_USES_MAX};
 use certus_pki::renewal::overdue_at;
 use certus_pki::{
@@ -425,7 +427,7 @@ fn issuer_of(draft: &ChangeSet<'_>, certificate: &Certificate) -> Result<Service
     Ok(issuer.ok_or_else(|| Refusal::IssuerNotActive { actual: digits() })?)
 }
 
-/// Marks the certificates that a new one replaces: the one that the request names, and the last with the same names.
+/// Marks the certificates that a new one replaces: the one that the request names, and the last of its series.
 fn mark_replaced(draft: &mut ChangeSet<'_>, request: &ServiceRequest, by: CertId) -> Result<(), Abort> {
     let is_same_set = |cert: &ServiceCert| {
         cert.names.len() == request.names.len() && cert.names.iter().all(|name| request.names.contains(name))
@@ -433,7 +435,9 @@ fn mark_replaced(draft: &mut ChangeSet<'_>, request: &ServiceRequest, by: CertId
     let mut replaced = Vec::new();
     // The pods of a service share their first name, and each has its own last one.
     let is_pod = matches!(request.holder, ServiceHolder::Pod { .. });
-    if let Some(name) = if is_pod { request.names.last() } else { request.names.first() } {
+    if draft.has_life_cycle() {
+        replaced.extend(series::append(draft, request, by)?);
+    } else if let Some(name) = if is_pod { request.names.last() } else { request.names.first() } {
         let last = read::find_service_certs(draft.view, &name.to_string(), 1)?.pop();
         replaced.extend(last.filter(is_same_set));
     }

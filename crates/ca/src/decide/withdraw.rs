@@ -142,8 +142,14 @@ pub(super) fn tokens_above(
     operator: &SpiffeId,
     grant: Grant,
 ) -> Result<(), Abort> {
-    if draft.has_life_cycle() && operator.role == Role::Client {
-        tokens(draft, |token| token.by() == operator && token.needed_grant() > grant)?;
+    if !draft.has_life_cycle() || operator.role != Role::Client {
+        return Ok(());
+    }
+    for open in read::open_tokens(draft.view, draft.at)?.into_iter().filter(|open| open.by() == operator) {
+        let terms = read::terms(draft.view, &open.id())?.unwrap_or_default();
+        if open.needed_grant_with(&terms, &draft.cluster) > grant {
+            token(draft, open);
+        }
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! Finds the effects of commands by comparing the state before and after them. No event has reporting code of its own.
 
+mod leftovers;
+
 use std::collections::BTreeSet;
 
 use certus_pki::{Revocation, Role, SpiffeId, TokenId, UnixTime};
@@ -51,6 +53,8 @@ struct Doubt {
     since: Option<UnixTime>,
     /// All that these operators admitted.
     operators: BTreeSet<SpiffeId>,
+    /// Others may have the keys of these operators.
+    is_compromise: bool,
 }
 
 impl Comparison<'_> {
@@ -79,6 +83,8 @@ impl Comparison<'_> {
         };
         self.holders(&holders, &doubt, directed, concerns_all)?;
         self.tokens()?;
+        self.open_tokens_of_revoked()?;
+        self.changes_of_intruder(&doubt)?;
         if concerns_accounts {
             self.accounts(&doubt)?;
         }
@@ -97,7 +103,8 @@ impl Comparison<'_> {
                     doubt.since = *unchanged_since
                 }
                 Command::LifeCycle(LifeCycleCommand::ReportOperator { node, .. }) => {
-                    doubt.operators.extend([node.clone()])
+                    doubt.operators.insert(node.clone());
+                    doubt.is_compromise = true;
                 }
                 _ => {}
             }
@@ -176,6 +183,7 @@ impl Comparison<'_> {
                 _ if is_about_roots && is.needs_former_root && is.acceptance == Acceptance::Accepted => {
                     Some(Outcome::BelowFormerRoot)
                 }
+                _ if is.acceptance == Acceptance::Untrusted => concerns_all.then_some(Outcome::Distrusted),
                 _ => concerns_all.then_some(Outcome::Unchanged),
             };
             let is_suspect = self.is_suspect(holder, doubt)?
@@ -323,6 +331,7 @@ impl Comparison<'_> {
             });
         }
         verifiers.extend(self.after_new_roots()?);
+        self.lost_roots()?;
         if verifiers.is_empty() && concerns_all {
             verifiers.insert(Outcome::Unchanged);
         }
@@ -343,6 +352,26 @@ impl Comparison<'_> {
             outcomes.push(Outcome::ReplacesFormerRoot);
         }
         Ok(outcomes)
+    }
+
+    /// The roots from which no chain leads to the one that signs any more, after a planned step.
+    fn lost_roots(&mut self) -> Result<(), StoreError> {
+        let now = self.now;
+        let leading = |view: &dyn View| {
+            let Some(rotation) = read::root_rotation(view)? else { return Ok(Vec::new()) };
+            let trusted = rotation.trusted.without_expired(now);
+            let Some(root) = trusted.roots.first() else { return Ok(Vec::new()) };
+            let above = trusted.crosses_above(root).into_iter().map(|cross| cross.issuer.clone());
+            let own = certus_pki::Certificate::from_der(root.der()).ok().map(|root| root.subject);
+            Ok::<Vec<String>, StoreError>(above.chain(own).collect())
+        };
+        if self.after_new_roots()? == Some(Outcome::Follows) {
+            let remaining = leading(self.after)?;
+            for root in leading(self.before)?.into_iter().filter(|root| !remaining.contains(root)) {
+                self.report.add(Subject::Verifier, Outcome::LosesRoot, root, now);
+            }
+        }
+        Ok(())
     }
 
     fn after_new_roots(&self) -> Result<Option<Outcome>, StoreError> {
@@ -372,6 +401,7 @@ fn changed(was: Standing, is: Standing) -> Option<Outcome> {
         Acceptance::Accepted if is.needs_former_root && !was.needs_former_root => {
             Some(Outcome::BelowFormerRoot)
         }
+        Acceptance::Accepted if is.issuer_retires && !was.issuer_retires => Some(Outcome::Renews),
         Acceptance::Accepted if is.renew_now.is_some() && is.renew_now != was.renew_now => {
             Some(Outcome::Renews)
         }

@@ -2,6 +2,7 @@
 
 use certus_pki::{Lifetime, UnixTime};
 
+use super::standing::{Acceptance, Standings};
 use super::steps::finish_waits_for;
 use crate::read::{self, Credential, Holder, Permit};
 use crate::record::AccountId;
@@ -17,7 +18,7 @@ pub struct Outstanding {
     pub finish_at: Option<UnixTime>,
     /// The holders that this rotation waits for.
     pub finish_waits_for: Vec<Holder>,
-    /// The certificates that ACME accounts have not renewed in time, earliest expiry first.
+    /// The certificates that ACME accounts have not renewed in time or that are no longer trusted, earliest expiry first.
     pub overdue_services: Vec<Holder>,
     /// The accounts that wait for a confirmation.
     pub suspended_accounts: Vec<AccountId>,
@@ -30,14 +31,16 @@ pub fn outstanding(view: &dyn View, now: UnixTime) -> Result<Outstanding, StoreE
         found.finish_at = Some(rotation.finish_at);
         found.finish_waits_for = finish_waits_for(view, now)?;
     }
+    let standings = Standings::read(view, now)?;
     let permit = |account| read::permits(view, Credential::Account(account), now);
     for cert in read::live_service_certs(view, now.minus(COUNTS_AFTER_EXPIRY))? {
         // An account that has ended is not expected to renew.
-        if let Some(account) =
-            cert.holder.account().filter(|_| cert.replaced_by.is_none() && cert.renew_by < now)
+        let Some(account) = cert.holder.account().filter(|_| cert.replaced_by.is_none()) else { continue };
+        let (is_late, holder) = (cert.renew_by < now, Holder::Service(cert));
+        if (is_late || standings.of(&holder)?.acceptance == Acceptance::Untrusted)
             && permit(account)? != Permit::Ended
         {
-            found.overdue_services.push(Holder::Service(cert));
+            found.overdue_services.push(holder);
         }
     }
     for account in read::suspended_accounts(view)? {

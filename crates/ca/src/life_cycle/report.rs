@@ -58,6 +58,8 @@ pub enum Subject {
     Issuer,
     /// The adopted CA.
     AdoptedCa,
+    /// Settings of the cluster.
+    Setting,
     /// Certificates of all kinds.
     Certificate,
     /// Programs that are no nodes, and verify with a file of roots and with revocation lists or OCSP.
@@ -77,6 +79,10 @@ pub enum Outcome {
     Closed,
     /// It stays, and an operator should check it.
     Listed,
+    /// An intruder may have changed it, and the change stays.
+    Changed,
+    /// A token admits others, although a revoked holder has its secret.
+    StillOpen,
     /// Its chain leads to the former root only.
     BelowFormerRoot,
     /// It stays valid, and should renew now.
@@ -89,6 +95,8 @@ pub enum Outcome {
     Confirmed,
     /// A verifier must replace its file of roots.
     ReplacesRoot,
+    /// A verifier that trusts one of these roots only refuses the cluster.
+    LosesRoot,
     /// A verifier that trusts a former root only must replace its file: that root's list cannot grow.
     ReplacesFormerRoot,
     /// A verifier accepts a distrusted issuer below a trusted root, until that root is replaced.
@@ -123,6 +131,7 @@ impl Subject {
             Subject::Account => ("account", "ACME accounts"),
             Subject::Issuer => ("issuer", "issuers"),
             Subject::AdoptedCa => ("adopted_ca", "adopted CA"),
+            Subject::Setting => ("setting", "settings"),
             Subject::Certificate => ("certificate", "certificates"),
             Subject::Verifier => ("verifier", "other programs"),
         }
@@ -138,12 +147,15 @@ impl Outcome {
             Outcome::Suspended => "suspended",
             Outcome::Closed => "closed",
             Outcome::Listed => "listed",
+            Outcome::Changed => "changed",
+            Outcome::StillOpen => "still_open",
             Outcome::BelowFormerRoot => "below_former_root",
             Outcome::Renews => "renews",
             Outcome::Retires => "retires",
             Outcome::GrantChanged => "grant_changed",
             Outcome::Confirmed => "confirmed",
             Outcome::ReplacesRoot => "replaces_root",
+            Outcome::LosesRoot => "loses_root",
             Outcome::ReplacesFormerRoot => "replaces_former_root",
             Outcome::NeedsNewRoot => "needs_new_root",
             Outcome::RootOffline => "root_offline",
@@ -180,7 +192,13 @@ fn of_holder(kind: HolderKind, outcome: Outcome) -> Words {
         Adopted, JoiningManager, Manager, ManagerPort, Operator, Pod, PodCertificate, Service, Worker,
     };
     match (outcome, kind) {
-        (Outcome::Revoked, Worker | Pod | Operator | Manager | JoiningManager | Adopted) => {
+        (Outcome::Revoked, Manager) => (
+            "revoked; connections are cut",
+            Some(
+                "give another manager's address to whatever knows only this one: sleeping nodes, idle operators, ACME clients, `cluster set --url`",
+            ),
+        ),
+        (Outcome::Revoked, Worker | Pod | Operator | JoiningManager | Adopted) => {
             ("revoked; connections are cut", None)
         }
         (Outcome::Revoked, Service | PodCertificate | ManagerPort) => ("revoked", None),
@@ -192,7 +210,7 @@ fn of_holder(kind: HolderKind, outcome: Outcome) -> Words {
         (Outcome::Distrusted, PodCertificate) => ("refused until they renew", Some(RESTART_PODS)),
         (Outcome::Distrusted, Adopted) => ("refused", None),
         (Outcome::Distrusted | Outcome::BelowFormerRoot | Outcome::Renews, ManagerPort) => {
-            ("renewed by their managers", None)
+            ("renewed by the managers that remain", None)
         }
         (Outcome::Suspended, _) => ("valid until they expire; their accounts get no new ones", None),
         (Outcome::BelowFormerRoot, Service) => {
@@ -236,9 +254,10 @@ fn of_holder(kind: HolderKind, outcome: Outcome) -> Words {
 fn of_verifier(outcome: Outcome) -> Words {
     match outcome {
         Outcome::Revoked => ("refuse the revoked certificates, if they read the lists or ask by OCSP", None),
-        Outcome::Distrusted => {
-            ("refuse all certificates of the distrusted issuers, if they read the root's list", None)
-        }
+        Outcome::Distrusted => (
+            "refuse all certificates of the distrusted issuers by the root's list; OCSP answers `unauthorized`",
+            None,
+        ),
         Outcome::ReplacesRoot => ("trust the stolen root until they get the new one", Some(NEW_ROOT_FILE)),
         Outcome::ReplacesFormerRoot => (
             "accept the distrusted issuers if they have a former root: its list cannot grow",
@@ -255,9 +274,14 @@ fn of_verifier(outcome: Outcome) -> Words {
             Some("let the root sign its list: certus cluster root bring-online FILE"),
         ),
         Outcome::ListCannotGrow => {
-            ("learn it by OCSP only for certificates of a removed manager: its lists cannot grow", None)
+            ("find revoked certificates of a removed manager by OCSP only: its lists cannot grow", None)
         }
-        Outcome::NoList => ("are not told: the cluster has no list of the adopted CA", None),
+        Outcome::LosesRoot => {
+            ("refuse the cluster if they have only one of these roots", Some(NEW_ROOT_FILE))
+        }
+        Outcome::NoList => {
+            ("are not told: the cluster has no list of an adopted CA or of a lost issuer", None)
+        }
         Outcome::Follows => ("go on with the file of roots that they had before the rotation", None),
         _ => ("not affected; lists and OCSP go on", None),
     }
@@ -266,8 +290,25 @@ fn of_verifier(outcome: Outcome) -> Words {
 fn of_other(subject: Subject, outcome: Outcome) -> Words {
     match (subject, outcome) {
         (_, Outcome::Closed) => ("closed: they admit nobody new", None),
-        (Subject::Account, Outcome::Revoked) => ("ended", None),
-        (_, Outcome::Revoked) => ("revoked", None),
+        (Subject::Account, Outcome::Revoked) => ("ended; their clients need a new token", None),
+        (Subject::Setting, _) => {
+            ("the intruder may have changed them", Some("check the settings: certus cluster set"))
+        }
+        (_, Outcome::Changed) => (
+            "the intruder may have changed their names or terms, which apply at each renewal",
+            Some("check these tokens (certus token list), and correct them: certus token set ID"),
+        ),
+        (Subject::Token, Outcome::StillOpen) => (
+            "still admit nodes, and a revoked node has had them",
+            Some("if that machine is in other hands, close its token: certus token revoke ID"),
+        ),
+        (_, Outcome::StillOpen) => (
+            "still admit accounts, and an ended account has had them",
+            Some(
+                "if that client is in other hands, end its token with all its accounts: certus token revoke ID",
+            ),
+        ),
+        (_, Outcome::Revoked) => ("revoked, of the holders above", None),
         (_, Outcome::Suspended) => (
             "suspended: they get no certificates",
             Some(

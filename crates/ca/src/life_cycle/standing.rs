@@ -23,6 +23,8 @@ pub struct Standing {
     pub notice: Notice,
     /// Its chain leads only to a root that no longer signs.
     pub needs_former_root: bool,
+    /// The manager that signed its certificate was removed.
+    pub issuer_retires: bool,
 }
 
 /// Whether a verifier with the cluster's current roots and lists accepts a certificate.
@@ -79,6 +81,9 @@ pub struct Standings<'a> {
     now: UnixTime,
     /// The state of each issuer. For one of services also the key identifier of the root that signed it last.
     issuers: BTreeMap<Sha256, (IssuerState, Vec<u8>)>,
+    /// When an earlier version had an issuer for services signed again, and when that issuer was added. It left no
+    /// record of the chains that its services present.
+    signed_again: BTreeMap<Sha256, (UnixTime, UnixTime)>,
     /// `None` if the root was never replaced.
     roots: Option<Roots>,
 }
@@ -97,10 +102,17 @@ struct Roots {
 impl<'a> Standings<'a> {
     /// Reads the issuers and the roots.
     pub fn read(view: &'a dyn View, now: UnixTime) -> Result<Standings<'a>, StoreError> {
-        let mut issuers = BTreeMap::new();
+        let (mut issuers, mut signed_again) = (BTreeMap::new(), BTreeMap::new());
         for issuer in read::all_issuers(view, now)? {
             let is_needed = issuer.purpose == IssuerPurpose::Services && issuer.not_after >= now;
             let certificate = is_needed.then(|| Certificate::from_der(&issuer.der).ok()).flatten();
+            if let Some(signed_at) =
+                certificate.as_ref().map(|certificate| certificate.not_before.plus(BACKDATE))
+                && issuer.added_at < signed_at
+                && read::further_certs(view, &issuer.key_hash)?.is_empty()
+            {
+                signed_again.insert(issuer.key_hash, (signed_at, issuer.added_at));
+            }
             let root_id = certificate.and_then(|certificate| certificate.authority_key_id);
             issuers.insert(issuer.key_hash, (issuer.state, root_id.unwrap_or_default()));
         }
@@ -125,7 +137,7 @@ impl<'a> Standings<'a> {
                     .collect(),
             }
         });
-        Ok(Standings { view, now, issuers, roots })
+        Ok(Standings { view, now, issuers, signed_again, roots })
     }
 
     /// The standing of `holder`.
@@ -151,6 +163,7 @@ impl<'a> Standings<'a> {
                     renew_now: None,
                     notice,
                     needs_former_root: false,
+                    issuer_retires: false,
                 })
             }
         }
@@ -181,7 +194,14 @@ impl<'a> Standings<'a> {
             Acceptance::Revoked(_) | Acceptance::Forgotten => false,
         };
         let renew_now = renew_reason(acceptance, issuer, false, false).filter(|_| may_renew);
-        Ok(Standing { acceptance, may_renew, renew_now, notice, needs_former_root: false })
+        Ok(Standing {
+            acceptance,
+            may_renew,
+            renew_now,
+            notice,
+            needs_former_root: false,
+            issuer_retires: matches!(issuer, IssuerState::Retiring { .. }),
+        })
     }
 
     /// A service presents the chain that it got with its certificate.
@@ -190,12 +210,13 @@ impl<'a> Standings<'a> {
         let (mut has_root, mut is_replaced, mut needs_former_root) = (true, false, false);
         if let Some(roots) = &self.roots {
             let recorded = get::<ChainRoot>(self.view, Table::Meta, &key::chain_root(&cert.cert))?;
+            let is_before_new_root =
+                self.signed_again.get(&cert.cert.issuer).is_some_and(|(signed_at, added_at)| {
+                    cert.issued_at <= *signed_at && *added_at <= roots.signing_since
+                });
             let root = match &recorded {
                 Some(recorded) => Some(&recorded.root_id[..]),
-                // Earlier versions replaced the certificate of an issuer without a record.
-                None if issuer_root == roots.signing && cert.issued_at < roots.signing_since => {
-                    roots.replaced.as_deref()
-                }
+                None if issuer_root == roots.signing && is_before_new_root => roots.replaced.as_deref(),
                 None => Some(issuer_root),
             };
             is_replaced = root != Some(&roots.signing[..]);
@@ -216,7 +237,14 @@ impl<'a> Standings<'a> {
             None => true,
         };
         let renew_now = renew_reason(acceptance, issuer, is_replaced, cert.renewal_requested_at.is_some());
-        Ok(Standing { acceptance, may_renew, renew_now, notice, needs_former_root })
+        Ok(Standing {
+            acceptance,
+            may_renew,
+            renew_now,
+            notice,
+            needs_former_root,
+            issuer_retires: matches!(issuer, IssuerState::Retiring { .. }),
+        })
     }
 
     fn issuer(&self, key_hash: &Sha256) -> (IssuerState, &[u8]) {

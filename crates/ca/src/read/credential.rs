@@ -6,7 +6,9 @@ use certus_pki::{Grant, Role, SpiffeId, TokenId, UnixTime};
 
 use super::{cluster, is_forgotten, node, service_account, service_token, token};
 use crate::limits::CHUNK;
-use crate::record::{AccountId, NodeState, Origin, ServiceAccount, ServiceToken, Since, Terms, TokenRecord};
+use crate::record::{
+    AccountId, ClusterState, NodeState, Origin, ServiceAccount, ServiceToken, Since, Terms, TokenRecord,
+};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
     META_OPEN_TOKEN, META_SERVICE_ACCOUNT, META_SERVICE_TOKEN, META_SUSPENDED, decode, get, key, walk,
@@ -138,6 +140,14 @@ impl AnyToken {
         }
     }
 
+    /// Its public id.
+    pub fn id(&self) -> TokenId {
+        match self {
+            AnyToken::Node(token) => token.token,
+            AnyToken::Service(token) => token.token,
+        }
+    }
+
     /// Its creator.
     pub fn by(&self) -> &SpiffeId {
         match self {
@@ -152,6 +162,15 @@ impl AnyToken {
             AnyToken::Node(token) => grant_to_admit(token.role),
             AnyToken::Service(_) => Grant::Operate,
         }
+    }
+
+    /// The grant that it takes to give it `terms`. A longer lifetime than the cluster's is an admin's decision.
+    pub(crate) fn needed_grant_with(&self, terms: &Terms, cluster: &ClusterState) -> Grant {
+        let role = match self {
+            AnyToken::Node(token) => token.role,
+            AnyToken::Service(_) => Role::Worker,
+        };
+        if terms.leaf_lifetime > Some(cluster.lifetime_of(role)) { Grant::Admin } else { self.needed_grant() }
     }
 
     fn is_open(&self, at: UnixTime) -> bool {

@@ -107,7 +107,7 @@ impl ServiceRefusal {
                 .fact("ended", at)
                 .hint("create a token, and register the client with it: certus token create --service"),
             ServiceRefusal::TokenClosed { .. } => {
-                new.hint("certus token create --service; --uses N admits several accounts")
+                new.hint("certus token create --service; --uses N admits several accounts. A token also expires when it is closed")
             }
             ServiceRefusal::NameNotPermitted { name, permitted } => {
                 let permitted: Vec<String> = permitted.iter().map(San::to_string).collect();

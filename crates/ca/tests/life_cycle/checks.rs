@@ -238,7 +238,11 @@ impl World {
                 let named = self.credentials.iter().filter(|(_, (credential, _))| is_named(*credential));
                 named.map(|(name, _)| name.clone()).collect()
             }
-            Subject::Issuer | Subject::AdoptedCa | Subject::Certificate | Subject::Verifier => Vec::new(),
+            Subject::Issuer
+            | Subject::AdoptedCa
+            | Subject::Setting
+            | Subject::Certificate
+            | Subject::Verifier => Vec::new(),
         }
     }
 }

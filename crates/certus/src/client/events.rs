@@ -29,12 +29,11 @@ impl ManagerClient {
     }
 }
 
-/// An older manager refuses a call that it does not know as a bad message.
+/// An older manager refuses a call that it does not know as a bad message, with the call as a fact.
 pub(super) fn explain_older(why: Diagnostic) -> Diagnostic {
-    match why.code {
-        error_code::BAD_MESSAGE if why.hint.is_none() => {
-            why.hint("check the arguments; a manager of an older version cannot do this")
-        }
-        _ => why,
+    if why.code != error_code::BAD_MESSAGE || why.facts.iter().all(|(label, _)| label != "call") {
+        return why;
     }
+    Diagnostic::new(error_code::VERSIONS_DIFFER, "the manager that answered is too old for this command")
+        .hint("install this version on all managers: certus cluster status shows their versions")
 }

@@ -45,7 +45,10 @@ pub(super) fn reachability(replies: &ManagerReplies) -> Check {
     }
     let (good, bad): (Vec<_>, Vec<_>) = replies.answers.iter().partition(|answer| answer.info.is_ok());
     let answered = ManagerReplies::managers_that(good.iter().copied());
-    let away = bad.iter().filter(|answer| advertised(replies, answer).is_none()).count();
+    let away = bad
+        .iter()
+        .filter(|answer| advertised(replies, answer).is_none() && !is_of_removed(replies, answer))
+        .count();
     let good: Vec<&str> = good.iter().map(|answer| answer.address.as_str()).collect();
     let seen = match good.is_empty() {
         true => "no manager answers".to_owned(),
@@ -64,6 +67,13 @@ fn advertised<'a>(replies: &'a ManagerReplies, answer: &ManagerReply) -> Option<
     replies.has_answered(&of_address.node).then_some(of_address)
 }
 
+/// Returns true if all managers have answered, and none of them advertises the address of `answer`.
+fn is_of_removed(replies: &ManagerReplies, answer: &ManagerReply) -> bool {
+    let is_elsewhere =
+        |manager: &v1::Manager| manager.address != answer.address && replies.has_answered(&manager.node);
+    !replies.managers().is_empty() && replies.managers().iter().all(is_elsewhere)
+}
+
 fn unreachable(replies: &ManagerReplies, answer: &ManagerReply) -> Option<Finding> {
     let why = answer.info.as_ref().err()?;
     let mut diagnostic = why.clone();
@@ -74,6 +84,12 @@ fn unreachable(replies: &ManagerReplies, answer: &ManagerReply) -> Option<Findin
             "run `certus manager start --advertise HOST:PORT`, with an IP address or a name that other \
              machines can resolve",
         )));
+    }
+    if is_of_removed(replies, answer) {
+        diagnostic.message = format!("no manager of the cluster is at {} any more", answer.address);
+        let hint =
+            "name a current one: in `managers` of certus.yaml, or with `certus login certus://HOST:PORT`";
+        return Some(warning(diagnostic.hint(hint)));
     }
     diagnostic.message = format!("the manager at {} does not work: {}", answer.address, why.message);
     Some(failure(diagnostic))

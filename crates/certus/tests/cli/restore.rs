@@ -121,23 +121,35 @@ fn i10_nodes_keep_their_revocations_and_an_admin_confirms_them() {
     let manager = world.manager();
     let address = world.manager_address();
     let (witness, stolen) = (worker(&world, "web-1", &address, ""), worker(&world, "web-2", &address, ""));
+    let late = worker(&world, "web-3", &address, "");
     backup(&world);
-    stolen.end_by(Signal::KILL);
-    world.run(&["cert", "revoke", "web-2", "--reason", "key-compromise", "--wait"]).ok();
+    for (id, stolen) in [("web-2", stolen), ("web-3", late)] {
+        stolen.end_by(Signal::KILL);
+        world.run(&["cert", "revoke", id, "--reason", "key-compromise", "--wait"]).ok();
+    }
+    assert_eq!(witness.end(), 0);
     let _manager = lose(&world, manager, &[]);
-    waiting(&world, &[("revocations", 1)]);
+    let start = |id: &str| {
+        let node = world.daemon(&["worker", "start", "--data-dir", id, "--config", &format!("{id}.yaml")]);
+        node.wait_for_log("watching the managers");
+        node
+    };
 
-    // The thief renews at the manager that has forgotten the revocation.
-    let thief = world.daemon(&["worker", "start", "--data-dir", "web-2", "--config", "web-2.yaml"]);
-    thief.ready(&world.path("web-2"));
+    // The thief renews at the manager that has forgotten the revocation, before any node reports it.
+    let thief = start("web-2");
     world.run(&["cert", "rotate", "--data-dir", "web-2"]).ok();
+    let witness = start("web-1");
+    waiting(&world, &[("revocations", 2)]);
     // What a node has kept is in its files.
     assert_eq!(witness.end(), 0);
-    let witness = world.daemon(&["worker", "start", "--data-dir", "web-1", "--config", "web-1.yaml"]);
-    witness.wait_for_log("watching the managers");
-    let plan = waiting(&world, &[("revocations", 1)]);
-    assert_eq!(plan["revocations"][0]["holder"], "spiffe://prod/worker/web-2");
+    let _witness = start("web-1");
+    let plan = waiting(&world, &[("revocations", 2)]);
+    let mut holders = plan["revocations"].as_array().unwrap().iter().map(|revocation| &revocation["holder"]);
+    assert!(holders.any(|holder| holder == "spiffe://prod/worker/web-2"), "{plan}");
     assert_eq!(plan["revocations"][0]["reported_by"][0], "spiffe://prod/worker/web-1");
+    // Once it is reported, the certificate gives no other one, which nodes would accept.
+    let _late = start("web-3");
+    world.run(&["cert", "rotate", "--data-dir", "web-3"]).failed(1, "CT-2201");
 
     world.run(&["approve", "--restored", "--yes"]).ok();
     thief.wait_for_log("CT-3109");

@@ -179,6 +179,11 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
                     unknown =
                         Some(unknown_node(&identity, &peer.peer, certus_ca::epoch(view)?.generation > 0));
                 }
+                if needs_confirmed_certificate(call)
+                    && context.unrecorded.kept.has_revoked(view, &peer.peer.cert)?
+                {
+                    return Ok(Err(reported_as_revoked(&identity)));
+                }
                 caller_rights(view, context, identity, &peer.peer, record)
             });
             let rights = read.map_err(|error| error.explain())??;
@@ -187,6 +192,19 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
     };
     let decided = authorise::decide(call, rights.as_ref());
     decided.map_err(|refused| unknown.unwrap_or(refused))
+}
+
+/// A false report must not cut a worker off from revocations, so it may still watch.
+fn needs_confirmed_certificate(call: &str) -> bool {
+    call == "/certus.v1.Node/Renew"
+        || matches!(authorise::requirement(call), Some(authorise::Requirement::Grant(_)))
+}
+
+fn reported_as_revoked(identity: &SpiffeId) -> Diagnostic {
+    let message =
+        format!("nodes report that the certificate of {identity} was revoked after the restored backup");
+    Diagnostic::new(error_code::PERMISSION_DENIED, message)
+        .hint("another admin confirms that with `certus approve --restored`, or removes the node that reports it falsely")
 }
 
 /// Records a caller whose certificate is not in the cluster's state.

@@ -4,11 +4,10 @@
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{
-    AdoptedCert, AnyToken, CertFilter, CertOrder, CertRecord, Credential, NodeFilter, NodeRecord, NodeState,
-    Standings, Terms,
+    AdoptedCert, AnyToken, CertFilter, CertOrder, CertRecord, NodeFilter, NodeRecord, NodeState, Standings,
 };
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Lifetime, Role, UnixTime, error_code};
+use certus_pki::{Role, UnixTime, error_code};
 use certus_wire::v1;
 use certus_wire::{cert_id_to_wire, parsed};
 use tonic::Status;
@@ -18,6 +17,7 @@ use super::enforcement::later_generation;
 use super::page::{cursor, page_of};
 use super::refuse;
 use super::resolve_name::Named;
+use super::tokens::tokens_to_wire;
 use super::{resolve_name, services};
 use crate::managers::view::Seen;
 
@@ -197,48 +197,6 @@ impl Cluster {
             more,
             manager: managers.into_iter().find(|manager| manager.node == identity.to_string()),
         })
-    }
-}
-
-/// Tokens with their terms.
-pub(super) fn tokens_to_wire(
-    view: &dyn View,
-    tokens: impl Iterator<Item = AnyToken>,
-) -> Result<Vec<v1::Token>, StoreError> {
-    let with_terms = |token: AnyToken| {
-        let terms = match token.credential() {
-            Credential::Token(id) | Credential::ServiceToken(id) => certus_ca::terms(view, &id)?,
-            Credential::Account(_) => None,
-        };
-        Ok(token_to_wire(token, terms))
-    };
-    tokens.map(with_terms).collect()
-}
-
-pub(super) fn token_to_wire(token: AnyToken, terms: Option<Terms>) -> v1::Token {
-    let terms = terms.unwrap_or_default();
-    let wire = match token {
-        AnyToken::Service(token) => services::token_to_wire(token),
-        AnyToken::Node(token) => v1::Token {
-            id: token.token.as_bytes().to_vec(),
-            role: token.role.to_string(),
-            node_id: token.id.map(|id| id.to_string()),
-            sans: token.sans.iter().map(ToString::to_string).collect(),
-            created_at: token.created_at.secs(),
-            expires_at: token.expires_at.secs(),
-            uses: token.uses,
-            used: token.used,
-            revoked_at: token.revoked_at.map(UnixTime::secs),
-            by: token.by.to_string(),
-            replace: token.replace,
-            ..v1::Token::default()
-        },
-    };
-    v1::Token {
-        leaf_lifetime_secs: terms.leaf_lifetime.map(Lifetime::secs),
-        forget_after_secs: terms.forget_after.map(Lifetime::secs),
-        profiles: terms.profiles.iter().map(|profile| profile.name().to_owned()).collect(),
-        ..wire
     }
 }
 

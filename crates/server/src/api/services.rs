@@ -7,16 +7,16 @@ use base64ct::{Base64UrlUnpadded, Encoding};
 use certus_ca::store::StoreError;
 use certus_ca::{
     Acceptance, AccountChange, AccountId, AnyToken, CreateServiceToken, Credential, Holder, Permit,
-    ServiceCert, ServiceCertFilter, ServiceCommand, ServiceHolder, ServiceReply, ServiceToken, Standings,
-    service_token, service_tokens,
+    ServiceCert, ServiceCertFilter, ServiceCommand, ServiceHolder, ServiceReply, Standings, service_token,
+    service_tokens,
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Feature, Lifetime, San, SpiffeId, TokenId, UnixTime, error_code};
 use certus_wire::{cert_id_to_wire, parsed, v1};
 use tracing::info;
 
-use super::lists::tokens_to_wire;
 use super::page::{cursor, page_of};
+use super::tokens::tokens_to_wire;
 use crate::context::ManagerContext;
 use crate::state::features::use_feature;
 use crate::state::replicated_state::StateError;
@@ -100,22 +100,6 @@ pub(super) fn tokens(
 pub(super) fn after_tokens(context: &ManagerContext) -> Result<Vec<u8>, Diagnostic> {
     let first = context.state.read(|view| service_tokens(view, None, 1)).map_err(|error| error.explain())?;
     Ok(if first.items.is_empty() { Vec::new() } else { SERVICES.to_vec() })
-}
-
-/// A token without its terms.
-pub(super) fn token_to_wire(token: ServiceToken) -> v1::Token {
-    v1::Token {
-        id: token.token.as_bytes().to_vec(),
-        role: "service".to_owned(),
-        sans: token.names.iter().map(San::to_string).collect(),
-        created_at: token.created_at.secs(),
-        expires_at: token.expires_at.secs(),
-        uses: token.uses,
-        used: token.used,
-        revoked_at: token.revoked_at.map(UnixTime::secs),
-        by: token.by.to_string(),
-        ..v1::Token::default()
-    }
 }
 
 /// One page of the accounts.

@@ -407,8 +407,8 @@ mod tests {
     fn a_newer_format_and_other_files_are_distinguished() {
         let (head, _, _) = sealed(b"");
         let mut newer = *head.as_bytes();
-        newer[9] = 2;
-        assert!(matches!(Head::from_bytes(&newer), Err(BackupError::Newer { found: 2, known: 1 })));
+        newer[9] = 3;
+        assert!(matches!(Head::from_bytes(&newer), Err(BackupError::Newer { found: 3, known: 2 })));
         assert!(matches!(Head::from_bytes(b"PK\x03\x04"), Err(BackupError::NotABackup)));
         assert!(matches!(Head::from_bytes(&newer[..20]), Err(BackupError::CutShort { chunks: 0 })));
     }

@@ -193,6 +193,15 @@ async fn build(
     closed.map_err(BackupError::Storage)?;
     if let Some(listen) = options.listen {
         dir.write_listen(listen).map_err(BackupError::Keys)?;
+        // A drill on loopback must not serve ACME clients with the cluster's keys.
+        let mut public = dir.public_port().map_err(BackupError::Keys)?;
+        if let Some(crate::PublicListen::At(address)) = &mut public.listen
+            && listen.ip().is_loopback()
+            && !address.ip().is_loopback()
+        {
+            address.set_ip(listen.ip());
+            dir.write_public_port(&public).map_err(BackupError::Keys)?;
+        }
         dir.write_advertise(&crate::managers::announce::dialable(listen)).map_err(BackupError::Keys)?;
     }
     Ok(started)
@@ -247,7 +256,11 @@ fn refuse_used(data_dir: &Path) -> Result<(), BackupError> {
         .collect::<Result<_, _>>()
         .map_err(|error| BackupError::io("read", data_dir, error))?;
     let cut_short = names.iter().any(|name| name == "manager.unfinished");
-    let ours = |name: &str| name == "lock" || cut_short && (name == "manager.unfinished" || name == "certs");
+    let ours = |name: &str| {
+        name == "lock"
+            || name == "lost+found"
+            || cut_short && (name == "manager.unfinished" || name == "certs")
+    };
     match names.iter().find(|name| !ours(name)) {
         Some(name) => Err(BackupError::Exists { path: data_dir.join(name), data: true }),
         None => Ok(()),

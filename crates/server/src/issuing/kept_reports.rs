@@ -1,7 +1,7 @@
 //! What nodes know and the record lacks since a restore: revocations, and issuers.
 //!
-//! Local to this manager: nodes repeat their reports when they connect. A report changes nothing until an admin
-//! confirms it, because a worker can lie.
+//! Local to this manager: nodes repeat their reports when they connect. A worker can lie, so a report changes no
+//! record until an admin confirms it. Meanwhile a certificate that is reported as revoked gives no grant and no renewal.
 
 use std::collections::BTreeSet;
 
@@ -32,6 +32,20 @@ impl KeptReports {
         } else if !kept.is_empty() && reports.len() < REPORTS_MAX {
             reports.push((kept, BTreeSet::from([node.clone()])));
         }
+    }
+
+    /// Returns true if an active node reports `cert` as revoked.
+    pub(crate) fn has_revoked(&self, view: &dyn View, cert: &certus_pki::CertId) -> Result<bool, StoreError> {
+        let reports = self.0.lock();
+        let naming = reports
+            .iter()
+            .filter(|(kept, _)| kept.revocations.iter().any(|revocation| revocation.cert == *cert));
+        for node in naming.flat_map(|(_, nodes)| nodes) {
+            if certus_ca::node(view, node)?.is_some_and(|node| node.state == NodeState::Active) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns the reports of active nodes, without what is on record by now.

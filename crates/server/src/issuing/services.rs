@@ -335,7 +335,7 @@ impl ServiceIssuance {
         cluster: &ClusterState,
     ) -> Result<Zeroizing<[u8; 32]>, MaintenanceError> {
         let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
-        let secret = cluster_key.derived_secret(purpose, context, &cluster.salts());
+        let secret = cluster_key.derived_secret(purpose, context, cluster.salts());
         secret.map_err(|error| MaintenanceError::Keys(KeysError::Seal(error)))
     }
 

@@ -101,7 +101,7 @@ impl RootRotator {
             }
             Step::Compromised => self.replace_compromised(&request.replaces, key_type, by).await,
             Step::Finish | Step::Undo | Step::DistrustAdopted => {
-                let (command, waits_for) = self.ending(&request, by)?;
+                let (command, waits_for) = self.ending(&request, by, false)?;
                 Ok(v1::RotateRootReply { waits_for, ..self.end(command).await? })
             }
             Step::Prepare | Step::Unspecified => {
@@ -111,8 +111,14 @@ impl RootRotator {
     }
 
     /// The command that ends the trust in a root, and the number of certificates that finishing waits for. It names the
-    /// root that signs now: another operator may replace that while this request waits.
-    fn ending(&self, request: &v1::RotateRootRequest, by: SpiffeId) -> Result<(Command, u64), Diagnostic> {
+    /// root that signs now: another operator may replace that while this request waits. With `will_adopt`, the
+    /// command follows one that takes the feature `life-cycle` into use.
+    fn ending(
+        &self,
+        request: &v1::RotateRootRequest,
+        by: SpiffeId,
+        will_adopt: bool,
+    ) -> Result<(Command, u64), Diagnostic> {
         let (state, signing) = (&self.managers.state, self.signing_root()?.1.key_hash);
         match request.step() {
             Step::Undo => return Ok((Command::UndoRootRotation { signing, by }, 0)),
@@ -125,7 +131,9 @@ impl RootRotator {
         if waits_for.is_empty() || request.force == Some(true) {
             return Ok((Command::FinishRootRotation { signing, by }, 0));
         }
-        if request.force.is_some() && state.uses(Feature::LifeCycle).map_err(|error| error.explain())? {
+        if request.force.is_some()
+            && (will_adopt || state.uses(Feature::LifeCycle).map_err(|error| error.explain())?)
+        {
             return Ok((LifeCycleCommand::FinishSoon { signing, by }.into(), waits_for.len() as u64));
         }
         let names: Vec<String> = waits_for.iter().take(NAMED_MAX).map(certus_ca::Holder::name).collect();

@@ -1,20 +1,17 @@
 //! Responds to a compromised manager or operator, and confirms what was suspended then.
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 
 use certus_pki::{CertId, Grant, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
 
 use crate::decide::{ChangeSet, manager, withdraw};
-use crate::limits::CHUNK;
+use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{Abort, existing_account, require_grant};
-use crate::read::{self, AnyToken};
-use crate::record::{
-    AccountId, AuditRecord, Compromise, Event, LifeCycleEvent, NodeRecord, NodeState, ServiceEvent,
-};
+use crate::read::{self, each_change};
+use crate::record::{AccountId, Compromise, Event, LifeCycleEvent, NodeRecord, NodeState, ServiceEvent};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
-use crate::tables::{decode, key, walk};
+use crate::tables::key;
 
 /// Completes the removal of a compromised manager, or reports one that was removed by plan.
 pub(super) fn manager(
@@ -61,7 +58,8 @@ pub(super) fn operator(draft: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId
     require_grant(draft.view, by, Grant::Admin)?;
     let record = read::node(draft.view, node)?.ok_or_else(|| Refusal::UnknownNode { node: node.clone() })?;
     if node.role != Role::Client || node == by {
-        return Err(Refusal::out_of_bounds("compromised operator", "another operator", node).into());
+        let why = "only an operator can be reported, and only by another admin".to_owned();
+        return Err(Refusal::NotPermitted { by: by.clone(), why }.into());
     }
     let traces = Traces::of(draft.view, node, by)?;
     let is_hers = |other: &NodeRecord| other.identity != *node && traces.nodes.contains(&other.identity);
@@ -72,19 +70,12 @@ pub(super) fn operator(draft: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId
     if record.state == NodeState::Active {
         withdraw::node(draft, &record, Reason::KeyCompromise)?;
     }
-    withdraw::tokens(draft, |token| traces.tokens.contains(&token_id(token)))?;
+    withdraw::tokens(draft, |token| traces.tokens.contains(&token.id()))?;
     withdraw::accounts(draft, |account| {
         traces.tokens.contains(&account.id.token)
             || traces.accounts.contains(&account.id)
             || traces.confirmed_all
     })
-}
-
-fn token_id(token: &AnyToken) -> TokenId {
-    match token {
-        AnyToken::Node(token) => token.token,
-        AnyToken::Service(token) => token.token,
-    }
 }
 
 /// What an operator created or changed, directly or through other operators. An operator cannot write in another's
@@ -142,6 +133,10 @@ pub(super) fn confirm(
         draft.delete(Table::Meta, key::suspended(&account));
     }
     let Some(since) = unchanged_since else { return Ok(()) };
+    // A typing error must not confirm the intruder's accounts.
+    if since > draft.at.plus(PLAN_TOLERANCE) {
+        return Err(Refusal::out_of_bounds("time of the intrusion", "one in the past", since).into());
+    }
     let (mut tokens, mut accounts) = (BTreeSet::new(), BTreeSet::new());
     each_change(draft.view, |record| match record.event {
         _ if record.at < since => {}
@@ -158,15 +153,4 @@ pub(super) fn confirm(
         }
     }
     Ok(())
-}
-
-/// Calls `each` for every change in the audit record, oldest first.
-fn each_change(view: &dyn View, mut each: impl FnMut(AuditRecord)) -> Result<(), StoreError> {
-    walk(view, Table::Audit, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
-        let record: AuditRecord = decode(Table::Audit, &value)?;
-        if record.refused.is_none() {
-            each(record);
-        }
-        Ok(true)
-    })
 }

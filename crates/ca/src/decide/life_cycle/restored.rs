@@ -120,6 +120,7 @@ pub(super) fn confirm_kept(
             for record in with_renewals(draft, record, &revocation)? {
                 if revoked.insert(record.cert) {
                     draft.revoke(&record, reason);
+                    withdraw_operator(draft, &record, reason, by)?;
                 }
             }
         } else if !revoked.insert(cert) {
@@ -136,6 +137,26 @@ pub(super) fn confirm_kept(
         }
     }
     Ok(())
+}
+
+/// An operator without her newest certificate is out. She may have used the restored managers meanwhile.
+fn withdraw_operator(
+    draft: &mut ChangeSet<'_>,
+    revoked: &CertRecord,
+    reason: Reason,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    let node = &revoked.node;
+    if node.role != Role::Client
+        || node == by
+        || read::node(draft.view, node)?.is_none_or(|node| node.newest != revoked.cert)
+    {
+        return Ok(());
+    }
+    match reason {
+        Reason::KeyCompromise => super::compromise::operator(draft, node, by),
+        _ => withdraw::tokens_above(draft, node, Grant::None),
+    }
 }
 
 /// Returns a revoked certificate, and those that its holder has got for it from the restored managers.

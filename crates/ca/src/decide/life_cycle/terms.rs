@@ -20,7 +20,7 @@ pub(super) fn set_terms(
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     let token = AnyToken::read(draft.view, id)?.ok_or(Refusal::UnknownToken { token: *id })?;
-    require_grant(draft.view, by, token.needed_grant())?;
+    require_grant(draft.view, by, token.needed_grant_with(terms, &draft.cluster))?;
     let (role, names_min) = match &token {
         AnyToken::Node(token) => (Some(token.role), 0),
         AnyToken::Service(_) => (None, 1),
@@ -45,10 +45,7 @@ pub(super) fn set_terms(
     let before = read::terms(draft.view, id)?.unwrap_or_default();
     if let Some(lifetime) = terms.leaf_lifetime.filter(|lifetime| before.leaf_lifetime != Some(*lifetime)) {
         check_lifetime("leaf lifetime", lifetime, draft.cluster.settings.issuer_lifetime)?;
-        // The cluster's lifetime is an admin's decision.
-        if lifetime > draft.cluster.lifetime_of(role.unwrap_or(Role::Worker)) {
-            require_grant(draft.view, by, Grant::Admin)?;
-        }
+
         check_issuers_can_follow(draft, lifetime)?;
         draft.change_life_cycle(|state| state.longest_lifetime = state.longest_lifetime.max(lifetime));
     }

@@ -125,7 +125,8 @@ fn an_operator_is_not_replaced_by_one_who_may_do_less() {
         plan_token(&world.store, &replacement(world, 9, name, grant, by)).unwrap()
     };
     assert!(matches!(plan(&world, "operator", Grant::None, &bob), Err(Refusal::NotPermitted { .. })));
-    plan(&world, "ann", Grant::None, &bob).unwrap();
+    assert!(matches!(plan(&world, "ann", Grant::None, &bob), Err(Refusal::NotPermitted { .. })));
+    // An earlier version let him create it.
     let create = replacement(&world, 3, "ann", Grant::None, &bob);
     world.create(create).unwrap();
 
@@ -133,7 +134,7 @@ fn an_operator_is_not_replaced_by_one_who_may_do_less() {
     let promote = Command::SetGrant { node: ann.clone(), grant: Grant::Admin, by: operator() };
     world.apply(&promote).unwrap();
     let refused = client(&mut world, 3, "ann").unwrap_err();
-    assert!(matches!(refused, Refusal::NotPermitted { .. }), "{refused}");
+    assert!(matches!(refused, Refusal::TokenRevoked { .. }), "{refused}");
     assert_eq!(node(&world.store, &ann).unwrap().unwrap().grant, Grant::Admin);
 
     // An admin may replace another, but the last one stays an admin.

@@ -1,5 +1,7 @@
 //! Services: tokens, ACME accounts, proofs of names, and certificates.
 
+mod life_cycle;
+
 use certus_pki::{
     Certificate, Issuer, Lifetime, PrivateKey, Reason, San, Signer, Subject, TokenId, Validity, defaults,
 };

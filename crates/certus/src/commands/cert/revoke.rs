@@ -146,6 +146,15 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
         enforcement: enforcement.as_ref().map(EnforcementData::of),
     };
     context.terminal.report(&report, text);
+    if let Some(operator) = reply.node.as_deref().filter(|node| format::role(node) == "client")
+        && revoke.reason == certus_pki::Reason::KeyCompromise
+    {
+        let command = format!("cluster operators remove {} --compromised", format::short_node(operator));
+        context.terminal.note(&format!(
+            "to withdraw what a thief has made with this key: {}",
+            context.next_command(&command)
+        ));
+    }
     note_lists(context, &report.lists_behind, &report.lists_final);
     if is_one_cert {
         note_last(context, &managers, &object).await;

@@ -1,6 +1,6 @@
 //! `certus cluster operators`: who may operate the cluster.
 
-use certus_pki::{Diagnostic, Reason};
+use certus_pki::{Diagnostic, Reason, error_code};
 use certus_server::EffectReport;
 use certus_wire::v1;
 use certus_wire::v1::preview_request::Kind;
@@ -81,8 +81,15 @@ async fn remove(
         return effects::dry_run(context, managers, request).await;
     }
     let (node, effects) = if compromised {
-        let effects = managers.carry_out(event).await?.effects;
-        (managers.node(&name).await?.node.map(|node| node.identity), effects)
+        match managers.carry_out(event).await {
+            Ok(reply) => (managers.node(&name).await?.node.map(|node| node.identity), reply.effects),
+            // An emergency does not wait for an older manager.
+            Err(why) if why.code == error_code::VERSIONS_DIFFER => {
+                let reply = managers.revoke(&name, Reason::KeyCompromise).await?;
+                (reply.node, [reply.effects, vec![left_undone(&name)]].concat())
+            }
+            Err(why) => return Err(why),
+        }
     } else {
         let reply = managers.revoke(&name, reason).await?;
         (reply.node, reply.effects)
@@ -92,6 +99,19 @@ async fn remove(
         .terminal
         .report(&changed, || format!("removed   {}{}", changed.node, effects::lines(&changed.effects)));
     Ok(Exit::Done)
+}
+
+fn left_undone(name: &str) -> v1::Effect {
+    v1::Effect {
+        subject: "operator".to_owned(),
+        outcome: "left_undone".to_owned(),
+        text: "operators and ACME accounts that she made: not withdrawn, because a manager is older or away"
+            .to_owned(),
+        remedy: Some(format!(
+            "upgrade and start all managers, then repeat: certus cluster operators remove {name} --compromised"
+        )),
+        ..v1::Effect::default()
+    }
 }
 
 async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnostic> {

@@ -183,7 +183,9 @@ fn next(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
                  then a thief can deceive it, and it refuses the nodes",
             );
             if reply.effects.iter().any(|effect| effect.subject == "pod") {
-                add("new pods verify the managers by the root: create the ConfigMap certus-root anew from that file");
+                add(
+                    "new pods verify the managers by the root: create the ConfigMap certus-root anew from that file",
+                );
             }
             add("create the tokens again that you still need: certus token create");
             add("make a backup, and destroy older ones: they restore the stolen root, which no node follows");

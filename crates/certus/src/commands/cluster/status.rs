@@ -234,7 +234,18 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     }
     for refused in &status.refused {
         line("refused", format!("{}   {}", format::short_node(&refused.node), refusal(refused, now)));
-        line("", NodeState::Refused.advice(&refused.node).unwrap_or_default());
+        // The manager knows the way back of a node that a restore has lost.
+        let of_manager = refused
+            .why
+            .as_ref()
+            .filter(|why| why.code == u32::from(certus_pki::error_code::UNKNOWN_NODE.number()));
+        line(
+            "",
+            of_manager
+                .and_then(|why| why.hint.clone())
+                .or_else(|| NodeState::Refused.advice(&refused.node))
+                .unwrap_or_default(),
+        );
     }
     if status.overdue.is_empty() {
         line("renewals", format!("all in time ({})", count(status.nodes, "node")));

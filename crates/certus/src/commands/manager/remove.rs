@@ -121,8 +121,9 @@ fn report_text(reply: &v1::RemoveManagerReply, compromised: bool) -> String {
         }
         (false, false) => "it could not decrypt the root's key, which is offline",
         (false, true) => {
-            "it could not decrypt the root's key, which is offline, unless the manager was offline\n          \
-             when the key was taken offline: then its disk may still have the data key"
+            "it could not decrypt the root's key, which is offline, unless the intruder came\n          \
+             before the key was taken offline, or the manager was off then. If in doubt:\n          \
+             certus cluster root rotate --compromised"
         }
         (true, true) => {
             "it could decrypt the root's key, which others may know now:\n          \
@@ -195,10 +196,7 @@ mod tests {
             "{text}"
         );
         assert!(text.contains("others may know now") && text.contains("cluster root rotate"), "{text}");
-        assert!(
-            text.contains("none existed that it could have created\nmanagers  remaining: m1, m3\n"),
-            "{text}"
-        );
+        assert!(text.contains("none was open\nmanagers  remaining: m1, m3\n"), "{text}");
         let text = report_text(&reply(true, 1), false);
         assert!(text.contains("if others get its disk") && !text.contains("tokens"), "{text}");
         let clients = vec!["spiffe://prod/client/x".into()];

@@ -96,7 +96,7 @@ fn id(token: &v1::Token) -> String {
 fn state(token: &v1::Token, now: UnixTime) -> &'static str {
     if token.revoked_at.is_some() {
         "revoked"
-    } else if format::at(token.expires_at) < now {
+    } else if format::at(token.expires_at) <= now {
         "expired"
     } else if token.used >= token.uses {
         "used_up"

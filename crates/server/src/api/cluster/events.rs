@@ -1,7 +1,7 @@
 //! Events and their effects: dry runs, and the commands that concern several holders.
 
 use certus_ca::{Command, Effects, LifeCycleCommand, Reply, Selection};
-use certus_pki::diagnostic::Diagnostic;
+use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Feature, Grant, Role, SpiffeId, UnixTime, error_code};
 use certus_wire::v1::{self, event_request, preview_request, selection};
 use certus_wire::{cert_id_to_wire, epoch_to_wire, parsed};
@@ -36,6 +36,8 @@ impl Cluster {
         context.state.catch_up().await;
         let commands = match kind {
             Kind::RemoveManager(remove) => {
+                let possible = context.removal.require_possible(&self.find_manager(&remove.name)?).await;
+                possible.map_err(|error| refuse(&error))?;
                 let effects =
                     self.effects_of_removal(&self.find_manager(&remove.name)?, remove.compromised, by).await;
                 return effects.map_err(|error| refuse(&error));
@@ -52,6 +54,9 @@ impl Cluster {
             Kind::Event(event) => {
                 let adoption =
                     adoption_of_life_cycle(&context.managers, None).await.map_err(|error| refuse(&error))?;
+                if adoption.is_none() {
+                    self.use_life_cycle(event).await?;
+                }
                 adoption.into_iter().flatten().chain([self.command_of(event, by.node.clone())?]).collect()
             }
         };
@@ -59,7 +64,7 @@ impl Cluster {
             .state
             .preview(&commands)
             .await
-            .map(|effects| to_wire(&effects))
+            .map(|effects| self.reported(&effects))
             .map_err(|error| refuse(&error))
     }
 
@@ -82,7 +87,7 @@ impl Cluster {
         by: SpiffeId,
     ) -> Result<v1::EventReply, Status> {
         let command = self.command_of(request, by.clone())?;
-        use_feature(&self.context.managers, Feature::LifeCycle).await.map_err(|error| refuse(&error))?;
+        self.use_life_cycle(request).await?;
         self.context.state.catch_up().await;
         let (Reply::Done { revision }, effects) = self.commit(command).await? else {
             return Err(unexpected_reply());
@@ -94,11 +99,41 @@ impl Cluster {
         let without_signer = self.context.revocation_lists.without_signer(&effects.revoked);
         Ok(v1::EventReply {
             epoch: Some(epoch_to_wire(epoch)),
-            effects: to_wire(&effects),
+            effects: self.reported(&effects),
             certs: effects.revoked.into_iter().take(SERIALS_MAX).map(cert_id_to_wire).collect(),
             lists_behind: without_signer.away,
             lists_final: without_signer.removed,
         })
+    }
+
+    /// Fails while a manager is older or away. The hint names what works meanwhile.
+    async fn use_life_cycle(&self, request: &v1::EventRequest) -> Result<(), Status> {
+        let Err(failed) = use_feature(&self.context.managers, Feature::LifeCycle).await else {
+            return Ok(());
+        };
+        let why = failed.explain();
+        Err(refuse(&match request.kind {
+            Some(event_request::Kind::RevokeAll(_)) => why.hint(
+                "upgrade and start all managers. Until then: certus token revoke ID or certus acme deactivate ID, and \
+                 certus cert revoke NAME for each holder",
+            ),
+            _ => why,
+        }))
+    }
+
+    /// The effects for a reply, with the lists that cannot be signed now.
+    pub(super) fn reported(&self, effects: &Effects) -> Vec<v1::Effect> {
+        let away = self.context.revocation_lists.without_signer(&effects.revoked).away;
+        let behind = (!away.is_empty()).then(|| v1::Effect {
+            subject: "verifier".to_owned(),
+            outcome: "list_behind".to_owned(),
+            count: away.len() as u64,
+            names: away.iter().filter_map(|manager| manager.rsplit('/').next()).map(str::to_owned).collect(),
+            text: "other programs: find the revocation by OCSP only, until these managers are back"
+                .to_owned(),
+            remedy: None,
+        });
+        to_wire(effects).into_iter().chain(behind).collect()
     }
 
     fn command_of(&self, request: &v1::EventRequest, by: SpiffeId) -> Result<Command, Status> {

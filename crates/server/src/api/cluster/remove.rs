@@ -98,9 +98,10 @@ impl Cluster {
             }
         };
         let mut effects = crate::effects::to_wire(&context.state.preview(&commands).await?);
-        if !compromised || commands.is_empty() {
+        if !compromised {
             return Ok(effects);
         }
+        effects.extend(context.managers.root_is_online()?.then(exposed_root));
         // They are options of each manager, and on no record.
         effects.extend(context.service_accounts.get().map(|accounts| admitted(accounts.admitted())));
         if !commands.iter().any(|command| matches!(command, Command::LifeCycle(_))) {
@@ -119,6 +120,19 @@ fn left_undone(node: &SpiffeId) -> v1::Effect {
         outcome: UNDONE.to_owned(),
         text: "ACME accounts: not suspended, because a manager is older or away; the intruder can compute new service tokens".to_owned(),
         remedy: Some(format!("upgrade and start all managers, then repeat: certus manager remove {} --compromised", node.id)),
+        ..v1::Effect::default()
+    }
+}
+
+fn exposed_root() -> v1::Effect {
+    v1::Effect {
+        subject: "root".to_owned(),
+        outcome: "exposed".to_owned(),
+        text: "root: every manager can decrypt its key".to_owned(),
+        remedy: Some(
+            "replace the root, unless you have done so since: certus cluster root rotate --compromised --yes"
+                .to_owned(),
+        ),
         ..v1::Effect::default()
     }
 }

@@ -63,7 +63,7 @@ impl Cluster {
             lists_behind: without_signer.away,
             lists_final: without_signer.removed,
             certs: certs.into_iter().map(cert_id_to_wire).collect(),
-            effects: crate::effects::to_wire(&effects),
+            effects: self.reported(&effects),
         })
     }
 

@@ -10,8 +10,8 @@ use tonic::Status;
 use tracing::info;
 
 use super::{Cluster, not_initialised};
-use crate::api::lists::token_to_wire;
 use crate::api::refuse;
+use crate::api::tokens::token_to_wire;
 use crate::issuing::issuers::REPLACED_WITHIN;
 use crate::state::features::use_feature;
 
@@ -90,6 +90,16 @@ impl Cluster {
             AnyToken::Node(token) => token.sans,
             AnyToken::Service(token) => token.names,
         };
+        if let Some(unknown) = removed.iter().find(|name| !names.contains(name)) {
+            let known: Vec<String> = names.iter().map(ToString::to_string).collect();
+            let why = certus_pki::Diagnostic::new(
+                certus_pki::error_code::USAGE,
+                format!("the token has no name {unknown}"),
+            );
+            return Err(refuse(
+                &why.compared(format!("one of: {}", known.join(", ")), unknown).hint("certus token list"),
+            ));
+        }
         names.retain(|name| !removed.contains(name));
         for name in added {
             if !names.contains(&name) {

@@ -137,12 +137,12 @@ async fn issuer(
     by: &SpiffeId,
 ) -> Result<(IssuingKey, bool), BackupError> {
     let state_error = BackupError::StateError;
-    let read = state.read(|view| Ok((certus_ca::cluster(view)?, certus_ca::issuers(view)?)));
+    let read = state.read(|view| Ok((certus_ca::cluster(view)?, certus_ca::all_issuers(view, state.now())?)));
     let (cluster, mut valid) = read.map_err(state_error)?;
     let cluster = cluster.ok_or(state_error(StateError::Mismatched { request: "restore" }))?;
     let cluster_key = manager_dir.cluster_key().map_err(BackupError::Keys)?;
     let now = state.now();
-    valid.retain(|issuer| issuer.active && issuer.not_after >= now);
+    valid.retain(|issuer| issuer.purpose == certus_ca::IssuerPurpose::Nodes && issuer.state.is_trusted());
     // Their keys go on signing revocation lists.
     let former: Vec<Sha256> = valid.iter().map(|issuer| issuer.key_hash).collect();
     let needed = now.plus(cluster.longest_lifetime());

@@ -39,6 +39,7 @@ async fn a_pod_is_forgotten_after_its_expiry_and_its_name_can_join_again() {
         let mut options = ManagerOptions::new(data_dir.clone());
         let (allowed, keys) = (vec!["shop/web".parse().unwrap()], KeySetSource::File(keys.clone()));
         options.service_accounts = Some(ServiceAccountOptions { allowed, keys });
+        options.accept_clock = true;
         options.clock = Arc::new(move || certus_node::system_clock()().plus(later));
         Manager::start(options).await.ok().unwrap()
     };

@@ -35,6 +35,7 @@ async fn preview(State(removal): State<Arc<Removal>>) -> Response {
     let effects = async {
         refuse_last(&removal)?;
         let node = removal.managers.own.clone();
+        removal.require_possible(&node).await.map_err(|error| error.explain())?;
         let command = Command::RemoveManager { node: node.clone(), compromised: false, by: node };
         let effects = removal.managers.state.preview(&[command]).await.map_err(|error| error.explain())?;
         Ok(serde_json::json!(EffectReport::all(&effects)))

@@ -149,6 +149,15 @@ impl Removal {
         }
     }
 
+    /// Fails as the removal of `node` would for want of a majority, for a dry run.
+    pub(crate) async fn require_possible(&self, node: &SpiffeId) -> Result<(), StateError> {
+        self.managers.require_majority().await?;
+        match self.managers.state.read(|view| certus_ca::manager(view, node))? {
+            Some(manager) if self.managers.present()?.len() > 1 => self.require_rest(manager.member).await,
+            _ => Ok(()),
+        }
+    }
+
     /// Revokes what outlives the removal of another manager: tokens for its id, and former issuers.
     async fn revoke_remains(&self, node: &SpiffeId, compromised: bool, by: &SpiffeId, revision: u64) {
         if *node == self.managers.own {

@@ -108,7 +108,9 @@ impl Removal {
                 by: by.node.clone(),
             });
         } else if known.is_some_and(|known| known.is_complete) {
-            return Ok(commands);
+            // It confirms nothing, and lists again all that an operator should check.
+            let (unchanged_since, by) = (Some(UnixTime::from_secs(0)), by.node.clone());
+            return Ok(vec![LifeCycleCommand::Confirm { account: None, unchanged_since, by }.into()]);
         }
         match adoption_of_life_cycle(&self.managers, Some(node)).await? {
             Some(adoption) => commands.extend(adoption.into_iter().chain([report_command(node, by)?])),

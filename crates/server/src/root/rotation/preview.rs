@@ -20,10 +20,11 @@ impl RootRotator {
         let state = &self.managers.state;
         state.catch_up().await;
         let adoption = adoption_of_life_cycle(&self.managers, None).await.map_err(|error| error.explain())?;
+        let will_adopt = adoption.is_some();
         let mut commands = adoption.unwrap_or_default();
         commands.push(match request.step() {
             Step::Begin | Step::Compromised => Command::RotateRoot(self.stand_in(request, by).await?),
-            _ => self.ending(request, by.clone())?.0,
+            _ => self.ending(request, by.clone(), will_adopt)?.0,
         });
         state.preview(&commands).await.map_err(|error| error.explain())
     }

@@ -65,17 +65,20 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
     let mut lines = Vec::new();
     if let Some(former) = &rotation.replaced {
         let (key, end) = (format::short_hash(&former.key_hash), format::at(rotation.finish_at));
+        let until = match end > now {
+            true => format!("{} ({})", end.date(), end.relative_to(now)),
+            false => "no service or pod needs it".to_owned(),
+        };
         let (following, all) = (rotation.following, rotation.following + rotation.behind);
         lines.push((
             "rotation",
             format!(
-                "{key} was replaced and stays trusted until {} ({}); {following} of {all} connected nodes have the \
-                 new root",
-                end.date(),
-                end.relative_to(now),
+                "{key} was replaced and stays trusted until {until}; {following} of {all} connected nodes have the \
+                 new root"
             ),
         ));
-        lines.push(("", "certus cluster root rotate --finish, or --undo".to_owned()));
+        let finish = if end > now { "--finish" } else { "--finish --force" };
+        lines.push(("", format!("certus cluster root rotate {finish}, or --undo")));
     }
     let of_version =
         |older: bool| rotation.nodes_behind.iter().filter(move |node| node.older_version == older);

@@ -1,0 +1,76 @@
+//! Finds the certificate that a new one replaces. A series has one holder, one set of names and one type of key: a
+//! server may have an RSA and an ECDSA certificate, and several hosts may have the same name.
+
+use std::collections::BTreeMap;
+
+use certus_pki::{CertId, Certificate, KeyType, San, Sha256};
+
+use crate::command::ServiceRequest;
+use crate::decide::ChangeSet;
+use crate::plan::Abort;
+use crate::read;
+use crate::record::{ServiceCert, ServiceHolder};
+use crate::store::Table;
+use crate::tables::{get, key};
+
+/// Makes `cert` the last of its series, and returns the one before.
+pub(super) fn append(
+    draft: &mut ChangeSet<'_>,
+    request: &ServiceRequest,
+    cert: CertId,
+) -> Result<Option<ServiceCert>, Abort> {
+    let row = row(&request.holder, &request.names, request.public_key.key_type());
+    let last = get::<CertId>(draft.view, Table::Meta, &row)?;
+    draft.put(Table::Meta, row, &cert);
+    Ok(last.map(|last| read::service_cert(draft.view, &last)).transpose()?.flatten())
+}
+
+/// Sorts the valid certificates of earlier versions into series. Those versions went by the first name alone.
+pub(in crate::decide) fn begin(draft: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    let mut series: BTreeMap<Vec<u8>, Vec<ServiceCert>> = BTreeMap::new();
+    for cert in read::live_service_certs(draft.view, draft.at)? {
+        if let Ok(certificate) = Certificate::from_der(&cert.der) {
+            series
+                .entry(row(&cert.holder, &cert.names, certificate.public_key.key_type()))
+                .or_default()
+                .push(cert);
+        }
+    }
+    for (row, mut certs) in series {
+        // Within one second, the one that nothing has replaced is the later one.
+        certs.sort_by_key(|cert| (cert.issued_at, cert.replaced_by.is_none()));
+        let Some(last) = certs.pop() else { continue };
+        draft.put(Table::Meta, row, &last.cert);
+        for cert in certs.into_iter().filter(|cert| cert.replaced_by.is_none()) {
+            draft.put(
+                Table::Meta,
+                key::service_cert(&cert.cert),
+                &ServiceCert { replaced_by: Some(last.cert), ..cert },
+            );
+        }
+        let successor = last.replaced_by.map(|id| read::service_cert(draft.view, &id)).transpose()?.flatten();
+        let type_of = |cert: &ServiceCert| {
+            Certificate::from_der(&cert.der).ok().map(|parsed| parsed.public_key.key_type())
+        };
+        if successor.is_some_and(|successor| type_of(&successor) != type_of(&last)) {
+            draft.put(Table::Meta, key::service_cert(&last.cert), &ServiceCert { replaced_by: None, ..last });
+        }
+    }
+    Ok(())
+}
+
+fn row(holder: &ServiceHolder, names: &[San], key_type: KeyType) -> Vec<u8> {
+    let holder = match holder {
+        ServiceHolder::Account { account, .. } => format!("account {account}"),
+        ServiceHolder::Manager(manager) => format!("manager {}", manager.id),
+        ServiceHolder::Pod { pod, service_account } => format!("pod {pod} {service_account}"),
+    };
+    let mut names: Vec<String> = names.iter().map(ToString::to_string).collect();
+    names.sort_unstable();
+    let key_type = match key_type {
+        KeyType::Rsa(_) => "rsa",
+        KeyType::P256 | KeyType::P384 => "ecdsa",
+        KeyType::Ed25519 => "ed25519",
+    };
+    key::service_series(&Sha256::of(format!("{holder} {key_type} {}", names.join(" ")).as_bytes()))
+}

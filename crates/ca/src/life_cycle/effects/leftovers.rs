@@ -1,0 +1,76 @@
+//! What an event leaves in force although an intruder may use it: open tokens, and changed terms and settings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use certus_pki::Role;
+
+use super::{Comparison, Doubt};
+use crate::life_cycle::report::{Outcome, Subject};
+use crate::read::{self, AnyToken, Permit};
+use crate::record::{Event, LifeCycleEvent, NodeRecord, NodeState, ServiceAccount};
+use crate::store::{StoreError, Table};
+use crate::tables::META_SERVICE_ACCOUNT;
+
+impl Comparison<'_> {
+    /// The open tokens with which revoked workers or ended accounts were admitted. Their machines may still have them.
+    pub(super) fn open_tokens_of_revoked(&mut self) -> Result<(), StoreError> {
+        let nodes = self.written::<NodeRecord>(Table::Nodes, &[])?.into_iter();
+        let nodes =
+            nodes.filter(|node| node.state != NodeState::Active && node.identity.role != Role::Manager);
+        let mut tokens: BTreeSet<_> = nodes.filter_map(|node| node.admitted_by).collect();
+        let accounts = self.written::<ServiceAccount>(Table::Meta, META_SERVICE_ACCOUNT)?.into_iter();
+        tokens.extend(
+            accounts.filter(|account| account.deactivated_at.is_some()).map(|account| account.id.token),
+        );
+        for id in tokens {
+            if let Some(token) = AnyToken::read(self.after, &id)?
+                && read::permits(self.after, token.credential(), self.now)? == Permit::Open
+            {
+                self.report.add(subject_of(&token), Outcome::StillOpen, id, self.now);
+            }
+        }
+        Ok(())
+    }
+
+    /// The tokens and settings that an intruder may have changed. Only a compromise reads the audit record for this.
+    pub(super) fn changes_of_intruder(&mut self, doubt: &Doubt) -> Result<(), StoreError> {
+        if doubt.since.is_none() && !doubt.is_compromise {
+            return Ok(());
+        }
+        let (mut tokens, mut settings) = (BTreeMap::new(), BTreeMap::new());
+        read::each_change(self.before, |record| {
+            let is_suspect = doubt.since.is_some_and(|since| record.at >= since)
+                || record.by.is_some_and(|by| doubt.operators.contains(&by));
+            match record.event {
+                _ if !is_suspect => None,
+                Event::LifeCycle(LifeCycleEvent::TermsChanged { token, .. }) => {
+                    tokens.insert(token, record.at)
+                }
+                Event::LifeCycle(LifeCycleEvent::SettingsChanged { .. }) => {
+                    settings.insert("lifetimes and key type", record.at)
+                }
+                Event::PolicyChanged { .. } => {
+                    settings.insert("--recover-within and --forget-after", record.at)
+                }
+                Event::PublicUrlChanged { .. } => settings.insert("--url", record.at),
+                _ => None,
+            };
+        })?;
+        for (id, at) in tokens {
+            if let Some(token) = AnyToken::read(self.after, &id)? {
+                self.report.add(subject_of(&token), Outcome::Changed, id, at);
+            }
+        }
+        settings
+            .into_iter()
+            .for_each(|(name, at)| self.report.add(Subject::Setting, Outcome::Changed, name, at));
+        Ok(())
+    }
+}
+
+fn subject_of(token: &AnyToken) -> Subject {
+    match token {
+        AnyToken::Node(_) => Subject::Token,
+        AnyToken::Service(_) => Subject::ServiceToken,
+    }
+}

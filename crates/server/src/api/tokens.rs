@@ -1,0 +1,61 @@
+//! Converts tokens of both kinds, with their terms, to the protocol's messages.
+
+use certus_ca::store::{StoreError, View};
+use certus_ca::{AnyToken, ServiceToken, Terms};
+use certus_pki::{Lifetime, San, UnixTime};
+use certus_wire::v1;
+
+/// Tokens with their terms.
+pub(super) fn tokens_to_wire(
+    view: &dyn View,
+    tokens: impl Iterator<Item = AnyToken>,
+) -> Result<Vec<v1::Token>, StoreError> {
+    let with_terms = |token: AnyToken| {
+        let terms = certus_ca::terms(view, &token.id())?;
+        Ok(token_to_wire(token, terms))
+    };
+    tokens.map(with_terms).collect()
+}
+
+pub(super) fn token_to_wire(token: AnyToken, terms: Option<Terms>) -> v1::Token {
+    let terms = terms.unwrap_or_default();
+    let wire = match token {
+        AnyToken::Service(token) => service_token_to_wire(token),
+        AnyToken::Node(token) => v1::Token {
+            id: token.token.as_bytes().to_vec(),
+            role: token.role.to_string(),
+            node_id: token.id.map(|id| id.to_string()),
+            sans: token.sans.iter().map(ToString::to_string).collect(),
+            created_at: token.created_at.secs(),
+            expires_at: token.expires_at.secs(),
+            uses: token.uses,
+            used: token.used,
+            revoked_at: token.revoked_at.map(UnixTime::secs),
+            by: token.by.to_string(),
+            replace: token.replace,
+            ..v1::Token::default()
+        },
+    };
+    v1::Token {
+        leaf_lifetime_secs: terms.leaf_lifetime.map(Lifetime::secs),
+        forget_after_secs: terms.forget_after.map(Lifetime::secs),
+        profiles: terms.profiles.iter().map(|profile| profile.name().to_owned()).collect(),
+        ..wire
+    }
+}
+
+/// A token without its terms.
+fn service_token_to_wire(token: ServiceToken) -> v1::Token {
+    v1::Token {
+        id: token.token.as_bytes().to_vec(),
+        role: "service".to_owned(),
+        sans: token.names.iter().map(San::to_string).collect(),
+        created_at: token.created_at.secs(),
+        expires_at: token.expires_at.secs(),
+        uses: token.uses,
+        used: token.used,
+        revoked_at: token.revoked_at.map(UnixTime::secs),
+        by: token.by.to_string(),
+        ..v1::Token::default()
+    }
+}
