@@ -232,7 +232,8 @@ impl AcmeClient {
         match order.poll_ready(&patience).await {
             Ok(OrderStatus::Invalid) => Err(self.refusal(order).await),
             Ok(_) => Ok(()),
-            Err(Error::Api(problem)) => {
+            // A busy CA has not decided, and a further request would hide that it only lost the nonce.
+            Err(Error::Api(problem)) if !is_busy(&problem) => {
                 let refusal = self.refusal(order).await;
                 Err(if refusal.facts.is_empty() { explain_problem(&problem) } else { refusal })
             }
