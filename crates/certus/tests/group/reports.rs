@@ -88,7 +88,7 @@ fn a_refused_worker_reports_it_and_joins_again_with_a_token() {
     let worker = group.worker("web-1");
     let backup = ["cluster", "backup", "b", "--data-dir", "m1", "--passphrase-file", "pass"];
     group.world.run(&backup).ok();
-    // Certificates that another manager signs from now on are not on record after the restore.
+    // Certificates that another manager signs from now on are not on record after the restore, which distrusts its issuer.
     group.kill("m1");
     let by_another = || {
         let _ = group.world.run(&["cert", "rotate", "--data-dir", "web-1"]);
@@ -103,7 +103,7 @@ fn a_refused_worker_reports_it_and_joins_again_with_a_token() {
         group.kill(id);
     }
     let restore = ["cluster", "restore", "b", "--data-dir", "m1r", "--passphrase-file", "pass"];
-    group.world.run(&restore).ok();
+    group.world.run(&[&restore[..], &["--distrust", "m2", "--distrust", "m3"]].concat()).ok();
     let manager = group.world.daemon(&["manager", "start", "--data-dir", "m1r", "--listen", &address]);
     manager.ready(&group.world.path("m1r"));
 

@@ -214,20 +214,22 @@ async fn a_backup_with_an_expired_issuer_restores_with_a_new_one_that_nodes_acce
     let node = cluster.worker("web-1").await;
     let file = backed_up(&cluster, "prod.backup").await;
     cluster.stop_manager().await;
-    // 300 days later, the issuer with a lifetime of one year can no longer sign for 90 days.
-    let now = system_clock();
-    let later: certus_tls::Clock = Arc::new(move || now().plus(certus_pki::Lifetime::from_days(300)));
-    let mut options = RestoreOptions::new(file, passphrase(), cluster.data_dir("m2"));
-    options.listen = Some(cluster.address());
-    let done = restore(&options, later.clone(), |_| ()).await.unwrap();
-    assert!(done.new_issuer);
-    let mut start = ManagerOptions::new(cluster.data_dir("m2"));
-    start.clock = later;
-    let manager = Manager::start(start).await.unwrap_or_else(|error| panic!("{}", error.explain()));
-    // The first one, the successor that was signed in advance, and the new one.
-    assert_eq!(manager.credentials().current().bundle().issuers().len(), 3);
+    // After 300 days, the issuer with a lifetime of one year can no longer sign for 90 days, but its successor can.
+    // After 700 days, both have expired.
+    for (days, is_new, issuers) in [(300, false, 2), (700, true, 1)] {
+        let (now, dir) = (system_clock(), cluster.data_dir(&format!("day-{days}")));
+        let later: certus_tls::Clock = Arc::new(move || now().plus(certus_pki::Lifetime::from_days(days)));
+        let mut options = RestoreOptions::new(file.clone(), passphrase(), dir.clone());
+        options.listen = Some(cluster.address());
+        let done = restore(&options, later.clone(), |_| ()).await.unwrap();
+        assert_eq!(done.new_issuer, is_new, "day {days}");
+        let mut start = ManagerOptions::new(dir);
+        start.clock = later;
+        let manager = Manager::start(start).await.unwrap_or_else(|error| panic!("{}", error.explain()));
+        assert_eq!(manager.credentials().current().bundle().issuers().len(), issuers, "day {days}");
+        manager.shutdown().await.unwrap();
+    }
     drop(node);
-    manager.shutdown().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -129,16 +129,24 @@ fn effect(call: &str) -> Effect {
         | "Cluster/ListAudit"
         | "Cluster/ListWaiting"
         | "Cluster/ListAccounts"
+        | "Cluster/ListRestored"
         | "Cluster/RevocationLists" => Effect::Reads,
         "Cluster/RevokeToken"
         | "Cluster/Rotate"
         | "Cluster/CreateServiceToken"
         | "Cluster/DeactivateAccount" => Effect::Operates,
-        "Cluster/CreateToken" | "Cluster/Approve" | "Cluster/Revoke" => Effect::Admits,
+        // A preview is for those who may carry the event out.
+        "Cluster/CreateToken"
+        | "Cluster/SetTerms"
+        | "Cluster/Approve"
+        | "Cluster/Revoke"
+        | "Cluster/Preview"
+        | "Cluster/CarryOut" => Effect::Admits,
         "Cluster/RotateRoot"
         | "Cluster/PromoteManager"
         | "Cluster/RemoveManager"
         | "Cluster/SetPolicy"
+        | "Cluster/SetSettings"
         | "Cluster/SetGrant" => Effect::Rules,
         "Bootstrap/Info" | "Bootstrap/Join" | "Bootstrap/Login" | "Node/Renew" | "Node/Watch" => {
             Effect::Other
@@ -154,6 +162,7 @@ fn effect(call: &str) -> Effect {
         | "Quorum/EnforcementHere"
         | "Quorum/RollCall"
         | "Quorum/Waiting"
+        | "Quorum/RestoredHere"
         | "Quorum/Redeem" => Effect::Other,
         _ => panic!("{call}: say here what it does"),
     }
