@@ -360,10 +360,15 @@ impl Comparison<'_> {
         let leading = |view: &dyn View| {
             let Some(rotation) = read::root_rotation(view)? else { return Ok(Vec::new()) };
             let trusted = rotation.trusted.without_expired(now);
-            let Some(root) = trusted.roots.first() else { return Ok(Vec::new()) };
-            let above = trusted.crosses_above(root).into_iter().map(|cross| cross.issuer.clone());
-            let own = certus_pki::Certificate::from_der(root.der()).ok().map(|root| root.subject);
-            Ok::<Vec<String>, StoreError>(above.chain(own).collect())
+            // From each trusted root, because a preview has no real cross-certificate for the new one.
+            let mut names: Vec<String> = Vec::new();
+            for root in &trusted.roots {
+                names.extend(trusted.crosses_above(root).into_iter().map(|cross| cross.issuer.clone()));
+                names.extend(certus_pki::Certificate::from_der(root.der()).ok().map(|root| root.subject));
+            }
+            names.sort();
+            names.dedup();
+            Ok::<_, StoreError>(names)
         };
         if self.after_new_roots()? == Some(Outcome::Follows) {
             let remaining = leading(self.after)?;

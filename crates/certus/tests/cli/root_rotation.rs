@@ -208,6 +208,7 @@ fn the_root_that_a_fourth_rotation_leaves_behind_is_named() {
     assert!(world.run(&["cluster", "status"]).stdout.contains(&first));
     let said = rotate(&[]);
     assert!(said.contains(&format!("only {first} refuse the cluster from now on")), "{said}");
+    assert!(said.contains(&format!("only one of these roots ({})", first.trim_matches('`'))), "{said}");
     assert!(!world.run(&["cluster", "status"]).stdout.contains(&first));
 
     world.token("undone", &[]);
