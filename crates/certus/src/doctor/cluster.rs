@@ -67,11 +67,11 @@ fn advertised<'a>(replies: &'a ManagerReplies, answer: &ManagerReply) -> Option<
     replies.has_answered(&of_address.node).then_some(of_address)
 }
 
-/// Returns true if all managers have answered, and none of them advertises the address of `answer`.
+/// Returns true if all managers have answered, and none of them advertises the stored address of `answer`.
 fn is_of_removed(replies: &ManagerReplies, answer: &ManagerReply) -> bool {
     let is_elsewhere =
         |manager: &v1::Manager| manager.address != answer.address && replies.has_answered(&manager.node);
-    !replies.managers().is_empty() && replies.managers().iter().all(is_elsewhere)
+    !replies.are_named && !replies.managers().is_empty() && replies.managers().iter().all(is_elsewhere)
 }
 
 fn unreachable(replies: &ManagerReplies, answer: &ManagerReply) -> Option<Finding> {

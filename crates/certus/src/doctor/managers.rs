@@ -42,6 +42,8 @@ pub(super) struct ManagerReplies {
     pub(super) not_queried: Option<&'static str>,
     /// Whether the certificate with which the status would be read has expired.
     pub(super) is_expired: bool,
+    /// Whether the command line names the addresses. Stored ones may be those of removed managers.
+    pub(super) are_named: bool,
     pub(super) answers: Vec<ManagerReply>,
     /// The cluster's status, if the identity is permitted to read it.
     pub(super) status: Option<Result<v1::ClusterStatus, Diagnostic>>,
@@ -55,6 +57,7 @@ impl ManagerReplies {
         let none = |why| ManagerReplies {
             not_queried: Some(why),
             is_expired: false,
+            are_named: false,
             answers: Vec::new(),
             status: None,
             clients: Vec::new(),
@@ -97,7 +100,14 @@ impl ManagerReplies {
             }
             status = Some(replied);
         }
-        ManagerReplies { not_queried: None, is_expired, answers, status, clients }
+        ManagerReplies {
+            not_queried: None,
+            is_expired,
+            are_named: targets.are_named,
+            answers,
+            status,
+            clients,
+        }
     }
 
     /// Returns the number of managers among the replies: one manager can have several addresses.

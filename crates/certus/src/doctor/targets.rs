@@ -24,6 +24,8 @@ pub(crate) struct Targets {
     pub(super) identities: Vec<(PathBuf, Result<StoredInfo, Diagnostic>)>,
     /// The known addresses of the cluster's managers.
     pub(super) addresses: Vec<String>,
+    /// Whether the command line names them.
+    pub(super) are_named: bool,
 }
 
 /// The roles with a default data directory in the user's home.
@@ -59,6 +61,7 @@ impl Targets {
             config,
             identities,
             addresses: global.manager.clone(),
+            are_named: !global.manager.is_empty(),
         };
         if targets.addresses.is_empty() {
             targets.addresses = targets.known_addresses(home, &dirs);

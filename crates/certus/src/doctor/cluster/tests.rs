@@ -15,7 +15,14 @@ fn gone(address: &str) -> ManagerReply {
 }
 
 fn reached(answers: Vec<ManagerReply>) -> ManagerReplies {
-    ManagerReplies { not_queried: None, is_expired: false, answers, status: None, clients: Vec::new() }
+    ManagerReplies {
+        not_queried: None,
+        is_expired: false,
+        are_named: false,
+        answers,
+        status: None,
+        clients: Vec::new(),
+    }
 }
 
 fn manager(id: &str, leader: bool, behind: u64) -> v1::Manager {
