@@ -30,6 +30,8 @@ pub(crate) struct Model {
     /// What nodes know. A restore takes nothing from it.
     revoked: BTreeSet<CertNumber>,
     distrusted: BTreeSet<Name>,
+    /// The operators whose certificates were revoked as stolen.
+    stolen: BTreeSet<Name>,
     /// Roots that programs no longer have, because a command said to replace their file.
     replaced_files: BTreeSet<RootNumber>,
 }

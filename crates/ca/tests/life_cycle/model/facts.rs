@@ -127,6 +127,7 @@ impl Model {
     /// Returns the holders that the command must list.
     pub(crate) fn compromise_operator(&mut self, name: &str) -> Vec<Name> {
         self.revoke(name);
+        self.stolen.insert(name.to_owned());
         self.suspend(|account| account.by == name);
         let is_hers = |model: &Model, entry: &Entry| {
             entry.admitted_by.as_ref().is_some_and(|token| model.record.rights[token].by == name)
@@ -185,6 +186,14 @@ impl Model {
 
     /// An admin confirms what nodes have kept.
     pub(crate) fn confirm_kept(&mut self) {
+        for name in self.stolen.clone() {
+            let is_lost = |entry: &Entry| {
+                self.revoked.contains(&entry.cert) && !self.record.revoked.contains(&entry.cert)
+            };
+            if self.record.holders.get(&name).is_some_and(is_lost) {
+                self.compromise_operator(&name);
+            }
+        }
         self.revoked.clone().into_iter().for_each(|cert| self.revoke_cert(cert));
         for manager in &self.distrusted {
             self.record.issuers.entry(manager.clone()).or_default().is_distrusted = true;
