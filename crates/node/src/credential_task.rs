@@ -207,12 +207,16 @@ impl CredentialTask {
             enforced: self.enforced.clone(),
             clock: self.clock.clone(),
         };
-        let events = self.events.clone();
+        let (events, publisher, enforced) =
+            (self.events.clone(), self.publisher.clone(), self.enforced.subscribe());
         spawn_in(&self.tasks, async move {
             let renewed = match renewal.await {
                 Err(RenewError::Api(refused)) => recovery.run(refused).await,
                 renewed => renewed,
             };
+            if let Ok(renewed) = &renewed {
+                renewed.wait_for_issuer(&publisher, enforced).await;
+            }
             let _ = events.send(CredentialEvent::Renewed(Box::new(renewed))).await;
         });
     }

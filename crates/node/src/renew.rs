@@ -1,17 +1,25 @@
 //! Certificate renewal: the request to a manager, and its errors.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use certus_pki::csr::CsrError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Bundle, Csr, NodeId, PrivateKey, PublicKey, Sha256, SpiffeId, UnixTime, error_code};
-use certus_tls::{IdentityError, PublishError};
+use certus_pki::{
+    Bundle, Certificate, Csr, NodeId, PrivateKey, PublicKey, Sha256, SpiffeId, UnixTime, error_code,
+};
+use certus_tls::{IdentityError, PublishError, Publisher};
 use certus_wire::credentials_from_wire;
+use tokio::sync::watch;
 
 use crate::api::{Api, ApiError, PendingApproval};
+use crate::events::Enforced;
 use crate::files::{FileError, IdentityDir};
 use crate::takeover::Ownership;
 use crate::task::spawn_blocking;
+
+/// How long a new certificate waits for the news of its issuer.
+const ISSUER_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A new key and its certificate chain, not yet in force.
 pub(crate) struct Renewed {
@@ -21,6 +29,23 @@ pub(crate) struct Renewed {
     pub(crate) bundle: Option<Bundle>,
     /// The key of the issuer of the manager that sent the bundle. It vouches for a root that replaced a compromised one.
     pub(crate) manager_issuer: Option<Sha256>,
+}
+
+impl Renewed {
+    /// Gives the watch stream time to bring a new issuer: a node that was off renews and catches up at once.
+    pub(crate) async fn wait_for_issuer(
+        &self,
+        publisher: &Publisher,
+        mut enforced: watch::Receiver<Enforced>,
+    ) {
+        let issuer = self.chain.get(1).and_then(|der| Certificate::from_der(der).ok());
+        let Some(issuer) = issuer.filter(|_| self.bundle.is_none()).map(|issuer| issuer.key_hash()) else {
+            return;
+        };
+        let known = enforced.wait_for(|_| publisher.current().bundle().has_issuer(&issuer));
+        // The certificate is checked when it is installed, whatever comes of this.
+        let _ = tokio::time::timeout(ISSUER_PATIENCE, known).await;
+    }
 }
 
 /// Requests a certificate for a new key. Every attempt has the same key until its certificate is in force.
