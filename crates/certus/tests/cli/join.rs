@@ -133,8 +133,9 @@ fn every_cause_has_its_own_error() {
         listed["tokens"].as_array().unwrap().iter().any(|token| token["state"] == "expired")
     };
     until("the short token expires", expired, String::new);
-    let said = try_join(&world, "c", "short").failed(1, "CT-2103").stderr;
-    assert!(said.contains(" ago\n"), "{said}");
+    // In the second of its expiry, the error says "now".
+    let said = || try_join(&world, "c", "short").failed(1, "CT-2103").stderr;
+    until("the error says how long ago", || said().contains(" ago\n"), said);
 
     // No refused attempt created a node.
     let nodes = world.run(&["node", "list", "--json"]).ok().json();
