@@ -207,6 +207,7 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn get_node(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeDetail> {
+        self.catch_up_for(&request.get_ref().name).await;
         self.node(&request.get_ref().name).await.map(Response::new)
     }
 
@@ -215,10 +216,12 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn get_cert(&self, request: Request<v1::GetCertRequest>) -> Answer<v1::CertList> {
+        self.catch_up_for(&request.get_ref().name).await;
         self.cert(&request.get_ref().name).map(Response::new)
     }
 
     async fn revoke(&self, request: Request<v1::RevokeRequest>) -> Answer<v1::RevokeReply> {
+        self.catch_up_for(&request.get_ref().name).await;
         self.revoke_named(request.get_ref(), caller_of(&request)?).await.map(Response::new)
     }
 
@@ -250,6 +253,7 @@ impl v1::cluster_server::Cluster for Cluster {
     async fn rotate(&self, request: Request<v1::RotateRequest>) -> Answer<v1::RotateReply> {
         let by = caller_of(&request)?;
         let name = &request.get_ref().name;
+        self.catch_up_for(name).await;
         if let Named::Service(cert) = self.find(name)? {
             let requested = services::request_renewal(&self.context, &cert, by).await;
             requested.map_err(|error| refuse(&error))?;
@@ -384,6 +388,13 @@ impl Cluster {
     async fn use_policy(&self) -> Result<(), Status> {
         let used = use_feature(&self.context.managers, Feature::ClusterPolicy).await;
         used.map_err(|error| refuse(&error))
+    }
+
+    /// Catches up with the leader if nothing is called `name` here: a node may just have joined at another manager.
+    async fn catch_up_for(&self, name: &str) {
+        if self.find(name).is_err() {
+            self.context.state.catch_up().await;
+        }
     }
 
     pub(super) fn find(&self, name: &str) -> Result<Named, Status> {
