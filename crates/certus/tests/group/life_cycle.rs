@@ -95,6 +95,8 @@ fn walk(events: &[Event]) {
     traffic.begin("at the end");
     let (_, mut interruptions) = traffic.stop();
     interruptions.retain(|interruption| !interruption.contains("CompromiseManager"));
+    // No chain leads from a stolen root to the new one, so two nodes cannot connect while only one has the new root.
+    interruptions.retain(|one| !(one.contains("CompromiseRoot") && one.ends_with("a new connection failed")));
     assert_eq!(interruptions, Vec::<String>::new(), "{}", stage.group.logs());
 }
 
