@@ -57,11 +57,12 @@ impl AcmeClient {
     pub(super) async fn obtain(&mut self, current: Option<&Certificate>) -> Result<(), Failure> {
         let http = AcmeHttp::new(self.spec.ca.as_deref(), self.clock.clone());
         let http = http.map_err(|why| Failure { why, pause: None })?;
-        let mut outcome = self.order(&http, current).await;
+        let mut has_begun = false;
+        let mut outcome = self.order(&http, current, &mut has_begun).await;
         for _ in 0..NONCE_TRIES {
             match &outcome {
                 // Nothing else is wrong: the order continues where it was.
-                Err(_) if http.has_lost_nonce() => outcome = self.order(&http, current).await,
+                Err(_) if http.has_lost_nonce() => outcome = self.order(&http, current, &mut has_begun).await,
                 _ => break,
             }
         }
@@ -104,9 +105,15 @@ impl AcmeClient {
         }
     }
 
-    async fn order(&mut self, http: &AcmeHttp, current: Option<&Certificate>) -> Result<(), Diagnostic> {
+    /// `has_begun` is set once there is an order. If that becomes invalid, it is a refusal, and no other is made.
+    async fn order(
+        &mut self,
+        http: &AcmeHttp,
+        current: Option<&Certificate>,
+        has_begun: &mut bool,
+    ) -> Result<(), Diagnostic> {
         let account = self.account(http, None).await?;
-        let (mut order, key) = match self.interrupted(&account).await? {
+        let (mut order, key) = match self.interrupted(&account, *has_begun).await? {
             Some(interrupted) => interrupted,
             None => {
                 self.order_tries = 0;
@@ -118,6 +125,7 @@ impl AcmeClient {
                 (order, key)
             }
         };
+        *has_begun = true;
         let outcome = self.complete(&mut order, &key).await;
         if outcome.is_err() && !http.has_lost_nonce() && http.pause().is_none() {
             self.order_tries += 1;
@@ -135,11 +143,15 @@ impl AcmeClient {
     }
 
     /// The order that was not complete when the last try ended, if it still leads to a certificate.
-    async fn interrupted(&self, account: &Account) -> Result<Option<(Order, PrivateKey)>, Diagnostic> {
+    async fn interrupted(
+        &self,
+        account: &Account,
+        has_begun: bool,
+    ) -> Result<Option<(Order, PrivateKey)>, Diagnostic> {
         let Some((url, key)) = self.store.order().map_err(|error| internal(&error))? else { return Ok(None) };
         match account.order(url).await {
             Ok(mut order) => {
-                let is_usable = order.state().status != OrderStatus::Invalid;
+                let is_usable = has_begun || order.state().status != OrderStatus::Invalid;
                 Ok(is_usable.then_some((order, key)))
             }
             // The CA does not know it.
@@ -202,8 +214,10 @@ impl AcmeClient {
 
     /// Proves that the names are ours, as far as the CA does not know it from earlier orders.
     async fn validate(&self, order: &mut Order, answers: &mut Answers<'_>) -> Result<(), Diagnostic> {
-        if order.state().status != OrderStatus::Pending {
-            return Ok(());
+        match order.state().status {
+            OrderStatus::Pending => {}
+            OrderStatus::Invalid => return Err(self.refusal(order).await),
+            _ => return Ok(()),
         }
         let kind = match self.spec.challenge {
             AcmeChallenge::TlsAlpn01 => ChallengeType::TlsAlpn01,
