@@ -327,6 +327,16 @@ impl Stage {
     /// A successful `--wait` means that nodes refuse the certificate. Other programs follow.
     fn revoke(&mut self) {
         let client = self.client_of(0, "stolen");
+        // `--wait` is about connected nodes, and after a restore they come back one by one.
+        let nodes = || self.group.world.run(&["node", "list", "--json"]).ok().json()["nodes"].clone();
+        let is_door = |node: &Value| {
+            node["identity"] == "spiffe://prod/worker/door" && node["connected_since"].is_string()
+        };
+        until(
+            "the door is connected",
+            || nodes().as_array().unwrap().iter().any(is_door),
+            || nodes().to_string(),
+        );
         self.reported(&["cert", "revoke", &client, "--reason", "key-compromise", "--wait"]);
         assert!(!self.nodes_accept(&client), "{}", self.door.0.log());
         self.until_programs_refuse(&client);
