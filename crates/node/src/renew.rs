@@ -18,7 +18,7 @@ use crate::files::{FileError, IdentityDir};
 use crate::takeover::Ownership;
 use crate::task::spawn_blocking;
 
-/// How long a new certificate waits for the news of its issuer.
+/// How long a renewed certificate waits until the bundle has its issuer.
 const ISSUER_PATIENCE: Duration = Duration::from_secs(2);
 
 /// A new key and its certificate chain, not yet in force.

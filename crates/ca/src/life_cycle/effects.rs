@@ -46,7 +46,7 @@ struct Comparison<'a> {
     report: Report,
 }
 
-/// Who may have been admitted by an intruder or by an operator who is gone, and stays.
+/// The holders that an intruder or a removed operator may have admitted. They remain valid.
 #[derive(Default)]
 struct Doubt {
     /// All that were admitted at this time or later.

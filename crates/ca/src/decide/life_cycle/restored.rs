@@ -100,7 +100,7 @@ pub(super) fn confirm_kept(
         accepted: Vec::new(),
     };
     let kept = plan::unconfirmed(draft.view, draft.at, &kept)?;
-    // Nodes know only the issuers for nodes. Whoever has the key of one has all keys of its manager.
+    // Nodes report only the issuers that sign node certificates. A thief of one has all keys of that manager.
     let is_named =
         |issuer: &read::IssuerView| kept.distrusted.iter().any(|named| named.key_hash == issuer.key_hash);
     let issuers = read::all_issuers(draft.view, draft.at)?;
