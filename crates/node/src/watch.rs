@@ -59,6 +59,7 @@ pub(crate) async fn run(
             () = stop.cancelled() => return,
             _ = enforced.wait_for(|enforced| !enforced.is_paused) => {}
         }
+        let identity = enforced.borrow().identity;
         let ended = tokio::select! {
             () = stop.cancelled() => return,
             ended = watch_once(
@@ -88,6 +89,8 @@ pub(crate) async fn run(
         tokio::select! {
             () = stop.cancelled() => return,
             () = tokio::time::sleep(pause) => {}
+            // A manager has answered a renewal, so it is back.
+            _ = enforced.wait_for(|enforced| enforced.identity != identity) => {}
         }
         api.redial();
     }

@@ -197,6 +197,7 @@ impl Stage {
             Event::Restore => self.restore(),
             Event::Recover => {
                 self.grow(3);
+                self.until_lists_are_copied();
                 let id = self.lose_all_but(&self.group.places.last().unwrap().id.clone());
                 self.reported(&["cluster", "recover", "--data-dir", &id, "--yes"]);
                 self.start_first();
@@ -265,6 +266,21 @@ impl Stage {
         self.group.ready(&id);
     }
 
+    /// A recovery keeps what the remaining manager knows, and the list of a new issuer takes a second to reach it.
+    fn until_lists_are_copied(&self) {
+        let cas = |place: Option<&Place>| {
+            let crl = ["--manager", &place.unwrap().address, "cluster", "crl", "--json"];
+            let lists = self.group.world.run(&crl).ok().json()["lists"].clone();
+            Vec::from_iter(lists.as_array().unwrap().iter().map(|list| list["key_hash"].clone()))
+        };
+        let signed = cas(self.group.places.first());
+        let is_copied = || {
+            let copied = cas(self.group.places.last());
+            signed.iter().all(|ca| copied.contains(ca))
+        };
+        until("the last manager has all lists", is_copied, || self.group.logs());
+    }
+
     /// Kills all managers, and keeps only the place of one.
     fn lose_all_but(&mut self, id: &str) -> String {
         for place in 0..self.group.places.len() {
@@ -327,16 +343,6 @@ impl Stage {
     /// A successful `--wait` means that nodes refuse the certificate. Other programs follow.
     fn revoke(&mut self) {
         let client = self.client_of(0, "stolen");
-        // `--wait` is about connected nodes, and after a restore they come back one by one.
-        let nodes = || self.group.world.run(&["node", "list", "--json"]).ok().json()["nodes"].clone();
-        let is_door = |node: &Value| {
-            node["identity"] == "spiffe://prod/worker/door" && node["connected_since"].is_string()
-        };
-        until(
-            "the door is connected",
-            || nodes().as_array().unwrap().iter().any(is_door),
-            || nodes().to_string(),
-        );
         self.reported(&["cert", "revoke", &client, "--reason", "key-compromise", "--wait"]);
         assert!(!self.nodes_accept(&client), "{}", self.door.0.log());
         self.until_programs_refuse(&client);

@@ -58,7 +58,7 @@ fn a_cluster_lives_for_three_years() {
     group.world.run(&["cluster", "set", "--recover-within", &recover_within]).ok();
     for year in 1..=YEARS {
         traffic.begin(&format!("while the root of year {year} is replaced"));
-        replace_root(&group);
+        replace_root(&group, &events);
         sleepers.turn(&group);
         traffic.begin(&format!("while the managers of year {year} are replaced"));
         replace_managers(&mut group, &events, &mut sleepers, year);
@@ -79,9 +79,10 @@ fn a_cluster_lives_for_three_years() {
 }
 
 /// Replaces the root while nodes join and renew.
-fn replace_root(group: &Group) {
+fn replace_root(group: &Group, events: &Events) {
     let load = Load::start(group);
-    group.world.run(&["cluster", "root", "rotate", "--overlap", OVERLAP]).ok();
+    let rotate = || group.world.run(&["cluster", "root", "rotate", "--overlap", OVERLAP]).ok();
+    events.during(Kind::RootChanges, "the root", rotate);
     let (witness, members) = load.stop();
     witness.hold_and_nothing_failed(group);
     renew_all(group, members);

@@ -30,6 +30,8 @@ pub(crate) enum Kind {
     ManagerChanges,
     /// A restored cluster does not know its certificate, until an operator approves it.
     IsUnknown,
+    /// A token pins the new root, which a follower presents a moment later. The joining node tries the next manager.
+    RootChanges,
 }
 
 /// Who reports a refusal.
@@ -63,6 +65,7 @@ impl Kind {
                 ("CT-1116", Handshake),
             ],
             Kind::IsUnknown => &[("CT-2204", AboutNode)],
+            Kind::RootChanges => &[("access_denied", Handshake)],
         }
     }
 }

@@ -52,6 +52,9 @@ impl v1::node_server::Node for Node {
             Ok(chain) => {
                 let chain = self.context.trust.current_chain(&chain);
                 self.context.metrics.renewed();
+                if node.role == Role::Worker {
+                    self.context.presence.renewed(&node);
+                }
                 debug!(%node, from = %peer.peer.cert.serial, "certificate renewed");
                 if peer.peer.expired {
                     let expired = peer.peer.not_after.relative_to(self.context.state.now());

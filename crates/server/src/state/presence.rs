@@ -36,7 +36,7 @@ struct State {
     /// Reading 10,000 nodes at each of their 10,000 reports would take seconds.
     levels: BTreeMap<Epoch, usize>,
     departed: HashMap<SpiffeId, UnixTime>,
-    /// Nodes that disconnected during the last [`RECONNECTED_WITHIN`], oldest first.
+    /// Nodes that disconnected or renewed during the last [`RECONNECTED_WITHIN`], oldest first.
     leavers: VecDeque<(Instant, SpiffeId)>,
     commits: BTreeMap<Epoch, Commit>,
     /// Nodes of removed managers, and since when they are expected at another one.
@@ -55,6 +55,13 @@ impl State {
                 self.levels.remove(&epoch);
             }
         }
+    }
+
+    fn reconnects(&mut self, node: &SpiffeId) {
+        while self.leavers.front().is_some_and(|(left, _)| left.elapsed() >= RECONNECTED_WITHIN) {
+            self.leavers.pop_front();
+        }
+        self.leavers.push_back((Instant::now(), node.clone()));
     }
 
     fn all_enforce(&self, epoch: Epoch) -> bool {
@@ -158,16 +165,18 @@ impl Presence {
             let gone = state.connected.remove(node);
             gone.into_iter().for_each(|gone| state.stops_enforcing(gone.enforced));
             state.departed.insert(node.clone(), at);
-            while state.leavers.front().is_some_and(|(left, _)| left.elapsed() >= RECONNECTED_WITHIN) {
-                state.leavers.pop_front();
-            }
-            state.leavers.push_back((Instant::now(), node.clone()));
+            state.reconnects(node);
             if state.departed.len() > DEPARTED_MAX {
                 let oldest = state.departed.iter().min_by_key(|(_, at)| **at).map(|(node, _)| node.clone());
                 oldest.map(|node| state.departed.remove(&node));
             }
         }
         self.notify(state);
+    }
+
+    /// A worker renewed, and opens a stream next, also if it had none.
+    pub(crate) fn renewed(&self, node: &SpiffeId) {
+        self.lock().reconnects(node);
     }
 
     /// A change of trust was committed just now.
@@ -409,6 +418,19 @@ mod tests {
         presence.committed(second);
         let seen = presence.wait_enforced(second, Duration::from_secs(60)).await;
         assert_eq!((seen.enforced, seen.pending.len()), (0, 0));
+    }
+
+    #[tokio::test]
+    async fn a_wait_includes_a_node_that_renewed_before_its_first_stream() {
+        let presence = Presence::new();
+        presence.renewed(&node("a"));
+        presence.committed(ONE);
+        let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
+        let (seen, ()) = tokio::join!(wait, async {
+            tokio::task::yield_now().await;
+            presence.arrived(&node("a"), AT, ONE, true);
+        });
+        assert_eq!(seen.enforced, 1);
     }
 
     #[test]
