@@ -49,8 +49,8 @@ pub use read::{
     active_issuers, active_nodes, adopted_ca, adopted_cert, adopted_certs, after_audit_record, audit,
     audit_end, audit_hash, before_last, bundle, cert, certs, certs_by_serial, certs_like, cluster,
     deltas_since, due, epoch, features, find_adopted_certs, find_node, is_forgotten, issuer, issuers,
-    last_backup, last_certs, latest_cert, listing_cas, live_certs, manager, managers, newest_of_issuer, node,
-    nodes, outdated_tokens, policy, public_url, recovery_window, restored_copy, revision, revocation, root,
+    last_backup, last_certs, latest_cert, listing_cas, live_certs, manager, managers, node, nodes,
+    outdated_tokens, policy, public_url, recovery_window, restored_copy, revision, revocation, root,
     root_rotation, roots, roots_changed_since, signing_root, state_hash, successor, token, tokens,
     tokens_before_revocation,
 };

@@ -22,8 +22,7 @@ pub(crate) use issuers::unrecorded_distrusted;
 pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers};
 pub use list::{
     CertFilter, CertOrder, Cursor, NodeFilter, Page, active_nodes, after_audit_record, audit, audit_end,
-    audit_hash, before_last, certs, certs_by_serial, certs_like, due, find_node, newest_of_issuer, nodes,
-    tokens,
+    audit_hash, before_last, certs, certs_by_serial, certs_like, due, find_node, nodes, tokens,
 };
 pub use population::{Holder, HolderKind, holders, node_holder};
 pub(crate) use population::{accounts, active_of_role, joining_managers, live_service_certs};

@@ -165,27 +165,6 @@ pub fn find_node(view: &dyn View, id: &NodeId) -> Result<Vec<NodeRecord>, StoreE
     Ok(found)
 }
 
-/// Lists the nodes whose newest certificate is valid at `at` and was signed by this issuer.
-pub fn newest_of_issuer(
-    view: &dyn View,
-    issuer: &Sha256,
-    at: UnixTime,
-    after: Option<&Cursor>,
-    limit: usize,
-) -> Result<Page<SpiffeId>, StoreError> {
-    let from = issuer.as_bytes().to_vec();
-    // Greater than every serial.
-    let to = [&from[..], &[0xff; Serial::BYTES_MAX + 1]].concat();
-    let range = Range { table: Table::Certs, from, to: Some(to) };
-    page(view, &[range], after, limit, |(_, row)| {
-        let record: CertRecord = decode(Table::Certs, row)?;
-        let newest = record.is_live(at)
-            && node(view, &record.node)?
-                .is_some_and(|node| node.newest == record.cert && node.state == NodeState::Active);
-        Ok(newest.then_some(record.node))
-    })
-}
-
 /// Lists certificates in one of the indexed orders.
 pub fn certs(
     view: &dyn View,

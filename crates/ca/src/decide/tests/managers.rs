@@ -131,10 +131,7 @@ fn the_issuer_of_a_removed_manager_is_accepted_until_it_is_distrusted() {
     world.issuer = issuer.clone();
     world.issuer_key = issuer_key;
     let web = world.worker(2, "web-1");
-    let of_second = |world: &World| {
-        read::newest_of_issuer(&world.store, &issuer_hash(&issuer), world.now, None, 10).unwrap().items
-    };
-    assert_eq!(of_second(&world), [web.identity]);
+    assert_eq!(read::node(&world.store, &web.identity).unwrap().unwrap().newest.issuer, issuer_hash(&issuer));
     let early = world.apply(&Command::DistrustIssuers { member: 2, by: manager("m1") }).unwrap_err();
     assert!(matches!(early, Refusal::OutOfBounds { .. }), "{early:?}");
     remove(&mut world, false).unwrap();
