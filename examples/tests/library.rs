@@ -6,6 +6,8 @@ mod library;
 
 use std::process::Command;
 
+use test_requirements::Bounded;
+
 const PAGE: &str = include_str!("../../docs/library.md");
 /// The section whose snippets are all in the examples.
 const SECTION: &str = "\n## In a crate of your own\n";
@@ -56,7 +58,7 @@ async fn every_source_and_rule_of_the_page_connects() {
         .env("APP_TLS_CERT", pem("dev-node-cert.pem"))
         .env("APP_TLS_KEY", pem("dev-node-key.pem"))
         .env("APP_TLS_CA", pem("ca-cert.pem"))
-        .output()
+        .bounded_output()
         .unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }

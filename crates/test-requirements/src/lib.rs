@@ -11,8 +11,10 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
+pub use bounded::{Bounded, bounded};
 pub use ports::{free_address, port, port_pair};
 
+mod bounded;
 mod ports;
 
 /// Returns whether a program is installed. If not, the test is recorded as skipped.

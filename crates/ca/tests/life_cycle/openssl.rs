@@ -5,6 +5,7 @@ use std::fs;
 use std::process::Command;
 
 use certus_pki::{Certificate, CrlPlan, Sha256, pem};
+use test_requirements::Bounded;
 
 use crate::Checked;
 use crate::matrix::Verifiers;
@@ -100,7 +101,7 @@ impl World {
             fs::write(dir.join(number.to_string()), leaf).unwrap();
             openssl.arg(number.to_string());
         }
-        let output = openssl.output().unwrap();
+        let output = openssl.bounded_output().unwrap();
         let (accepted, errors) =
             (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         for (number, expected) in &batch.certs {

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use serde_json::Value;
+use test_requirements::Bounded;
 
 use crate::source::{Tree, root};
 
@@ -184,7 +185,8 @@ fn crate_name(package: &str) -> Option<&str> {
 
 /// The output of a cargo command.
 fn cargo(args: &[&str]) -> Vec<u8> {
-    let output = Command::new(env!("CARGO")).args(args).current_dir(root()).output().expect("cargo runs");
+    let output =
+        Command::new(env!("CARGO")).args(args).current_dir(root()).bounded_output().expect("cargo runs");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "cargo {args:?} failed: {stderr}");
     output.stdout

@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use crate::agent::start;
@@ -58,8 +59,11 @@ fn orders_for_a_wildcard(world: &World, server: &NameServer<'_>) {
         server.port
     );
     world.write("update", &update);
-    let added =
-        Command::new("nsupdate").arg("-k").arg(world.path("acme.key")).arg(world.path("update")).status();
+    let added = Command::new("nsupdate")
+        .arg("-k")
+        .arg(world.path("acme.key"))
+        .arg(world.path("update"))
+        .bounded_status();
     assert!(added.unwrap().success() && server.texts().contains("left"));
     let (node, _) = start(world, "dns", Some("dns.yaml"));
     until("what a crash left is gone", || server.texts().is_empty(), || node.log() + &server.log());

@@ -2,6 +2,7 @@
 
 use std::process::{Command, Stdio};
 
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use crate::harness::{Daemon, World, port, service, until};
@@ -25,7 +26,8 @@ fn is_answered_with(world: &World, at: u16, [root, cert, key]: [&str; 3]) -> boo
     let url = format!("https://localhost:{at}/");
     let words = ["-sS", "--max-time", "60", "--cacert", root, "--cert", cert, "--key", key, &url];
     let mut command = Command::new("curl");
-    let output = command.args(words).current_dir(world.path("")).stdin(Stdio::null()).output().unwrap();
+    let output =
+        command.args(words).current_dir(world.path("")).stdin(Stdio::null()).bounded_output().unwrap();
     output.stdout == b"hello"
 }
 

@@ -3,6 +3,7 @@
 use certus_node::system_clock;
 use certus_pki::Lifetime;
 use certus_pki::jwt::{JwtClaims, JwtSigner};
+use test_requirements::Bounded;
 use test_requirements::has_python_module;
 
 use crate::agent::start;
@@ -239,8 +240,10 @@ keys = jwt.PyJWKSet.from_dict(json.load(open("keys/login.json")))
 key = keys[jwt.get_unverified_header(token)["kid"]]
 print(jwt.decode(token, key, algorithms=["ES256"], audience="db", issuer="login")["sub"])
 "#;
-    let output =
-        std::process::Command::new("python3").args(["-c", script]).current_dir(world.path("")).output();
+    let output = std::process::Command::new("python3")
+        .args(["-c", script])
+        .current_dir(world.path(""))
+        .bounded_output();
     let output = output.unwrap();
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(String::from_utf8_lossy(&output.stdout).trim(), "reports", "{error}");

@@ -8,6 +8,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use super::metrics::repository;
@@ -17,7 +18,7 @@ const EXPOSURE_MAX: &str = "15";
 
 #[track_caller]
 fn agrees(command: &mut Command) -> String {
-    let output = command.output().unwrap();
+    let output = command.bounded_output().unwrap();
     let said =
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{command:?}: {said}");
@@ -69,7 +70,7 @@ fn the_units_use_valid_commands() {
         let line = text.lines().find_map(|line| line.strip_prefix("ExecStart=")).unwrap();
         let mut words = line.split_whitespace();
         let mut command = Command::new(words.next().unwrap());
-        let output = command.args(words).arg("--help").output().unwrap();
+        let output = command.args(words).arg("--help").bounded_output().unwrap();
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
     }
 }

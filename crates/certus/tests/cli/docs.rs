@@ -9,6 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use super::metrics::repository;
@@ -125,7 +126,8 @@ impl Reader {
             let mut named =
                 block.before.split('`').filter(|word| word.ends_with(".yaml") && !word.contains(' '));
             if let Some(name) = named.next_back() {
-                let output = self.shell(&format!("cat > {name} <<'END'\n{text}\nEND")).status().unwrap();
+                let output =
+                    self.shell(&format!("cat > {name} <<'END'\n{text}\nEND")).bounded_status().unwrap();
                 assert!(output.success());
             }
         }
@@ -162,14 +164,14 @@ impl Reader {
                 self.daemons.remove(&self.cwd().join(gone)).unwrap().ended();
             }
             let answer = if ASK.iter().any(|command| line.starts_with(command)) { " --yes" } else { "" };
-            let output = self.shell(&format!("{line}{answer}")).output().unwrap();
+            let output = self.shell(&format!("{line}{answer}")).bounded_output().unwrap();
             let said = [output.stdout, output.stderr].map(|said| String::from_utf8_lossy(&said).into_owned());
             assert!(output.status.success(), "{page}: {line}\n{}\n{}", said[0], said[1]);
         }
     }
 
     fn cwd(&self) -> PathBuf {
-        let output = self.shell("pwd").output().unwrap();
+        let output = self.shell("pwd").bounded_output().unwrap();
         PathBuf::from(String::from_utf8(output.stdout).unwrap().trim())
     }
 
@@ -199,7 +201,7 @@ fn the_first_steps_work_as_written() {
     let mut reader = Reader::new(&["7443", "8080", "9443", "9080"]);
     let page = "docs/getting-started.md";
     reader.follow_section(page, "## Build", "## Completion and manual pages");
-    let answered = reader.shell(&reader.here("curl -s http://127.0.0.1:9080")).output().unwrap();
+    let answered = reader.shell(&reader.here("curl -s http://127.0.0.1:9080")).bounded_output().unwrap();
     assert!(!answered.status.success(), "the node that was revoked still gets through");
 }
 

@@ -11,6 +11,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use test_requirements::Bounded;
 pub(crate) use test_requirements::port;
 use test_requirements::skipped;
 
@@ -125,7 +126,7 @@ impl World {
     /// Copies the binary, for another user or another place. Another process does it: while this one has the file open
     /// for writing, a program that another test starts inherits that, and the copy cannot be executed yet.
     pub(crate) fn copy_binary(&self, to: &Path) {
-        let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_certus")).arg(to).status().unwrap();
+        let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_certus")).arg(to).bounded_status().unwrap();
         assert!(copied.success());
     }
 
@@ -373,7 +374,7 @@ pub(crate) fn preloaded(world: &World, name: &str, source: &str) -> Option<PathB
     let (source, made) = (world.write(&format!("{name}.c"), source), world.path(&format!("{name}.so")));
     let mut compiler = Command::new("cc");
     compiler.args(["-shared", "-fPIC", "-o"]).arg(&made).arg(source).stderr(Stdio::null());
-    if compiler.status().is_ok_and(|status| status.success()) {
+    if compiler.bounded_status().is_ok_and(|status| status.success()) {
         return Some(made);
     }
     skipped("no C compiler (cc) builds what stands between a process and its system");

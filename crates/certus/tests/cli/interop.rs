@@ -2,6 +2,7 @@
 
 use std::process::{Command, Output, Stdio};
 
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use crate::harness::World;
@@ -10,7 +11,7 @@ fn s_client(world: &World, options: &[&str]) -> (Output, String) {
     let address = world.manager_address();
     let mut command = Command::new("openssl");
     command.args(["s_client", "-connect", &address, "-alpn", "h2", "-brief"]).args(options);
-    let output = command.current_dir(world.path("")).stdin(Stdio::null()).output().unwrap();
+    let output = command.current_dir(world.path("")).stdin(Stdio::null()).bounded_output().unwrap();
     let said = [&output.stdout[..], &output.stderr[..]].concat();
     let said = String::from_utf8_lossy(&said).into_owned();
     (output, said)
@@ -37,13 +38,13 @@ fn openssl_accepts_the_listener_and_the_files() {
         .args(["verify", "-CAfile", "roots.pem", "-untrusted", "home/certs/cli/node.crt"])
         .args(["-purpose", "sslclient", "home/certs/cli/node.crt"])
         .current_dir(world.path(""))
-        .output()
+        .bounded_output()
         .unwrap();
     assert!(verified.status.success(), "{}", String::from_utf8_lossy(&verified.stderr));
     let key = Command::new("openssl")
         .args(["pkey", "-noout", "-check", "-in", "home/certs/cli/node.key"])
         .current_dir(world.path(""))
-        .output()
+        .bounded_output()
         .unwrap();
     assert!(key.status.success(), "{}", String::from_utf8_lossy(&key.stderr));
 }

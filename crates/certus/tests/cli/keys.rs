@@ -9,6 +9,7 @@ use std::process::Command;
 use certus_pki::PrivateKey;
 use certus_pki::key::Passphrase;
 use rustix::process::Signal;
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use crate::harness::{Daemon, Said, World, port, until};
@@ -274,6 +275,6 @@ fn openssl_reads(world: &World) {
         return;
     }
     let words = ["pkey", "-in", "root.key", "-passin", "file:pass", "-noout", "-check"];
-    let checked = Command::new("openssl").args(words).current_dir(world.path("")).output().unwrap();
+    let checked = Command::new("openssl").args(words).current_dir(world.path("")).bounded_output().unwrap();
     assert!(checked.status.success(), "{}", String::from_utf8_lossy(&checked.stderr));
 }

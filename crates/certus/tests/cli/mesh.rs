@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use crate::agent::start;
@@ -68,7 +69,8 @@ fn the_steps_of_tls_init_result_in_mutual_tls() {
         .stdout;
     assert!(!said.contains("//ca.crt"), "{said}");
     let shell = |line: &str| {
-        let output = Command::new("sh").args(["-c", line]).current_dir(world.path("")).output().unwrap();
+        let output =
+            Command::new("sh").args(["-c", line]).current_dir(world.path("")).bounded_output().unwrap();
         let text = [&output.stdout[..], &output.stderr[..]].concat();
         (output.status.success(), String::from_utf8_lossy(&text).into_owned())
     };

@@ -3,6 +3,8 @@
 use std::net::TcpStream;
 use std::process::{Child, Command, Stdio};
 
+use test_requirements::Bounded;
+
 use crate::harness::{World, port, until};
 
 /// A name server, until this is dropped.
@@ -103,6 +105,6 @@ zone:\n  - domain: example.test\n    storage: \"{dir}\"\n    file: zone\n    acl
         let port = self.port.to_string();
         let mut dig = Command::new("dig");
         dig.args(["@127.0.0.1", "-p", &port, "+short", "TXT", "_acme-challenge.example.test"]);
-        String::from_utf8(dig.output().unwrap().stdout).unwrap()
+        String::from_utf8(dig.bounded_output().unwrap().stdout).unwrap()
     }
 }

@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 
 use certus_pki::PrivateKey;
 use certus_pki::key::Passphrase;
+use test_requirements::Bounded;
 use test_requirements::{has_program, skipped};
 
 use crate::harness::{Daemon, World, port, service, until};
@@ -108,7 +109,7 @@ func main() {
 fn verifiers(world: &World) -> Vec<Verifier> {
     let mut all: Vec<Verifier> = PROGRAMS.into_iter().filter(|one| has_program(one.program)).collect();
     let compile = |command: &mut Command| {
-        let built = command.current_dir(world.path("")).status().unwrap();
+        let built = command.current_dir(world.path("")).bounded_status().unwrap();
         assert!(built.success(), "{command:?}");
     };
     if has_program("java") && has_program("javac") {
@@ -140,7 +141,7 @@ impl Verifier {
         let words: Vec<String> = self.arguments.iter().map(fill).collect();
         let mut command = Command::new(self.program);
         command.args(words).current_dir(world.path("")).stdin(Stdio::null());
-        let output = command.output().unwrap();
+        let output = command.bounded_output().unwrap();
         if self.accepts.is_empty() {
             return output.status.success();
         }

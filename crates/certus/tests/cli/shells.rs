@@ -2,13 +2,14 @@
 
 use std::process::{Command, Output};
 
+use test_requirements::Bounded;
 use test_requirements::{missing, skipped};
 
 use crate::harness::World;
 
 /// Runs another program. Skips visibly if it is not installed, or fails if it is required.
 fn other(world: &World, program: &str, words: &[&str]) -> Option<Output> {
-    match Command::new(program).args(words).current_dir(world.path("")).output() {
+    match Command::new(program).args(words).current_dir(world.path("")).bounded_output() {
         Ok(output) => Some(output),
         Err(_) => {
             // Debian has no package of PowerShell, and a minimal system has no `man`.

@@ -4,6 +4,7 @@ use std::process::Command;
 
 use rustix::process::Signal;
 use serde_json::Value;
+use test_requirements::Bounded;
 
 use crate::harness::{Daemon, World, port, until};
 use crate::login::{login_url, waiting};
@@ -150,7 +151,7 @@ fn a_worker_that_was_removed_while_it_slept_learns_it_and_stops() {
 
 /// Copies the directory of web-1, and waits until the copy's keys are older than the last two of the node.
 fn copied(world: &World, node: &Daemon) {
-    let copied = Command::new("cp").args(["-r", "w1", "w2"]).current_dir(world.path("")).status();
+    let copied = Command::new("cp").args(["-r", "w1", "w2"]).current_dir(world.path("")).bounded_status();
     assert!(copied.unwrap().success());
     let renewals = || node.log().matches("renewed with a new key").count();
     let before = renewals();

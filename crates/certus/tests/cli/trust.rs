@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use test_requirements::Bounded;
 use test_requirements::{has_program, is_root};
 
 use crate::harness::World;
@@ -97,7 +98,8 @@ fn the_one_command_that_needs_root_is_printed() {
     let printed = printed.unwrap().strip_prefix("sudo ").unwrap();
     let status = || world.run(&["trust", "status", "c/ca.crt", "--sysroot", "sys"]).ok().stdout;
     assert!(status().contains("not trusted"));
-    let ran = Command::new("sh").args(["-c", printed]).env("HOME", world.path("user")).output().unwrap();
+    let ran =
+        Command::new("sh").args(["-c", printed]).env("HOME", world.path("user")).bounded_output().unwrap();
     assert!(ran.status.success(), "{printed}: {}", String::from_utf8_lossy(&ran.stderr));
     assert!(!status().contains("not trusted"));
 }
@@ -132,7 +134,8 @@ fn browsers_trust_a_root_until_it_is_removed() {
         let dir = world.path("user").join(dir);
         fs::create_dir_all(&dir).unwrap();
         let database = format!("sql:{}", dir.display());
-        let made = Command::new("certutil").args(["-N", "--empty-password", "-d", &database]).status();
+        let made =
+            Command::new("certutil").args(["-N", "--empty-password", "-d", &database]).bounded_status();
         assert!(made.unwrap().success());
     }
     let trust = |verb: &str| {
@@ -175,7 +178,7 @@ fn java_trusts_a_root_until_it_is_removed() {
         "EC",
         "-keystore",
     ];
-    assert!(Command::new("keytool").args(make).arg(&store).output().unwrap().status.success());
+    assert!(Command::new("keytool").args(make).arg(&store).bounded_output().unwrap().status.success());
     let trust = |verb: &str| {
         let mut command = world.command(&["trust", verb, "c/ca.crt", "--store", "java", "--json"]);
         command.env("JAVA_HOME", &home);

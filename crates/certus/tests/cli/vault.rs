@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::process::{Child, Command, Stdio};
 
 use rustix::process::Signal;
+use test_requirements::Bounded;
 use test_requirements::{has_program, port_pair};
 
 use crate::agent::start;
@@ -55,7 +56,7 @@ impl Bao<'_> {
             .env("BAO_ADDR", format!("https://127.0.0.1:{}", self.port))
             .env("BAO_CACERT", "bao/vault-ca.pem")
             .env("BAO_NAMESPACE", self.namespace);
-        let output = command.stdin(Stdio::null()).output().unwrap();
+        let output = command.stdin(Stdio::null()).bounded_output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap().trim().to_owned();
         output.status.success().then_some(text)
     }
@@ -94,7 +95,7 @@ impl Bao<'_> {
         world.run(&["key", "new", "--out", "login.key"]).ok();
         let mut public = Command::new("openssl");
         public.args(["pkey", "-in", "login.key", "-pubout", "-out", "login.pub"]).current_dir(world.path(""));
-        assert!(public.status().unwrap().success());
+        assert!(public.bounded_status().unwrap().success());
         let create = ["jwt", "create", "--key", "login.key", "--issuer", "login", "--audience", "vault"];
         world.run(&[&create[..], &["--subject", "web", "--out", "web.jwt"]].concat()).ok();
         self.run(&["auth", "enable", "jwt"]);
@@ -291,7 +292,7 @@ fn bearer_tokens_are_understood_both_ways() {
     let issuer = format!("https://127.0.0.1:{}/v1/identity/oidc", bao.port);
     let mut curl = Command::new("curl");
     curl.args(["-s", "--cacert"]).arg(world.path("bao/vault-ca.pem"));
-    let keys = curl.arg(format!("{issuer}/.well-known/keys")).output().unwrap().stdout;
+    let keys = curl.arg(format!("{issuer}/.well-known/keys")).bounded_output().unwrap().stdout;
     world.write("keys.json", &String::from_utf8(keys).unwrap());
     let jwt = || bao.says(&token, &["read", "-field=token", "identity/oidc/token/web"]).unwrap();
     world.write_secret("theirs.jwt", &jwt());

@@ -1,5 +1,7 @@
 //! Transcripts: exit code, standard output and standard error, word for word.
 
+use test_requirements::Bounded;
+
 use crate::harness::World;
 
 /// Runs a command and compares all its output.
@@ -143,14 +145,14 @@ fn an_unwritable_result_is_a_failure() {
         &["--version"],
     ] {
         let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-        let output = world.command(words).stdout(full).output().unwrap();
+        let output = world.command(words).stdout(full).bounded_output().unwrap();
         let said = String::from_utf8(output.stderr).unwrap();
         assert_eq!(output.status.code(), Some(1), "{words:?}: {said}");
         assert!(said.contains("CT-3101"), "{words:?}: {said}");
         // A closed pipe is not an error.
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let output = world.command(words).stdout(writer).output().unwrap();
+        let output = world.command(words).stdout(writer).bounded_output().unwrap();
         assert_eq!(output.status.code(), Some(0), "{words:?}: {}", String::from_utf8_lossy(&output.stderr));
     }
 }

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
+use test_requirements::Bounded;
 use test_requirements::{has_program, port, skipped};
 
 use self::network::Network;
@@ -242,7 +243,7 @@ fn lego_gets_a_certificate_by_http_and_tls() {
 
 /// Not every system has a package of it.
 fn has_acme_sh() -> bool {
-    Command::new("acme.sh").arg("--version").output().is_ok_and(|said| said.status.success())
+    Command::new("acme.sh").arg("--version").bounded_output().is_ok_and(|said| said.status.success())
 }
 
 #[test]

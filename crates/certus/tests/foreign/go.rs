@@ -4,6 +4,7 @@ use std::env::{split_paths, var_os};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use test_requirements::Bounded;
 use test_requirements::skipped;
 
 use crate::harness::World;
@@ -40,6 +41,6 @@ pub(crate) fn build(world: &World, program: &str, source: &str) {
     go.env("GOCACHE", Path::new(env!("CARGO_TARGET_TMPDIR")).join("go-cache"));
     go.env("GOPATH", std::env::join_paths(libraries()).unwrap());
     go.env("GOTOOLCHAIN", "local").env("GO111MODULE", "off").env("CGO_ENABLED", "0");
-    let built = go.output().unwrap();
+    let built = go.bounded_output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
 }

@@ -3,6 +3,8 @@
 use std::process::Command;
 use std::time::Instant;
 
+use test_requirements::Bounded;
+
 use crate::end::{renewals, serves_again, still_renews};
 use crate::harness::until;
 use crate::load::{Hands, Load};
@@ -61,10 +63,10 @@ impl Net {
 impl Drop for Net {
     fn drop(&mut self) {
         for id in MANAGERS {
-            let _ = Command::new("ip").args(["netns", "del", &named("n", id)]).output();
-            let _ = Command::new("ip").args(["link", "del", &named("v", id)]).output();
+            let _ = Command::new("ip").args(["netns", "del", &named("n", id)]).bounded_output();
+            let _ = Command::new("ip").args(["link", "del", &named("v", id)]).bounded_output();
         }
-        let _ = Command::new("ip").args(["link", "del", &named("b", "")]).output();
+        let _ = Command::new("ip").args(["link", "del", &named("b", "")]).bounded_output();
     }
 }
 

@@ -6,6 +6,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Instant;
 
+use test_requirements::Bounded;
+
 use crate::end::serves_again;
 use crate::harness::until;
 use crate::load::{Hands, Load};
@@ -37,7 +39,7 @@ impl Disk {
 impl Drop for Disk {
     fn drop(&mut self) {
         // The manager may still use it.
-        let _ = Command::new("umount").arg("-l").arg(&self.0).output();
+        let _ = Command::new("umount").arg("-l").arg(&self.0).bounded_output();
     }
 }
 

@@ -1,7 +1,7 @@
 //! Walks through the events of a cluster's life with real processes. nginx, OpenSSL, curl and lego judge each step.
 //!
 //! `crates/ca/tests/life_cycle` has all pairs of events in memory. These walks add what only processes show: key files,
-//! printed reports, kills and kept connections. With `CERTUS_LIFE_CYCLE=full`, every pair runs here too.
+//! printed reports, kills and kept connections. `.ci/nightly events` runs every pair here too.
 
 mod judges;
 
@@ -55,11 +55,9 @@ fn i10_what_was_withdrawn_stays_out_through_the_worst_night() {
 }
 
 #[test]
+#[ignore = "takes half an hour: .ci/nightly events"]
 fn every_pair_of_events_ends_well_with_processes() {
     use Event::*;
-    if std::env::var_os("CERTUS_LIFE_CYCLE").is_none_or(|value| value != "full") {
-        return;
-    }
     let all = [
         JoinManager,
         ReplaceManager,

@@ -14,6 +14,7 @@ use certus_pki::{
 };
 use certus_testkit::cluster::Operator;
 use certus_wire::v1;
+use test_requirements::Bounded;
 
 use crate::stage::Group;
 use crate::witness::{Answer, Witness};
@@ -349,9 +350,9 @@ impl Hands {
         let thread = std::thread::spawn(move || {
             while !ending.load(Ordering::Relaxed) {
                 for command in &mut prepared {
-                    let first = command.output().unwrap();
+                    let first = command.bounded_output().unwrap();
                     if !first.status.success() {
-                        let second = command.output().unwrap();
+                        let second = command.bounded_output().unwrap();
                         if !second.status.success() {
                             let words = String::from_utf8_lossy(&second.stderr);
                             failing.lock().unwrap().push(format!("{:?}: {words}", command.get_args()));

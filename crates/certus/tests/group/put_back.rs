@@ -5,13 +5,14 @@ use std::path::Path;
 use std::process::Command;
 
 use certus_node::files::IdentityDir;
+use test_requirements::Bounded;
 
 use crate::harness::{World, until};
 use crate::stage::Group;
 
 /// Copies a data directory like `cp` and `rsync`, with the modes of the files.
 fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-a").args([from, to]).status().unwrap();
+    let copied = Command::new("cp").arg("-a").args([from, to]).bounded_status().unwrap();
     assert!(copied.success());
 }
 

@@ -5,6 +5,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use test_requirements::Bounded;
 use test_requirements::skipped;
 
 use crate::end::restart;
@@ -18,7 +19,8 @@ fn an_upgrade_has_a_way_back_until_every_manager_is_upgraded() {
         return skipped("CERTUS_OTHER_VERSION names no older binary");
     };
     let mut help = Command::new(&older);
-    let rotates_roots = help.args(["cluster", "root", "rotate", "--help"]).output().unwrap().status.success();
+    let rotates_roots =
+        help.args(["cluster", "root", "rotate", "--help"]).bounded_output().unwrap().status.success();
     let mut group = Group::of(3, Some(older.clone()), &[]);
     let worker = group.worker("web-1");
     let load = Load::start(&group);

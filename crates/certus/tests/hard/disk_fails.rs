@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use test_requirements::Bounded;
 use test_requirements::{is_root, skipped};
 
 use crate::disk::founded_on;
@@ -64,7 +65,7 @@ impl Ext4 {
     fn mend(&self) {
         assert!(succeeds("umount", &[&self.place]));
         // The exit code is 1 if it repaired something.
-        let mended = Command::new("e2fsck").args(["-p", &self.image]).output().unwrap();
+        let mended = Command::new("e2fsck").args(["-p", &self.image]).bounded_output().unwrap();
         assert!(mended.status.code() < Some(4), "{mended:?}");
         assert!(self.mounted());
     }

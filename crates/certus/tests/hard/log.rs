@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use rustix::process::Signal;
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use crate::harness::{Daemon, World, port, until};
@@ -59,7 +60,7 @@ fn a_log_on_a_full_disk_stops_no_process() {
     agent.ready(&world.path("a1"));
     assert_eq!(agent.end(), 0);
     // The exit code of a command is not affected.
-    let wrong = world.command(&["config", "check", "nothing.yaml"]).stderr(full()).status().unwrap();
+    let wrong = world.command(&["config", "check", "nothing.yaml"]).stderr(full()).bounded_status().unwrap();
     assert_eq!(wrong.code(), Some(1));
 }
 

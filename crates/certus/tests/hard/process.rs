@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, setrlimit};
+use test_requirements::Bounded;
 use test_requirements::{is_root, skipped};
 
 use crate::harness::World;
@@ -71,7 +72,7 @@ pub(crate) fn open_files(pid: Pid) -> usize {
 
 /// Returns whether a system program succeeds; prints the error.
 pub(crate) fn succeeds(program: &str, words: &[&str]) -> bool {
-    let ran = Command::new(program).args(words).stdin(Stdio::null()).output();
+    let ran = Command::new(program).args(words).stdin(Stdio::null()).bounded_output();
     match ran {
         Ok(output) if output.status.success() => true,
         Ok(output) => {

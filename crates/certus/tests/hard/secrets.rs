@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use certus_pki::PrivateKey;
+use test_requirements::Bounded;
 use test_requirements::{has_program, is_root};
 
 use crate::harness::{World, port, until};
@@ -174,7 +175,7 @@ fn i7_no_key_of_a_configuration_is_shown_quoted_or_kept() {
         .args(["key", "new", "--out", "inline.key"])
         .env("CERTUS_HOME", world.path("home"))
         .current_dir(world.path(""))
-        .output()
+        .bounded_output()
         .unwrap();
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let key = fs::read_to_string(world.path("inline.key")).unwrap();
@@ -223,7 +224,8 @@ fn the_binary_has_full_relro() {
         return;
     }
     let mut readelf = Command::new("readelf");
-    let headers = readelf.args(["--dynamic", "--segments", env!("CARGO_BIN_EXE_certus")]).output().unwrap();
+    let headers =
+        readelf.args(["--dynamic", "--segments", env!("CARGO_BIN_EXE_certus")]).bounded_output().unwrap();
     let headers = String::from_utf8_lossy(&headers.stdout);
     assert!(headers.contains("GNU_RELRO") && headers.contains("BIND_NOW"), "{headers}");
 }

@@ -3,6 +3,8 @@
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use test_requirements::Bounded;
+
 use crate::harness::World;
 
 /// Checks that the files of every pair match, and are in the ledger.
@@ -63,7 +65,7 @@ fn two_processes_at_once_do_not_conflict() {
         })
         .collect();
     for mut child in children {
-        assert!(child.wait().unwrap().success());
+        assert!(test_requirements::bounded("cert agent", move || child.wait()).unwrap().success());
     }
     assert_eq!(is_whole(&world), 12);
 }
@@ -83,7 +85,7 @@ fn a_full_disk_changes_nothing() {
         .args(["-c", &line, env!("CARGO_BIN_EXE_certus")])
         .current_dir(world.path(""))
         .env("CERTUS_HOME", world.path("home"))
-        .output()
+        .bounded_output()
         .unwrap();
     let said = String::from_utf8_lossy(&limited.stderr).into_owned();
     assert!(!limited.status.success() && said.contains("CT-3101"), "{said}");

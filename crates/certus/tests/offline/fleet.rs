@@ -2,6 +2,7 @@
 
 use std::process::{Command, Stdio};
 
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use crate::harness::{World, port, until};
@@ -144,7 +145,7 @@ fn the_files_work_in_mutual_tls() {
         let mut curl = Command::new("curl");
         curl.args(["--silent", "--show-error", "--fail", "--cacert", "certs/ca.crt"]).args(options);
         curl.args(["--resolve", &format!("host-a:{port}:127.0.0.1"), &format!("https://host-a:{port}/")]);
-        curl.current_dir(world.path("")).output().unwrap().status.success()
+        curl.current_dir(world.path("")).bounded_output().unwrap().status.success()
     };
     let identity = ["--cert", "certs/client/client.crt", "--key", "certs/client/client.key"];
     assert!(curl(&identity), "curl with the client's certificate");

@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use crate::harness::World;
@@ -18,7 +19,7 @@ fn shell(world: &World, line: &str) -> String {
         .env("CAROOT", world.path("mkcert"))
         .env("EASYRSA_PKI", world.path("easy"))
         .env("EASYRSA_BATCH", "1")
-        .output()
+        .bounded_output()
         .unwrap();
     assert!(output.status.success(), "{line}\n{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()

@@ -3,6 +3,8 @@
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use test_requirements::Bounded;
+
 use crate::harness::World;
 
 /// Runs openssl in the test's directory. Returns whether it succeeded, and its output.
@@ -12,8 +14,12 @@ pub(crate) fn openssl(world: &World, line: &str) -> (bool, String) {
 
 /// Runs a program in the test's directory. Returns whether it succeeded, and its output.
 pub(crate) fn asked(world: &World, program: &str, words: &[&str]) -> (bool, String) {
-    let output =
-        Command::new(program).args(words).current_dir(world.path("")).stdin(Stdio::null()).output().unwrap();
+    let output = Command::new(program)
+        .args(words)
+        .current_dir(world.path(""))
+        .stdin(Stdio::null())
+        .bounded_output()
+        .unwrap();
     let said = [&output.stdout[..], &output.stderr[..]].concat();
     (output.status.success(), String::from_utf8_lossy(&said).into_owned())
 }

@@ -2,6 +2,8 @@
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
+use test_requirements::Bounded;
+
 use crate::harness::World;
 use crate::judge::mode;
 
@@ -143,7 +145,7 @@ fn pipes_and_links_are_written_to_not_replaced() {
     assert!(std::fs::read_to_string(world.path("served.crl")).unwrap().starts_with("-----BEGIN X509 CRL"));
     // /dev/stdout and /dev/null are not regular files.
     let fifo = world.path("pipe");
-    assert!(std::process::Command::new("mkfifo").arg(&fifo).status().unwrap().success());
+    assert!(std::process::Command::new("mkfifo").arg(&fifo).bounded_status().unwrap().success());
     let reader = std::thread::spawn({
         let fifo = fifo.clone();
         move || std::fs::read_to_string(fifo).unwrap()

@@ -3,6 +3,7 @@
 
 use std::process::Command;
 
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use crate::harness::World;
@@ -52,7 +53,8 @@ fn a_version_1_certificate_without_names_is_refused_for_that() {
     // The corrected commands work.
     let line = said.lines().find_map(|line| line.split_once("openssl x509 -req")).unwrap().1;
     let line = format!("openssl x509 -req{line}");
-    let output = Command::new("bash").args(["-c", &line]).current_dir(world.path("")).output().unwrap();
+    let output =
+        Command::new("bash").args(["-c", &line]).current_dir(world.path("")).bounded_output().unwrap();
     assert!(output.status.success(), "{line}");
     world.run(&verify).ok();
 }

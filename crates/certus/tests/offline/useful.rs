@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use crate::harness::World;
@@ -208,7 +209,7 @@ fn paste(world: &World, said: &str, behind: &str) -> String {
             None => shell.env_remove(name),
         };
     }
-    let output = shell.output().unwrap();
+    let output = shell.bounded_output().unwrap();
     assert!(output.status.success(), "{line}\n{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8_lossy(&output.stdout).into_owned()
 }

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 /// The program, with a directory for one test.
@@ -37,7 +38,8 @@ impl Openssl {
 
     /// Runs another program there.
     pub(crate) fn ask_program(&self, program: &str, arguments: &[&str]) -> (bool, String) {
-        let output = Command::new(program).current_dir(&self.directory).args(arguments).output().unwrap();
+        let output =
+            Command::new(program).current_dir(&self.directory).args(arguments).bounded_output().unwrap();
         let said = [output.stdout, output.stderr].concat();
         (output.status.success(), String::from_utf8_lossy(&said).into_owned())
     }

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::{Value, json};
+use test_requirements::Bounded;
 use test_requirements::{has_program, is_root, skipped};
 
 use super::agrees;
@@ -125,7 +126,7 @@ impl Containers<'_> {
 impl Drop for Containers<'_> {
     /// A container survives the end of `runc`.
     fn drop(&mut self) {
-        let _ = self.runc().args(["delete", "--force", &self.name]).output();
+        let _ = self.runc().args(["delete", "--force", &self.name]).bounded_output();
     }
 }
 

@@ -15,6 +15,7 @@ use super::agrees;
 use crate::harness::{World, port};
 use crate::metrics::repository;
 use objects::{containers, list, mistakes, pods, text};
+use test_requirements::Bounded;
 
 /// The oldest and the newest version of Kubernetes for which the manifests are checked.
 const VERSIONS: [&str; 2] = ["1.30", "1.37"];
@@ -81,7 +82,7 @@ pub(crate) fn read(file: &Path) -> Vec<Value> {
 pub(crate) fn render(release: &str, namespace: &str, values: &[&str]) -> String {
     let mut helm = Command::new("helm");
     helm.args(["template", release, "--namespace", namespace]).args(values);
-    let output = helm.arg(repository().join("deploy/helm/certus")).output().unwrap();
+    let output = helm.arg(repository().join("deploy/helm/certus")).bounded_output().unwrap();
     assert!(output.status.success(), "{values:?}: {}", String::from_utf8_lossy(&output.stderr));
     let yaml = String::from_utf8(output.stdout).unwrap();
     let lines: Vec<&str> = yaml.lines().filter(|line| !line.starts_with("# Source: ")).collect();

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use test_requirements::Bounded;
 use test_requirements::{has_program, is_root, skipped};
 
 /// Where `ip netns exec` finds the files that replace those in `/etc`.
@@ -119,5 +120,5 @@ impl Drop for Network {
 }
 
 fn ip(words: &[&str]) -> bool {
-    Command::new("ip").args(words).output().is_ok_and(|said| said.status.success())
+    Command::new("ip").args(words).bounded_output().is_ok_and(|said| said.status.success())
 }

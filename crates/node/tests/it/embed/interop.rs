@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use certus_node::embed::Versions;
+use test_requirements::Bounded;
 use test_requirements::has_program;
 
 use super::http::who_asks;
@@ -14,7 +15,7 @@ use crate::sources::interop::shell;
 async fn run(dir: &Path, line: String) -> (bool, String) {
     let dir = dir.to_owned();
     let ran = tokio::task::spawn_blocking(move || {
-        let output = Command::new("bash").args(["-c", &line]).current_dir(dir).output().unwrap();
+        let output = Command::new("bash").args(["-c", &line]).current_dir(dir).bounded_output().unwrap();
         let said = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned();
         (output.status.success(), said)
     });

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use certus_node::embed::danger;
 use certus_pki::error_code;
+use test_requirements::Bounded;
 
 use super::*;
 use crate::authority::Authority;
@@ -73,7 +74,7 @@ fn variables_hold_what_files_hold() {
             .env(cert, &leaf.chain_pem)
             .env(key, &leaf.key_pem)
             .env(ca, &site.root.pem);
-        let output = command.output().unwrap();
+        let output = command.bounded_output().unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     }
 }

@@ -25,7 +25,7 @@ async fn two_processes_that_start_at_once_have_one_ca() {
     };
     let nodes: Vec<_> = ["one", "two", "three"].into_iter().map(start).collect();
     for node in nodes {
-        let output = node.wait_with_output().unwrap();
+        let output = test_requirements::bounded("a node", || node.wait_with_output()).unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
     }
     let root = fs::read_to_string(certs.join("ca-cert.pem")).unwrap();

@@ -5,13 +5,14 @@ use std::process::Command;
 use certus_node::sources::{Development, Ephemeral};
 use certus_node::system_clock;
 use certus_pki::{Explain, error_code, pem};
+use test_requirements::Bounded;
 use test_requirements::{has_program, skipped};
 
 use super::*;
 
 #[track_caller]
 pub(crate) fn shell(dir: &Path, line: &str) -> String {
-    let output = Command::new("bash").args(["-c", line]).current_dir(dir).output().unwrap();
+    let output = Command::new("bash").args(["-c", line]).current_dir(dir).bounded_output().unwrap();
     let said = String::from_utf8_lossy(&[&output.stdout[..], &output.stderr[..]].concat()).into_owned();
     assert!(output.status.success(), "{line}\n{said}");
     said

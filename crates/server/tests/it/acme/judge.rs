@@ -6,6 +6,7 @@ use std::process::Command;
 use certus_pki::{Certificate, Crl};
 use certus_server::Manager;
 use certus_testkit::cluster::Cluster;
+use test_requirements::Bounded;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -84,7 +85,7 @@ impl Judge {
     fn openssl(&self, line: &str) -> String {
         let mut command = Command::new("openssl");
         command.args(line.split(' ')).current_dir(&self.dir).env("no_proxy", "*");
-        let output = tokio::task::block_in_place(|| command.output()).unwrap();
+        let output = tokio::task::block_in_place(|| command.bounded_output()).unwrap();
         String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
     }
 }
