@@ -21,7 +21,7 @@ use crate::tables::{
     META_SERVICE_ISSUER, META_SERVICE_TOKEN, META_SUSPENDED, META_UNRECORDED_DISTRUSTED, decode,
 };
 
-/// What `commands` do at `now`, one after the other, or why the first that fails is refused. Changes nothing.
+/// Returns the effects of `commands` at `now`, in their order, or the first refusal. Changes nothing.
 pub fn preview(
     view: &dyn View,
     now: UnixTime,
@@ -395,7 +395,7 @@ impl Comparison<'_> {
     }
 }
 
-/// What has become of a holder, if its standing has changed.
+/// Returns the outcome for a holder, if its standing has changed.
 fn changed(was: Standing, is: Standing) -> Option<Outcome> {
     match is.acceptance {
         Acceptance::Revoked(_) | Acceptance::Forgotten if was.acceptance != is.acceptance => {

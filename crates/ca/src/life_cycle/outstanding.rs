@@ -1,4 +1,4 @@
-//! What waits for an operator or a holder. The status and the metrics show it.
+//! Unfinished work of operators and holders, for the status and the metrics.
 
 use certus_pki::{Lifetime, UnixTime};
 
@@ -24,7 +24,7 @@ pub struct Outstanding {
     pub suspended_accounts: Vec<AccountId>,
 }
 
-/// What is unfinished at `now`.
+/// Returns the unfinished work at `now`.
 pub fn outstanding(view: &dyn View, now: UnixTime) -> Result<Outstanding, StoreError> {
     let mut found = Outstanding::default();
     if let Some(rotation) = read::root_rotation(view)?.filter(|rotation| rotation.replaced.is_some()) {

@@ -33,7 +33,7 @@ impl Effects {
 pub struct Effect {
     /// The kind.
     pub subject: Subject,
-    /// What becomes of them.
+    /// Their outcome.
     pub outcome: Outcome,
     /// Their number; zero for verifiers, which the cluster does not know.
     pub count: u64,
@@ -43,7 +43,7 @@ pub struct Effect {
     pub until: Option<UnixTime>,
 }
 
-/// What an event can concern.
+/// The subject of an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     /// Holders of one kind.
@@ -66,7 +66,7 @@ pub enum Subject {
     Verifier,
 }
 
-/// What becomes of a subject, the most severe first.
+/// The outcome for a subject, the most severe first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
     /// It is revoked or ended. A verifier learns of the revocations.
@@ -174,7 +174,7 @@ const NEW_ROOT_FILE: &str =
     "give other programs the current roots: certus cluster bundle --output ca.crt --force";
 
 impl Effect {
-    /// What happens, and what remains to do for an operator, if anything does.
+    /// Returns the description, and the operator's remedy if there is one.
     pub fn describe(&self) -> (String, Option<&'static str>) {
         let (text, remedy) = match self.subject {
             Subject::Holder(kind) => of_holder(kind, self.outcome),

@@ -75,7 +75,7 @@ pub fn standing(view: &dyn View, holder: &Holder, now: UnixTime) -> Result<Stand
     Standings::read(view, now)?.of(holder)
 }
 
-/// What the standings of many holders have in common.
+/// The rows that the standings of all holders depend on.
 pub struct Standings<'a> {
     view: &'a dyn View,
     now: UnixTime,

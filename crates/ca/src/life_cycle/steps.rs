@@ -14,7 +14,7 @@ use crate::record::{ClusterState, NodeState};
 use crate::store::{StoreError, View};
 use crate::tables::{META_REVOKED_POD, key, walk_meta};
 
-/// What the leader knows beside the state.
+/// The leader's knowledge that is not replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Presence {
     /// The leader.

@@ -65,7 +65,7 @@ impl ClusterState {
     }
 }
 
-/// What a token gives to the nodes or accounts that it admitted. The default leaves everything to the cluster.
+/// The terms of the nodes or accounts that a token admitted. The default leaves everything to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Terms {
     /// The lifetime of their certificates.
@@ -250,7 +250,7 @@ pub(crate) struct Since {
     pub(crate) at: UnixTime,
 }
 
-/// What the approval of a known node refers to.
+/// The request that the approval of a known node refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Origin {
     /// The token whose terms it passes on.

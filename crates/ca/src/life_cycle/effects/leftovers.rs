@@ -1,4 +1,4 @@
-//! What an event leaves in force although an intruder may use it: open tokens, and changed terms and settings.
+//! Lists what stays in force although an intruder may use it: open tokens, and changed terms and settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
