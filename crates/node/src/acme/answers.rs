@@ -33,6 +33,10 @@ pub(super) struct Answers<'a> {
     files: Option<Files>,
     /// Released after the answers on listeners are gone.
     names: Option<Claim>,
+    /// The tokens of the challenges that have an answer.
+    given: Vec<String>,
+    /// Those that the CA was told to validate.
+    pub(super) announced: Vec<String>,
 }
 
 /// An answer of the node's listeners, until this is dropped.
@@ -56,7 +60,14 @@ struct Files {
 
 impl<'a> Answers<'a> {
     pub(super) fn new(client: &'a AcmeClient) -> Answers<'a> {
-        Answers { client, on_listeners: Vec::new(), files: None, names: None }
+        Answers {
+            client,
+            on_listeners: Vec::new(),
+            files: None,
+            names: None,
+            given: Vec::new(),
+            announced: Vec::new(),
+        }
     }
 
     /// Answers for `name` before the CA is told to validate.
@@ -66,6 +77,10 @@ impl<'a> Answers<'a> {
         token: &str,
         authorization: &KeyAuthorization,
     ) -> Result<(), Diagnostic> {
+        if self.given.iter().any(|given| given == token) {
+            return Ok(());
+        }
+        self.given.push(token.to_owned());
         let client = self.client;
         match &client.spec.challenge {
             AcmeChallenge::TlsAlpn01 => {

@@ -126,7 +126,7 @@ impl AcmeClient {
             }
         };
         *has_begun = true;
-        let outcome = self.complete(&mut order, &key).await;
+        let outcome = self.complete(http, &mut order, &key).await;
         if outcome.is_err() && !http.has_lost_nonce() && http.pause().is_none() {
             self.order_tries += 1;
             let is_over = match order.refresh().await.map(|state| state.status) {
@@ -195,9 +195,15 @@ impl AcmeClient {
         account.new_order(&order()).await
     }
 
-    async fn complete(&self, order: &mut Order, key: &PrivateKey) -> Result<(), Diagnostic> {
+    async fn complete(&self, http: &AcmeHttp, order: &mut Order, key: &PrivateKey) -> Result<(), Diagnostic> {
         let mut answers = Answers::new(self);
-        let validated = self.validate(order, &mut answers).await;
+        let mut validated = self.validate(order, &mut answers).await;
+        // The answers must stay: the CA may be validating.
+        for _ in 0..NONCE_TRIES {
+            if validated.is_err() && http.has_lost_nonce() {
+                validated = self.validate(order, &mut answers).await;
+            }
+        }
         // The CA has decided, or does not matter any more.
         answers.clean_up().await;
         validated?;
@@ -240,7 +246,10 @@ impl AcmeClient {
                     .hint("a wildcard needs dns-01"));
             };
             answers.give(&name, &token, &challenge.key_authorization()).await?;
-            challenge.set_ready().await.map_err(|error| explain(&error))?;
+            if !answers.announced.contains(&token) {
+                challenge.set_ready().await.map_err(|error| explain(&error))?;
+                answers.announced.push(token);
+            }
         }
         let patience = RetryPolicy::new().initial_delay(FIRST_QUESTION).timeout(PATIENCE);
         match order.poll_ready(&patience).await {
