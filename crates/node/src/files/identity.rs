@@ -182,18 +182,20 @@ impl IdentityDir {
     pub fn store_bundle(&self, bundle: &Bundle) -> Result<(), FileError> {
         let _guard = self.writing();
         self.store_bundle_unlocked(bundle)?;
-        // A new root gives the same certificate another chain, which other programs read from its file.
-        match read_text(&self.path.join(CREDENTIALS))? {
-            Some(text) if !bundle.trusted_roots().intermediates.is_empty() => {
-                let path = self.path.join(CREDENTIALS);
-                let chain = Certificate::many_from_pem(&text);
-                let chain = chain.map_err(|error| FileError::content(&path, error.explain()))?;
-                let chain: Vec<Vec<u8>> = chain.into_iter().map(|certificate| certificate.der).collect();
-                let text = certificates(&current_chain(bundle, &chain));
-                atomic::write_if_changed(&self.path.join(derived_names(&chain).0), text.as_bytes())
-            }
-            _ => Ok(()),
+        // A rotation of the root, or a restore from before one, gives the same certificate another chain. Other programs
+        // read it from its file.
+        let path = self.path.join(CREDENTIALS);
+        let Some(text) = read_text(&path)? else { return Ok(()) };
+        let chain =
+            Certificate::many_from_pem(&text).map_err(|error| FileError::content(&path, error.explain()))?;
+        let chain: Vec<Vec<u8>> = chain.into_iter().map(|certificate| certificate.der).collect();
+        let derived = self.path.join(derived_names(&chain).0);
+        // After a renewal on a full disk, the files may still have the former certificate and its key.
+        let leaf = certificates(chain.get(..1).unwrap_or_default());
+        if !read_text(&derived)?.is_some_and(|text| text.starts_with(&leaf)) {
+            return Ok(());
         }
+        atomic::write_if_changed(&derived, certificates(&current_chain(bundle, &chain)).as_bytes())
     }
 
     fn store_bundle_unlocked(&self, bundle: &Bundle) -> Result<(), FileError> {

@@ -158,6 +158,18 @@ fn a_key_waits_for_its_certificate_across_restarts() {
 }
 
 #[test]
+fn the_chain_for_other_programs_goes_back_after_a_restore_from_before_a_rotation() {
+    let (authority, temp) = (Authority::new("prod"), tempfile::tempdir().unwrap());
+    let (_dir, identity, _) = enrolled(&authority, temp.path());
+    let file = identity.path().join("node.crt");
+    let issued = fs::read_to_string(&file).unwrap();
+    let cross = certus_pki::pem::encode("CERTIFICATE", Authority::new("prod").bundle().roots()[0].der());
+    fs::write(&file, issued.clone() + &cross).unwrap();
+    identity.store_bundle(&authority.bundle()).unwrap();
+    assert_eq!(fs::read_to_string(&file).unwrap(), issued);
+}
+
+#[test]
 fn a_bundle_is_kept_beside_the_credentials() {
     let (authority, temp) = (Authority::new("prod"), tempfile::tempdir().unwrap());
     let (_dir, identity, _) = enrolled(&authority, temp.path());
