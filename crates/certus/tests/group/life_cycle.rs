@@ -180,7 +180,11 @@ impl Stage {
             }
             Event::Undo => {
                 self.rotate();
-                self.reported(&["cluster", "root", "rotate", "--undo"]);
+                let undo = ["cluster", "root", "rotate", "--undo"];
+                // The public port renews after a rotation, which would make the dry run differ from the command.
+                let plan = || self.group.world.run(&[&undo[..], &["--dry-run"]].concat()).ok().stdout;
+                until("the port has renewed", || !plan().contains("public ports: not affected"), plan);
+                self.reported(&undo);
                 self.is_rotating = false;
             }
             Event::RemoveAdmin => self.remove_admin(),
