@@ -1,7 +1,10 @@
 //! Loopback ports for programs that cannot be asked which one they took.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU16, Ordering};
+
+use rustix::net::{self, AddressFamily, SocketFlags, SocketType};
 
 /// Returns a loopback port for this process alone.
 ///
@@ -32,6 +35,15 @@ fn ports(count: u16) -> u16 {
     }
 }
 
+/// Never listens. A child that another thread starts has a copy of each socket until its `exec`, and would accept a
+/// connection in the place of the program that a test waits for, or keep that program from its port.
 fn is_free(port: u16) -> bool {
-    TcpListener::bind(("127.0.0.1", port)).is_ok() && UdpSocket::bind(("127.0.0.1", port)).is_ok()
+    let bind = || {
+        let socket = net::socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+        net::sockopt::set_socket_reuseaddr(&socket, true)?;
+        net::bind(&socket, &SocketAddr::from((Ipv4Addr::LOCALHOST, port)))
+    };
+    let local = format!(":{port:04X} ");
+    let has_udp = |table| fs::read_to_string(table).is_ok_and(|sockets| sockets.contains(&local));
+    bind().is_ok() && !["/proc/net/udp", "/proc/net/udp6"].into_iter().any(has_udp)
 }
