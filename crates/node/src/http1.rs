@@ -3,6 +3,8 @@
 //!
 //! hyper's code is compiled again for each type of connection, service and body. Here it is compiled once.
 
+mod location;
+
 use std::any::Any;
 use std::future::{pending, poll_fn};
 use std::pin::Pin;
@@ -24,6 +26,7 @@ use tokio_util::task::TaskTracker;
 use tower::Service;
 
 use crate::task::{boxed, spawn, spawn_in};
+pub use location::resolve_location;
 
 /// A connection of any type.
 pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + Any {}

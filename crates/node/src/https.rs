@@ -1,4 +1,8 @@
 //! HTTPS requests to servers that are not Certus, with limits on time and size. Each has a connection of its own.
+//!
+//! Uses the proxy in `HTTPS_PROXY`. Never follows a redirect to plain HTTP, or passes credentials to another server.
+
+mod connection;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,25 +10,34 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{AcceptPolicy, Allow, Bundle, Epoch, Root, San, error_code};
-use certus_tls::{Client, ClientOptions, Clock, Credentials, Publisher, Snapshot, Versions};
+use certus_pki::{Bundle, Epoch, Root, error_code};
+use certus_tls::{Clock, Credentials, Publisher, Snapshot};
 use futures_util::future::BoxFuture;
-use http::header::HOST;
-use http::{HeaderValue, Request, Response, Uri};
+use http::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
+use http::{Method, Request, Response, Uri};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 
-use crate::connect::connect_tcp;
+use crate::http1::resolve_location;
 use crate::sources::{Readers, Texts, read_text, read_texts};
+use connection::Server;
 
-/// A request that takes longer has failed.
+/// A request that takes longer has failed, with its redirects.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest body that is read.
 const BODY_BYTES_MAX: usize = 1 << 20;
+/// Servers redirect to another path, to another host, or both. More steps are a loop.
+pub(crate) const REDIRECTS_MAX: usize = 5;
+/// Longer URLs are cut off in errors.
+const URL_CHARS_MAX: usize = 200;
 
 /// Sends requests to servers that lead to trusted roots. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct HttpsClient(Credentials);
+pub(crate) struct HttpsClient {
+    roots: Credentials,
+    /// Whether `http://` is allowed for servers on this machine.
+    allows_local_http: bool,
+}
 
 impl HttpsClient {
     /// Trusts the roots in the file `ca`, or else those of the system.
@@ -40,54 +53,114 @@ impl HttpsClient {
             }
             None => system_roots()?,
         };
-        let bundle = Bundle::of_authorities(Epoch::default(), roots, []);
-        let snapshot = Snapshot::new(None, Arc::new(bundle));
-        Ok(HttpsClient(Publisher::new(snapshot, clock).credentials()))
+        Ok(HttpsClient { roots: trusting(roots, clock), allows_local_http: false })
     }
 
-    /// Sends one request.
+    /// Speaks plain HTTP to servers on this machine, and trusts no root.
+    pub(crate) fn local(clock: Clock) -> HttpsClient {
+        HttpsClient { roots: trusting(Vec::new(), clock), allows_local_http: true }
+    }
+
+    /// Sends one request. A GET follows redirects.
     ///
     /// # Errors
     /// The server could not be reached, is not trusted, or sent no valid response in time.
     pub(crate) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpsError> {
-        let server = request.uri().host().unwrap_or_default().to_owned();
-        let whole = async {
-            let (head, body) = self.exchange(request).await?.into_parts();
-            Ok(Response::from_parts(head, read_body(body).await?))
-        };
-        in_time(&server, Box::pin(whole)).await
+        let url = shown(request.uri());
+        in_time(&url, Box::pin(async { with_body(self.follow(request).await?).await })).await
     }
 
-    /// Sends one request, and returns as soon as the response begins. The caller limits its time and size.
+    /// Sends one request, and follows no redirect.
+    ///
+    /// # Errors
+    /// As for [`send`](HttpsClient::send).
+    pub(crate) async fn send_once(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpsError> {
+        let url = shown(request.uri());
+        in_time(&url, Box::pin(async { with_body(self.exchange(request).await?).await })).await
+    }
+
+    /// As [`send`](HttpsClient::send), but returns as soon as the response begins. The caller limits its time and size.
     ///
     /// # Errors
     /// As for [`send`](HttpsClient::send).
     pub(crate) async fn stream(&self, request: Request<Bytes>) -> Result<Response<Incoming>, HttpsError> {
-        let server = request.uri().host().unwrap_or_default().to_owned();
-        in_time(&server, Box::pin(self.exchange(request))).await
+        in_time(&shown(request.uri()), Box::pin(self.follow(request))).await
+    }
+
+    async fn follow(&self, mut request: Request<Bytes>) -> Result<Response<Incoming>, Diagnostic> {
+        for step in 0..=REDIRECTS_MAX {
+            let response = self.exchange(request.clone()).await.map_err(|why| match step {
+                0 => why,
+                _ => why.fact("redirected to", shown(request.uri())),
+            })?;
+            let target = redirect_target(request.uri(), &response);
+            let Some(target) = target.filter(|_| request.method() == Method::GET) else {
+                return Ok(response);
+            };
+            request = redirected(request, target);
+        }
+        Err(too_many_redirects())
     }
 
     async fn exchange(&self, request: Request<Bytes>) -> Result<Response<Incoming>, Diagnostic> {
         let (mut head, body) = request.into_parts();
-        let (name, address, host) = target(&head.uri)?;
-        let tcp = connect_tcp(&address).await.map_err(|error| broken(&error))?;
-        let mut options = ClientOptions::new(AcceptPolicy::new(Allow::Anyone).named(name));
-        options.versions = Versions::Tls12AndUp;
-        options.alpn = vec![b"http/1.1".to_vec()];
-        let tls = Client::new(self.0.clone(), options).connect(tcp).await.map_err(|error| error.explain())?;
-        head.headers.insert(HOST, host);
+        let server = Server::of(&head.uri, self.allows_local_http)?;
+        let connection = server.connect(&self.roots).await?;
+        head.headers.insert(HOST, server.host_header);
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         head.uri = path.parse().map_err(|error| broken(&error))?;
         let request = Request::from_parts(head, body);
-        crate::http1::send(Box::new(tls), request).await.map_err(|error| broken(&error))
+        crate::http1::send(connection, request).await.map_err(|error| {
+            match std::error::Error::source(&error) {
+                Some(cause) => broken(&format_args!("{error}: {cause}")),
+                None => broken(&error),
+            }
+        })
     }
 }
 
-async fn in_time<T>(server: &str, request: BoxFuture<'_, Result<T, Diagnostic>>) -> Result<T, HttpsError> {
+/// Returns where the response to a request for `url` redirects to (RFC 9110 15.4).
+pub(crate) fn redirect_target<B>(url: &Uri, response: &Response<B>) -> Option<Uri> {
+    let location = response.headers().get(LOCATION)?.to_str().ok()?;
+    resolve_location(url, location).filter(|_| matches!(response.status().as_u16(), 301..=303 | 307 | 308))
+}
+
+/// Returns the request for `target`. Another server gets only the headers that cannot be credentials.
+fn redirected(mut request: Request<Bytes>, target: Uri) -> Request<Bytes> {
+    if request.uri().authority() != target.authority() {
+        let all = std::mem::take(request.headers_mut());
+        let harmless = all.iter().filter(|(name, _)| [ACCEPT, USER_AGENT].contains(name));
+        request.headers_mut().extend(harmless.map(|(name, value)| (name.clone(), value.clone())));
+    }
+    *request.uri_mut() = target;
+    request
+}
+
+pub(crate) fn too_many_redirects() -> Diagnostic {
+    broken(&format_args!("more than {REDIRECTS_MAX} redirects")).hint("check the URL: curl -IL URL")
+}
+
+/// Returns a URL for errors and logs: without user, password and query, which may be secret.
+pub(crate) fn shown(url: &Uri) -> String {
+    let place = url.authority().and_then(|authority| authority.as_str().rsplit('@').next());
+    let scheme = url.scheme_str().map(|scheme| format!("{scheme}://")).unwrap_or_default();
+    format!("{scheme}{}{}", place.unwrap_or_default(), url.path()).chars().take(URL_CHARS_MAX).collect()
+}
+
+async fn in_time<T>(url: &str, request: BoxFuture<'_, Result<T, Diagnostic>>) -> Result<T, HttpsError> {
     let late =
         || Diagnostic::new(error_code::UNREACHABLE, format!("no answer within {} s", TIMEOUT.as_secs()));
     let sent = tokio::time::timeout(TIMEOUT, request).await.unwrap_or_else(|_| Err(late()));
-    sent.map_err(|why| HttpsError(Box::new(why.fact("server", server))))
+    sent.map_err(|mut why| {
+        why.facts.insert(0, ("URL".to_owned(), url.to_owned()));
+        HttpsError(Box::new(why))
+    })
+}
+
+async fn with_body(response: Response<Incoming>) -> Result<Response<Bytes>, Diagnostic> {
+    let (head, body) = response.into_parts();
+    let body = read_body(body).await.map_err(|why| why.fact("status", head.status.as_u16()))?;
+    Ok(Response::from_parts(head, body))
 }
 
 /// Reads a body of limited size.
@@ -101,18 +174,9 @@ pub(crate) fn broken(error: &dyn std::fmt::Display) -> Diagnostic {
     Diagnostic::new(error_code::UNREACHABLE, "the HTTPS request failed").fact("because", error)
 }
 
-/// Returns the name that the server must have, its address, and the value of `Host`.
-fn target(uri: &Uri) -> Result<(San, String, HeaderValue), Diagnostic> {
-    let invalid = || {
-        Diagnostic::new(error_code::CONFIGURATION, "not the URL of an HTTPS server")
-            .compared("https://HOST/…", uri)
-    };
-    let authority = uri.authority().filter(|_| uri.scheme_str() == Some("https")).ok_or_else(invalid)?;
-    // An IPv6 address is in brackets.
-    let name = authority.host().trim_matches(['[', ']']).parse::<San>().map_err(|_| invalid())?;
-    let address = format!("{}:{}", authority.host(), authority.port_u16().unwrap_or(443));
-    let host = HeaderValue::try_from(authority.as_str()).map_err(|_| invalid())?;
-    Ok((name, address, host))
+fn trusting(roots: Vec<Root>, clock: Clock) -> Credentials {
+    let bundle = Bundle::of_authorities(Epoch::default(), roots, []);
+    Publisher::new(Snapshot::new(None, Arc::new(bundle)), clock).credentials()
 }
 
 fn system_roots() -> Result<Vec<Root>, Diagnostic> {
@@ -134,18 +198,48 @@ pub(crate) struct HttpsError(pub(crate) Box<Diagnostic>);
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use axum::Router;
+    use axum::extract::State;
+    use axum::http::HeaderMap;
+    use axum::response::Redirect;
+    use axum::routing::{any, get};
+    use tokio::net::TcpListener;
+    use tokio_util::sync::CancellationToken;
 
-    #[test]
-    fn servers_are_known_by_name_and_by_address() {
-        for (url, name, address) in [
-            ("https://vault.internal:8200/v1", "vault.internal", "vault.internal:8200"),
-            ("https://10.96.0.1", "10.96.0.1", "10.96.0.1:443"),
-            ("https://[fd00::1]:6443/api", "fd00::1", "[fd00::1]:6443"),
-        ] {
-            let (san, reached, _) = target(&url.parse().unwrap()).unwrap();
-            assert_eq!((san.to_string().as_str(), reached.as_str()), (name, address));
-        }
-        assert!(target(&"http://vault.internal".parse().unwrap()).is_err());
+    use super::*;
+    use crate::clock::system_clock;
+
+    /// Starts a server whose `/away` redirects to `other`. Returns its URL.
+    async fn server(other: String) -> String {
+        let names = async |headers: HeaderMap| {
+            ["accept", "authorization", "x-token"]
+                .map(|name| headers.contains_key(name).to_string())
+                .join(" ")
+        };
+        let router = Router::new()
+            .route("/headers", get(names))
+            .route("/a/near", any(async || Redirect::temporary("../headers")))
+            .route("/away", get(async |State(other): State<String>| Redirect::permanent(&other)))
+            .route("/loop", get(async || Redirect::to("loop")))
+            .with_state(other);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        crate::task::spawn(crate::http1::serve(listener, router, CancellationToken::new()));
+        url
+    }
+
+    #[tokio::test]
+    async fn a_get_follows_redirects_and_keeps_its_credentials_from_other_servers() {
+        let url = server(format!("{}/headers", server(String::new()).await)).await;
+        let send = async |method: Method, path: &str| {
+            let request = Request::builder().method(method).uri(format!("{url}{path}"));
+            let request = request.header("accept", "*/*").header("authorization", "a").header("x-token", "a");
+            HttpsClient::local(system_clock()).send(request.body(Bytes::new()).unwrap()).await
+        };
+        assert_eq!(send(Method::GET, "/a/near").await.unwrap().body(), "true true true");
+        assert_eq!(send(Method::GET, "/away").await.unwrap().body(), "true false false");
+        assert_eq!(send(Method::POST, "/a/near").await.unwrap().status(), 307);
+        let why = send(Method::GET, "/loop?key=secret").await.unwrap_err().0.to_string();
+        assert!(why.contains(&format!("URL {url}/loop; because more than 5 redirects")), "{why}");
     }
 }

@@ -21,7 +21,7 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use crate::https::HttpsClient;
-use crate::sources::{Readers, read_text};
+use crate::sources::{Readers, read_text, read_token};
 use crate::task::boxed;
 pub use pod_certificates::{PodAnswer, PodRequest, PodRequests, SignerName};
 
@@ -208,8 +208,7 @@ impl KubernetesClient {
         body: Option<Body<'_>>,
     ) -> Result<(HttpsClient, Request<Bytes>), Diagnostic> {
         let invalid = |what: &str| Diagnostic::new(error_code::CONFIGURATION, format!("{what} is not valid"));
-        // Kubelet decides about the mode: in a pod without `fsGroup` every user can read the token.
-        let token = read_text(&self.account.join("token"), Readers::All).map_err(|error| error.explain())?;
+        let token = read_token(&self.account.join("token"))?;
         let bearer = Zeroizing::new(format!("Bearer {}", token.trim()));
         let mut bearer =
             HeaderValue::from_str(&bearer).map_err(|_| invalid("the token of the service account"))?;

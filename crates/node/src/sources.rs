@@ -33,7 +33,10 @@ mod check;
 mod consistent_read;
 mod file_watcher;
 mod keys;
+#[cfg(feature = "cluster")]
+pub(crate) mod proxy_variables;
 mod reader;
+mod token_file;
 mod watch;
 
 pub(crate) mod publish;
@@ -49,6 +52,8 @@ pub(crate) use keys::{OwnKeys, check_own};
 pub use material::{CHAIN_MAX, Material, MaterialError, Needs, Pair, Part, ROOTS_MAX};
 pub use pem_input::{Texts, read_bundle, read_texts};
 pub(crate) use reader::{SourceReader, WatchSettings};
+pub(crate) use token_file::read_token;
+pub use token_file::{OpenTokenFile, check_token_mode};
 pub use watch::{Source, SourceStatus, Watch};
 
 /// The largest file or text of a source. A bundle of public roots has 230 KiB.

@@ -28,8 +28,15 @@ pub(super) struct NeededFile {
     pub(super) key: &'static str,
     pub(super) line: u64,
     pub(super) path: PathBuf,
-    /// Others may not read it.
-    pub(super) is_secret: bool,
+    pub(super) content: FileContent,
+}
+
+/// What a file holds, which decides about the modes that it may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum FileContent {
+    Public,
+    Key,
+    Token,
 }
 
 impl Reader<'_> {
@@ -164,7 +171,18 @@ impl Reader<'_> {
 
     /// Records a file that the node opens when it starts.
     pub(super) fn needs(&self, key: &'static str, raw: &Text, path: &Path, is_secret: bool) {
-        let file = NeededFile { key, line: raw.referenced.line(), path: path.to_owned(), is_secret };
+        self.record(key, raw, path, if is_secret { FileContent::Key } else { FileContent::Public });
+    }
+
+    /// Reads the path of a file with a token, and records that the node opens it when it starts.
+    pub(super) fn token_file(&self, key: &'static str, raw: &Text) -> Result<PathBuf, Diagnostic> {
+        let path = self.path_of(raw)?;
+        self.record(key, raw, &path, FileContent::Token);
+        Ok(path)
+    }
+
+    fn record(&self, key: &'static str, raw: &Text, path: &Path, content: FileContent) {
+        let file = NeededFile { key, line: raw.referenced.line(), path: path.to_owned(), content };
         let mut files = self.files.borrow_mut();
         // Sections are read more than once.
         if !files.contains(&file) {

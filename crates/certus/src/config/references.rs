@@ -4,14 +4,14 @@
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use certus_node::sources::{Found, Look, Part};
+use certus_node::sources::{Found, Look, Part, check_token_mode};
 use certus_node::{ListenerSpec, MaterialSpec, Mtls, PeerId, PeerSpec, Pem};
 use certus_pki::{Diagnostic, JoinToken, KeyPolicy, UnixTime, Usage, error_code, reader};
 use serde_saphyr::Spanned;
 use zeroize::Zeroizing;
 
 use super::keys::{RawConfig, RawTls};
-use super::reader::{NeededFile, Reader};
+use super::reader::{FileContent, NeededFile, Reader};
 use super::tls::Base;
 
 /// The references of a document.
@@ -22,6 +22,8 @@ pub(super) struct References {
     token: Option<(PathBuf, u64)>,
     /// Other files that the node opens when it starts.
     files: Vec<NeededFile>,
+    /// The token files of peers, with their lines. They may appear after the start.
+    bearer_files: Vec<(PathBuf, u64)>,
     sections: Vec<Section>,
 }
 
@@ -112,6 +114,11 @@ impl Reader<'_> {
         listeners: &[ListenerSpec],
         peers: &[PeerSpec],
     ) -> Result<References, Diagnostic> {
+        let bearer_files = raw.peers.iter().flatten().zip(peers).filter_map(|(raw, spec)| {
+            let named = raw.value.bearer_file.as_ref().unwrap_or(&raw.value.address);
+            Some((spec.bearer_file.clone()?, named.referenced.line()))
+        });
+        let bearer_files = bearer_files.collect();
         let listeners = raw.listeners.iter().flatten().zip(listeners).map(|(raw, spec)| {
             let prefix = format!("listeners.{}.tls", spec.name);
             (prefix, raw.value.tls.as_ref(), spec.tls.mtls != Mtls::Off, Verifiers::of_listener(spec))
@@ -137,7 +144,13 @@ impl Reader<'_> {
             Some(raw) => Some((self.path_of(raw)?, raw.referenced.line())),
             None => None,
         };
-        Ok(References { document: self.path.to_owned(), token, files: self.files.take(), sections })
+        Ok(References {
+            document: self.path.to_owned(),
+            token,
+            files: self.files.take(),
+            bearer_files,
+            sections,
+        })
     }
 
     fn section(&self, prefix: String, raw: &RawTls, verifiers: Verifiers) -> Result<Section, Diagnostic> {
@@ -170,9 +183,16 @@ impl References {
             findings.push(finding(is_error, "token_file".to_owned(), (&self.document, *line), diagnostic));
         }
         for file in self.files.iter().filter(|_| options.files) {
-            let why = check_file(file);
+            let place = (self.document.as_path(), file.line);
+            findings.extend(
+                check_file(file).map(|(is_error, why)| finding(is_error, file.key.to_owned(), place, why)),
+            );
+        }
+        for (file, line) in self.bearer_files.iter().filter(|_| options.files) {
+            let open = std::fs::metadata(file).ok().and_then(|about| check_token_mode(file, &about));
+            let place = (self.document.as_path(), *line);
             findings
-                .extend(why.map(|why| finding(true, file.key.to_owned(), (&self.document, file.line), why)));
+                .extend(open.map(|open| finding(open.is_refused, "bearer_file".to_owned(), place, open.why)));
         }
         findings.sort_by_key(|finding| finding.line);
         findings
@@ -216,20 +236,23 @@ fn finding(
     Finding { is_error, key, line, diagnostic }
 }
 
-/// Returns why the node could not use a file.
-fn check_file(file: &NeededFile) -> Option<Diagnostic> {
+/// Checks a file. Returns the problem, and whether it keeps the node from using the file.
+fn check_file(file: &NeededFile) -> Option<(bool, Diagnostic)> {
     let about = match std::fs::File::open(&file.path).and_then(|opened| opened.metadata()) {
         Ok(about) => about,
         Err(error) => {
             let message = format!("cannot read {}", file.path.display());
-            return Some(Diagnostic::new(error_code::FILE, message).fact("the system says", error));
+            return Some((true, Diagnostic::new(error_code::FILE, message).fact("the system says", error)));
         }
     };
+    if file.content == FileContent::Token {
+        return check_token_mode(&file.path, &about).map(|open| (open.is_refused, open.why));
+    }
     let open = certus_node::files::mode_of(&file.path, &about).check_secret().err();
-    let open = open.filter(|_| file.is_secret && about.is_file())?;
+    let open = open.filter(|_| file.content == FileContent::Key && about.is_file())?;
     let message = format!("other users can read or change {}", file.path.display());
     let why = Diagnostic::new(error_code::FILE_MODE, message);
-    Some(open.explain_at(&file.path.display().to_string(), why))
+    Some((true, open.explain_at(&file.path.display().to_string(), why)))
 }
 
 /// A token has 64 digits. The file may end with white space.
@@ -239,11 +262,11 @@ const TOKEN_FILE_BYTES_MAX: u64 = 1024;
 fn check_token(path: &Path, has_joined: bool) -> Option<(bool, Diagnostic)> {
     let mut bytes = Zeroizing::new(Vec::with_capacity(TOKEN_FILE_BYTES_MAX as usize + 1));
     let read = std::fs::File::open(path).and_then(|file| {
-        let mode = certus_node::files::mode_of(path, &file.metadata()?);
-        file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes).map(|_| mode)
+        let about = file.metadata()?;
+        file.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes).map(|_| about)
     });
-    let mode = match read {
-        Ok(mode) => mode,
+    let about = match read {
+        Ok(about) => about,
         // The node has used it and needs it no more.
         Err(error) if error.kind() == io::ErrorKind::NotFound && has_joined => return None,
         Err(error) => {
@@ -258,8 +281,5 @@ fn check_token(path: &Path, has_joined: bool) -> Option<(bool, Diagnostic)> {
         return Some((true, error.hint("certus token create --role worker")));
     }
     // Another user who reads the token can join instead of the node.
-    let mode_error = mode.check_secret().err()?;
-    let message = format!("other users can read or change the token in {}", path.display());
-    let warning = Diagnostic::new(error_code::FILE_MODE, message);
-    Some((false, mode_error.explain_at(&path.display().to_string(), warning)))
+    check_token_mode(path, &about).map(|open| (false, open.why))
 }

@@ -50,19 +50,17 @@ impl Reader<'_> {
         let RawVaultAuth { token_file, approle, kubernetes, jwt, jwt_file, mount } = raw;
         let mount = |usual| self.text_or(mount.as_ref(), usual);
         match (token_file, approle, kubernetes, jwt) {
-            (Some(file), None, None, None) => {
-                Ok(VaultAuth::TokenFile(self.needed_file("token_file", file, true)?))
-            }
+            (Some(file), None, None, None) => Ok(VaultAuth::TokenFile(self.token_file("token_file", file)?)),
             (None, Some(approle), None, None) => Ok(VaultAuth::AppRole {
                 mount: mount("approle")?,
                 role_id: self.value(&approle.role_id)?.text,
-                secret_id_file: self.needed_file("secret_id_file", &approle.secret_id_file, true)?,
+                secret_id_file: self.token_file("secret_id_file", &approle.secret_id_file)?,
             }),
             (None, None, Some(role), None) => Ok(VaultAuth::Jwt {
                 mount: mount("kubernetes")?,
                 role: self.value(role)?.text,
                 token_file: match jwt_file {
-                    Some(file) => self.needed_file("jwt_file", file, true)?,
+                    Some(file) => self.token_file("jwt_file", file)?,
                     None => SERVICE_ACCOUNT_TOKEN.into(),
                 },
             }),
@@ -70,7 +68,7 @@ impl Reader<'_> {
                 Some(file) => Ok(VaultAuth::Jwt {
                     mount: mount("jwt")?,
                     role: self.value(role)?.text,
-                    token_file: self.needed_file("jwt_file", file, true)?,
+                    token_file: self.token_file("jwt_file", file)?,
                 }),
                 None => Err(self.error_at(role, "jwt: needs jwt_file, the file with the token")),
             },

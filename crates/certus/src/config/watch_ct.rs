@@ -29,12 +29,11 @@ impl Reader<'_> {
                     .compared("https://…", &spec.service));
             }
         }
-        let file = |key, raw: Option<&Text>, is_secret| {
-            raw.map(|raw| self.needed_file(key, raw, is_secret)).transpose()
-        };
-        spec.known = file("known", raw.known.as_ref(), false)?;
-        spec.token_file = file("watch_ct.token_file", raw.token_file.as_ref(), true)?;
-        spec.ca = file("watch_ct.ca", raw.ca.as_ref(), false)?;
+        let file = |key, raw: Option<&Text>| raw.map(|raw| self.needed_file(key, raw, false)).transpose();
+        spec.known = file("known", raw.known.as_ref())?;
+        spec.token_file =
+            raw.token_file.as_ref().map(|raw| self.token_file("watch_ct.token_file", raw)).transpose()?;
+        spec.ca = file("watch_ct.ca", raw.ca.as_ref())?;
         if spec.names.is_empty() {
             return Err(self.error_at(tree, "names: there are no names to watch"));
         }

@@ -41,10 +41,16 @@ pub(super) fn permissions(targets: &Targets) -> Check {
             Some(Pem::File(path)) => Some(path.clone()),
             _ => None,
         });
-        keys.chain(config.token_file.clone()).collect::<Vec<PathBuf>>()
+        keys.collect::<Vec<PathBuf>>()
     });
     for file in files.filter(|file| file.exists()) {
         walk.secret(&file);
+    }
+    for file in targets.config.iter().filter_map(|config| config.token_file.as_ref()) {
+        let Ok(meta) = fs::metadata(file) else { continue };
+        walk.seen += 1;
+        walk.findings
+            .extend(certus_node::sources::check_token_mode(file, &meta).map(|open| failure(open.why)));
     }
     if walk.seen == 0 && walk.findings.is_empty() {
         return Check::skipped("permissions", "there is no data directory and no key file");

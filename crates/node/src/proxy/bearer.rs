@@ -9,7 +9,8 @@ use certus_pki::jwt::TOKEN_BYTES_MAX;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
-use crate::bearer_check::{FRESH, read};
+use crate::bearer_check::FRESH;
+use crate::sources::read_token;
 use crate::spec::PeerSpec;
 use crate::transports::BearerToken;
 
@@ -45,7 +46,7 @@ impl TokenFile {
         }
         let (text, place) = match &self.source {
             TokenSource::Text(text) => (text.clone(), "the configuration".to_owned()),
-            TokenSource::File(path) => (read(path, true)?, path.display().to_string()),
+            TokenSource::File(path) => (read_token(path)?, path.display().to_string()),
         };
         let token = BearerToken::new(text.trim()).filter(|token| token.as_bytes().len() <= TOKEN_BYTES_MAX);
         let token = token.ok_or_else(|| {

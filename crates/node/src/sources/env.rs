@@ -1,4 +1,4 @@
-//! PEM texts in environment variables. The only code that reads the environment.
+//! PEM texts in environment variables.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::{VaultAuth, VaultSecret, VaultSpec};
-use crate::bearer_check::read;
 use crate::https::HttpsClient;
+use crate::sources::read_token;
 
 /// A standby server sends clients to the active one.
 const REDIRECTS_MAX: usize = 2;
@@ -97,19 +97,22 @@ impl VaultClient {
 
     /// Reads the files with the roots and the secret each time, because others replace them.
     async fn log_in(&self) -> Result<Session<'_>, VaultError> {
-        let https = HttpsClient::new(self.spec.ca.as_deref(), self.clock.clone())?;
+        let https = match self.spec.address.starts_with("http://") {
+            true => HttpsClient::local(self.clock.clone()),
+            false => HttpsClient::new(self.spec.ca.as_deref(), self.clock.clone())?,
+        };
         let mut session = Session { client: self, https, token: None };
         let (mount, body) = match &self.spec.auth {
             VaultAuth::TokenFile(path) => {
-                session.token = Some(Zeroizing::new(read(path, true)?.trim().to_owned()));
+                session.token = Some(read_token(path)?);
                 return Ok(session);
             }
             VaultAuth::AppRole { mount, role_id, secret_id_file } => {
-                let secret = read(secret_id_file, true)?;
+                let secret = read_token(secret_id_file)?;
                 (mount, json!({ "role_id": role_id, "secret_id": secret.trim() }))
             }
             VaultAuth::Jwt { mount, role, token_file } => {
-                let token = read(token_file, true)?;
+                let token = read_token(token_file)?;
                 (mount, json!({ "role": role, "jwt": token.trim() }))
             }
         };
@@ -198,7 +201,7 @@ impl Session<'_> {
         let mut url = format!("{}/v1/{path}", self.client.spec.address.trim_end_matches('/'));
         for _ in 0..=REDIRECTS_MAX {
             let request = self.request(&method, &url, body.clone())?;
-            let response = self.https.send(request).await.map_err(|error| match error.0.code {
+            let response = self.https.send_once(request).await.map_err(|error| match error.0.code {
                 error_code::UNKNOWN_AUTHORITY => {
                     error.0.hint("name the root of the Vault server with `ca` in `vault`")
                 }

@@ -173,14 +173,22 @@ impl Explain for Rejection {
         let new = |code| Diagnostic::new(code, self.to_string());
         match self {
             Rejection::UnknownAuthority { came, key, expected } => {
-                let expected: Vec<String> = expected.iter().map(Sha256::short).collect();
+                /// A system trusts more than a hundred roots.
+                const NAMED_MAX: usize = 4;
+                let expected = match expected.len() {
+                    ..=NAMED_MAX => {
+                        format!(
+                            "root {}",
+                            expected.iter().map(Sha256::short).collect::<Vec<_>>().join(" or ")
+                        )
+                    }
+                    count => format!("one of {count} trusted roots"),
+                };
                 let came = key.map_or_else(|| came.clone(), |key| format!("{came} ({})", key.short()));
-                new(error_code::UNKNOWN_AUTHORITY)
-                    .compared(format!("root {}", expected.join(" or ")), came)
-                    .hint(
-                        "the peer belongs to another CA, joined a cluster that was initialised again, or did \
+                new(error_code::UNKNOWN_AUTHORITY).compared(expected, came).hint(
+                    "the peer belongs to another CA, joined a cluster that was initialised again, or did \
                      not send its issuer",
-                    )
+                )
             }
             Rejection::Expired { now, not_after, .. } => new(error_code::EXPIRED)
                 .fact("now", now)

@@ -3,8 +3,8 @@
 use std::io::Read;
 use std::path::Path;
 
+use certus_node::sources::check_token_mode;
 use certus_node::{NodeDir, files::FileError};
-use certus_pki::file_mode::TooOpen;
 use certus_pki::{Diagnostic, Explain, JoinToken, NodeId, Role, error_code, reader};
 use zeroize::Zeroizing;
 
@@ -13,6 +13,10 @@ use crate::terminal::Terminal;
 
 /// A token has 64 digits, and may be followed by white space.
 const TOKEN_FILE_BYTES_MAX: u64 = 1024;
+
+/// A token is valid for a day, for anyone who has it.
+const OPEN_TO_OTHERS: &str =
+    "set `umask 077` before you create a token. If somebody may have read it, run `certus token revoke ID`";
 
 /// The sources of a token.
 pub(crate) struct TokenSources<'a> {
@@ -74,21 +78,13 @@ fn read_token(terminal: Terminal, file: &Path) -> Result<Zeroizing<String>, Diag
     } else {
         let opened = std::fs::File::open(file).map_err(cannot)?;
         let about = opened.metadata().map_err(cannot)?;
-        let checked = certus_node::files::mode_of(file, &about).check_secret();
-        if let Some(open) = checked.err().filter(|_| about.is_file()) {
-            terminal.warning(&open_to_others(file, open));
+        // Never refused: an operator brings this file, also on a disk without permissions.
+        if let Some(open) = check_token_mode(file, &about) {
+            terminal.warning(&open.why.hint(OPEN_TO_OTHERS));
         }
         opened.take(TOKEN_FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(cannot)?;
     }
     reader::text(&bytes).map_err(|error| error.explain().fact("file", file.display()))
-}
-
-/// The warning for a token file that others can read. A token is valid for a day, for anyone who has it.
-fn open_to_others(file: &Path, open: TooOpen) -> Diagnostic {
-    let text = format!("the token in {} can be read by others", file.display());
-    open.explain_at(&file.display().to_string(), Diagnostic::new(error_code::FILE_MODE, text)).hint(
-        "set `umask 077` before you create a token. If somebody may have read it, run `certus token revoke ID`",
-    )
 }
 
 fn ask() -> Result<Zeroizing<String>, Diagnostic> {
