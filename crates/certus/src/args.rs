@@ -291,6 +291,18 @@ fn commands_of(argv: &[OsString]) -> Vec<clap::Command> {
     spelt
 }
 
+impl Command {
+    /// Returns whether the result names the arguments that could not be read.
+    pub(crate) fn has_errors_in_result(&self) -> bool {
+        matches!(
+            self,
+            Command::Cert(CertCommand::Info(_) | CertCommand::Check(_))
+                | Command::Config(_)
+                | Command::Doctor(_)
+        )
+    }
+}
+
 /// Removes tokens from a text: clap repeats arguments that it does not know.
 fn without_tokens(text: &str) -> String {
     let text = certus_pki::endpoint_url::without_tokens(text);

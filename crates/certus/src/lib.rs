@@ -34,6 +34,7 @@ use crate::terminal::{Exit, Terminal};
 pub fn run() -> ExitCode {
     harden::process();
     let argv: Vec<_> = std::env::args_os().collect();
+    terminal::find_secrets(&argv);
     let (json, log) = (args::wants_json(&argv), args::wanted_log(&argv));
     let shows_token = argv.iter().filter_map(|word| word.to_str()).any(certus_pki::endpoint_url::shows_token);
     let cli = match args::parse(argv) {
@@ -51,6 +52,7 @@ pub fn run() -> ExitCode {
         }
     };
     let terminal = Terminal::new(cli.global.json).with_log_format(cli.global.log);
+    let terminal = terminal.with_errors_in_result(cli.command.has_errors_in_result());
     if shows_token {
         terminal
             .note("other users of this machine can see the token in the process list; use ?jwt-file=FILE");

@@ -61,7 +61,8 @@ pub(crate) fn start(program: ProgramKind, form: LogForm) {
     let wanted = std::env::var("CERTUS_LOG").unwrap_or_default();
     let (filter, unknown) = filter(&wanted, default);
     // The library reports its own errors by `eprintln!`, which panics if standard error cannot be written.
-    let lines = tracing_subscriber::fmt::layer().with_writer(|| StandardError).log_internal_errors(false);
+    let lines =
+        tracing_subscriber::fmt::layer().with_writer(move || StandardError(form)).log_internal_errors(false);
     if program == ProgramKind::Daemon {
         log_panics();
     }

@@ -1,19 +1,25 @@
 //! Terminal output: results to standard output, messages to standard error.
 //!
 //! Nothing else in this program writes to either. Colour never carries meaning alone.
+//!
+//! Others' text is escaped here, so commands pass values as they are. A line break is layout in `result`, `info` and
+//! `report_document`. Everywhere else it is escaped if a value has it.
 
 mod list;
+mod misplaced;
+mod text;
 
 use std::fmt::Write as _;
 use std::io::{IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use certus_pki::{Diagnostic, ErrorCode, error_code};
+use certus_pki::{Diagnostic, ErrorCode, error_code, escape};
 use serde::Serialize;
 
 use crate::args::LogForm;
 
 pub(crate) use list::Listing;
+pub(crate) use misplaced::{find_secrets, without_secrets};
 
 /// How this run writes its output.
 #[derive(Clone, Copy)]
@@ -22,6 +28,8 @@ pub(crate) struct Terminal {
     /// Log lines are JSON, so all other output to standard error is, too.
     json_log: bool,
     colour: bool,
+    /// The result names arguments that could not be read, as errors do.
+    has_errors_in_result: bool,
 }
 
 /// How a command ended, unless it failed with an error.
@@ -78,12 +86,18 @@ impl Terminal {
     /// Creates the output of a command, with results as JSON or as text.
     pub(crate) fn new(json: bool) -> Terminal {
         let wanted = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        Terminal { json, json_log: false, colour: wanted && std::io::stderr().is_terminal() }
+        let colour = wanted && std::io::stderr().is_terminal();
+        Terminal { json, json_log: false, colour, has_errors_in_result: false }
     }
 
     /// Sets the format of log lines. If it is JSON, all output to standard error is JSON.
     pub(crate) fn with_log_format(self, log: LogForm) -> Terminal {
         Terminal { json_log: log == LogForm::Json, ..self }
+    }
+
+    /// Hides misplaced secrets in results too, for commands that list unreadable arguments there.
+    pub(crate) fn with_errors_in_result(self, has_errors_in_result: bool) -> Terminal {
+        Terminal { has_errors_in_result, ..self }
     }
 
     /// Returns whether results and errors are JSON.
@@ -98,7 +112,7 @@ impl Terminal {
 
     /// Prints a result as text.
     pub(crate) fn result(self, text: &str) {
-        self.write_result(&format!("{text}\n"));
+        self.write_result(&(text::lines(text) + "\n"));
     }
 
     /// Prints a result as one JSON document.
@@ -108,25 +122,35 @@ impl Terminal {
 
     fn document(self, json: serde_json::Result<String>) {
         match json {
-            Ok(text) => self.result(&text),
+            Ok(text) => _ = self.write_json(&(text + "\n")),
             Err(error) => to_stderr(&format!("error: the result is not JSON: {error}")),
         }
     }
 
-    /// Prints a result as JSON if requested, else as text.
+    /// Prints a result as JSON if requested, else as text. `value` must have every text of others that `text` shows
+    /// outside a table.
     pub(crate) fn report<T: Serialize>(self, value: &T, text: impl FnOnce() -> String) {
+        let json = serde_json::to_string_pretty(value);
+        if self.json {
+            return self.document(json);
+        }
+        self.result(&text::with_values_on_one_line(&text(), &json.unwrap_or_default()));
+    }
+
+    /// As [`Terminal::report`], for a text with values of several lines that Certus made, such as PEM.
+    pub(crate) fn report_document<T: Serialize>(self, value: &T, text: impl FnOnce() -> String) {
         if self.json { self.data(value) } else { self.result(&text()) }
     }
 
     /// Prints one JSON object on a line of its own, for output without an end. Returns whether it was written.
     pub(crate) fn line<T: Serialize>(self, value: &T) -> bool {
-        self.write_result(&(serde_json::to_string(value).unwrap_or_default() + "\n"))
+        self.write_json(&(serde_json::to_string(value).unwrap_or_default() + "\n"))
     }
 
     /// Prints the facts of a daemon that has started. The daemon continues if they cannot be written.
     pub(crate) fn announce<T: Serialize>(self, value: &T, text: &str) {
         let data = || serde_json::to_string_pretty(value).unwrap_or_default();
-        let line = if self.json { data() } else { text.to_owned() };
+        let line = if self.json { escape::json(&data()).into_owned() } else { text::lines(text) };
         let _ = to_stdout(format!("{line}\n").as_bytes());
     }
 
@@ -135,10 +159,15 @@ impl Terminal {
         to_stdout(content).map(drop)
     }
 
+    fn write_json(self, json: &str) -> bool {
+        self.write_result(&escape::json(json))
+    }
+
     /// Writes a part of a result. The first error is printed at once, and the command then ends as a failure,
     /// because a lost result such as a token cannot be recovered. Returns false if no reader is left.
     fn write_result(self, text: &str) -> bool {
-        to_stdout(text.as_bytes()).unwrap_or_else(|diagnostic| {
+        let hidden = self.has_errors_in_result.then(|| without_secrets(text));
+        to_stdout(hidden.as_deref().unwrap_or(text).as_bytes()).unwrap_or_else(|diagnostic| {
             if !OUTPUT_FAILED.swap(true, Ordering::Relaxed) {
                 self.error(&diagnostic);
             }
@@ -152,7 +181,7 @@ impl Terminal {
             let words: Vec<&str> = text.split_whitespace().collect();
             to_stderr(&log_line("INFO", &words.join(" "), None));
         } else {
-            to_stderr(text);
+            to_stderr(&text::lines(text));
         }
     }
 
@@ -161,7 +190,7 @@ impl Terminal {
     pub(crate) fn progress(self, text: &str) {
         let mut out = std::io::stderr().lock();
         if !self.json && out.is_terminal() {
-            let _ = write!(out, "\r\u{1b}[K{text}");
+            let _ = write!(out, "\r\u{1b}[K{}", escape::line(text));
             let _ = out.flush();
         }
     }
@@ -171,7 +200,7 @@ impl Terminal {
         if self.json_log {
             return to_stderr(&log_line("WARN", text, None));
         }
-        to_stderr(&format!("{} {text}", self.coloured("note", YELLOW)));
+        to_stderr(&format!("{} {}", self.coloured("note", YELLOW), escape::line(text)));
     }
 
     /// Prints a diagnostic about something that works but needs attention.
@@ -185,7 +214,7 @@ impl Terminal {
     /// Prints an error with its facts and hint.
     pub(crate) fn error(self, diagnostic: &Diagnostic) {
         if self.json {
-            to_stderr(&error_json(diagnostic).to_string());
+            to_stderr(&escape::json(&error_json(diagnostic).to_string()));
         } else if self.json_log {
             to_stderr(&log_line("ERROR", &diagnostic.message, Some(diagnostic)));
         } else {
@@ -198,14 +227,12 @@ impl Terminal {
     }
 
     fn format_diagnostic(self, word: &str, colour: &str, diagnostic: &Diagnostic) -> String {
-        let mut text = format!("{} {}: {}", self.coloured(word, colour), diagnostic.code, diagnostic.message);
+        let message = escape::line(&diagnostic.message);
+        let mut text = format!("{} {}: {message}", self.coloured(word, colour), diagnostic.code);
         let hint = diagnostic.hint.iter().map(|hint| ("hint", hint.as_str()));
         let facts = diagnostic.facts.iter().map(|(label, value)| (label.as_str(), value.as_str()));
-        for (label, value) in facts.chain(hint) {
-            for (index, line) in value.lines().enumerate() {
-                let label = if index == 0 { label } else { "" };
-                let _ = write!(text, "\n  {label:<10}  {line}");
-            }
+        for (label, value) in facts.chain(hint).filter(|(_, value)| !value.is_empty()) {
+            let _ = write!(text, "\n  {:<10}  {}", escape::line(label), escape::line(value));
         }
         text
     }
@@ -243,7 +270,7 @@ fn log_line(level: &str, message: &str, diagnostic: Option<&Diagnostic>) -> Stri
         line["facts"] = serde_json::Value::Object(facts.collect());
         line["hint"] = diagnostic.hint.clone().into();
     }
-    line.to_string()
+    escape::json(&line.to_string()).into_owned()
 }
 
 /// Formats rows under headings, with two blanks between columns.
@@ -257,12 +284,17 @@ fn table_of(headings: &[&str], rows: &mut dyn Iterator<Item = Vec<String>>) -> S
     table.set_content_arrangement(comfy_table::ContentArrangement::Disabled);
     table.set_header(headings.to_vec());
     for row in rows {
-        table.add_row(row);
+        table.add_row(cells(&row));
     }
     for column in table.column_iter_mut() {
         column.set_padding((0, 2));
     }
     table.lines().map(|line| line.trim_end().to_owned()).collect::<Vec<_>>().join("\n")
+}
+
+/// Escapes the cells of a row, before their widths are measured.
+pub(crate) fn cells(row: &[String]) -> Vec<String> {
+    row.iter().map(|cell| escape::line(cell).into_owned()).collect()
 }
 
 /// Formats a number with separators: `4,212`.
@@ -304,7 +336,7 @@ fn to_stdout(content: &[u8]) -> Result<bool, Diagnostic> {
 }
 
 fn to_stderr(text: &str) {
-    let _ = writeln!(std::io::stderr().lock(), "{text}");
+    let _ = writeln!(std::io::stderr().lock(), "{}", without_secrets(text));
 }
 
 #[cfg(test)]
@@ -316,7 +348,7 @@ mod tests {
         let diagnostic = Diagnostic::new(error_code::TOKEN_EXPIRED, "the token expired 3 h ago")
             .fact("now", "2026-11-22 14:03:10Z")
             .hint("certus token create");
-        let text = Terminal { json: false, json_log: false, colour: false }.error_text(&diagnostic);
+        let text = Terminal { colour: false, ..Terminal::new(false) }.error_text(&diagnostic);
         let expected = "error CT-2103: the token expired 3 h ago\n  now         2026-11-22 14:03:10Z\n  hint        certus token create";
         assert_eq!(text, expected);
         assert_eq!(error_json(&diagnostic)["error"]["code"], "CT-2103");

@@ -38,6 +38,8 @@
 mod audit;
 #[cfg(feature = "http")]
 mod bearer_check;
+#[doc(hidden)]
+pub mod child;
 pub mod clock;
 mod connect;
 pub mod embed;

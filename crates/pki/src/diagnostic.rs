@@ -79,12 +79,17 @@ impl Diagnostic {
 ///
 /// assert_eq!(in_shell("pki/ca.crt"), "pki/ca.crt");
 /// assert_eq!(in_shell("my pki/ca.crt"), "'my pki/ca.crt'");
+/// assert_eq!(in_shell("a\nb.crt"), r"$'a\nb.crt'");
 /// ```
 pub fn in_shell(word: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || "/._-+=:@%,~".contains(c);
     // At the beginning, a tilde would be the home directory.
     if !word.is_empty() && word.chars().all(plain) && !word.starts_with('~') {
         return word.to_owned();
+    }
+    // The quotes `$'…'` of POSIX keep a command on one printable line.
+    if word.contains(crate::escape::is_unprintable) {
+        return format!("$'{}'", word.as_bytes().escape_ascii());
     }
     format!("'{}'", word.replace('\'', "'\\''"))
 }

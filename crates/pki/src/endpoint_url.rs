@@ -87,10 +87,16 @@ impl EndpointUrl {
         let is_plaintext = scheme == "certus-insecure";
         let mut url = EndpointUrl { is_plaintext, pin, ..EndpointUrl::plain(address) };
         match before {
+            // A relative path needs `./`, so that a token is never taken for a file and printed.
             Some(text) if scheme == "certus-ca" && text.contains('/') => {
                 url.ca_bundle = Some(text.as_str().into())
             }
             Some(text) if is_token(&text) => url.token = Some(text),
+            Some(_) if scheme == "certus-ca" => {
+                let hint = "for a file in this directory: certus-ca://.%2Fca.pem@HOST:PORT, or \
+                            certus://HOST:PORT?ca-bundle=ca.pem";
+                return Err(invalid("the path of the roots before `@` must contain `%2F`").hint(hint));
+            }
             Some(_) => return Err(invalid("the part before `@` is no JSON Web Token")),
             None => {}
         }
@@ -252,6 +258,13 @@ mod tests {
             let why = EndpointUrl::read(text).expect_err(text).to_string();
             assert!(!why.contains("s3cret") && !why.contains("eyJ"), "{text}: {why}");
         }
+    }
+
+    #[test]
+    fn a_bare_file_name_gets_a_hint_that_works() {
+        let why = EndpointUrl::read("certus-ca://ca.pem@h:1").unwrap_err();
+        assert!(why.hint.unwrap().contains("certus-ca://.%2Fca.pem@"));
+        assert_eq!(read("certus-ca://.%2Fca.pem@h:1").ca_bundle.as_deref(), Some("./ca.pem".as_ref()));
     }
 
     #[test]

@@ -269,9 +269,7 @@ impl Details {
 fn url(name: &GeneralName) -> Option<String> {
     match name {
         // The URL is not shortened: programs fetch it and copy it into the next certificate.
-        GeneralName::UniformResourceIdentifier(uri) => {
-            Some(uri.as_str().chars().map(|c| if c.is_control() { '�' } else { c }).collect())
-        }
+        GeneralName::UniformResourceIdentifier(uri) => Some(uri.as_str().to_owned()),
         _ => None,
     }
 }

@@ -36,6 +36,7 @@ pub mod defaults;
 pub mod diagnostic;
 pub mod endpoint_url;
 pub mod error_code;
+pub mod escape;
 #[cfg(feature = "pkcs12")]
 pub mod export;
 pub mod feature;

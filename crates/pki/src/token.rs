@@ -73,6 +73,25 @@ impl FromStr for JoinToken {
     }
 }
 
+/// Returns whether a word has the form of a join token, a JWT, an unlock key, a token of Vault, or the key of an
+/// external account binding. Such a word is ASCII, and has at least 24 characters.
+pub fn looks_like_secret(word: &str) -> bool {
+    /// The shortest ones, those of OpenBao, have 26.
+    const CHARS_MIN: usize = 24;
+    /// 256 bits in base64url.
+    const BINDING_KEY_CHARS: usize = 43;
+    let is_random = |word: &str| {
+        word.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '-' | '_'))
+            && word.contains(char::is_uppercase)
+            && word.contains(char::is_lowercase)
+    };
+    let has_form = word.parse::<JoinToken>().is_ok()
+        || ["eyJ", "CERTUSKEY-", "hvs.", "hvb."].iter().any(|prefix| word.starts_with(prefix))
+        || word.strip_prefix("s.").is_some_and(is_random)
+        || word.len() == BINDING_KEY_CHARS && is_random(word);
+    has_form && word.is_ascii() && word.len() >= CHARS_MIN
+}
+
 /// Text that is not a token. The error does not repeat it, because it may be a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a token: expected 64 hexadecimal digits, got {came} characters")]

@@ -67,9 +67,8 @@ fn line(effect: &EffectReport) -> String {
         _ if effect.subject == "certificate" => 0,
         _ => NAMES_SHOWN,
     };
-    // The name of an adopted certificate is foreign text.
-    let names: Vec<String> =
-        effect.names.iter().take(shown).map(|name| name.escape_debug().to_string()).collect();
+    // The name of an adopted certificate may have line breaks, and a preview is no report.
+    let names: Vec<_> = effect.names.iter().take(shown).map(|name| certus_pki::escape::line(name)).collect();
     match (effect.count, names.len()) {
         (0, _) => effect.text.clone(),
         (count, 0) => format!("{} ({})", effect.text, thousands(count)),

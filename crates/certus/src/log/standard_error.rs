@@ -7,16 +7,26 @@ use std::io::{self, Write};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use certus_pki::escape;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
-/// Writes log lines to standard error.
-pub(super) struct StandardError;
+use crate::args::LogForm;
+use crate::terminal::without_secrets;
+
+/// Writes log lines of this format to standard error, with others' text escaped.
+pub(super) struct StandardError(pub(super) LogForm);
 
 impl Write for StandardError {
     /// Writes one line. Counts lines that cannot be written, and logs the count after the next successful
     /// write.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if write_line(line).is_err() {
+        let text = without_secrets(&String::from_utf8_lossy(line));
+        let text = text.strip_suffix('\n').unwrap_or(&text);
+        let text = match self.0 {
+            LogForm::Text => escape::line(text),
+            LogForm::Json => escape::json(text),
+        };
+        if write_line(format!("{text}\n").as_bytes()).is_err() {
             LOST.fetch_add(1, Ordering::Relaxed);
             return Ok(line.len());
         }

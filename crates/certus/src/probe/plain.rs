@@ -26,7 +26,7 @@ impl FirstBytes {
             return None;
         }
         let first = bytes.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let text = printable(first);
+        let text = shortened(first);
         let protocol = match text.as_str() {
             greeting if greeting.starts_with("220") && greeting.contains("FTP") => Some(Starttls::Ftp),
             greeting if greeting.starts_with("220") => Some(Starttls::Smtp),
@@ -38,10 +38,10 @@ impl FirstBytes {
     }
 }
 
-/// Converts a server's text for printing, without control characters.
-pub(super) fn printable(bytes: &[u8]) -> String {
+/// Returns the beginning of a server's text.
+pub(super) fn shortened(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
-    text.trim_end().chars().take(KEPT_BYTES).map(|c| if c.is_control() { '�' } else { c }).collect()
+    text.trim_end().chars().take(KEPT_BYTES).collect()
 }
 
 /// A stream that records the first bytes it reads.

@@ -115,11 +115,11 @@ async fn line<S: AsyncRead + Unpin>(stream: &mut S) -> Result<String, StarttlsEr
     let mut line = Vec::new();
     loop {
         match stream.read_u8().await? {
-            b'\n' => return Ok(super::plain::printable(&line)),
+            b'\n' => return Ok(super::plain::shortened(&line)),
             byte => line.push(byte),
         }
         if line.len() > REPLY_BYTES_MAX {
-            return Err(StarttlsError::Refused(super::plain::printable(&line)));
+            return Err(StarttlsError::Refused(super::plain::shortened(&line)));
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use serde::Serialize;
 
-use super::Terminal;
+use super::{Terminal, cells, text};
 
 /// The first pages can be short, and their rows narrower than the next ones. This many rows set the widths.
 const FIRST_ROWS: usize = 200;
@@ -88,7 +88,7 @@ impl Listing {
         let first = self.widths.is_empty();
         self.widths.resize(self.headings.len(), 0);
         let heads = first.then(|| self.headings.iter().map(ToString::to_string).collect::<Vec<_>>());
-        let all: Vec<Vec<String>> = heads.into_iter().chain(rows).collect();
+        let all: Vec<Vec<String>> = heads.into_iter().chain(rows.iter().map(|row| cells(row))).collect();
         for row in &all {
             for (width, cell) in self.widths.iter_mut().zip(row) {
                 *width = (*width).max(cell.chars().count());
@@ -102,7 +102,12 @@ impl Listing {
     }
 
     fn write(&mut self, text: &str) {
-        self.closed |= !self.terminal.write_result(text);
+        let terminal = self.terminal;
+        self.closed |= !if terminal.json {
+            terminal.write_json(text)
+        } else {
+            terminal.write_result(&text::lines(text))
+        };
     }
 }
 

@@ -86,6 +86,15 @@ const BANS: &[Ban] = &[
         except: |file| file.path == "crates/certus/src/terminal.rs",
     },
     Ban {
+        crates: &["pki", "ca", "cadir", "acme", "wire", "tls", "node", "server", "certus"],
+        words: &["Command::new"],
+        instead: "`certus_node::child::command`, whose programs inherit none of Certus' secrets (I7)",
+        // The `Command` of completions is clap's.
+        except: |file| {
+            ["crates/node/src/child.rs", "crates/certus/src/args/completions.rs"].contains(&&*file.path)
+        },
+    },
+    Ban {
         crates: &[],
         words: &["anyhow"],
         instead: "an error enum of the crate with thiserror",

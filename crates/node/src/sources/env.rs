@@ -61,6 +61,7 @@ impl EnvSource {
         lookup: impl Fn(&str) -> Option<OsString>,
         now: UnixTime,
     ) -> Result<Material, SourceError> {
+        crate::child::withhold(&self.key);
         let text = |name: &str| text_of(name, lookup(name));
         let is_set = |name: &str| lookup(name).is_some_and(|value| !value.is_empty());
         let has_pair = self.needs.identity || is_set(&self.cert) || is_set(&self.key);

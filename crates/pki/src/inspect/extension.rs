@@ -95,7 +95,7 @@ pub(super) fn lines(oid: ObjectIdentifier, value: &[u8]) -> der::Result<Vec<Stri
         }
         // Comments of Netscape and of CAs are text.
         _ => match Any::from_der(value).ok().and_then(|any| Subject::text_of(&any)) {
-            Some(text) => vec![text.chars().map(|c| if c.is_control() { '�' } else { c }).collect()],
+            Some(text) => vec![text],
             None => byte_lines(value),
         },
     })

@@ -58,7 +58,7 @@ pub(super) fn of_certificate(der: &[u8]) -> String {
     let sha1 = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA1_FOR_LEGACY_USE_ONLY, der);
     text.field("SHA-1 fingerprint", hex(sha1.as_ref()));
     text.field("key SHA-256", key.hash.to_string());
-    text.0.join("\n")
+    text.0.iter().map(|line| crate::escape::line(line)).collect::<Vec<_>>().join("\n")
 }
 
 struct Text(Vec<String>);

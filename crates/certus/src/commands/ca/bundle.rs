@@ -26,7 +26,7 @@ pub(crate) async fn run(context: &Context, ca_args: CaSelection) -> Result<Exit,
     let roots = file_io::open(&ca_args, None, Access::Read)?.bundle().map_err(|error| error.explain())?;
     let entry = |root: &Certificate| Entry { certificate: CertificateData::of(root), pem: root.to_pem() };
     let report = Report { roots: roots.iter().map(entry).collect() };
-    context.terminal.report(&report, || {
+    context.terminal.report_document(&report, || {
         let text: String = roots.iter().map(Certificate::to_pem).collect();
         text.trim_end().to_owned()
     });

@@ -63,9 +63,9 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
     let named = file_io::given_dir(&sign.ca_args);
     let pem = to_stdout.then(|| made[0].chain.clone());
     let report = Report { made: made.iter().map(|made| created_leaf(made, &dir, &named)).collect(), pem };
-    context.terminal.report(&report, || match &report.pem {
-        Some(pem) => pem.trim_end().to_owned(),
-        None => created_text(&report.made),
-    });
+    match &report.pem {
+        Some(pem) => context.terminal.report_document(&report, || pem.trim_end().to_owned()),
+        None => context.terminal.report(&report, || created_text(&report.made)),
+    }
     Ok(Exit::Done)
 }

@@ -63,10 +63,10 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
     let pem = to_stdout.then(|| made.iter().map(|leaf| leaf.chain.as_str()).collect::<String>());
     let named = file_io::given_dir(&sign.ca_args);
     let report = Report { made: made.iter().map(|leaf| created_leaf(leaf, &dir, &named)).collect(), pem };
-    context.terminal.report(&report, || match &report.pem {
-        Some(pem) => pem.trim_end().to_owned(),
-        None => created_text(&report.made),
-    });
+    match &report.pem {
+        Some(pem) => context.terminal.report_document(&report, || pem.trim_end().to_owned()),
+        None => context.terminal.report(&report, || created_text(&report.made)),
+    }
     Ok(Exit::Done)
 }
 

@@ -74,7 +74,9 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         clients: clients.collect(),
     };
     let roots = format!("cluster bundle --output {}", certus_pki::diagnostic::in_shell(&binding.roots_file));
-    context.terminal.report(&report, || report_text(&report, &binding, &context.next_command(&roots)));
+    context
+        .terminal
+        .report_document(&report, || report_text(&report, &binding, &context.next_command(&roots)));
     if report.directory.is_none() {
         context.terminal.note(
             "this manager's port for ACME clients is closed. If another program uses the port, stop that program: the \

@@ -37,7 +37,7 @@ impl JavaStore {
     }
 
     fn keytool(&self, action: &str, root: &Root) -> Command {
-        let mut command = Command::new(&self.keytool);
+        let mut command = certus_node::child::command(&self.keytool);
         command.args([action, "-alias", &root.name, "-storepass", PASSPHRASE, "-keystore"]).arg(&self.store);
         command
     }

@@ -39,7 +39,7 @@ impl NssStore {
     }
 
     fn certutil(&self, action: &str, root: &Root) -> Command {
-        let mut command = Command::new("certutil");
+        let mut command = certus_node::child::command("certutil");
         command.arg(action).arg("-d").arg(format!("sql:{}", self.dir.display())).args(["-n", &root.name]);
         command
     }

@@ -5,7 +5,6 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use certus_pki::{Certificate, Diagnostic};
 
@@ -66,7 +65,7 @@ impl SystemStore {
     /// Makes the files anew that programs read. `whole` also removes what has no source any more.
     fn update(&self, whole: bool) -> Result<(), Diagnostic> {
         let [tool, arguments @ ..] = self.family.update else { return Ok(()) };
-        let mut command = Command::new(tool);
+        let mut command = certus_node::child::command(tool);
         command.args(arguments);
         if whole && *tool == DEBIAN_TOOL {
             command.arg("--fresh");
