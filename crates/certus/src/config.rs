@@ -31,7 +31,8 @@ mod warnings;
 mod watch_ct;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use certus_node::crl_file::CrlFileSpec;
@@ -104,17 +105,7 @@ pub(crate) struct Config {
 impl Config {
     /// Reads a file and the environment variables that it names.
     pub(crate) fn read(path: &Path, overrides: Overrides) -> Result<Config, Diagnostic> {
-        let cannot_read = |error: std::io::Error| {
-            Diagnostic::new(error_code::FILE, format!("cannot read {}", path.display()))
-                .fact("the system says", &error)
-                .hint(certus_node::files::hint_of(&error))
-        };
-        let bytes = std::fs::metadata(path).map_err(cannot_read)?.len();
-        if bytes > CONFIG_BYTES_MAX {
-            return Err(Diagnostic::new(error_code::CONFIGURATION, "the configuration is too large")
-                .compared(format!("at most {CONFIG_BYTES_MAX} bytes"), bytes));
-        }
-        let text = utf8_text(std::fs::read(path).map_err(cannot_read)?, path)?;
+        let text = read_text(path)?;
         Config::parse(&text, path, &|name| std::env::var(name).ok(), overrides)
     }
 
@@ -149,10 +140,29 @@ impl Config {
     }
 }
 
+/// Reads a configuration from a file, a pipe or a device, up to the limit.
+pub(crate) fn read_text(path: &Path) -> Result<Zeroizing<String>, Diagnostic> {
+    let cannot_read = |error: std::io::Error| {
+        Diagnostic::new(error_code::FILE, format!("cannot read {}", path.display()))
+            .fact("the system says", &error)
+            .hint(certus_node::files::hint_of(&error))
+    };
+    let file = std::fs::File::open(path).map_err(cannot_read)?;
+    let length = file.metadata().map_err(cannot_read)?.len();
+    let mut bytes = Zeroizing::new(Vec::with_capacity(length.min(CONFIG_BYTES_MAX) as usize + 1));
+    file.take(CONFIG_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(cannot_read)?;
+    if bytes.len() as u64 > CONFIG_BYTES_MAX {
+        let actual = if length > CONFIG_BYTES_MAX { length.to_string() } else { "more".to_owned() };
+        return Err(Diagnostic::new(error_code::CONFIGURATION, "the configuration is too large")
+            .fact("file", path.display())
+            .compared(format!("at most {CONFIG_BYTES_MAX} bytes"), actual));
+    }
+    utf8_text(&bytes, path)
+}
+
 /// The text of a file. Some editors save another encoding than UTF-8.
-fn utf8_text(bytes: Vec<u8>, path: &Path) -> Result<Zeroizing<String>, Diagnostic> {
-    let bytes = Zeroizing::new(bytes);
-    let valid = match std::str::from_utf8(&bytes) {
+fn utf8_text(bytes: &[u8], path: &Path) -> Result<Zeroizing<String>, Diagnostic> {
+    let valid = match std::str::from_utf8(bytes) {
         Ok(text) => return Ok(Zeroizing::new(text.to_owned())),
         Err(error) => error.valid_up_to(),
     };
@@ -247,9 +257,11 @@ impl Reader<'_> {
                 return Err(self.error_at(given, &format!("two {kind}s have the same name")));
             }
         }
+        let mut numbers = HashMap::new();
         for named in named.into_iter().filter(|named| named.name.is_empty()) {
             let first = format!("{}-{}", named.transport, named.port);
-            let numbered = (2_u64..).map(|number| format!("{first}-{number}"));
+            let numbered =
+                numbers.entry(first.clone()).or_insert(2_u64..).map(|number| format!("{first}-{number}"));
             let free = std::iter::once(first.clone()).chain(numbered).find(|name| used.insert(name.clone()));
             *named.name = free.unwrap_or(first);
         }

@@ -12,7 +12,7 @@ impl Reader<'_> {
     pub(super) fn publish(&self, raw: &RawPublish) -> Result<CrlFileSpec, Diagnostic> {
         let Some(crl) = &raw.crl else {
             let why = self.error_at_key(raw.then.as_ref(), "publish: there is no file to write");
-            return Err(why.hint("crl: /etc/nginx/certus.crl"));
+            return Err(why.hint("crl: /var/lib/certus/certus.crl"));
         };
         let mut spec = CrlFileSpec::new(self.path_of(crl)?);
         spec.then = raw.then.as_ref().map(|then| self.value(then)).transpose()?.map(|then| then.text);

@@ -52,7 +52,18 @@ impl Reader<'_> {
 
     /// Replaces the variables in `text`, the scalar at `raw`.
     pub(super) fn expanded<T>(&self, raw: &Spanned<T>, text: &str) -> Result<Expanded, Diagnostic> {
-        expand::expand(text, self.lookup).map_err(|error| self.error_at(raw, &error.to_string()))
+        let names = RefCell::new(Vec::new());
+        let lookup = |name: &str| {
+            names.borrow_mut().push(name.to_owned());
+            (self.lookup)(name)
+        };
+        let value = expand::expand(text, &lookup).map_err(|error| self.error_at(raw, &error.to_string()))?;
+        if value.text.contains("PRIVATE KEY-----") || has_credentials(&value.text) {
+            // Hooks need the machine's proxy as much as this process does.
+            let is_own = |name: &&String| !name.to_ascii_lowercase().ends_with("_proxy");
+            names.borrow().iter().filter(is_own).for_each(|name| certus_node::child::withhold(name));
+        }
+        Ok(value)
     }
 
     /// Parses a scalar.
@@ -154,6 +165,11 @@ impl Reader<'_> {
     /// Reads a path.
     pub(super) fn path_of(&self, raw: &Text) -> Result<PathBuf, Diagnostic> {
         let value = self.value(raw)?.text;
+        // Later errors would print the path.
+        if certus_pki::token::looks_like_secret(&value) && !Path::new(&value).exists() {
+            let error = self.error_at(raw, "a path is expected here, but this looks like a token");
+            return Err(error.hint("write the token into a file, and name that file"));
+        }
         if value.is_empty() { Err(self.error_at(raw, "the path is empty")) } else { Ok(value.into()) }
     }
 
@@ -233,7 +249,7 @@ impl Reader<'_> {
 
     /// An error with the line of `raw`.
     pub(super) fn error_at<T>(&self, raw: &Spanned<T>, message: &str) -> Diagnostic {
-        self.with_line(Diagnostic::new(error_code::CONFIGURATION, message), raw.referenced.line())
+        self.with_line(Diagnostic::new(error_code::CONFIGURATION, shortened(message)), raw.referenced.line())
     }
 
     /// An error with the line of `raw`, if the document has that key.
@@ -261,7 +277,10 @@ impl Reader<'_> {
             serde_saphyr::Error::SerdeMissingField { field, .. } => {
                 at_line(&format!("missing key `{field}`"))
             }
-            error => at_line(&self.parser_message(&error.to_string())),
+            error => match exceeded_limit(error) {
+                Some(message) => at_line(message),
+                None => at_line(&shortened(&self.parser_message(&error.to_string()))),
+            },
         }
     }
 
@@ -285,7 +304,7 @@ impl Reader<'_> {
         let text = usize::try_from(line).ok().and_then(|line| self.text.lines().nth(line.checked_sub(1)?));
         match text {
             Some(text) if self.is_printable() && !holds_secret(text) => {
-                diagnostic.fact("it says", text.trim())
+                diagnostic.fact("it says", shortened(text.trim()))
             }
             _ => diagnostic,
         }
@@ -313,14 +332,47 @@ const PARSER_MESSAGES: [(&str, &str); 4] = [
     ("expected string scalar", "a single value is expected here"),
 ];
 
-/// A value for an error message: on one line, and no secret.
+/// Returns the message for a document that exceeds a limit of the parser.
+fn exceeded_limit(error: &serde_saphyr::Error) -> Option<&'static str> {
+    use serde_saphyr::Error;
+    use serde_saphyr::budget::BudgetBreach;
+    match error {
+        Error::AliasError { error, .. } => exceeded_limit(error.without_snippet()),
+        Error::Budget { breach: BudgetBreach::Depth { .. }, .. }
+        | Error::AliasReplayStackDepthExceeded { .. } => Some("the document is nested too deeply"),
+        Error::Budget { .. }
+        | Error::AliasReplayCounterOverflow { .. }
+        | Error::AliasReplayLimitExceeded { .. }
+        | Error::AliasExpansionLimitExceeded { .. } => {
+            Some("the document has too many values; each alias (`*name`) counts as a copy of its anchor")
+        }
+        _ => None,
+    }
+}
+
+/// Cuts off a long line, or a message that quotes one.
+fn shortened(text: &str) -> String {
+    /// Longer than every message of ours.
+    const CHARS_MAX: usize = 400;
+    match text.char_indices().nth(CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
+/// Returns whether a text has a URL with a token or a password.
+fn has_credentials(text: &str) -> bool {
+    text.contains("://") && text.contains('@')
+}
+
+/// A value for an error message: short, and no secret.
 fn printable(text: &str) -> String {
     /// More text does not help to find the error.
     const CHARS_MAX: usize = 60;
     if holds_secret(text) {
         return "a long word".to_owned();
     }
-    text.chars().take(CHARS_MAX).filter(|c| !c.is_control()).collect()
+    text.chars().take(CHARS_MAX).collect()
 }
 
 /// Whether a line has a word as long as a token or a key, which may be there by mistake.
@@ -332,8 +384,8 @@ fn holds_secret(line: &str) -> bool {
         let has = |kind: fn(&char) -> bool| word.chars().any(|c| kind(&c));
         has(char::is_ascii_uppercase) && has(char::is_ascii_lowercase) && has(char::is_ascii_digit)
     };
-    let in_url = line.contains("://") && line.contains('@');
-    in_url
+    has_credentials(line)
+        || line.split(|c: char| !base64(c) && c != '.').any(certus_pki::token::looks_like_secret)
         || line.split(|c: char| !c.is_ascii_alphanumeric()).any(long)
         || line.split(|c: char| !base64(c)).any(|word| long(word) && mixed(word))
 }

@@ -1,8 +1,6 @@
 //! `certus node failures`, `connections`, `strict` and `shadow`: the peers of a node on this machine, from
 //! its admin socket.
 
-use std::path::Path;
-
 use certus_node::admin;
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use serde::{Deserialize, Serialize};
@@ -180,10 +178,10 @@ pub(crate) async fn shadow(context: &Context, shadow: Shadow) -> Result<Exit, Di
         (_, Some(path)) => {
             // An absolute path, because the node has another working directory.
             let path = std::path::absolute(&path).unwrap_or(path);
-            let text = zeroize::Zeroizing::new(read(&path)?);
+            let text = crate::config::read_text(&path)?;
             AdminRequest::Post("/shadow/config", admin::candidate_of(&path, &text))
         }
-        (Some(path), None) => AdminRequest::Post("/shadow", read(&path)?),
+        (Some(path), None) => AdminRequest::Post("/shadow", crate::commands::file_io::read_text(&path)?),
         (None, None) => return Err(Diagnostic::new(error_code::USAGE, "--bundle or --config is missing")),
     };
     let report: Shadowed = query(context, shadow.node, request).await?;
@@ -209,13 +207,6 @@ pub(crate) async fn shadow(context: &Context, shadow: Shadow) -> Result<Exit, Di
         lines.join("\n")
     });
     Ok(if report.refused.is_empty() { Exit::Done } else { Exit::Problems })
-}
-
-fn read(path: &Path) -> Result<String, Diagnostic> {
-    std::fs::read_to_string(path).map_err(|error| {
-        Diagnostic::new(error_code::FILE, format!("cannot read {}", path.display()))
-            .fact("the system says", error)
-    })
 }
 
 impl Connection {
