@@ -575,3 +575,56 @@ tests:
             exp_annotations:
               summary: 'Somebody got a public certificate for example.org'
               description: 'CT-3123: the log of w1:9744 names its issuer and key.'
+  - interval: 1m
+    input_series:
+      - series: 'certus_ct_unknown_certificates_total{instance="w1:9744",name="example.org"}'
+        values: '0x1500'
+      - series: 'certus_ct_found_timestamp_seconds{instance="w1:9744",name="example.org"}'
+        values: '60x1500'
+    alert_rule_test:
+      - alertname: CertusForeignCertificate
+        eval_time: 23h
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: 'w1:9744'
+              name: 'example.org'
+            exp_annotations:
+              summary: 'Somebody got a public certificate for example.org'
+              description: 'CT-3123: the log of w1:9744 names its issuer and key.'
+      - alertname: CertusForeignCertificate
+        eval_time: 25h
+  - interval: 1m
+    input_series:
+      - series: 'certus_ct_checked_timestamp_seconds{instance="w1:9744",name="example.org"}'
+        values: '60x600'
+    alert_rule_test:
+      - alertname: CertusCtNotSearched
+        eval_time: 8h
+      - alertname: CertusCtNotSearched
+        eval_time: 10h
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: 'w1:9744'
+              name: 'example.org'
+            exp_annotations:
+              summary: 'Certificate Transparency is not searched for example.org'
+              description: 'The log of w1:9744 has the reason. If the service limits the rate, set watch_ct.token_file.'
+  - interval: 1m
+    input_series:
+      - series: 'certus_task_failing{instance="w1:9744",task="publish"}'
+        values: '1x20'
+      - series: 'certus_task_failing{instance="w1:9744",task="audit_log"}'
+        values: '0x20'
+    alert_rule_test:
+      - alertname: CertusTaskFails
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: 'w1:9744'
+              task: 'publish'
+            exp_annotations:
+              summary: 'The task publish of w1:9744 fails'
+              description: 'Its log has the reason. Until it works, other programs lack revocations (publish) or audit entries.'

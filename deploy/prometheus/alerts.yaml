@@ -246,10 +246,28 @@ groups:
         annotations:
           summary: '{{ $labels.instance }} cannot use the new files of {{ $labels.source }}'
           description: 'Its log has the reason. Until the files are correct, the old certificate stays in use.'
+      # The time of the last find outlasts a restart, and also counts if the find came before the first scrape.
       - alert: CertusForeignCertificate
-        expr: 'increase(certus_ct_unknown_certificates_total[1d]) > 0'
+        expr: '(certus_ct_found_timestamp_seconds > 0) > time() - 86400 or increase(certus_ct_unknown_certificates_total[1d]) > 0'
         labels:
           severity: critical
         annotations:
           summary: 'Somebody got a public certificate for {{ $labels.name }}'
           description: 'CT-3123: the log of {{ $labels.instance }} names its issuer and key.'
+      # A service with a rate limit may need some hours for the first search of many names.
+      - alert: CertusCtNotSearched
+        expr: 'time() - certus_ct_checked_timestamp_seconds > 6 * 3600'
+        for: 3h
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Certificate Transparency is not searched for {{ $labels.name }}'
+          description: 'The log of {{ $labels.instance }} has the reason. If the service limits the rate, set watch_ct.token_file.'
+      - alert: CertusTaskFails
+        expr: 'certus_task_failing == 1'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The task {{ $labels.task }} of {{ $labels.instance }} fails'
+          description: 'Its log has the reason. Until it works, other programs lack revocations (publish) or audit entries.'

@@ -2,24 +2,21 @@
 //!
 //! The node itself does not read it: managers push revocations to nodes.
 
-use std::fs;
-use std::io;
-use std::os::unix::fs::PermissionsExt;
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use certus_pki::defaults::CALL_TIMEOUT;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Crl, error_code};
 use certus_wire::status::is_passing;
 use certus_wire::v1;
-use rustix::process::{Pid, Signal, kill_process_group};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::Api;
+use crate::child;
 use crate::clock::duration;
+use crate::files::{FileError, atomic};
+use crate::metrics::{Metrics, SideTask};
 use crate::takeover::Ownership;
 use crate::task::spawn_blocking;
 
@@ -32,7 +29,6 @@ const RETRY_FIRST: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
 /// The command is killed after this.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
-const COMMAND_CHECK: Duration = Duration::from_millis(20);
 
 /// The file, and what to do after each change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,15 +52,17 @@ pub(crate) struct CrlFile {
     spec: CrlFileSpec,
     api: Api,
     ownership: Ownership,
+    metrics: Metrics,
     /// The lists in the file.
     written: Vec<v1::RevocationListNumber>,
-    /// Whether the command has not run since the last change.
+    /// Whether the command has not succeeded since the last change. True at the start, because the last process
+    /// may have ended between the change and the command.
     is_pending: bool,
 }
 
 impl CrlFile {
-    pub(crate) fn new(spec: CrlFileSpec, api: Api, ownership: Ownership) -> CrlFile {
-        CrlFile { spec, api, ownership, written: Vec::new(), is_pending: false }
+    pub(crate) fn new(spec: CrlFileSpec, api: Api, ownership: Ownership, metrics: Metrics) -> CrlFile {
+        CrlFile { spec, api, ownership, metrics, written: Vec::new(), is_pending: true }
     }
 
     /// Follows the lists until the node stops.
@@ -78,7 +76,9 @@ impl CrlFile {
     async fn follow(mut self) {
         let mut pause = RETRY_FIRST;
         loop {
-            match self.update().await {
+            let updated = self.update().await;
+            self.metrics.task_failing(SideTask::Publish, updated.is_err());
+            match updated {
                 Ok(()) => pause = RETRY_FIRST,
                 Err(why) => {
                     let path = self.spec.path.display();
@@ -93,9 +93,19 @@ impl CrlFile {
         }
     }
 
-    /// Waits for a change, and brings it into the file.
+    /// Updates the file, and runs the command if it is due. The command does not wait for a manager to be back.
     async fn update(&mut self) -> Result<(), Diagnostic> {
-        if !self.written.is_empty() && !self.is_pending {
+        let updated = self.update_file().await;
+        if self.is_pending && self.spec.path.exists() {
+            self.run_command().await?;
+            self.is_pending = false;
+        }
+        updated
+    }
+
+    /// Waits for a change, and brings it into the file.
+    async fn update_file(&mut self) -> Result<(), Diagnostic> {
+        if !self.written.is_empty() && !self.is_pending && self.spec.path.exists() {
             if self.ask(self.written.clone(), WAIT).await?.lists.is_empty() {
                 return Ok(());
             }
@@ -111,13 +121,9 @@ impl CrlFile {
         for list in &answer.lists {
             text.push_str(&Crl::from_der(&list.der).map_err(|error| error.explain())?.to_pem());
         }
-        self.is_pending |= self.write(text)?;
+        self.is_pending |= self.write(text).await?;
         let number = |list: v1::RevocationList| v1::RevocationListNumber { ca: list.ca, number: list.number };
         self.written = answer.lists.into_iter().map(number).collect();
-        if self.is_pending {
-            self.run_command().await?;
-            self.is_pending = false;
-        }
         Ok(())
     }
 
@@ -134,58 +140,26 @@ impl CrlFile {
     }
 
     /// Replaces the file if its content differs. Returns whether it did.
-    fn write(&self, text: String) -> Result<bool, Diagnostic> {
-        let path = &self.spec.path;
-        let unfinished = path.with_extension("certus-new");
-        let write = || -> io::Result<bool> {
-            if fs::read(path).is_ok_and(|present| present == text.as_bytes()) {
+    async fn write(&self, text: String) -> Result<bool, Diagnostic> {
+        let (path, ownership) = (self.spec.path.clone(), self.ownership.clone());
+        let write = move || -> Result<bool, FileError> {
+            if std::fs::read(&path).is_ok_and(|present| present == text.as_bytes()) {
                 return Ok(false);
             }
-            fs::write(&unfinished, &text)?;
-            // Lists are public, and the other program may run as another user.
-            fs::set_permissions(&unfinished, fs::Permissions::from_mode(0o644))?;
-            fs::rename(&unfinished, path)?;
-            Ok(true)
+            atomic::write_public(&path, text.as_bytes()).map(|()| true)
         };
-        // A later process of this node writes it then.
-        let written = self.ownership.write(write).unwrap_or(Ok(false));
-        written.map_err(|error| {
-            Diagnostic::new(error_code::FILE, format!("cannot write {}", path.display()))
-                .fact("because", &error)
-                .hint(crate::files::hint_of(&error))
-        })
+        // If this process has handed over or is stopping, the next one writes the file.
+        let written = spawn_blocking(move || ownership.write(write)).await.ok().flatten();
+        written.unwrap_or(Ok(false)).map_err(|error| error.explain())
     }
 
     async fn run_command(&self) -> Result<(), Diagnostic> {
-        let Some(then) = self.spec.then.clone() else { return Ok(()) };
-        let ran = spawn_blocking(move || run_in_shell(&then));
-        let ran = ran.await.unwrap_or_else(|_| Err("the node is stopping".to_owned()));
-        ran.map_err(|why| {
-            Diagnostic::new(error_code::UNAVAILABLE, "the command after the change of the file failed")
-                .fact("command", self.spec.then.as_deref().unwrap_or_default())
-                .fact("because", why)
+        let Some(then) = &self.spec.then else { return Ok(()) };
+        let mut command = child::command("/bin/sh");
+        command.args(["-c", then]);
+        child::run(command, COMMAND_TIMEOUT).await.map_err(|error| {
+            let message = "the command after the change of the file failed";
+            error.add_to(Diagnostic::new(error_code::UNAVAILABLE, message).fact("command", then))
         })
-    }
-}
-
-/// Runs a command in a process group of its own, which is killed if it takes too long.
-fn run_in_shell(text: &str) -> Result<(), String> {
-    let mut command = Command::new("/bin/sh");
-    command.args(["-c", text]).process_group(0);
-    let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::inherit()).spawn();
-    let mut child = child.map_err(|error| error.to_string())?;
-    let begin = Instant::now();
-    loop {
-        match child.try_wait().map_err(|error| error.to_string())? {
-            Some(status) if status.success() => return Ok(()),
-            Some(status) => return Err(status.to_string()),
-            None if begin.elapsed() > COMMAND_TIMEOUT => {
-                let group = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
-                let _ = group.map(|group| kill_process_group(group, Signal::KILL));
-                let _ = child.wait();
-                return Err(format!("it did not end within {} s", COMMAND_TIMEOUT.as_secs()));
-            }
-            None => std::thread::sleep(COMMAND_CHECK),
-        }
     }
 }

@@ -17,6 +17,8 @@ use http::header::{AUTHORIZATION, RETRY_AFTER};
 use http::{Request, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 use crate::clock::jitter;
 use crate::files::atomic;
@@ -33,7 +35,11 @@ const INTERVAL: Duration = Duration::from_secs(3_600);
 const RETRY_FIRST: Duration = Duration::from_secs(15);
 /// More answers to one question are read at the next interval.
 const PAGES_MAX: usize = 100;
+/// A longer `Retry-After` counts as a day.
+const RETRY_AFTER_SECS_MAX: u64 = 86_400;
+/// Has two files for each name: its [`Position`], and its times under this suffix.
 const DIR: &str = "ct-watch";
+const TIMES: &str = "@times";
 
 /// Which names to watch, and where.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,55 +73,97 @@ pub(crate) struct CtWatch {
 }
 
 impl CtWatch {
-    /// Asks again and again. Never returns.
-    pub(crate) async fn run(self) {
-        let mut failures = 0;
-        loop {
-            let (mut wish, mut has_failed) = (Duration::ZERO, false);
-            for name in &self.spec.names {
-                match self.check(name).await {
-                    Ok(()) => self.metrics.ct_checked(name, (self.clock)()),
-                    Err((why, its_wish)) => {
-                        tracing::warn!(code = %why.code, %why, name, "Certificate Transparency was not searched");
-                        (wish, has_failed) = (wish.max(its_wish), true);
-                    }
-                }
-            }
-            failures = if has_failed { failures + 1 } else { 0 };
-            let pause = match failures {
-                0 => INTERVAL + INTERVAL * u32::from(jitter()) / 2_550,
-                _ => (RETRY_FIRST * 2_u32.pow(failures.min(10) - 1)).min(INTERVAL),
-            };
-            tokio::time::sleep(pause.max(wish)).await;
+    /// Exports the stored times of all names, and returns the task that searches until `stop`.
+    pub(crate) fn start(self, stop: CancellationToken) -> impl Future<Output = ()> {
+        let mut names: Vec<Watched> = self.spec.names.iter().map(|name| self.load(name)).collect();
+        // A restart must not favour the first names.
+        names.sort_by_key(|watched| watched.checked);
+        async move {
+            stop.run_until_cancelled(self.run(names)).await;
         }
     }
 
-    /// Reads what was logged for `name` since the last time. A failure has the time that the service wants to be left alone.
-    async fn check(&self, name: &str) -> Result<(), (Diagnostic, Duration)> {
-        let at_once = |why: Diagnostic| (why, Duration::ZERO);
-        let https = HttpsClient::new(self.spec.ca.as_deref(), self.clock.clone()).map_err(at_once)?;
+    /// Always searches the name that has waited longest, because the service may allow fewer questions in an
+    /// hour than there are names.
+    async fn run(self, mut names: Vec<Watched>) {
+        let start = Instant::now();
+        while let Some(watched) = names.iter_mut().min_by_key(|watched| watched.due) {
+            tokio::time::sleep_until(start + watched.due).await;
+            let Err(failure) = self.check(watched).await else {
+                watched.failures = 0;
+                watched.due = start.elapsed() + INTERVAL + INTERVAL * u32::from(jitter()) / 2_550;
+                continue;
+            };
+            let (why, name) = (&failure.why, &watched.name);
+            tracing::warn!(code = %why.code, %why, name, "Certificate Transparency was not searched");
+            let pause = (RETRY_FIRST * 2_u32.pow(watched.failures.min(10))).min(INTERVAL);
+            watched.failures += 1;
+            if failure.is_rate_limit {
+                // The limit holds for all names, and this one stays the next.
+                tokio::time::sleep(failure.retry_after.unwrap_or(pause)).await;
+            } else {
+                watched.due = start.elapsed() + pause;
+                tokio::time::sleep(failure.retry_after.unwrap_or_default()).await;
+            }
+        }
+    }
+
+    /// Reads and exports the times of a name. They are 0 if they are not stored.
+    fn load(&self, name: &str) -> Watched {
+        let stored = std::fs::read_to_string(self.data_dir.join(DIR).join(format!("{name}{TIMES}")));
+        let stored = stored.unwrap_or_default();
+        let mut times = stored.split(' ').map(|secs| secs.parse().unwrap_or(0));
+        let [checked, found] = [(); 2].map(|()| UnixTime::from_secs(times.next().unwrap_or(0)));
+        self.metrics.ct_times(name, checked, found);
+        Watched { name: name.to_owned(), checked, found, due: Duration::ZERO, failures: 0 }
+    }
+
+    /// Exports and stores the times of a name, so that its alerts outlast a restart.
+    fn save(&self, watched: &Watched) -> Result<(), Diagnostic> {
+        let Watched { name, checked, found, .. } = watched;
+        self.metrics.ct_times(name, *checked, *found);
+        self.write(&format!("{name}{TIMES}"), &format!("{} {}", checked.secs(), found.secs()))
+    }
+
+    fn write(&self, file: &str, text: &str) -> Result<(), Diagnostic> {
+        let dir = self.data_dir.join(DIR);
+        let written = make_own_dir(&dir).and_then(|()| atomic::write(&dir.join(file), text.as_bytes()));
+        written.map_err(|error| error.explain())
+    }
+
+    /// Reads what was logged for a name since the last time.
+    async fn check(&self, watched: &mut Watched) -> Result<(), Failure> {
+        let name = &watched.name.clone();
+        let https = HttpsClient::new(self.spec.ca.as_deref(), self.clock.clone())?;
         let place = self.data_dir.join(DIR).join(name);
-        let stored = atomic::read(&place).map_err(|error| at_once(error.explain()))?;
+        let stored = atomic::read(&place).map_err(|error| error.explain())?;
         let mut position = match &stored {
             Some(text) => Position::read(&String::from_utf8_lossy(text)),
             None => Position { last: String::new(), first_since: Some((self.clock)()) },
         };
-        let keep = |position: &Position| {
-            let kept = make_own_dir(&self.data_dir.join(DIR))
-                .and_then(|()| atomic::write(&place, position.to_string().as_bytes()));
-            kept.map_err(|error| at_once(error.explain()))
-        };
+        let keep = |position: &Position| self.write(name, &position.to_string());
+        if stored.is_none() {
+            // The watch begins now, also if the service is away until after a restart. A full disk shows below.
+            let _ = keep(&position);
+        }
         let mut foreign = 0;
         for _ in 0..PAGES_MAX {
             let page = self.page(&https, name, &position.last).await?;
             // Read after the page: the node knows each key of its own before a CA does.
-            let known = self.known_keys().map_err(at_once)?;
+            let known = self.known_keys()?;
+            let mut has_news = false;
             for issuance in &page {
                 let key = issuance["pubkey_sha256"].as_str().unwrap_or_default();
                 if !known.contains(key) {
                     foreign += 1;
-                    self.report(name, issuance, position.is_old(issuance));
+                    let is_old = position.is_old(issuance);
+                    has_news |= !is_old;
+                    self.report(name, issuance, is_old);
                 }
+            }
+            if has_news {
+                watched.found = (self.clock)();
+                self.save(watched)?;
             }
             let id = page.last().and_then(|issuance| issuance["id"].as_str());
             let Some(id) = id.filter(|id| !id.contains(char::is_whitespace)) else {
@@ -128,15 +176,11 @@ impl CtWatch {
             id.clone_into(&mut position.last);
             keep(&position)?;
         }
-        Ok(())
+        watched.checked = (self.clock)();
+        Ok(self.save(watched)?)
     }
 
-    async fn page(
-        &self,
-        https: &HttpsClient,
-        name: &str,
-        last: &str,
-    ) -> Result<Vec<Value>, (Diagnostic, Duration)> {
+    async fn page(&self, https: &HttpsClient, name: &str, last: &str) -> Result<Vec<Value>, Failure> {
         let mut url = format!(
             "{}/issuances?domain={}&include_subdomains=true&match_wildcards=true&expand=dns_names&expand=issuer",
             self.spec.service.trim_end_matches('/'),
@@ -147,35 +191,29 @@ impl CtWatch {
         }
         let unusable = |why: &dyn std::fmt::Display| {
             let message = "the answer of the Certificate Transparency service cannot be used";
-            (Diagnostic::new(error_code::UNREACHABLE, message).fact("because", why), Duration::ZERO)
+            Diagnostic::new(error_code::UNREACHABLE, message).fact("because", why)
         };
         let mut request = Request::get(url);
         if let Some(file) = &self.spec.token_file {
-            let token =
-                read_text(file, Readers::Private).map_err(|error| (error.explain(), Duration::ZERO))?;
-            request = request.header(AUTHORIZATION, format!("Bearer {}", token.trim()));
+            let token = crate::sources::read_token(file)?;
+            request = request.header(AUTHORIZATION, format!("Bearer {}", token.as_str()));
         }
         let request = request.body(Bytes::new()).map_err(|error| unusable(&error))?;
-        let response = https.send(request).await.map_err(|error| (*error.0, Duration::ZERO))?;
+        let response = https.send(request).await.map_err(|error| *error.0)?;
         if response.status() != StatusCode::OK {
-            let wish =
+            let secs =
                 response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-            let (why, _) = unusable(&response.status());
-            return Err((why, Duration::from_secs(wish.unwrap_or(0).min(86_400))));
+            return Err(Failure {
+                why: unusable(&response.status()).fact("service", &self.spec.service),
+                is_rate_limit: response.status() == StatusCode::TOO_MANY_REQUESTS,
+                retry_after: secs.map(|secs: u64| Duration::from_secs(secs.clamp(1, RETRY_AFTER_SECS_MAX))),
+            });
         }
-        serde_json::from_slice(response.body()).map_err(|error| unusable(&error))
+        Ok(serde_json::from_slice(response.body()).map_err(|error| unusable(&error))?)
     }
 
     fn report(&self, name: &str, issuance: &Value, is_old: bool) {
-        let text = |value: &Value| {
-            value
-                .as_str()
-                .unwrap_or_default()
-                .chars()
-                .filter(|c| !c.is_control())
-                .take(100)
-                .collect::<String>()
-        };
+        let text = |value: &Value| value.as_str().unwrap_or_default().chars().take(100).collect::<String>();
         let names = issuance["dns_names"].as_array().into_iter().flatten().map(text).take(20);
         let names = names.collect::<Vec<_>>().join(", ");
         let issuer = text(&issuance["issuer"]["friendly_name"]);
@@ -195,12 +233,45 @@ impl CtWatch {
         let mut keys = crate::acme::own_keys(&self.data_dir);
         let Some(known) = &self.spec.known else { return Ok(keys) };
         for file in files(known) {
-            let text = read_text(&file, Readers::All).map_err(|error| error.explain())?;
-            let certificates = Certificate::many_from_pem(&text);
-            let certificates = certificates.map_err(|error| error.explain().fact("file", file.display()))?;
-            keys.extend(certificates.iter().map(|certificate| certificate.key_hash().to_string()));
+            let certificates =
+                read_text(&file, Readers::All).map_err(|error| error.explain()).and_then(|text| {
+                    Certificate::many_from_pem(&text)
+                        .map_err(|error| error.explain().fact("file", file.display()))
+                });
+            match certificates {
+                Ok(all) => keys.extend(all.iter().map(|certificate| certificate.key_hash().to_string())),
+                Err(why) if file == *known => return Err(why),
+                // A stray file in the directory must not stop the watch.
+                Err(why) => tracing::warn!(code = %why.code, %why, "a file in watch_ct.known is ignored"),
+            }
         }
         Ok(keys)
+    }
+}
+
+/// A name, and when it has its turn.
+struct Watched {
+    name: String,
+    /// The last complete search.
+    checked: UnixTime,
+    /// The last alarm.
+    found: UnixTime,
+    /// The next search, counted from the start of the task.
+    due: Duration,
+    /// Failures since the last complete search.
+    failures: u32,
+}
+
+/// A search that failed.
+struct Failure {
+    why: Diagnostic,
+    is_rate_limit: bool,
+    retry_after: Option<Duration>,
+}
+
+impl From<Diagnostic> for Failure {
+    fn from(why: Diagnostic) -> Failure {
+        Failure { why, is_rate_limit: false, retry_after: None }
     }
 }
 

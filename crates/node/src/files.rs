@@ -23,6 +23,8 @@ use certus_pki::bundle::Bundle;
 use certus_pki::{NodeId, PrivateKey, Role};
 use parking_lot::Mutex;
 
+#[doc(hidden)]
+pub use atomic::append_whole;
 pub use error::{FileError, hint_of};
 #[allow(deprecated)] // The former name.
 pub use identity::Looked;

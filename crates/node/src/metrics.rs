@@ -1,5 +1,7 @@
 //! The metrics of a node. Expiry is an absolute timestamp, which collectors compare with their own clock.
 
+mod side_tasks;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -12,6 +14,10 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
 use crate::sources::SourceStatus;
+use side_tasks::SideTasks;
+
+#[doc(hidden)]
+pub use side_tasks::SideTask;
 
 /// The metrics of one process. Cheap to clone; all clones are the same.
 #[derive(Clone)]
@@ -43,8 +49,7 @@ struct Families {
     links: Family<NameLabel, Gauge>,
     acme_due: Family<NameLabel, Gauge>,
     acme_failures: Family<NameLabel, Counter>,
-    ct_unknown: Family<NameLabel, Counter>,
-    ct_checked: Family<NameLabel, Gauge>,
+    side_tasks: SideTasks,
     sources: Sources,
     ready: Gauge,
     cluster: Family<NodeLabels, Gauge>,
@@ -159,8 +164,7 @@ impl Metrics {
             links: Family::default(),
             acme_due: Family::default(),
             acme_failures: Family::default(),
-            ct_unknown: Family::default(),
-            ct_checked: Family::default(),
+            side_tasks: SideTasks::default(),
             sources: Sources::default(),
             ready: Gauge::default(),
             cluster: Family::default(),
@@ -287,16 +291,7 @@ impl Metrics {
             "Tries to get a certificate from an ACME CA that failed",
             n.acme_failures.clone(),
         );
-        registry.register(
-            "ct_unknown_certificates",
-            "Public certificates for watched names that somebody else got",
-            n.ct_unknown.clone(),
-        );
-        registry.register(
-            "ct_checked_timestamp_seconds",
-            "When Certificate Transparency was searched for a name, Unix time",
-            n.ct_checked.clone(),
-        );
+        n.side_tasks.register(registry);
         n.sources.register(registry);
         registry.register("ready", "1 when the node is ready", n.ready.clone());
         registry.register(
@@ -433,17 +428,6 @@ impl Metrics {
     /// Sets when a certificate of an ACME CA is renewed.
     pub(crate) fn acme_due(&self, names: &str, at: UnixTime) {
         self.0.acme_due.get_or_create(&NameLabel { name: names.to_owned() }).set(at.secs());
-    }
-
-    /// Counts a failed try to get one.
-    pub(crate) fn ct_unknown(&self, name: &str) {
-        self.0.ct_unknown.get_or_create(&NameLabel { name: name.to_owned() }).inc();
-    }
-
-    /// Sets when Certificate Transparency was searched for a name.
-    #[cfg_attr(not(feature = "cluster"), allow(dead_code))]
-    pub(crate) fn ct_checked(&self, name: &str, at: UnixTime) {
-        self.0.ct_checked.get_or_create(&NameLabel { name: name.to_owned() }).set(at.secs());
     }
 
     /// Counts a failed try to get a certificate from an ACME CA.

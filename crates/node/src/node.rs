@@ -140,7 +140,7 @@ impl Node {
         let (enforced, reports) = watch::channel(enforced);
         let clocks = ClockCheck::new(credentials.clone(), metrics.clone());
         if let Some(spec) = options.publish {
-            let file = CrlFile::new(spec, api.clone(), node.handover.ownership.clone());
+            let file = CrlFile::new(spec, api.clone(), node.handover.ownership.clone(), metrics.clone());
             spawn_in(&tasks, file.run(stop.clone()));
         }
         let installation = installation(identity_dir.path(), &stored.identity);
@@ -529,18 +529,13 @@ impl Startup {
         };
         if let Some(dir) = &node.dir {
             let (root, ownership) = (dir.root().to_owned(), node.handover.ownership.clone());
-            spawn_in(&node.tasks, audit::file::keep(root, audit_events, clock, ownership, node.stop.clone()));
+            let (metrics, stop) = (node.metrics.clone(), node.stop.clone());
+            spawn_in(&node.tasks, audit::file::keep(root, audit_events, clock, ownership, metrics, stop));
         }
         if let (Some(spec), Some(dir)) = (self.watch_ct, &node.dir) {
             let (data_dir, clock) = (dir.root().to_owned(), node.credentials.clock().clone());
             let watch = CtWatch { spec, data_dir, metrics: node.metrics.clone(), clock };
-            let stop = node.stop.clone();
-            spawn_in(&node.tasks, async move {
-                tokio::select! {
-                    () = stop.cancelled() => {}
-                    () = watch.run() => {}
-                }
-            });
+            spawn_in(&node.tasks, watch.start(node.stop.clone()));
         }
         let (credentials, failures) = (node.credentials.clone(), node.failures.clone());
         let seen = admin::Seen { credentials, failures, clear };

@@ -3,30 +3,35 @@
 //! Each manager that is told to does so, with its own copy of the records. It remembers how far it came, so that a
 //! restart neither repeats nor misses one.
 
-use std::fs::OpenOptions;
+mod output;
+
+use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use certus_node::metrics::{Metrics, SideTask};
 use certus_wire::v1;
 use serde_json::{Map, Value, json};
-use tracing::warn;
+use tracing::{info, warn};
 
 use crate::api::audit_entries;
+use crate::context::ManagerContext;
 use crate::state::replicated_state::ReplicatedState;
 use crate::storage::blocking;
+use output::Output;
 
 /// How often new records are looked for. An operator who revokes does not wait for this.
 const INTERVAL: Duration = Duration::from_secs(1);
 const AT_ONCE: usize = 500;
 /// The socket of the system's log.
 const SYSLOG: &str = "/dev/log";
-/// Facility `authpriv`, severity `info` (RFC 5424 6.2.1).
-const PRIORITY: u8 = 10 * 8 + 6;
+/// The queue of the system's log may hold only ten records, so it is full in every burst.
+const BUSY_PAUSE: Duration = Duration::from_millis(50);
+/// A reader that takes nothing for this long has stalled.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
 /// In the data directory: the number of the last record that was sent.
 const POSITION: &str = "audit.sent";
 
@@ -47,58 +52,116 @@ impl FromStr for AuditLog {
     }
 }
 
-/// Sends records until the manager stops.
-pub(crate) async fn run(state: Arc<ReplicatedState>, log: AuditLog, data_dir: PathBuf) {
-    let position = data_dir.join(POSITION);
-    let mut sent = blocking(|| std::fs::read_to_string(&position).ok());
-    let mut last: u64 = sent.take().and_then(|text| text.trim().parse().ok()).unwrap_or(0);
-    let mut has_failed = false;
-    loop {
-        let after = certus_ca::after_audit_record(last);
-        let entries =
-            state.scan(|view| audit_entries(view, certus_ca::audit(view, Some(&after), AT_ONCE)?.items));
-        let entries = entries.unwrap_or_default();
-        if entries.is_empty() {
-            tokio::time::sleep(INTERVAL).await;
-            continue;
-        }
-        match blocking(|| send(&log, &entries)) {
-            Ok(()) => {
-                last = entries.last().map_or(last, |entry| entry.number);
-                // If this fails, a restart repeats the last records.
-                let _ = blocking(|| std::fs::write(&position, format!("{last}\n")));
-                has_failed = false;
+/// Returns the task that sends records until the manager stops.
+pub(crate) fn start(
+    context: &ManagerContext,
+    log: AuditLog,
+    data_dir: &Path,
+) -> impl Future<Output = ()> + use<> {
+    let (state, metrics) = (context.state.clone(), context.node_metrics.clone());
+    let export = Export { state, metrics, log, position: data_dir.join(POSITION), last: 0 };
+    let stopping = context.stopping.clone();
+    async move {
+        stopping.run_until_cancelled(export.run()).await;
+    }
+}
+
+struct Export {
+    state: Arc<ReplicatedState>,
+    metrics: Metrics,
+    log: AuditLog,
+    position: PathBuf,
+    /// The number of the last record that was sent.
+    last: u64,
+}
+
+impl Export {
+    async fn run(mut self) {
+        self.last = blocking(|| self.resume());
+        let (mut progress, mut is_failing) = (Instant::now(), false);
+        loop {
+            let before = self.last;
+            let sent = blocking(|| self.send_next());
+            if sent.is_ok() || self.last != before {
+                progress = Instant::now();
             }
-            Err(error) => {
-                if !std::mem::replace(&mut has_failed, true) {
-                    warn!(?log, %error, "audit records cannot be sent on; trying again");
+            let pause = match sent {
+                Ok(()) => {
+                    if std::mem::take(&mut is_failing) {
+                        info!(log = ?self.log, "audit records are sent on again");
+                    }
+                    if self.last == before { INTERVAL } else { Duration::ZERO }
                 }
-                tokio::time::sleep(INTERVAL * 5).await;
-            }
+                Err(error)
+                    if error.kind() == io::ErrorKind::WouldBlock && progress.elapsed() < STALLED_AFTER =>
+                {
+                    BUSY_PAUSE
+                }
+                Err(error) => {
+                    if !std::mem::replace(&mut is_failing, true) {
+                        let is_stalled = error.kind() == io::ErrorKind::WouldBlock;
+                        let error =
+                            if is_stalled { "the reader takes no more".into() } else { error.to_string() };
+                        warn!(log = ?self.log, %error, "audit records cannot be sent on; trying again");
+                    }
+                    INTERVAL
+                }
+            };
+            self.metrics.task_failing(SideTask::AuditLog, is_failing);
+            tokio::time::sleep(pause).await;
         }
     }
-}
 
-fn send(log: &AuditLog, entries: &[v1::AuditEntry]) -> io::Result<()> {
-    let lines = entries.iter().map(line);
-    match log {
-        AuditLog::File(path) => append(path, &lines.map(|line| line + "\n").collect::<String>()),
-        AuditLog::Syslog => to_syslog(Path::new(SYSLOG), lines),
+    /// Returns the number of the last record that an earlier process sent. A file knows it also if that process
+    /// could not save its position.
+    fn resume(&self) -> u64 {
+        let saved = fs::read_to_string(&self.position).ok().and_then(|text| text.trim().parse().ok());
+        let written = || {
+            let AuditLog::File(path) = &self.log else { return None };
+            let text = output::last_line(path)?;
+            let number = serde_json::from_str::<Value>(&text).ok()?["number"].as_u64()?;
+            // The line may be from another cluster.
+            (line(self.entries(number.checked_sub(1)?, 1).ok()?.first()?) == text).then_some(number)
+        };
+        saved.max(written()).unwrap_or(0)
     }
-}
 
-fn to_syslog(socket: &Path, lines: impl IntoIterator<Item = String>) -> io::Result<()> {
-    let (sender, id) = (UnixDatagram::unbound()?, std::process::id());
-    lines.into_iter().try_for_each(|line| {
-        sender.send_to(format!("<{PRIORITY}>certus[{id}]: {line}").as_bytes(), socket).map(drop)
-    })
-}
+    fn entries(&self, after: u64, limit: usize) -> io::Result<Vec<v1::AuditEntry>> {
+        let after = certus_ca::after_audit_record(after);
+        let entries =
+            self.state.scan(|view| audit_entries(view, certus_ca::audit(view, Some(&after), limit)?.items));
+        entries.map_err(|error| io::Error::other(error.to_string()))
+    }
 
-/// Opened each time, so that a file that was moved away is created again.
-fn append(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_data()
+    /// Sends the next records, or as many as the reader takes without waiting.
+    fn send_next(&mut self) -> io::Result<()> {
+        let entries = self.entries(self.last, AT_ONCE)?;
+        if entries.is_empty() {
+            return Ok(());
+        }
+        let mut output = match &self.log {
+            AuditLog::File(path) => Output::file(path)?,
+            AuditLog::Syslog => Output::syslog(Path::new(SYSLOG))?,
+        };
+        let before = self.last;
+        let sent = entries.iter().try_for_each(|entry| {
+            output.write(&line(entry))?;
+            self.last = entry.number;
+            Ok(())
+        });
+        if self.last != before {
+            output.sync()?;
+            // If this fails, a restart repeats the last records in the system's log.
+            let _ = self.save_position();
+        }
+        sent
+    }
+
+    /// Overwrites the number in place, which needs no free space. Numbers only grow, so no digit is left over.
+    fn save_position(&self) -> io::Result<()> {
+        let mut file = OpenOptions::new().write(true).create(true).truncate(false).open(&self.position)?;
+        file.write_all(format!("{}\n", self.last).as_bytes())
+    }
 }
 
 /// The same keys as `certus cluster audit --json`, and the hash by which the next record refers to this one.
@@ -107,7 +170,7 @@ fn line(entry: &v1::AuditEntry) -> String {
         entry.facts.iter().map(|fact| (fact.label.clone(), fact.value.clone().into())).collect();
     let code = |code| certus_pki::ErrorCode::from_number(u16::try_from(code).unwrap_or_default()).to_string();
     let hash: String = entry.hash.iter().map(|byte| format!("{byte:02x}")).collect();
-    json!({
+    let object = json!({
         "number": entry.number,
         "at": certus_pki::UnixTime::from_secs(entry.at).to_string(),
         "event": entry.event,
@@ -116,12 +179,14 @@ fn line(entry: &v1::AuditEntry) -> String {
         "facts": facts,
         "refused": entry.refused.map(code),
         "hash": hash,
-    })
-    .to_string()
+    });
+    certus_pki::escape::json(&object.to_string()).into_owned()
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::net::UnixDatagram;
+
     use super::*;
 
     #[test]
@@ -132,12 +197,12 @@ mod tests {
         let entry = v1::AuditEntry {
             number: 7,
             event: "node_revoked".into(),
-            from: "10.0.0.7".into(),
+            from: "10.0.0.7\n\u{202e}".into(),
             facts: vec![v1::Fact { label: "node".into(), value: "spiffe://prod/worker/web-1".into() }],
             hash: vec![0xab],
             ..v1::AuditEntry::default()
         };
-        to_syslog(&path, [line(&entry)]).unwrap();
+        Output::syslog(&path).unwrap().write(&line(&entry)).unwrap();
         let mut received = [0; 1024];
         let length = log.recv(&mut received).unwrap();
         let text = std::str::from_utf8(&received[..length]).unwrap();
@@ -145,7 +210,8 @@ mod tests {
         assert_eq!(head, format!("<86>certus[{}]", std::process::id()));
         let json: Value = serde_json::from_str(json).unwrap();
         assert_eq!((&json["number"], &json["hash"], &json["by"]), (&7.into(), &"ab".into(), &Value::Null));
-        assert_eq!(json["from"], "10.0.0.7");
+        assert_eq!(json["from"], "10.0.0.7\n\u{202e}");
+        assert!(!text.contains(certus_pki::escape::is_unprintable));
         assert_eq!(json["facts"]["node"], "spiffe://prod/worker/web-1");
     }
 }

@@ -221,14 +221,7 @@ impl Manager {
         maintenance::start(&context, &tasks);
         public_port::start(options.public, listen, &context, &tasks).await?;
         if let Some(log) = options.audit_log {
-            let sending = audit_export::run(context.state.clone(), log, options.data_dir);
-            let stopping = context.stopping.clone();
-            spawn_in(&tasks, async move {
-                tokio::select! {
-                    () = sending => {}
-                    () = stopping.cancelled() => {}
-                }
-            });
+            spawn_in(&tasks, audit_export::start(&context, log, &options.data_dir));
         }
         if needs_others {
             info!(

@@ -98,15 +98,18 @@ fn the_documented_metrics_are_the_exposed_ones() {
     let missing: BTreeSet<String> =
         documented.keys().filter(|name| !given.contains_key(*name)).cloned().collect();
     assert_eq!(missing, RARE.iter().map(|name| (*name).to_owned()).collect::<BTreeSet<_>>());
-    the_files_select_what_is_there(&[manager_port, second_port, worker_port].map(asked).concat());
+    let samples = [manager_port, second_port, worker_port].map(asked).concat();
+    the_files_select_what_is_there(&samples);
+    // Nothing has failed yet, and every series of the rules exists.
+    for name in used(&fs::read_to_string(repository().join("deploy/prometheus/alerts.yaml")).unwrap()) {
+        assert!(samples.lines().any(|line| line.starts_with(&name)), "{name} has no sample\n{samples}");
+    }
 }
 
-/// These appear only when a peer was accepted after its certificate expired, and with `acme` and `watch_ct`.
-const RARE: [&str; 5] = [
+/// These appear only when a peer was accepted after its certificate expired, and with `acme`. No alert uses them.
+const RARE: [&str; 3] = [
     "certus_acme_failures_total",
     "certus_acme_renewal_due_timestamp_seconds",
-    "certus_ct_checked_timestamp_seconds",
-    "certus_ct_unknown_certificates_total",
     "certus_expired_admitted_total",
 ];
 
@@ -183,7 +186,9 @@ peers:
   - {{name: self, transport: tcp, id: 'spiffe://prod/worker/web-1', address: '127.0.0.1:{served}',
      listen: '127.0.0.1:{local}'}}
   - {{name: link, transport: tcp, id: 'spiffe://prod/worker/web-1', address: '127.0.0.1:{served}'}}
+watch_ct: {{names: [example.test], service: 'https://127.0.0.1:{closed}/v1', ca: '{certs}/ca.crt'}}
 ",
+        closed = port(),
         service = service(),
         files = port(),
         certs = certs.display(),

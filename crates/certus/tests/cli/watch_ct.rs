@@ -5,10 +5,11 @@ use serde_json::{Value, json};
 use test_requirements::has_program;
 
 use crate::agent::start;
+use crate::alerts::{assert_firing, wait_for_sample};
 use crate::harness::{OtherServer, World, port, service, until};
 
 /// Answers those who have an account with what `issuances.json` has after the given id, two at a time. With the file
-/// `busy` it only answers the first question.
+/// `busy` it only answers the first question. The file `quota` has the number of questions that are left.
 const SERVICE: &str = "
 import http.server, json, os, ssl, sys, urllib.parse
 class Handler(http.server.BaseHTTPRequestHandler):
@@ -16,13 +17,17 @@ class Handler(http.server.BaseHTTPRequestHandler):
         url = urllib.parse.urlsplit(self.path)
         query = urllib.parse.parse_qs(url.query)
         after = int(query.get('after', ['0'])[0])
-        known = url.path == '/v1/issuances' and query['domain'] == ['example.test']
+        known = url.path == '/v1/issuances' and query['domain'][0].endswith('example.test')
         found = [one for one in json.load(open('issuances.json')) if int(one['id']) > after][:2]
         status = 200 if known else 404
         if self.headers['Authorization'] != 'Bearer ' + open('account').read():
             status = 401
         elif after and os.path.exists('busy'):
             status = 429
+        elif os.path.exists('quota'):
+            left = int(open('quota').read())
+            open('quota', 'w').write(str(left - 1))
+            status = status if left > 0 else 429
         body = json.dumps(found if status == 200 else {'code': 'refused'}).encode()
         self.send_response(status)
         if status == 429:
@@ -88,16 +93,48 @@ fn a_new_certificate_of_somebody_else_raises_an_alarm() {
     let (node, _) = start(&world, "ct", Some("ct.yaml"));
     node.wait_for_log("is watched from now on");
     assert!(node.log().contains("foreign=3") && !node.log().contains(ALARM), "{}", node.log());
+    wait_for_sample(&world.path("ct"), r#"certus_ct_unknown_certificates_total{name="example.test"} 0"#);
     assert_eq!(node.end(), 0);
 
-    issuances.extend([issuance(6, "web.example.test", &ours), issuance(7, "login.example.test", "11")]);
+    world.write("known/README", "A stray file does not stop the watch.");
+    issuances
+        .extend([issuance(6, "web.example.test", &ours), issuance(7, "login.example.test\n\u{202e}", "11")]);
     publish(&world, &issuances);
     let (node, _) = start(&world, "ct", Some("ct.yaml"));
     node.wait_for_log(ALARM);
     assert!(node.log().contains("login.example.test") && node.log().contains("CT-3123"), "{}", node.log());
     assert!(!node.log().contains("web.example.test"), "{}", node.log());
+    crate::foreign_text::assert_is_text("the log", &node.log());
+    let is_stored = || std::fs::read(world.path("ct/ct-watch/example.test")).unwrap() == b"7";
+    until("the position is stored", is_stored, || node.log());
     assert_eq!(node.end(), 0);
     assert!(!world.everything_said().contains("k3y-of-the-account"));
+
+    // The alert outlasts a restart, although the counter starts at 0 again.
+    let _node = start(&world, "ct", Some("ct.yaml"));
+    let metrics =
+        wait_for_sample(&world.path("ct"), r#"certus_ct_unknown_certificates_total{name="example.test"} 0"#);
+    assert_firing(&world, &metrics, 0, &["CertusForeignCertificate"]);
+}
+
+#[test]
+fn every_name_has_its_turn_under_a_rate_limit_and_across_restarts() {
+    if !has_program("python3") {
+        return;
+    }
+    let world = World::new();
+    publish(&world, &[]);
+    let (_service, section) = start_service(&world);
+    world.write("ct.yaml", &section.replace("[example.test]", "[a.example.test, b.example.test]"));
+    for name in ["a", "b"] {
+        world.write("quota", "1");
+        let (node, _) = start(&world, "ct", Some("ct.yaml"));
+        node.wait_for_log(&format!("is watched from now on name=\"{name}.example.test\""));
+        node.wait_for_log("429 Too Many Requests");
+        let metrics = crate::harness::ask(&world.path("ct"), "/metrics");
+        assert_firing(&world, &metrics, 0, if name == "a" { &["CertusCtNotSearched"] } else { &[] });
+        assert_eq!(node.end(), 0);
+    }
 }
 
 #[test]

@@ -16,9 +16,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::dedup::{Deduplicator, Line};
 use super::{AUDIT_TARGET, AuditEvent};
-use crate::files::atomic::open_own;
+use crate::files::atomic::{append_whole, open_own};
 use crate::log_throttle::LogThrottle;
-use crate::metrics::Side;
+use crate::metrics::{Metrics, Side, SideTask};
 use crate::takeover::Ownership;
 use crate::task::spawn_blocking;
 
@@ -35,9 +35,10 @@ pub(crate) async fn keep(
     mut events: broadcast::Receiver<AuditEvent>,
     clock: Clock,
     owned: Ownership,
+    metrics: Metrics,
     stop: CancellationToken,
 ) {
-    let (mut repeats, mut writer) = (Deduplicator::default(), Some(Writer::new(dir, owned)));
+    let (mut repeats, mut writer) = (Deduplicator::default(), Some(Writer::new(dir, owned, metrics)));
     let mut check = tokio::time::interval(CHECK_INTERVAL);
     check.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -82,18 +83,21 @@ struct Writer {
     throttle: LogThrottle,
     /// Once another process owns the directory, events are only logged.
     owned: Ownership,
+    metrics: Metrics,
 }
 
 impl Writer {
-    fn new(dir: PathBuf, owned: Ownership) -> Writer {
-        Writer { dir, file: None, throttle: LogThrottle::default(), owned }
+    fn new(dir: PathBuf, owned: Ownership, metrics: Metrics) -> Writer {
+        Writer { dir, file: None, throttle: LogThrottle::default(), owned, metrics }
     }
 
     fn write(&mut self, lines: &[Line]) {
         for line in lines {
             to_log(line);
             let owned = self.owned.clone();
-            if let Some(Err(error)) = owned.write(|| self.append(&text(line))) {
+            let written = owned.write(|| self.append(&text(line))).unwrap_or(Ok(()));
+            self.metrics.task_failing(SideTask::AuditFile, written.is_err());
+            if let Err(error) = written {
                 self.file = None;
                 if let Some(before) = self.throttle.allow(Instant::now()) {
                     let dir = self.dir.display();
@@ -117,7 +121,7 @@ impl Writer {
             self.file = Some(open(&newer)?);
         }
         let Some((file, bytes)) = &mut self.file else { return Ok(()) };
-        file.write_all(text.as_bytes())?;
+        append_whole(file, text.as_bytes())?;
         *bytes += text.len() as u64;
         Ok(())
     }
@@ -156,7 +160,7 @@ fn text(line: &Line) -> String {
         "expected": short(event.fact("expected")),
         "came": short(event.fact("came")),
     });
-    format!("{object}\n")
+    format!("{}\n", certus_pki::escape::json(&object.to_string()))
 }
 
 /// Logs the same fields, for log collectors.
@@ -207,7 +211,7 @@ mod tests {
         let bytes = |path: &Path| path.metadata().map_or(0, |meta| meta.len());
         // A crash has left an incomplete line.
         std::fs::write(&newer, "{\"at\":").unwrap();
-        let mut writer = Writer::new(dir.path().to_owned(), Ownership::default());
+        let mut writer = Writer::new(dir.path().to_owned(), Ownership::default(), Metrics::new());
         let long = "p".repeat(2 * FIELD_CHARS_MAX);
         let lines = vec![line(&long); 1_000];
         while bytes(&older) == 0 {

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 use zeroize::Zeroizing;
@@ -48,6 +48,24 @@ pub(crate) fn read(path: &Path) -> Result<Option<Zeroizing<Vec<u8>>>, FileError>
 /// Replaces the file at `path`. After a crash either the old or the new content is there, complete.
 pub(crate) fn write(path: &Path, content: &[u8]) -> Result<(), FileError> {
     replace(path, content, new_file)
+}
+
+/// As [`write`], for a file that programs of other users read.
+pub(crate) fn write_public(path: &Path, content: &[u8]) -> Result<(), FileError> {
+    let path = std::path::absolute(path).map_err(|error| FileError::io("write", path, error))?;
+    replace(&path, content, |temporary, content| {
+        new_file(temporary, content)?;
+        fs::set_permissions(temporary, fs::Permissions::from_mode(0o644))
+    })
+}
+
+/// Appends to a regular file. If the disk takes only a part, cuts that part off again.
+#[doc(hidden)]
+pub fn append_whole(mut file: &File, content: &[u8]) -> io::Result<()> {
+    let length = file.metadata()?.len();
+    file.write_all(content).inspect_err(|_| {
+        let _ = file.set_len(length);
+    })
 }
 
 /// Creates a file with this content, and syncs it.
