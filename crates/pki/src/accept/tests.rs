@@ -1,6 +1,7 @@
 //! Policies: their syntax, and their decisions about callers.
 
 use super::*;
+use crate::hash::Sha256;
 use crate::key::KeyType;
 use crate::revocation::CertId;
 use crate::serial::Serial;
