@@ -244,6 +244,18 @@ impl<'a> Caller<'a> {
         }
     }
 
+    /// Returns true if the certificate has a SPIFFE ID, of any trust domain and form.
+    fn has_spiffe_id(&self) -> bool {
+        let has_other = |peer| self.names.is_some_and(|names| names.spiffe_id(peer).is_some());
+        self.peer.is_some_and(|peer| peer.identity.is_some() || has_other(peer))
+    }
+
+    /// Returns true if the certificate has a URI.
+    fn has_uri(&self) -> bool {
+        let mut others = self.names.into_iter().flat_map(OtherNames::iter);
+        self.peer.is_some_and(|peer| peer.identity.is_some()) || others.any(|name| name.kind() == "uri")
+    }
+
     /// Returns the caller's name for errors.
     fn name(&self, peer: &Peer) -> String {
         self.names.map_or_else(|| peer.name(), |names| names.name_of(peer))

@@ -25,14 +25,14 @@ pub enum Allow {
     Agent(AgentId),
     /// A plaintext caller, if the listener accepts those.
     Plaintext,
-    /// A caller with a bearer token for this subject, if the listener accepts tokens.
+    /// A caller with a bearer token for this subject, if the listener accepts tokens. `*` matches any characters.
     Bearer(String),
     /// One of these conditions holds. Without conditions, no caller matches.
     Any(Vec<Allow>),
     /// All of these conditions hold.
     All(Vec<Allow>),
-    /// The caller is known, and the condition certainly does not hold. A certificate never matches if it has
-    /// a name of the tested kind that cannot be compared.
+    /// The caller is of a kind that the condition names, and the condition certainly does not hold. A caller with only
+    /// a self-made key never matches, nor does a certificate with a name of the tested kind that cannot be compared.
     Not(Box<Allow>),
 }
 
@@ -54,7 +54,7 @@ pub(super) enum Outcome {
     No,
     /// The result depends on the agent's id, which is not known yet.
     Awaited,
-    /// The certificate has a name that cannot be compared: neither the condition nor its `not` holds.
+    /// The caller may be the one that the condition means: neither the condition nor its `not` holds.
     Unknown,
 }
 
@@ -77,25 +77,65 @@ impl Allow {
             Allow::Key(key) => of(caller.peer.is_some_and(|peer| peer.key_hash == *key)),
             Allow::Agent(id) => match caller.agent {
                 AgentProof::Awaited => Outcome::Awaited,
+                // The agent may have left out its session.
+                AgentProof::Absent if caller.peer.is_some() => Outcome::Unknown,
                 AgentProof::Absent => Outcome::No,
                 AgentProof::Is(came) => of(came == *id),
             },
             Allow::Plaintext => of(caller.plaintext),
             // The token arrives after the handshake, before an end-to-end session could begin.
             Allow::Bearer(subject) => match caller.bearer {
-                Some(came) => of(came == subject),
+                Some(came) => of(matches_subject(subject, came)),
                 None if caller.agent == AgentProof::Awaited => Outcome::Awaited,
                 None => Outcome::No,
             },
             Allow::Any(ones) => ones.iter().map(|one| one.evaluate(caller)).fold(Outcome::No, Outcome::or),
             Allow::All(ones) => ones.iter().map(|one| one.evaluate(caller)).fold(Outcome::Yes, Outcome::and),
-            // `not` never matches an unknown caller, which may be the excluded one.
-            Allow::Not(one) => match (caller.peer, caller.agent) {
-                _ if caller.bearer.is_some() => one.evaluate(caller).not(),
-                (None, AgentProof::Absent) => Outcome::No,
-                (None, AgentProof::Awaited) => Outcome::Awaited,
-                _ => one.evaluate(caller).not(),
-            },
+            Allow::Not(one) if one.mentions(&|one| one.names_kind_of(caller)) => one.evaluate(caller).not(),
+            // A token or a session may show its kind later. Only a session can also carry the reason of a refusal.
+            Allow::Not(one) if caller.agent == AgentProof::Awaited => {
+                let may_follow = caller.peer.is_none() || one.mentions_agents() || one.mentions_bearers();
+                if may_follow { Outcome::Awaited } else { Outcome::Unknown }
+            }
+            Allow::Not(_) => Outcome::Unknown,
+        }
+    }
+
+    /// Returns true if `caller` is of the kind that this single condition names.
+    fn names_kind_of(&self, caller: &Caller<'_>) -> bool {
+        match self {
+            Allow::Id(pattern) if pattern.role.is_none() && pattern.id.is_none() => caller.has_spiffe_id(),
+            Allow::Id(pattern) => {
+                let identity = caller.peer.and_then(|peer| peer.identity.as_ref());
+                identity.is_some_and(|identity| identity.cluster == pattern.cluster)
+            }
+            Allow::Name(pattern) if pattern.kind() == "uri" => caller.has_uri(),
+            Allow::Name(_) | Allow::Key(_) | Allow::Plaintext => caller.peer.is_some(),
+            // Anybody can make an agent's key, also the excluded agent.
+            Allow::Agent(_) => {
+                matches!(caller.agent, AgentProof::Is(_))
+                    && (caller.peer.is_some() || caller.bearer.is_some())
+            }
+            Allow::Bearer(_) => caller.bearer.is_some(),
+            Allow::Anyone | Allow::Any(_) | Allow::All(_) | Allow::Not(_) => false,
+        }
+    }
+
+    /// Returns the conditions for a listener that checks bearer tokens. There `any` means every valid token, so a caller
+    /// without one matches only a condition that names it.
+    #[must_use]
+    pub fn requiring_tokens(&self) -> Allow {
+        match self {
+            Allow::Anyone => Allow::Bearer("*".to_owned()),
+            Allow::Any(ones) => Allow::Any(ones.iter().map(Allow::requiring_tokens).collect()),
+            Allow::All(ones) if ones.iter().all(|one| *one == Allow::Anyone) => {
+                Allow::Anyone.requiring_tokens()
+            }
+            Allow::All(ones) => {
+                let others = ones.iter().filter(|one| **one != Allow::Anyone);
+                Allow::All(others.map(Allow::requiring_tokens).collect())
+            }
+            one => one.clone(),
         }
     }
 
@@ -109,7 +149,7 @@ impl Allow {
             Verdict::No => {
                 let came = match (caller.peer, caller.agent) {
                     (Some(peer), _) => caller.name(peer),
-                    (None, AgentProof::Is(id)) => format!("agent:{id}"),
+                    (None, AgentProof::Is(id)) if caller.bearer.is_none() => format!("agent:{id}"),
                     (None, _) if caller.plaintext => "plaintext".to_owned(),
                     (None, _) => match caller.bearer {
                         Some(subject) => format!("jwt:{subject}"),
@@ -146,6 +186,15 @@ impl Allow {
         matches!(self, Allow::Any(ones) if ones.is_empty())
     }
 
+    /// Returns the single conditions, without their combinations.
+    pub fn conditions(&self) -> Vec<&Allow> {
+        match self {
+            Allow::Any(ones) | Allow::All(ones) => ones.iter().flat_map(Allow::conditions).collect(),
+            Allow::Not(one) => one.conditions(),
+            one => vec![one],
+        }
+    }
+
     fn mentions(&self, what: &dyn Fn(&Allow) -> bool) -> bool {
         match self {
             Allow::Any(ones) | Allow::All(ones) => ones.iter().any(|one| one.mentions(what)),
@@ -153,6 +202,16 @@ impl Allow {
             one => what(one),
         }
     }
+}
+
+/// Returns true if `subject` is `pattern` with any characters in the place of each `*`.
+fn matches_subject(pattern: &str, subject: &str) -> bool {
+    let Some((first, after)) = pattern.split_once('*') else { return pattern == subject };
+    let (middle, last) = after.rsplit_once('*').unwrap_or(("", after));
+    let between = subject.strip_prefix(first).and_then(|rest| rest.strip_suffix(last));
+    let rest =
+        |between| middle.split('*').try_fold(between, |rest: &str, part| Some(rest.split_once(part)?.1));
+    between.and_then(rest).is_some()
 }
 
 impl Outcome {

@@ -1,5 +1,7 @@
 //! Policies: their syntax, and their decisions about callers.
 
+mod reference;
+
 use super::*;
 use crate::hash::Sha256;
 use crate::key::KeyType;

@@ -150,7 +150,8 @@ fn conditions_compare_every_uri() {
             (&["spiffe://other/ns/prod/sa/web"], by_uri, false),
             (&["https://a.test/", "spiffe://other/worker/web"], by_uri, false),
             (&["spiffe://third/ns/prod/sa/web"], false, true),
-            (&[], false, true),
+            // A certificate of another origin.
+            (&[], false, false),
             // These have another spelling.
             (&["SPIFFE://other/ns/x"], false, false),
             (&["spiffe://third/../other"], false, false),
