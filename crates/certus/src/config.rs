@@ -6,7 +6,9 @@
 
 mod acme;
 mod address_conflicts;
+mod admitted;
 mod allow;
+mod bearer;
 mod choices;
 mod doc;
 mod expand;
@@ -47,6 +49,7 @@ use references::References;
 use tls::Endpoint;
 use value::{Layers, Text};
 
+pub(crate) use admitted::admitted;
 pub(crate) use choices::MtlsWord;
 pub(crate) use doc::Doc;
 pub(crate) use node_kind::NodeKind;

@@ -44,6 +44,9 @@ pub mod clock;
 mod connect;
 pub mod embed;
 mod failures;
+#[cfg(feature = "http")]
+#[doc(hidden)]
+pub mod jwt_keys;
 #[doc(hidden)]
 pub mod listen;
 #[doc(hidden)]

@@ -457,6 +457,12 @@ impl Metrics {
         all.watching.get_or_create(&label).set(i64::from(status.watching));
     }
 
+    /// Sets whether a source of keys for bearer tokens cannot be used.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn source_failing(&self, name: &str, is_failing: bool) {
+        self.0.sources.failing.get_or_create(&SourceLabel { source: name.to_owned() }).set(is_failing.into());
+    }
+
     /// Sets whether the node is ready.
     pub fn ready(&self, ready: bool) {
         self.0.ready.set(i64::from(ready));

@@ -26,6 +26,7 @@ use crate::e2e::AgentKey;
 use crate::enrol::{Enrolled, enrol, learned};
 use crate::events::{CredentialEvent, EVENTS_QUEUED_MAX, Enforced};
 use crate::files::{FileError, NodeDir, installation};
+use crate::jwt_keys::KeyCache;
 use crate::metrics::Metrics;
 use crate::proxy;
 use crate::proxy::{
@@ -496,6 +497,8 @@ impl Startup {
         let handover = Handover::new();
         let issued = |dir: &NodeDir| context.wallet.issued_in(dir.root(), &metrics, &handover.ownership);
         let issued = dir.as_ref().map(issued);
+        context.bearer_keys.cache =
+            dir.as_ref().map(|dir| KeyCache::new(dir.root(), handover.ownership.clone()));
         context.wallet = context.wallet.with_sources(self.own.clone()).with_issued(issued);
         report_cuts(self.credentials.registry(), &metrics);
         let (failures, credential_store, clear) =

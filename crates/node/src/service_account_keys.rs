@@ -3,29 +3,16 @@
 //! For managers, which admit pods by such a token.
 
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::file_mode::is_projected;
 use certus_pki::jwt::{JwtKeys, JwtRejection, PodToken};
-use certus_pki::{ClusterName, EndpointUrl, UnixTime, error_code};
+use certus_pki::{ClusterName, EndpointUrl, UnixTime, defaults, error_code};
 use certus_tls::Clock;
-use http::header::AUTHORIZATION;
-use http::{Request, StatusCode};
-use tokio::sync::Mutex;
 
-use crate::bearer_check::read;
-use crate::https::HttpsClient;
+use crate::jwt_keys::{IssuerKeys, KeySource, KeyUrl};
 
 /// The path of the keys at the API server.
 const PATH: &str = "/openid/v1/jwks";
-/// How long keys are used without another look. The API server names the same time.
-const FRESH: Duration = Duration::from_secs(3600);
-/// The pause between looks. Anybody can show a token with an unknown key (I6).
-const PAUSE: Duration = Duration::from_secs(10);
-/// A node waits ten seconds for its admission.
-const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Where the keys are.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,27 +26,26 @@ pub enum KeySetSource {
 
 /// The keys, as they were read last.
 pub struct ServiceAccountKeys {
-    source: KeySetSource,
+    keys: IssuerKeys,
     /// Those of the accepted tokens.
     audiences: Vec<String>,
-    clock: Clock,
-    known: Mutex<Known>,
-}
-
-#[derive(Default)]
-struct Known {
-    keys: JwtKeys,
-    /// When they were read, successfully or not.
-    looked: Option<Instant>,
-    /// Why the last look failed.
-    failure: Option<Diagnostic>,
 }
 
 impl ServiceAccountKeys {
     /// Keys that are read with the first token.
     pub fn new(source: KeySetSource, clock: Clock) -> ServiceAccountKeys {
-        let audiences = vec![PodToken::AUDIENCE.to_owned()];
-        ServiceAccountKeys { source, audiences, clock, known: Mutex::default() }
+        let source = match source {
+            KeySetSource::File(path) => KeySource::Files { path, are_secrets: false },
+            KeySetSource::ApiServer(server) => KeySource::Url(KeyUrl {
+                url: format!("https://{}{PATH}", server.address),
+                issuer: None,
+                ca: server.ca_bundle,
+                token_file: server.token_file,
+                refresh: defaults::BEARER_KEYS_REFRESH,
+            }),
+        };
+        let keys = IssuerKeys::new(source, clock).expect("this build has an HTTPS client");
+        ServiceAccountKeys { keys, audiences: vec![PodToken::AUDIENCE.to_owned()] }
     }
 
     /// Also accepts tokens that are for this Certus cluster only.
@@ -74,66 +60,14 @@ impl ServiceAccountKeys {
     /// # Errors
     /// The token is not valid, or the keys cannot be read.
     pub async fn verify(&self, token: &str, now: UnixTime) -> Result<PodToken, Diagnostic> {
-        let mut known = self.known.lock().await;
-        let verified = PodToken::verify_for(&self.audiences, &known.keys, token, now);
-        let is_unknown = matches!(verified, Err(JwtRejection::UnknownKey { .. }));
-        let is_older = |age: Duration| known.looked.is_none_or(|looked| looked.elapsed() >= age);
-        if !is_older(if is_unknown { PAUSE } else { FRESH }) {
-            return verified.map_err(|why| known.explain(&why));
+        let verify = |keys: &JwtKeys| PodToken::verify_for(&self.audiences, keys, token, now);
+        // Pods join rarely, so no task follows the keys. For an unknown key, `verify` reads them anyway.
+        if self.keys.verify_now(verify).is_ok() {
+            self.keys.refresh().await;
         }
-        let read = tokio::time::timeout(TIMEOUT, self.read()).await;
-        let silent =
-            |_| Diagnostic::new(error_code::UNAVAILABLE, "the Kubernetes API server does not answer");
-        match read.map_err(silent).and_then(|read| read) {
-            Ok(keys) => *known = Known { keys, ..Known::default() },
-            // The last good keys stay in force (I9).
-            Err(why) => {
-                tracing::warn!(code = %why.code, %why, hint = why.hint,
-                    "cannot read the keys of Kubernetes service accounts");
-                known.failure = Some(why);
-            }
-        }
-        known.looked = Some(Instant::now());
-        let verified = PodToken::verify_for(&self.audiences, &known.keys, token, now);
-        verified.map_err(|why| known.explain(&why))
-    }
-
-    async fn read(&self) -> Result<JwtKeys, Diagnostic> {
-        let text = match &self.source {
-            KeySetSource::File(path) => read(path, false)?.to_string(),
-            KeySetSource::ApiServer(url) => self.ask(url).await?,
-        };
-        JwtKeys::read(&text, None).map_err(|error| error.explain())
-    }
-
-    /// Reads the files each time, because Kubernetes replaces them.
-    async fn ask(&self, url: &EndpointUrl) -> Result<String, Diagnostic> {
-        let https = HttpsClient::new(url.ca_bundle.as_deref(), self.clock.clone())?;
-        let mut request = Request::get(format!("https://{}{PATH}", url.address));
-        if let Some(file) = &url.token_file {
-            // Kubelet decides about the mode of its files: in a pod without `fsGroup` every user can read the token.
-            let is_secret = !is_projected(file, |link| std::fs::read_link(link).ok());
-            request = request.header(AUTHORIZATION, format!("Bearer {}", read(file, is_secret)?.trim()));
-        }
-        let invalid = |error: http::Error| Diagnostic::new(error_code::CONFIGURATION, error.to_string());
-        let answer =
-            https.send(request.body(Bytes::new()).map_err(invalid)?).await.map_err(|error| *error.0)?;
-        if answer.status() != StatusCode::OK {
-            let message = "the Kubernetes API server refuses to show the keys of its service accounts";
-            return Err(Diagnostic::new(error_code::UNAVAILABLE, message)
-                .compared("status 200", format!("status {}", answer.status().as_u16()))
-                .hint("its ClusterRole system:service-account-issuer-discovery permits it"));
-        }
-        Ok(String::from_utf8_lossy(answer.body()).into_owned())
-    }
-}
-
-impl Known {
-    /// If the key of a token is unknown because the keys cannot be read, this is the reason.
-    fn explain(&self, why: &JwtRejection) -> Diagnostic {
-        let is_unknown = matches!(why, JwtRejection::UnknownKey { .. });
         // A node tries again after this code.
         let unavailable = |failure: Diagnostic| Diagnostic { code: error_code::UNAVAILABLE, ..failure };
-        self.failure.clone().filter(|_| is_unknown).map_or_else(|| why.explain(), unavailable)
+        let explain = |why: JwtRejection| self.keys.cause_of(&why).map_or_else(|| why.explain(), unavailable);
+        self.keys.verify(verify).await.map_err(explain)
     }
 }

@@ -1,7 +1,9 @@
 //! The checked options of nodes, listeners and peers.
 
+mod bearer;
 mod node_options;
 
+pub use bearer::BearerSpec;
 pub use node_options::{AgentOptions, NodeOptions, OnStale, Staleness};
 
 use std::fmt;
@@ -10,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use certus_pki::csr_policy::NamePattern;
-use certus_pki::{AcceptPolicy, AgentId, Allow, KeyPolicy, Lifetime, San, SpiffeId, UnixTime};
+use certus_pki::{AcceptPolicy, AgentId, Allow, ClusterName, KeyPolicy, Lifetime, San, SpiffeId, UnixTime};
 use certus_tls::{Action, Lifecycle, Versions};
 use zeroize::Zeroizing;
 
@@ -282,38 +284,6 @@ pub struct ProxyProtocol {
     pub send: bool,
 }
 
-/// Which bearer tokens a listener accepts.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct BearerSpec {
-    /// The keys of the issuer: a file or a directory of files, with public keys as PEM or as JWK sets. They are read
-    /// again when they change.
-    pub keys: PathBuf,
-    /// The only accepted issuer.
-    pub issuer: String,
-    /// The name of the service, for which a token must be.
-    pub audience: String,
-    /// Whether `keys` are secrets for HS256, each known by the name of its file. Whoever can check such tokens can also
-    /// make them.
-    pub shared_secret: bool,
-}
-
-impl BearerSpec {
-    /// Accepts tokens of `issuer` for `audience` that one of the public keys in `keys` has signed.
-    pub fn new(
-        keys: impl Into<PathBuf>,
-        issuer: impl Into<String>,
-        audience: impl Into<String>,
-    ) -> BearerSpec {
-        BearerSpec {
-            keys: keys.into(),
-            issuer: issuer.into(),
-            audience: audience.into(),
-            shared_secret: false,
-        }
-    }
-}
-
 /// A listener: its address, the clients that it accepts, and its service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerSpec {
@@ -349,6 +319,18 @@ pub struct ListenerSpec {
 }
 
 impl ListenerSpec {
+    /// Returns a warning if `allow` names identities of another cluster than `own`, whose roots alone it trusts.
+    #[doc(hidden)]
+    pub fn other_cluster_warning(&self, own: &ClusterName) -> Option<String> {
+        let is_other = |one: &&Allow| matches!(one, Allow::Id(pattern) if pattern.cluster != *own);
+        let other =
+            self.allow.conditions().into_iter().find(is_other).filter(|_| self.tls.material.ca.is_none())?;
+        Some(format!(
+            "listener {}: no caller can be {other}, because this node trusts only the cluster {own}",
+            self.name
+        ))
+    }
+
     /// Creates a listener for a node of a cluster: mutual TLS over `transport`, for the clients of `allow`.
     pub fn new(
         name: impl Into<String>,

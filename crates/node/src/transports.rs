@@ -23,6 +23,7 @@ use certus_pki::defaults;
 use crate::clock::duration;
 
 pub use bearer::BearerToken;
+pub(crate) use http_head::HEAD_BYTES_MAX;
 
 /// The time limit of a transport's handshake, the same as for TLS.
 fn handshake_limit() -> Duration {

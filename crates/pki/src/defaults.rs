@@ -147,6 +147,12 @@ pub const METRICS_CONNECTION_LIFETIME: Lifetime = Lifetime::from_secs(10);
 pub const AUDIT_FILE_BYTES_MAX: u64 = 8 << 20;
 /// The most rejected callers per minute with audit events of their own. The others share one event.
 pub const AUDITED_CALLERS_MAX: usize = 100;
+/// How often a listener fetches the keys of bearer tokens from a URL. A withdrawn key is accepted for this long.
+pub const BEARER_KEYS_REFRESH: Lifetime = Lifetime::from_secs(10);
+/// The longest lifetime of a bearer token, which cannot be revoked.
+pub const BEARER_LIFETIME_MAX: Lifetime = Lifetime::from_hours(24);
+/// The longest bearer token. One of Entra ID with its most groups, 200, has about 11 KiB.
+pub const BEARER_BYTES_MAX: usize = 16 << 10;
 /// How long the program that sets a DNS record for an ACME CA may take. The API of a DNS provider answers sooner.
 pub const ACME_HOOK_TIMEOUT: Lifetime = Lifetime::from_secs(60);
 /// The file descriptors that a daemon needs: 10,000 connections, each with one to its service.
@@ -275,6 +281,9 @@ table! {
     "listener: connections", LISTENER_CONNECTIONS_MAX, "`limits.connections`", "each needs a second one to its service";
     "listener: streams of a connection", LISTENER_STREAMS_MAX, "`limits.streams`", "h2 and quic";
     "listener: concurrent handshakes", LISTENER_HANDSHAKES_MAX, "`limits.handshakes`", "at the limit, a new one closes the oldest idle one";
+    "listener: keys of bearer tokens are fetched every", BEARER_KEYS_REFRESH, "`bearer.refresh`", "a withdrawn key is accepted for this long";
+    "listener: longest lifetime of a bearer token", BEARER_LIFETIME_MAX, "`bearer.max_lifetime`", "it cannot be revoked";
+    "listener: largest bearer token", format!("{} KiB", BEARER_BYTES_MAX >> 10), "`bearer.max_bytes`", "one of Entra ID with 200 groups has about 11 KiB";
     "connection: idle timeout", "any time", "`limits.idle_timeout`", "a database session may be idle for days";
     "connection: idle timeout after one side has closed", HALF_CLOSED_TIMEOUT, "`limits.half_closed_timeout`", "the client may be gone, and must not hold the connection for ever";
     "health and metrics on loopback: connections", METRICS_CONNECTIONS_MAX, "fixed", "every user of the machine can connect: a new one closes the oldest";

@@ -1,6 +1,6 @@
 //! JSON Web Tokens (RFC 7519), with which a caller without a certificate shows who it is.
 //!
-//! A key determines the algorithm of its signatures, never the token (RFC 8725 §3.1). A token must name its issuer,
+//! A key limits the algorithms of its signatures, whatever the token says (RFC 8725 §3.1). A token must name its issuer,
 //! audience, subject, key and end. Time, keys and expectations are arguments:
 //!
 //! ```
@@ -18,6 +18,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod algorithm;
 mod flattened;
 mod jwk;
 mod jws;
@@ -30,10 +31,10 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use crate::diagnostic::{Diagnostic, Explain};
-use crate::error_code;
 use crate::key::SigningError;
 use crate::name::shown;
 use crate::time::{Lifetime, UnixTime};
+use crate::{defaults, error_code};
 use jws::Unverified;
 
 pub use flattened::FlattenedJws;
@@ -42,11 +43,14 @@ pub use jws::{JwtSigner, SECRET_BYTES_MIN};
 pub use keys::{JwtKey, JwtKeyError, JwtKeys};
 pub use service_account::{PodToken, ServiceAccount, ServiceAccountError};
 
-/// The longest token that is read.
-pub const TOKEN_BYTES_MAX: usize = 8 << 10;
+/// The longest token that is accepted by default.
+pub const TOKEN_BYTES_MAX: usize = defaults::BEARER_BYTES_MAX;
 
 /// The accepted difference between two clocks.
 const TOLERANCE: Lifetime = Lifetime::from_secs(60);
+
+/// Some issuers date `iat` back, Entra ID by five minutes. That does not count as lifetime.
+const BACKDATED_MAX: Lifetime = Lifetime::from_secs(600);
 
 /// What a token says.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,11 +163,15 @@ pub struct JwtPolicy {
     pub audience: String,
     /// The longest accepted lifetime: a token cannot be revoked.
     pub lifetime_max: Lifetime,
+    /// The length of the longest accepted token, at most [`JwtPolicy::BYTES_LIMIT`].
+    pub bytes_max: usize,
 }
 
 impl JwtPolicy {
     /// The longest lifetime that is accepted by default.
-    pub const LIFETIME_MAX: Lifetime = Lifetime::from_hours(24);
+    pub const LIFETIME_MAX: Lifetime = defaults::BEARER_LIFETIME_MAX;
+    /// No longer token is read. Over QUIC its length has 16 bits.
+    pub const BYTES_LIMIT: usize = 60 << 10;
 
     /// Accepts tokens of `issuer` for `audience`.
     pub fn new(issuer: &str, audience: &str) -> JwtPolicy {
@@ -171,6 +179,7 @@ impl JwtPolicy {
             issuer: issuer.to_owned(),
             audience: audience.to_owned(),
             lifetime_max: JwtPolicy::LIFETIME_MAX,
+            bytes_max: TOKEN_BYTES_MAX,
         }
     }
 
@@ -191,7 +200,10 @@ impl JwtPolicy {
             return Err(JwtRejection::NotYetValid { now, begins });
         }
         let lifetime = token.expires_at.secs_since(token.issued_at.unwrap_or(now));
-        if lifetime > i64::from(self.lifetime_max.secs()) {
+        let is_beyond = |secs: i64, margin: Lifetime| {
+            secs > i64::from(self.lifetime_max.secs()) + i64::from(margin.secs())
+        };
+        if is_beyond(lifetime, BACKDATED_MAX) || is_beyond(token.expires_at.secs_since(now), TOLERANCE) {
             return Err(JwtRejection::TooLong { most: self.lifetime_max, came_secs: lifetime });
         }
         Ok(token)
@@ -209,7 +221,7 @@ pub enum JwtRejection {
         part: &'static str,
     },
     /// It is too long to be read.
-    #[error("the token is longer than {TOKEN_BYTES_MAX} bytes")]
+    #[error("the token is too large")]
     TooLarge,
     /// It lacks a claim.
     #[error("the token has no `{claim}`")]
@@ -223,6 +235,12 @@ pub enum JwtRejection {
     /// No known key has made it.
     #[error("the token is signed with an unknown key")]
     UnknownKey {
+        /// The `kid` of the token.
+        kid: String,
+    },
+    /// Its key is in the issuer's set, but cannot verify tokens.
+    #[error("the token's key is not for signatures, or of an unsupported type or size")]
+    UnusableKey {
         /// The `kid` of the token.
         kid: String,
     },
@@ -287,7 +305,7 @@ impl JwtRejection {
             JwtRejection::NotYetValid { .. } => "token_not_yet_valid",
             JwtRejection::Audience { .. } => "token_audience",
             JwtRejection::Issuer { .. } => "token_issuer",
-            JwtRejection::UnknownKey { .. } => "token_unknown_key",
+            JwtRejection::UnknownKey { .. } | JwtRejection::UnusableKey { .. } => "token_unknown_key",
             JwtRejection::Signature | JwtRejection::Algorithm { .. } => "token_signature",
             _ => "token_malformed",
         }
@@ -298,7 +316,9 @@ impl Explain for JwtRejection {
     fn explain(&self) -> Diagnostic {
         let diagnostic = Diagnostic::new(error_code::BEARER_REJECTED, self.to_string());
         match self {
-            JwtRejection::UnknownKey { kid } => diagnostic.fact("kid", kid),
+            JwtRejection::UnknownKey { kid } | JwtRejection::UnusableKey { kid } => {
+                diagnostic.fact("kid", kid)
+            }
             JwtRejection::Algorithm { expected, came } => diagnostic.compared(*expected, came),
             JwtRejection::Issuer { expected, came } | JwtRejection::Audience { expected, came } => {
                 diagnostic.compared(expected, came)

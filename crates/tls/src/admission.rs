@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use certus_pki::{AgentId, AgentProof, Epoch, Rejection, Verdict};
+use certus_pki::{AgentId, AgentProof, Epoch, Rejection, Sha256, Verdict};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::authorize::{FinishedHandshake, PeerAuthorizer};
-use crate::connection::{BearerCaller, Connection, NewConnection};
+use crate::connection::{Bearer, BearerCaller, Connection, NewConnection};
 use crate::connection_info::PeerIdentity;
 use crate::lifecycle::Cut;
 use crate::registry::Registration;
@@ -155,7 +155,7 @@ impl Admission {
     /// # Errors
     /// The policy does not accept the agent.
     pub fn for_agent(&self, agent: AgentId) -> Result<Admission, Rejection> {
-        match self.for_stream(None) {
+        match self.for_stream(self.connection().bearer.clone()) {
             Some(admission) => admission.prove_agent(agent).map(|()| admission),
             None => Ok(self.clone()),
         }
@@ -167,6 +167,18 @@ impl Admission {
     /// # Errors
     /// The policy does not accept the subject of the token.
     pub fn for_bearer(&self, bearer: BearerCaller) -> Result<Admission, Rejection> {
+        self.for_token(Bearer { caller: bearer, key: None })
+    }
+
+    /// The same, for a token that ends with its key: see [`Server::retain_bearers`](crate::Server::retain_bearers).
+    ///
+    /// # Errors
+    /// The policy does not accept the subject of the token.
+    pub fn for_bearer_of_key(&self, bearer: BearerCaller, key: Sha256) -> Result<Admission, Rejection> {
+        self.for_token(Bearer { caller: bearer, key: Some(key) })
+    }
+
+    fn for_token(&self, bearer: Bearer) -> Result<Admission, Rejection> {
         match self.for_stream(Some(bearer)) {
             Some(admission) => admission.recheck().map(|()| admission),
             None => Ok(self.clone()),
@@ -179,7 +191,7 @@ impl Admission {
     }
 
     /// Registers a stream as a connection of its own; `None` if this one is in no registry.
-    fn for_stream(&self, bearer: Option<BearerCaller>) -> Option<Admission> {
+    fn for_stream(&self, bearer: Option<Bearer>) -> Option<Admission> {
         let registry = self.registration.registry()?;
         let connection = self.connection();
         let chain = connection.newest_peer().map(|(_, chain)| chain);

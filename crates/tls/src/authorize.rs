@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 use certus_pki::{
-    AcceptPolicy, AgentProof, Caller, Issuers, PeerQuery, Purpose, Rejection, UnixTime, VerifiedPeer,
+    AcceptPolicy, AgentProof, Caller, Issuers, PeerQuery, Purpose, Rejection, Sha256, UnixTime, VerifiedPeer,
 };
 use parking_lot::Mutex;
 
@@ -309,6 +309,11 @@ impl PeerAuthorizer {
     pub(crate) fn require_certificates(&self) -> Vec<CutRecord> {
         self.certificate_required.store(true, Ordering::Release);
         self.registry.require_certificates(self.endpoint)
+    }
+
+    /// Closes the streams whose bearer tokens were verified by a key that is not among `keys`.
+    pub(crate) fn retain_bearers(&self, keys: &[Sha256]) -> Vec<CutRecord> {
+        self.registry.retain_bearers(self.endpoint, keys)
     }
 
     /// Sets until when plaintext clients are accepted.

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use certus_pki::{AgentProof, Caller, CertId, Epoch, Peer, Purpose, UnixTime};
+use certus_pki::{AgentProof, Caller, CertId, Epoch, Peer, Purpose, Sha256, UnixTime};
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -38,7 +38,7 @@ pub(crate) struct NewConnection {
     /// For connections without TLS: until when they are accepted.
     pub(crate) plaintext_until: Option<UnixTime>,
     /// The bearer token by which the caller is known.
-    pub(crate) bearer: Option<BearerCaller>,
+    pub(crate) bearer: Option<Bearer>,
     pub(crate) epoch: Epoch,
     pub(crate) purpose: Purpose,
     pub(crate) endpoint: EndpointId,
@@ -55,6 +55,13 @@ pub struct BearerCaller {
     pub expires_at: UnixTime,
 }
 
+/// Such a caller, and the id of the key that verified its token.
+#[derive(Clone)]
+pub(crate) struct Bearer {
+    pub(crate) caller: BearerCaller,
+    pub(crate) key: Option<Sha256>,
+}
+
 /// A live connection.
 pub(crate) struct Connection {
     pub(crate) id: ConnectionId,
@@ -66,7 +73,7 @@ pub(crate) struct Connection {
     pub(crate) plaintext: bool,
     /// Whether no TLS protects it. An end-to-end session may still authenticate the peer.
     pub(crate) without_tls: bool,
-    pub(crate) bearer: Option<BearerCaller>,
+    pub(crate) bearer: Option<Bearer>,
     agent: Mutex<AgentProof>,
     /// Whether a stream without an end-to-end session was opened on it.
     has_bare_stream: AtomicBool,
@@ -107,7 +114,7 @@ struct Renewed {
 impl Connection {
     pub(crate) fn new(id: ConnectionId, new: NewConnection) -> Connection {
         let chain_not_after = new.peer.as_ref().map(|peer| peer.peer.chain_not_after);
-        let token_ends = new.bearer.as_ref().map(|bearer| bearer.expires_at);
+        let token_ends = new.bearer.as_ref().map(|bearer| bearer.caller.expires_at);
         let deadline =
             token_ends.or(chain_not_after).or(new.plaintext_until).map_or(i64::MAX, UnixTime::secs);
         Connection {
@@ -119,7 +126,7 @@ impl Connection {
             policy_exempt: new.policy_exempt,
             plaintext: new.plaintext,
             without_tls: new.plaintext_until.is_some(),
-            // A token is shown only where no end-to-end session follows.
+            // A session that follows a token gets a connection of its own.
             agent: Mutex::new(if new.plaintext || new.bearer.is_some() {
                 AgentProof::Absent
             } else {
@@ -278,7 +285,7 @@ impl Connection {
         let mut caller = Caller::known(self.peer.as_ref().map(|peer| &*peer.peer), *self.agent.lock());
         caller.names = self.peer.as_ref().map(|peer| &peer.names);
         caller.plaintext = self.plaintext;
-        caller.bearer = self.bearer.as_ref().map(|bearer| &*bearer.subject);
+        caller.bearer = self.bearer.as_ref().map(|bearer| &*bearer.caller.subject);
         caller
     }
 
@@ -294,7 +301,7 @@ impl Connection {
     /// The name of the peer in records.
     pub(crate) fn peer_name(&self) -> String {
         if let Some(bearer) = &self.bearer {
-            return format!("jwt:{}", bearer.subject);
+            return format!("jwt:{}", bearer.caller.subject);
         }
         match (&self.peer, *self.agent.lock()) {
             (Some(peer), _) => peer.name(),

@@ -258,6 +258,24 @@ impl Registry {
         self.apply_lifecycle(affected)
     }
 
+    /// Closes the streams of an endpoint whose bearer tokens were verified by a key that is not among `keys`.
+    pub(crate) fn retain_bearers(
+        self: &Arc<Self>,
+        endpoint: EndpointId,
+        keys: &[certus_pki::Sha256],
+    ) -> Vec<CutRecord> {
+        let withdrawn = |connection: &Arc<Connection>| {
+            connection.bearer.as_ref()?.key.filter(|key| !keys.contains(key))?;
+            let expected = "a token whose key, issuer and audience are still accepted".to_owned();
+            Some((
+                connection.id,
+                CutReason::Peer(Rejection::NotAllowed { came: connection.peer_name(), expected }),
+            ))
+        };
+        let affected = self.inner.lock().of_endpoint(endpoint).filter_map(withdrawn).collect();
+        self.apply_lifecycle(affected)
+    }
+
     /// Moves an endpoint and its connections to other credentials. Returns false if it used them already.
     pub(crate) fn set_scope(&self, endpoint: EndpointId, scope: Scope) -> bool {
         let mut inner = self.inner.lock();

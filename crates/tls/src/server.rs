@@ -304,6 +304,12 @@ impl Server {
         self.authorizer.require_certificates()
     }
 
+    /// Closes the streams whose bearer tokens were verified by a key that is not among `keys`, and returns those that were
+    /// cut.
+    pub fn retain_bearers(&self, keys: &[certus_pki::Sha256]) -> Vec<CutRecord> {
+        self.authorizer.retain_bearers(keys)
+    }
+
     /// The former name of [`require_certificates`](Self::require_certificates).
     #[deprecated(note = "renamed to `require_certificates`")]
     pub fn end_unknown(&self) -> Vec<CutRecord> {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use certus_pki::Lifetime;
+use certus_pki::{Lifetime, defaults};
 use clap::{Args, Subcommand};
 
 /// The commands of `certus jwt`.
@@ -12,7 +12,9 @@ pub(crate) enum JwtCommand {
     Create(JwtCreate),
     /// Verify a token, and show what it says
     #[command(after_help = "Examples:
-  certus jwt verify reports.jwt --keys keys.json --issuer sso --audience db")]
+  certus jwt verify reports.jwt --keys keys.json --issuer sso --audience db
+  certus jwt verify reports.jwt --issuer https://login.internal --audience db
+      fetch the keys from the issuer")]
     Verify(JwtVerify),
     /// Print the public keys of tokens as a JWK set, for those who check them
     #[command(after_help = "Examples:
@@ -64,9 +66,18 @@ pub(crate) struct JwtVerify {
     /// File with the token; `-` reads standard input
     #[arg(value_name = "FILE|-")]
     pub(crate) file: PathBuf,
-    /// Public keys: a JWK set, or PEM; may be repeated
-    #[arg(long, value_name = "FILE", required = true)]
+    /// Public keys, as in `bearer.keys`; may be repeated [default: by discovery at the issuer]
+    #[arg(long, value_name = "FILE|DIR|URL")]
     pub(crate) keys: Vec<PathBuf>,
+    /// Roots of the server that has the keys [default: the system's]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) ca: Option<PathBuf>,
+    /// The longest accepted lifetime
+    #[arg(long, value_name = "TIME", default_value_t = defaults::BEARER_LIFETIME_MAX)]
+    pub(crate) max_lifetime: Lifetime,
+    /// The length of the longest accepted token
+    #[arg(long, value_name = "NUMBER", default_value_t = defaults::BEARER_BYTES_MAX)]
+    pub(crate) max_bytes: usize,
     /// The issuer that it must have
     #[arg(long, value_name = "NAME")]
     pub(crate) issuer: String,

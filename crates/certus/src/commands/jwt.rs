@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use certus_pki::jwt::{JwtClaims, JwtKey, JwtKeys, JwtPolicy, JwtSigner};
+use certus_node::{BearerSpec, jwt_keys, system_clock};
+use certus_pki::jwt::{JwtClaims, JwtKey, JwtKeys, JwtPolicy, JwtRejection, JwtSigner};
 use certus_pki::key::Passphrase;
 use certus_pki::{Diagnostic, Explain, PrivateKey, Signer, error_code};
 use serde::Serialize;
@@ -34,7 +35,7 @@ struct Verified {
 pub(crate) async fn run(context: &Context, command: JwtCommand) -> Result<Exit, Diagnostic> {
     match command {
         JwtCommand::Create(create) => self::create(context, &create),
-        JwtCommand::Verify(verify) => self::verify(context, &verify),
+        JwtCommand::Verify(verify) => self::verify(context, &verify).await,
         JwtCommand::Keys(keys) => self::keys(context, &keys),
     }
 }
@@ -72,16 +73,28 @@ fn create(context: &Context, create: &JwtCreate) -> Result<Exit, Diagnostic> {
     Ok(Exit::Done)
 }
 
-fn verify(context: &Context, verify: &JwtVerify) -> Result<Exit, Diagnostic> {
-    let mut keys = JwtKeys::default();
-    for file in &verify.keys {
-        let name = file.file_stem().and_then(|name| name.to_str());
-        let read = JwtKeys::read(&file_io::read_text_file(file)?, name);
-        keys.extend(read.map_err(|error| error.explain().fact("file", file.display()))?);
+async fn verify(context: &Context, verify: &JwtVerify) -> Result<Exit, Diagnostic> {
+    let mut spec = BearerSpec::new(&verify.issuer, &verify.issuer, &verify.audience);
+    (spec.ca, spec.lifetime_max, spec.bytes_max) = (verify.ca.clone(), verify.max_lifetime, verify.max_bytes);
+    if verify.keys.is_empty() && spec.keys_url().is_none() {
+        let error = Diagnostic::new(
+            error_code::USAGE,
+            "the issuer is not an https:// URL, so its keys cannot be fetched",
+        );
+        return Err(error.hint("add --keys FILE"));
     }
     let token = file_io::read_text_file(&verify.file)?;
-    let policy = JwtPolicy::new(&verify.issuer, &verify.audience);
-    let claims = keys.verify(token.trim(), &policy, format::now()).map_err(|error| error.explain())?;
+    let mut keys = JwtKeys::default();
+    let sources = if verify.keys.is_empty() { vec![spec.keys.clone()] } else { verify.keys.clone() };
+    for source in sources {
+        spec.keys = source;
+        keys.extend(read_keys(context, &spec).await?);
+    }
+    let claims = keys.verify(token.trim(), &spec.policy(), format::now()).map_err(|error| match error {
+        JwtRejection::TooLong { .. } => error.explain().hint("--max-lifetime sets the limit"),
+        JwtRejection::TooLarge => error.explain().hint("--max-bytes sets the limit"),
+        _ => error.explain(),
+    })?;
     let report = Verified {
         issuer: claims.issuer,
         subject: claims.subject,
@@ -96,6 +109,18 @@ fn verify(context: &Context, verify: &JwtVerify) -> Result<Exit, Diagnostic> {
         format!("valid  {} until {}{ended}, from {}", report.subject, report.expires_at, report.issuer)
     });
     Ok(Exit::Done)
+}
+
+/// Reads keys as a listener does. A single file may also be a pipe.
+async fn read_keys(context: &Context, spec: &BearerSpec) -> Result<JwtKeys, Diagnostic> {
+    if spec.keys_url().is_none() && !spec.keys.is_dir() {
+        let name = spec.keys.file_stem().and_then(|name| name.to_str());
+        let read = JwtKeys::read(&file_io::read_text_file(&spec.keys)?, name);
+        return read.map_err(|error| error.explain().fact("file", spec.keys.display()));
+    }
+    let state = jwt_keys::read_once(spec, system_clock()).await?;
+    state.failure.iter().chain(&state.ignored).for_each(|why| context.terminal.warning(why));
+    Ok((*state.keys).clone())
 }
 
 /// Prints a JWK set with or without `--json`: it is the result.

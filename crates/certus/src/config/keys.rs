@@ -365,14 +365,25 @@ sections! {
 
     /// `bearer` of a listener: JSON Web Tokens, which `certus jwt create` and identity providers make.
     "bearer" RawBearer, shown as ShownBearer {
-        /// file or directory with the issuer's public keys, PEM or JWK sets; read again when they change
-        keys: Text = "", text;
+        /// the issuer's public keys, followed as they change: a file or directory with PEM or JWK sets, or the `https://`
+        /// URL of a JWK set or of a discovery document
+        keys: Option<Text> = "by OpenID Connect Discovery at `issuer`", text;
         /// the only accepted issuer, `iss`
         issuer: Text = "", text;
         /// the name of the service, which a token must have in `aud`
         audience: Text = "", text;
         /// `HS256` for shared secrets instead of public keys: all who check such tokens can also make them
         algorithm: Option<Text> = "that of the key", || one_of(&BEARER_ALGORITHMS);
+        /// file with the roots of the server that has the keys
+        ca: Option<Text> = "the system's", text;
+        /// file with a token that this server demands, as Kubernetes does
+        token_file: Option<Text> = "none", text;
+        /// how often the keys are fetched from the server; at least `2s`
+        refresh: Option<Text> = code(defaults::BEARER_KEYS_REFRESH), text;
+        /// the longest accepted lifetime of a token
+        max_lifetime: Option<Text> = code(defaults::BEARER_LIFETIME_MAX), text;
+        /// the length of the longest accepted token, at most `61440`
+        max_bytes: Option<Text> = code(defaults::BEARER_BYTES_MAX), number;
     }
 
     /// `proxy_protocol` of a listener.

@@ -2,22 +2,18 @@
 //! contradict each other.
 
 use certus_node::{
-    Backend, BearerSpec, E2e, ListenerSpec, Mtls, PeerId, PeerSpec, ProxyProtocol, TlsSpec, Transport,
-    WS_PATH,
+    Backend, E2e, ListenerSpec, Mtls, PeerId, PeerSpec, ProxyProtocol, TlsSpec, Transport, WS_PATH,
 };
 use certus_pki::{AgentId, Allow, Diagnostic};
 use zeroize::Zeroizing;
 
-use super::choices::{BEARER_ALGORITHMS, E2E, TRANSPORTS, word_for};
+use super::choices::{E2E, TRANSPORTS, word_for};
 use super::doc::Doc;
-use super::keys::{
-    RawBearer, RawListener, RawPeer, RawProxyProtocol, ShownBearer, ShownListener, ShownPeer,
-    ShownProxyProtocol,
-};
+use super::keys::{RawListener, RawPeer, RawProxyProtocol, ShownListener, ShownPeer, ShownProxyProtocol};
 use super::reader::{Reader, is_address};
 use super::tls::{self, Base, Endpoint, mtls_word};
 use super::value::{Hidden, Layers, Text};
-use super::{allow, limits};
+use super::{allow, bearer, limits};
 
 impl Reader<'_> {
     /// Reads a listener. Its name is empty if the document has none.
@@ -85,7 +81,8 @@ impl Reader<'_> {
         if spec.e2e != E2e::Never {
             return Ok(());
         }
-        let proves_both = !spec.plaintext && spec.tls.strict && spec.tls.mtls != Mtls::Off;
+        let proves_both =
+            spec.bearer.is_some() || !spec.plaintext && spec.tls.strict && spec.tls.mtls != Mtls::Off;
         if let Some(raw) = raw.e2e.as_ref().filter(|_| !proves_both && !spec.allow.is_anyone()) {
             let error = self.error_at(raw, "e2e: never, but TLS does not prove the identities of both ends");
             let error = error.compared("strict: true and mtls: true", tls_keys(spec.plaintext, &spec.tls));
@@ -95,34 +92,6 @@ impl Reader<'_> {
             let error =
                 self.error_at(tree, "allow: agent, but only an end-to-end session proves an agent's id");
             return Err(error.compared("e2e: auto", "never"));
-        }
-        Ok(())
-    }
-
-    fn bearer(&self, raw: &RawBearer) -> Result<BearerSpec, Diagnostic> {
-        let (issuer, audience) = (self.value(&raw.issuer)?.text, self.value(&raw.audience)?.text);
-        let mut bearer = BearerSpec::new(self.path_of(&raw.keys)?, issuer, audience);
-        let algorithm = self.one_of_or("algorithm", raw.algorithm.as_ref(), &BEARER_ALGORITHMS, false)?;
-        bearer.shared_secret = algorithm;
-        Ok(bearer)
-    }
-
-    /// Refuses tokens where they cannot arrive, and conditions for tokens that nothing checks.
-    fn check_bearer(&self, raw: &RawListener, spec: &ListenerSpec) -> Result<(), Diagnostic> {
-        let Some(bearer) = &raw.bearer else {
-            let tree = raw.allow.as_ref().filter(|_| spec.allow.mentions_bearers());
-            return tree.map_or(Ok(()), |tree| {
-                let error = self.error_at(tree, "allow: jwt, but this listener accepts no tokens");
-                Err(error.hint("bearer: {keys: DIR, issuer: NAME, audience: NAME}"))
-            });
-        };
-        if spec.transport == Transport::Tcp {
-            let error = self.error_at(&bearer.keys, "bearer: a tcp connection has no place for a token");
-            return Err(error.compared("transport: h2, ws or quic", spec.transport));
-        }
-        if spec.plaintext || spec.tls.mtls != Mtls::Off {
-            let error = self.error_at(&bearer.keys, "bearer: callers show a token instead of a certificate");
-            return Err(error.compared("mtls: false", tls_keys(spec.plaintext, &spec.tls)));
         }
         Ok(())
     }
@@ -307,7 +276,7 @@ impl Reader<'_> {
 }
 
 /// The keys that decide what TLS proves, with their effective values.
-fn tls_keys(plaintext: bool, tls: &TlsSpec) -> String {
+pub(super) fn tls_keys(plaintext: bool, tls: &TlsSpec) -> String {
     if plaintext {
         return "plaintext: true".to_owned();
     }
@@ -324,23 +293,13 @@ pub(super) fn shown_listener(spec: &ListenerSpec) -> Doc {
         address: Some(Doc::text(&spec.address)),
         forward: spec.forward.as_ref().map(Doc::text),
         allow: Some(allow::shown(&spec.allow)),
-        bearer: spec.bearer.as_ref().map(shown_bearer),
+        bearer: spec.bearer.as_ref().map(bearer::shown),
         plaintext: Some(Doc::Flag(spec.plaintext)),
         tls: (!spec.plaintext).then(|| tls::shown(&spec.tls, true, spec.acme.as_ref())),
         e2e: Some(Doc::text(word_for(&E2E, &spec.e2e))),
         proxy_protocol: Some(proxy_protocol.into()),
         path: (spec.transport == Transport::Ws).then(|| Doc::text(&spec.path)),
         limits: Some(limits::shown(spec)),
-    };
-    shown.into()
-}
-
-fn shown_bearer(spec: &BearerSpec) -> Doc {
-    let shown = ShownBearer {
-        keys: Some(Doc::text(spec.keys.display())),
-        issuer: Some(Doc::text(&spec.issuer)),
-        audience: Some(Doc::text(&spec.audience)),
-        algorithm: spec.shared_secret.then(|| Doc::text("HS256")),
     };
     shown.into()
 }

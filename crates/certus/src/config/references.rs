@@ -5,7 +5,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use certus_node::sources::{Found, Look, Part, check_token_mode};
-use certus_node::{ListenerSpec, MaterialSpec, Mtls, PeerId, PeerSpec, Pem};
+use certus_node::{BearerSpec, ListenerSpec, MaterialSpec, Mtls, PeerId, PeerSpec, Pem};
 use certus_pki::{Diagnostic, JoinToken, KeyPolicy, UnixTime, Usage, error_code, reader};
 use serde_saphyr::Spanned;
 use zeroize::Zeroizing;
@@ -25,6 +25,8 @@ pub(super) struct References {
     /// The token files of peers, with their lines. They may appear after the start.
     bearer_files: Vec<(PathBuf, u64)>,
     sections: Vec<Section>,
+    /// The keys of bearer tokens that are in files, each with its configuration key and line.
+    bearer_keys: Vec<(BearerSpec, String, u64)>,
 }
 
 /// A `tls` section that names certificates.
@@ -119,6 +121,12 @@ impl Reader<'_> {
             Some((spec.bearer_file.clone()?, named.referenced.line()))
         });
         let bearer_files = bearer_files.collect();
+        let bearer_keys = raw.listeners.iter().flatten().zip(listeners).filter_map(|(raw, spec)| {
+            let line = raw.value.bearer.as_ref()?.keys.as_ref()?.referenced.line();
+            let bearer = spec.bearer.clone().filter(|bearer| bearer.keys_url().is_none())?;
+            Some((bearer, format!("listeners.{}.bearer.keys", spec.name), line))
+        });
+        let bearer_keys = bearer_keys.collect();
         let listeners = raw.listeners.iter().flatten().zip(listeners).map(|(raw, spec)| {
             let prefix = format!("listeners.{}.tls", spec.name);
             (prefix, raw.value.tls.as_ref(), spec.tls.mtls != Mtls::Off, Verifiers::of_listener(spec))
@@ -150,6 +158,7 @@ impl Reader<'_> {
             files: self.files.take(),
             bearer_files,
             sections,
+            bearer_keys,
         })
     }
 
@@ -193,6 +202,14 @@ impl References {
             let place = (self.document.as_path(), *line);
             findings
                 .extend(open.map(|open| finding(open.is_refused, "bearer_file".to_owned(), place, open.why)));
+        }
+        for (bearer, key, line) in self.bearer_keys.iter().filter(|_| options.files) {
+            let found = |is_error, why| finding(is_error, key.clone(), (&self.document, *line), why);
+            match certus_node::jwt_keys::read_files(bearer) {
+                Ok(state) => findings
+                    .extend(state.failure.into_iter().chain(state.ignored).map(|why| found(false, why))),
+                Err(why) => findings.push(found(true, why)),
+            }
         }
         findings.sort_by_key(|finding| finding.line);
         findings

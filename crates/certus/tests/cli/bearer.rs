@@ -1,5 +1,8 @@
 //! Callers that show a token instead of a certificate.
 
+mod guard;
+mod issuers;
+
 use certus_node::system_clock;
 use certus_pki::Lifetime;
 use certus_pki::jwt::{JwtClaims, JwtSigner};

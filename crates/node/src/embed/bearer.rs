@@ -1,7 +1,7 @@
 //! A layer for services of axum, hyper and tonic whose callers show a bearer token instead of a certificate.
 
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::task::{Context, Poll};
 
 use certus_pki::diagnostic::Diagnostic;
@@ -13,6 +13,7 @@ use tower::{Layer, Service};
 use super::error::EndpointError;
 use crate::bearer_check::BearerCheck;
 use crate::clock::system_clock;
+use crate::jwt_keys::{IssuerKeys, KeySource};
 use crate::spec::BearerSpec;
 
 /// The status UNAUTHENTICATED of gRPC.
@@ -39,16 +40,27 @@ const GRPC_UNAUTHENTICATED: HeaderValue = HeaderValue::from_static("16");
 pub struct BearerLayer {
     check: Arc<BearerCheck>,
     clock: Clock,
+    follower: Arc<Once>,
 }
 
 impl BearerLayer {
-    /// Accepts the tokens of `spec`.
+    /// Accepts the tokens of `spec`. A task follows the keys. Those at a URL arrive a moment after the layer is made
+    /// inside a Tokio runtime, and tokens of a new key are accepted from the next refresh on.
     ///
     /// # Errors
     /// The keys cannot be read.
     pub fn new(spec: &BearerSpec) -> Result<BearerLayer, EndpointError> {
-        let check = BearerCheck::new(spec).map_err(EndpointError::Material)?;
-        Ok(BearerLayer { check: Arc::new(check), clock: system_clock() })
+        let keys = IssuerKeys::open(KeySource::of(spec), system_clock()).map_err(EndpointError::Material)?;
+        let check = Arc::new(BearerCheck::new(spec, Arc::new(keys)));
+        let layer = BearerLayer { check, clock: system_clock(), follower: Arc::new(Once::new()) };
+        layer.follow_keys();
+        Ok(layer)
+    }
+
+    fn follow_keys(&self) {
+        if !self.follower.is_completed() && tokio::runtime::Handle::try_current().is_ok() {
+            self.follower.call_once(|| self.check.keys.follow(|_| ()));
+        }
     }
 }
 
@@ -83,10 +95,11 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
+        self.layer.follow_keys();
         let token = token(request.headers());
-        let outcome = token.map(|token| self.layer.check.check(token, (self.layer.clock)()));
+        let outcome = token.map(|token| self.layer.check.check_now(token, (self.layer.clock)()));
         match outcome {
-            Some(Ok(claims)) => {
+            Some(Ok((claims, _))) => {
                 request.extensions_mut().insert(claims);
                 Box::pin(self.inner.call(request))
             }

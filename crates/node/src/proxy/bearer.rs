@@ -1,18 +1,20 @@
 //! The token for a peer, usually from a file.
 
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::error_code;
-use certus_pki::jwt::TOKEN_BYTES_MAX;
+use certus_pki::jwt::JwtPolicy;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
-use crate::bearer_check::FRESH;
 use crate::sources::read_token;
 use crate::spec::PeerSpec;
 use crate::transports::BearerToken;
+
+/// How long a token from a file is used without another look.
+const FRESH: Duration = Duration::from_secs(5);
 
 enum TokenSource {
     File(PathBuf),
@@ -48,7 +50,8 @@ impl TokenFile {
             TokenSource::Text(text) => (text.clone(), "the configuration".to_owned()),
             TokenSource::File(path) => (read_token(path)?, path.display().to_string()),
         };
-        let token = BearerToken::new(text.trim()).filter(|token| token.as_bytes().len() <= TOKEN_BYTES_MAX);
+        let token =
+            BearerToken::new(text.trim()).filter(|token| token.as_bytes().len() <= JwtPolicy::BYTES_LIMIT);
         let token = token.ok_or_else(|| {
             Diagnostic::new(error_code::BEARER_REJECTED, format!("{place} has no bearer token"))
                 .hint("certus jwt create … --out FILE")

@@ -19,6 +19,7 @@ use crate::proxy::config::credential_store::CredentialStore;
 use crate::proxy::config::stale_gate::StaleGate;
 use crate::proxy::error::ProxyError;
 use crate::proxy::listener::plaintext_clients::PlaintextClients;
+use crate::proxy::listener::tokens::SharedKeys;
 use crate::takeover::Inherited;
 
 /// The ALPN protocol of a stream without an end-to-end session.
@@ -45,6 +46,8 @@ pub struct ProxyContext {
     pub(crate) stale: StaleGate,
     /// The sockets that the previous process listened on.
     pub(crate) inherited: Inherited,
+    /// The keys of bearer tokens.
+    pub(crate) bearer_keys: SharedKeys,
 }
 
 /// The former name of [`ProxyContext`].
@@ -58,7 +61,16 @@ impl ProxyContext {
         let clear = PlaintextClients::new(own.clock().clone(), metrics.clone());
         let wallet = CredentialStore::new(own).with_trail(failures.trail().clone());
         let (stale, inherited) = (StaleGate::default(), Inherited::default());
-        ProxyContext { wallet, key: None, metrics, failures, clear, stale, inherited }
+        ProxyContext {
+            wallet,
+            key: None,
+            metrics,
+            failures,
+            clear,
+            stale,
+            inherited,
+            bearer_keys: SharedKeys::default(),
+        }
     }
 
     /// Reports a peer that was accepted with an expired certificate (`allow_expired`).

@@ -4,6 +4,7 @@ pub(crate) mod accept;
 pub(crate) mod handshake;
 pub(crate) mod inbound;
 mod serve;
+pub(crate) mod tokens;
 
 pub(crate) mod h2;
 pub(crate) mod quic;

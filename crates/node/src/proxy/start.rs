@@ -17,6 +17,7 @@ use crate::proxy::error::ProxyError;
 use crate::proxy::listener::accept::{Accepting, ConnectionHandler};
 use crate::proxy::listener::inbound::Inbound;
 use crate::proxy::listener::quic;
+use crate::proxy::listener::tokens::open_check;
 use crate::proxy::running::{Proxy, Running};
 use crate::proxy::shutdown::{LiveConnections, ShutdownSignal};
 use crate::proxy::stream::{idle_close, relay};
@@ -71,8 +72,17 @@ pub(crate) async fn bind_peer(context: &ProxyContext, spec: PeerSpec) -> Result<
 pub(crate) async fn new_inbound(context: &ProxyContext, spec: ListenerSpec) -> Result<Inbound, ProxyError> {
     validate::check_listener(&spec)?;
     let credentials = credentials_for(context, &spec.name, &Shown::by_listener(&spec)).await?;
-    let name = spec.name.clone();
-    Inbound::new(spec, credentials, context.clone()).map_err(|why| ProxyError::Material { name, why })
+    if let Some(warning) =
+        credentials.current().bundle().cluster().and_then(|own| spec.other_cluster_warning(own))
+    {
+        tracing::warn!("{warning}");
+    }
+    let check = match &spec.bearer {
+        Some(bearer) => Some(open_check(bearer, context).await),
+        None => None,
+    };
+    let check = check.transpose().map_err(|why| ProxyError::Material { name: spec.name.clone(), why })?;
+    Ok(Inbound::new(spec, credentials, check, context.clone()))
 }
 
 pub(crate) async fn new_outbound(context: &ProxyContext, spec: PeerSpec) -> Result<Outbound, ProxyError> {

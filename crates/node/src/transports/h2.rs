@@ -94,6 +94,8 @@ pub struct Limits {
     pub keep_alive: Duration,
     /// See [`KEEP_ALIVE_ANSWER`].
     pub keep_alive_answer: Duration,
+    /// See [`HEADER_LIST_BYTES_MAX`]; for the server.
+    pub header_list_bytes: u32,
 }
 
 impl Default for Limits {
@@ -104,6 +106,7 @@ impl Default for Limits {
             connection_window: CONNECTION_WINDOW,
             keep_alive: KEEP_ALIVE,
             keep_alive_answer: KEEP_ALIVE_ANSWER,
+            header_list_bytes: HEADER_LIST_BYTES_MAX,
         }
     }
 }

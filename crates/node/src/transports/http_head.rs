@@ -7,7 +7,7 @@ use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Our requests have about 300 bytes. Proxies and their cookies add a few thousand.
-pub(super) const HEAD_BYTES_MAX: usize = 16 << 10;
+pub(crate) const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// Most interim responses before the final one (RFC 9110 15.2).
 pub(super) const INTERIM_MAX: usize = 8;
@@ -15,7 +15,7 @@ pub(super) const INTERIM_MAX: usize = 8;
 /// Why no complete head was read.
 #[derive(Debug)]
 pub(super) enum HeadError {
-    /// Longer than [`HEAD_BYTES_MAX`].
+    /// Longer than the limit.
     TooLong,
     /// The first byte is not that of an HTTP message.
     NotHttp(u8),
@@ -27,8 +27,16 @@ pub(super) enum HeadError {
 
 /// Reads up to and including the empty line.
 pub(super) async fn read_head(io: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, HeadError> {
+    read_head_within(io, HEAD_BYTES_MAX).await
+}
+
+/// The same with another limit.
+pub(super) async fn read_head_within(
+    io: &mut (impl AsyncRead + Unpin),
+    limit: usize,
+) -> Result<Vec<u8>, HeadError> {
     let mut head = Vec::with_capacity(512);
-    while head.len() < HEAD_BYTES_MAX {
+    while head.len() < limit {
         // One byte at a time, because surplus bytes could not be put back. TLS buffers them anyway.
         match io.read_u8().await {
             // The start of a method or a version. RFC 9112 2.2 allows an empty line before it.

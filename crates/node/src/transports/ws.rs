@@ -29,6 +29,7 @@ mod stream;
 mod tests;
 
 pub use error::{Broken, WsClosed, WsError};
+pub(crate) use handshake::read_request;
 pub use handshake::{Accepted, CheckToken, accept, accept_with_token, connect, connect_with_token};
 pub use stream::WsStream;
 

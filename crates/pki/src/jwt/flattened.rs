@@ -3,6 +3,7 @@
 use base64ct::{Base64UrlUnpadded, Encoding};
 use serde_json::{Map, Value};
 
+use super::algorithm::VerifyingKey;
 use super::jws;
 use crate::key::PublicKey;
 
@@ -58,18 +59,18 @@ impl FlattenedJws {
         &self.payload
     }
 
-    /// Returns true if the key made the signature, and the header states the algorithm of the key.
+    /// Returns true if the key made the signature, with an algorithm of its kind.
     pub fn is_signed_by(&self, key: &PublicKey) -> bool {
-        self.states(jws::algorithm(key.key_type())) && jws::is_signed_by(key, &self.signed, &self.signature)
+        VerifyingKey::from(key).has_signed(self.algorithm(), &self.signed, &self.signature)
     }
 
-    /// Returns true if the secret made the signature with HS256.
+    /// Returns true if the secret made the signature with HS256, HS384 or HS512.
     pub fn is_signed_with(&self, secret: &[u8]) -> bool {
-        self.states("HS256") && jws::is_signed_with(secret, &self.signed, &self.signature)
+        jws::is_signed_with(secret, self.algorithm(), &self.signed, &self.signature)
     }
 
-    fn states(&self, algorithm: &str) -> bool {
-        self.header.get("alg").and_then(Value::as_str) == Some(algorithm)
+    fn algorithm(&self) -> &str {
+        self.header.get("alg").and_then(Value::as_str).unwrap_or_default()
     }
 }
 
@@ -113,7 +114,7 @@ mod tests {
     fn keys_are_read_as_they_are_written() {
         for key_type in [KeyType::P256, KeyType::P384, KeyType::Rsa(2048)] {
             let key = PrivateKey::generate(key_type).ok().unwrap();
-            let jwk = jwk::to_jwk(key.public_key());
+            let jwk = jwk::to_jwk(&key.public_key().into(), "");
             assert_eq!(from_jwk(jwk.as_object().unwrap()).as_ref(), Some(key.public_key()));
         }
     }

@@ -1,14 +1,16 @@
 //! Public keys as JSON (RFC 7517), and their thumbprints (RFC 7638).
 
 use base64ct::{Base64UrlUnpadded, Encoding};
+use const_oid::ObjectIdentifier;
 use const_oid::db::{rfc5912, rfc8410};
 use der::asn1::{AnyRef, BitStringRef, Null, UintRef};
 use der::{Decode, Encode};
 use serde_json::{Map, Value};
 use spki::{AlgorithmIdentifierRef, SubjectPublicKeyInfoRef};
 
+use super::algorithm::{KeyKind, VerifyingKey};
 use crate::hash::Sha256;
-use crate::key::{KeyType, PublicKey};
+use crate::key::PublicKey;
 
 /// RSAPublicKey (RFC 8017 A.1.1).
 #[derive(der::Sequence)]
@@ -18,22 +20,22 @@ struct RsaPublicKey<'a> {
 }
 
 /// The members that determine the key, in the order that a thumbprint needs.
-fn members(key: &PublicKey) -> Vec<(&'static str, String)> {
-    let info = SubjectPublicKeyInfoRef::from_der(key.spki_der());
-    let bytes = info.as_ref().map_or(&[][..], |info| info.subject_public_key.raw_bytes());
+fn members(key: &VerifyingKey) -> Vec<(&'static str, String)> {
     let encode = |bytes: &[u8]| Base64UrlUnpadded::encode_string(bytes);
-    let curve = |name: &str, point: &[u8]| {
-        // An uncompressed point: 4, then both coordinates. Others are refused when the key is read.
-        let (x, y) = point.get(1..).unwrap_or_default().split_at(point.len() / 2);
+    let curve = |name: &str| {
+        // An uncompressed point: 4, then both coordinates. No signature is valid for others.
+        let point = key.bytes.get(1..).unwrap_or_default();
+        let (x, y) = point.split_at(point.len() / 2);
         vec![("crv", name.to_owned()), ("kty", "EC".to_owned()), ("x", encode(x)), ("y", encode(y))]
     };
-    match key.key_type() {
-        KeyType::P256 => curve("P-256", bytes),
-        KeyType::P384 => curve("P-384", bytes),
-        KeyType::Ed25519 => {
-            vec![("crv", "Ed25519".to_owned()), ("kty", "OKP".to_owned()), ("x", encode(bytes))]
+    match key.kind {
+        KeyKind::P256 => curve("P-256"),
+        KeyKind::P384 => curve("P-384"),
+        KeyKind::P521 => curve("P-521"),
+        KeyKind::Ed25519 => {
+            vec![("crv", "Ed25519".to_owned()), ("kty", "OKP".to_owned()), ("x", encode(&key.bytes))]
         }
-        KeyType::Rsa(_) => match RsaPublicKey::from_der(bytes) {
+        KeyKind::Rsa => match RsaPublicKey::from_der(&key.bytes) {
             Ok(rsa) => vec![
                 ("e", encode(rsa.exponent.as_bytes())),
                 ("kty", "RSA".to_owned()),
@@ -44,16 +46,19 @@ fn members(key: &PublicKey) -> Vec<(&'static str, String)> {
     }
 }
 
-/// The key as a JWK, named by its thumbprint.
-pub(super) fn to_jwk(key: &PublicKey) -> Value {
-    let members = members(key).into_iter().map(|(name, value)| (name.to_owned(), value.into()));
-    let more = [("alg", super::jws::algorithm(key.key_type()).to_owned()), ("kid", thumbprint(key))];
-    let more = more.into_iter().chain([("use", "sig".to_owned())]);
-    Value::Object(members.chain(more.map(|(name, value)| (name.to_owned(), value.into()))).collect())
+/// The key as a JWK for `algorithm`, named by its thumbprint.
+pub(super) fn to_jwk(key: &VerifyingKey, algorithm: &str) -> Value {
+    let more = [("alg", algorithm.to_owned()), ("kid", thumbprint_of(key)), ("use", "sig".to_owned())];
+    let members = members(key).into_iter().chain(more);
+    Value::Object(members.map(|(name, value)| (name.to_owned(), value.into())).collect())
 }
 
 /// Returns the thumbprint of a key (RFC 7638): the SHA-256 of its canonical JSON, in base64url.
 pub fn thumbprint(key: &PublicKey) -> String {
+    thumbprint_of(&key.into())
+}
+
+pub(super) fn thumbprint_of(key: &VerifyingKey) -> String {
     // No value needs an escape.
     let members = members(key).into_iter().map(|(name, value)| format!("\"{name}\":\"{value}\""));
     let json = format!("{{{}}}", members.collect::<Vec<_>>().join(","));
@@ -62,17 +67,31 @@ pub fn thumbprint(key: &PublicKey) -> String {
 
 /// Reads a public key in the form of a JWK (RFC 7517). Keys of other types yield `None`, because a set may have some.
 pub fn from_jwk(jwk: &Map<String, Value>) -> Option<PublicKey> {
+    PublicKey::from_spki_der(&spki_of(jwk)?).ok()
+}
+
+/// Converts a JWK to a SubjectPublicKeyInfo.
+pub(super) fn spki_of(jwk: &Map<String, Value>) -> Option<Vec<u8>> {
     let text = |name: &str| jwk.get(name).and_then(Value::as_str);
-    let bytes = |name: &str| Base64UrlUnpadded::decode_vec(text(name)?).ok();
-    let (curve, ed25519) = (rfc5912::ID_EC_PUBLIC_KEY, rfc8410::ID_ED_25519);
-    let point = |length| {
-        let (x, y) = (bytes("x")?, bytes("y")?);
-        (x.len() == length && y.len() == length).then(|| [&[4][..], &x, &y].concat())
+    // Some issuers write padded or plain base64.
+    let bytes = |name: &str| {
+        Base64UrlUnpadded::decode_vec(&text(name)?.trim_end_matches('=').replace('+', "-").replace('/', "_"))
+            .ok()
+    };
+    let curve = |oid: &ObjectIdentifier, length: usize| {
+        // Some drop the leading zeros, which every second coordinate of P-521 has.
+        let coordinate = |name| {
+            let bytes = bytes(name)?;
+            Some([vec![0; length.checked_sub(bytes.len())?], bytes].concat())
+        };
+        let point = [vec![4], coordinate("x")?, coordinate("y")?].concat();
+        spki(rfc5912::ID_EC_PUBLIC_KEY, Some(AnyRef::from(oid)), &point)
     };
     match (text("kty")?, text("crv")) {
-        ("EC", Some("P-256")) => spki(curve, Some(AnyRef::from(&rfc5912::SECP_256_R_1)), &point(32)?),
-        ("EC", Some("P-384")) => spki(curve, Some(AnyRef::from(&rfc5912::SECP_384_R_1)), &point(48)?),
-        ("OKP", Some("Ed25519")) => spki(ed25519, None, &bytes("x").filter(|x| x.len() == 32)?),
+        ("EC", Some("P-256")) => curve(&rfc5912::SECP_256_R_1, 32),
+        ("EC", Some("P-384")) => curve(&rfc5912::SECP_384_R_1, 48),
+        ("EC", Some("P-521")) => curve(&rfc5912::SECP_521_R_1, 66),
+        ("OKP", Some("Ed25519")) => spki(rfc8410::ID_ED_25519, None, &bytes("x").filter(|x| x.len() == 32)?),
         ("RSA", _) => {
             let (modulus, exponent) = (bytes("n")?, bytes("e")?);
             let rsa = RsaPublicKey {
@@ -85,8 +104,8 @@ pub fn from_jwk(jwk: &Map<String, Value>) -> Option<PublicKey> {
     }
 }
 
-fn spki(oid: const_oid::ObjectIdentifier, parameters: Option<AnyRef<'_>>, key: &[u8]) -> Option<PublicKey> {
+fn spki(oid: ObjectIdentifier, parameters: Option<AnyRef<'_>>, key: &[u8]) -> Option<Vec<u8>> {
     let algorithm = AlgorithmIdentifierRef { oid, parameters };
     let info = SubjectPublicKeyInfoRef { algorithm, subject_public_key: BitStringRef::from_bytes(key).ok()? };
-    PublicKey::from_spki_der(&info.to_der().ok()?).ok()
+    info.to_der().ok()
 }

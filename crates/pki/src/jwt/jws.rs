@@ -1,17 +1,15 @@
-//! Compact JSON Web Signatures (RFC 7515), and the two forms of ECDSA signatures: X.509 has them as ASN.1, JWS as two
-//! numbers of fixed length.
+//! Compact JSON Web Signatures (RFC 7515).
 
 use aws_lc_rs::hmac;
 use base64ct::{Base64UrlUnpadded, Encoding};
+use der::Decode;
 use der::asn1::UintRef;
-use der::{Decode, Encode};
-use rustls_pki_types::{SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer};
 use serde_json::{Map, Value};
-use webpki::RawPublicKeyEntity;
 use zeroize::Zeroizing;
 
-use super::{JwtRejection, TOKEN_BYTES_MAX, jwk};
-use crate::key::{KeyType, PublicKey, Signer, SigningError};
+use super::algorithm::{KeyKind, VerifyingKey};
+use super::{JwtPolicy, JwtRejection, jwk};
+use crate::key::{KeyType, Signer, SigningError};
 
 /// The shortest shared secret: as long as the digest (RFC 7518 §3.2).
 pub const SECRET_BYTES_MIN: usize = 32;
@@ -31,14 +29,9 @@ pub enum JwtSigner<'a> {
     },
 }
 
-/// The name of a key's algorithm (RFC 7518 §3.1, RFC 8037 §3.1).
+/// The name of the algorithm that Certus uses with a key.
 pub(super) fn algorithm(key_type: KeyType) -> &'static str {
-    match key_type {
-        KeyType::P256 => "ES256",
-        KeyType::P384 => "ES384",
-        KeyType::Ed25519 => "EdDSA",
-        KeyType::Rsa(_) => "RS256",
-    }
+    KeyKind::from(key_type).usual_algorithm()
 }
 
 /// Signs `payload`.
@@ -75,7 +68,7 @@ pub(super) struct Unverified<'a> {
 impl<'a> Unverified<'a> {
     pub(super) fn read(token: &'a str) -> Result<Unverified<'a>, JwtRejection> {
         let malformed = |part| JwtRejection::Malformed { part };
-        if token.len() > TOKEN_BYTES_MAX {
+        if token.len() > JwtPolicy::BYTES_LIMIT {
             return Err(JwtRejection::TooLarge);
         }
         let (signed, signature) = token.rsplit_once('.').ok_or(malformed("form"))?;
@@ -100,13 +93,13 @@ impl<'a> Unverified<'a> {
     }
 
     /// Whether this key made the signature.
-    pub(super) fn is_signed_by(&self, key: &PublicKey) -> bool {
-        is_signed_by(key, self.signed, &self.signature)
+    pub(super) fn is_signed_by(&self, key: &VerifyingKey) -> bool {
+        key.has_signed(&self.algorithm, self.signed, &self.signature)
     }
 
     /// Whether this secret made the signature.
     pub(super) fn is_signed_with(&self, secret: &[u8]) -> bool {
-        is_signed_with(secret, self.signed, &self.signature)
+        is_signed_with(secret, &self.algorithm, self.signed, &self.signature)
     }
 
     /// The claims, to be read after the signature was verified.
@@ -115,32 +108,15 @@ impl<'a> Unverified<'a> {
     }
 }
 
-/// Whether this key made the signature of a header and a payload.
-pub(super) fn is_signed_by(key: &PublicKey, signed: &str, signature: &[u8]) -> bool {
-    let (verifier, signature) = match key.key_type() {
-        KeyType::P256 => (webpki::aws_lc_rs::ECDSA_P256_SHA256, asn1_signature(signature, 32)),
-        KeyType::P384 => (webpki::aws_lc_rs::ECDSA_P384_SHA384, asn1_signature(signature, 48)),
-        KeyType::Ed25519 => (webpki::aws_lc_rs::ED25519, Some(signature.to_vec())),
-        KeyType::Rsa(_) => (webpki::aws_lc_rs::RSA_PKCS1_2048_8192_SHA256, Some(signature.to_vec())),
+/// Whether this secret made the signature of a header and a payload, with HS256, HS384 or HS512.
+pub(super) fn is_signed_with(secret: &[u8], algorithm: &str, signed: &str, signature: &[u8]) -> bool {
+    let algorithm = match algorithm {
+        "HS256" => hmac::HMAC_SHA256,
+        "HS384" => hmac::HMAC_SHA384,
+        "HS512" => hmac::HMAC_SHA512,
+        _ => return false,
     };
-    signature.is_some_and(|signature| is_valid(key, verifier, signed.as_bytes(), &signature))
-}
-
-/// Whether this secret made the signature of a header and a payload.
-pub(super) fn is_signed_with(secret: &[u8], signed: &str, signature: &[u8]) -> bool {
-    let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
-    hmac::verify(&key, signed.as_bytes(), signature).is_ok()
-}
-
-fn is_valid(
-    key: &PublicKey,
-    verifier: &dyn SignatureVerificationAlgorithm,
-    signed: &[u8],
-    signature: &[u8],
-) -> bool {
-    let spki = SubjectPublicKeyInfoDer::from(key.spki_der());
-    RawPublicKeyEntity::try_from(&spki)
-        .is_ok_and(|key| key.verify_signature(verifier, signed, signature).is_ok())
+    hmac::verify(&hmac::Key::new(algorithm, secret), signed.as_bytes(), signature).is_ok()
 }
 
 /// Reads a JSON object. A name that occurs twice is refused: readers differ in which of the two they take.
@@ -174,7 +150,7 @@ struct EcdsaSignature<'a> {
     s: UintRef<'a>,
 }
 
-/// The signature in the form of JWS.
+/// Converts a signature to the form of JWS. For ECDSA that is two numbers of fixed length, not ASN.1.
 fn fixed_signature(key_type: KeyType, signature: Vec<u8>) -> Option<Vec<u8>> {
     let length = match key_type {
         KeyType::P256 => 32,
@@ -189,10 +165,4 @@ fn fixed_signature(key_type: KeyType, signature: Vec<u8>) -> Option<Vec<u8>> {
         fixed.extend_from_slice(bytes);
     }
     Some(fixed)
-}
-
-/// The signature in the form of X.509; `None` if it has another length than two numbers of `length` bytes.
-fn asn1_signature(fixed: &[u8], length: usize) -> Option<Vec<u8>> {
-    let (r, s) = fixed.split_at_checked(length).filter(|(_, s)| s.len() == length)?;
-    EcdsaSignature { r: UintRef::new(r).ok()?, s: UintRef::new(s).ok()? }.to_der().ok()
 }

@@ -136,3 +136,42 @@ fn a_shared_secret_must_be_long() {
     assert_eq!(keys.to_jwks(), r#"{"keys":[]}"#);
     assert!(!format!("{keys:?}").contains("secret of"));
 }
+
+#[test]
+fn a_jwk_limits_what_its_key_verifies() {
+    let key = PrivateKey::generate(KeyType::Rsa(2048)).ok().unwrap();
+    let token = claims().sign(&JwtSigner::Key(&key)).unwrap();
+    let set: Value =
+        serde_json::from_str(&JwtKeys::new(vec![JwtKey::new(key.public_key().clone())]).to_jwks()).unwrap();
+    let verify = |name: &str, value: Value| {
+        let mut set = set.clone();
+        set["keys"][0][name] = value;
+        JwtKeys::read_set(&format!("\u{feff}{set}")).unwrap().verify(&token, &policy(), NOW).map(|_| ())
+    };
+    assert_eq!(verify("key_ops", ["verify"].into()), Ok(()));
+    assert_eq!(verify("n", format!("{}==", set["keys"][0]["n"].as_str().unwrap()).into()), Ok(()));
+    assert!(matches!(verify("alg", "PS256".into()), Err(JwtRejection::Algorithm { expected: "PS256", .. })));
+    for (name, value) in [
+        ("alg", "RSA-OAEP".into()),
+        ("alg", "ES256".into()),
+        ("use", "enc".into()),
+        ("key_ops", ["encrypt"].into()),
+    ] {
+        assert!(matches!(verify(name, value), Err(JwtRejection::UnusableKey { .. })), "{name}");
+    }
+    assert!(JwtKeys::read_set(r#"{"keys":[]}"#).unwrap().keys().is_empty());
+    assert_eq!(JwtKeys::read_set(r#"{"error":"down"}"#).unwrap_err(), JwtKeyError::NotASet);
+}
+
+#[test]
+fn a_backdated_token_may_live_as_long_as_others() {
+    let key = PrivateKey::generate(KeyType::P256).ok().unwrap();
+    let keys = JwtKeys::new(vec![JwtKey::new(key.public_key().clone())]);
+    let is_accepted = |before: u32, after: u32| {
+        let (issued_at, expires_at) =
+            (Some(NOW.minus(Lifetime::from_secs(before))), NOW.plus(Lifetime::from_secs(after)));
+        let token = JwtClaims { issued_at, expires_at, ..claims() }.sign(&JwtSigner::Key(&key)).unwrap();
+        keys.verify(&token, &policy(), NOW).is_ok()
+    };
+    assert!(is_accepted(300, 86_400) && !is_accepted(0, 86_700) && !is_accepted(86_400, 3600));
+}

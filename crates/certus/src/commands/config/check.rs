@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use certus_node::{E2e, Mtls, TlsSpec, files};
+use certus_node::{E2e, ListenerSpec, Mtls, TlsSpec, files};
 use certus_pki::{Diagnostic, error_code};
 use serde::Serialize;
 
 use crate::args::{CheckConfig, Document};
 use crate::commands::{Context, format};
-use crate::config::{CheckOptions, Config, Finding, Overrides, warnings};
+use crate::config::{CheckOptions, Config, Finding, NodeKind, Overrides, admitted, warnings};
 use crate::doctor::State;
 use crate::terminal::{Exit, count};
 
@@ -47,6 +47,8 @@ struct Listener {
     address: String,
     forward: Option<String>,
     allow: String,
+    /// The same in words, a group of callers each.
+    admits: Vec<String>,
     tls: String,
     e2e: &'static str,
 }
@@ -79,10 +81,16 @@ pub(crate) fn run(context: &Context, check: &CheckConfig) -> Result<Exit, Diagno
         }
     };
     let data_dir = context.data_dir(config.data_dir.clone(), config.node.as_str());
-    let has_joined = data_dir.is_ok_and(|dir| !files::identities(&dir).is_empty());
+    let identities = data_dir.map(|dir| files::identities(&dir)).unwrap_or_default();
+    let has_joined = !identities.is_empty();
     let options = CheckOptions { files: !check.no_files, has_joined, now: format::now() };
     let findings = config.check_references(options);
     let mut report = Report::new(check.document.file.display().to_string(), &config);
+    let own =
+        identities.first().filter(|_| config.node == NodeKind::Worker).and_then(|dir| dir.look().ok()?);
+    let of_other_cluster =
+        |listener: &ListenerSpec| listener.other_cluster_warning(&own.as_ref()?.identity.cluster);
+    report.warnings.extend(config.listeners.iter().filter_map(of_other_cluster));
     report.files_opened = !check.no_files;
     report.findings = findings.iter().map(ReportedFinding::new).collect();
     context.terminal.report(&report, || report.text());
@@ -126,6 +134,7 @@ impl Report {
             address: listener.address.clone(),
             forward: listener.forward.as_ref().map(ToString::to_string),
             allow: if listener.allow.is_nobody() { "nobody".to_owned() } else { listener.allow.to_string() },
+            admits: admitted(listener),
             tls: tls(listener.plaintext, &listener.tls, true),
             e2e: e2e(listener.e2e),
         });
@@ -163,9 +172,10 @@ impl Report {
             _ => format!("is well-formed, but has {}", count(errors, "error")),
         };
         let mut lines = vec![format!("{} {result}, for {article} {}", self.file, self.role)];
-        for Listener { name, transport, address, forward, allow, tls, .. } in &self.listeners {
+        for Listener { name, transport, address, forward, allow, admits, tls, .. } in &self.listeners {
             let to = forward.as_ref().map(|forward| format!(" to {forward}")).unwrap_or_default();
             lines.push(format!("  listener  {name}   {address} ({transport}, {tls}){to}, for {allow}"));
+            lines.extend(admits.iter().map(|callers| format!("              admits {callers}")));
         }
         for Peer { name, id, transport, address, listen, tls, .. } in &self.peers {
             let from = listen.as_ref().map(|listen| format!("{listen} to ")).unwrap_or_default();

@@ -153,7 +153,7 @@ impl SharedConnection for DialedQuic {
 /// The head of a stream that shows a token.
 fn with_token(token: &BearerToken) -> Zeroizing<Vec<u8>> {
     let token = token.as_bytes();
-    // A token has at most 8 KiB.
+    // A token has at most 60 KiB.
     let length = u16::try_from(token.len()).unwrap_or(u16::MAX);
     let mut head = Zeroizing::new(Vec::with_capacity(3 + token.len()));
     head.push(BEARER);

@@ -25,7 +25,9 @@ pub(crate) async fn serve(
 ) {
     let AuthenticatedConnection { outer, admission, addresses, .. } = connection;
     let exporter = outer.exporter(e2e::EXPORTER_LABEL);
-    let limits = h2::Limits::for_streams(inbound.spec.limits.streams);
+    let mut limits = h2::Limits::for_streams(inbound.spec.limits.streams);
+    let header_list_bytes = inbound.head_bytes_max(h2::HEADER_LIST_BYTES_MAX as usize);
+    limits.header_list_bytes = u32::try_from(header_list_bytes).unwrap_or(u32::MAX);
     let accepted = tokio::select! {
         () = shutdown.ending.cancelled() => return,
         accepted = h2::accept(outer.without_cut_errors(), limits) => accepted,
@@ -84,28 +86,44 @@ fn serve_stream(
     (exporter, addresses): (Option<[u8; 32]>, Addresses),
     shutdown: &ShutdownSignal,
 ) {
-    let is_e2e = incoming.ask.e2e;
-    let admitted = inbound
-        .admit_bearer(incoming.token.as_ref().map(|token| token.as_str()), admission)
-        .and_then(|admission| inbound.authorize_stream(is_e2e, &admission).map(|()| admission));
-    let admission = match admitted {
-        Ok(admission) => admission,
+    let (inbound, admission, shutdown) = (inbound.clone(), admission.clone(), shutdown.clone());
+    spawn_in(&shutdown.tasks.clone(), async move {
+        let is_e2e = incoming.ask.e2e;
+        // Boxed, so that an open stream reserves no memory for it.
+        let Some((stream, admission)) = Box::pin(admit(&inbound, incoming, admission, addresses)).await
+        else {
+            return;
+        };
+        inbound
+            .serve(TransportStream::H2(stream, None), is_e2e, exporter, &admission, addresses, &shutdown)
+            .await;
+    });
+}
+
+/// Accepts or refuses a stream.
+async fn admit(
+    inbound: &Inbound,
+    incoming: h2::Incoming,
+    admission: Admission,
+    addresses: Addresses,
+) -> Option<(h2::H2Stream, Admission)> {
+    let (token, is_e2e) = (incoming.token.as_ref().map(|token| token.as_str()), incoming.ask.e2e);
+    let admitted = inbound.admit_bearer(token, is_e2e, &admission).await;
+    match admitted.and_then(|admission| inbound.authorize_stream(is_e2e, &admission).map(|()| admission)) {
+        Ok(admission) => {
+            let accepted = incoming
+                .accept()
+                .inspect_err(|error| tracing::debug!(%error, "the client cancelled a stream"));
+            Some((accepted.ok()?, admission))
+        }
         Err(why) => {
             let is_token = why.code == error_code::BEARER_REJECTED;
             let status = if is_token { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN };
             incoming.refuse(status, Some(why.code), &why.message);
-            return inbound.failed(addresses.from, &admission.peer_name(), why);
+            inbound.failed(addresses.from, &admission.peer_name(), why);
+            None
         }
-    };
-    let stream = match incoming.accept() {
-        Ok(stream) => stream,
-        Err(error) => return tracing::debug!(%error, "the client cancelled a stream"),
-    };
-    let (inbound, shutdown) = (inbound.clone(), shutdown.clone());
-    spawn_in(&shutdown.tasks.clone(), async move {
-        let tunnel = TransportStream::H2(stream, None);
-        inbound.serve(tunnel, is_e2e, exporter, &admission, addresses, &shutdown).await;
-    });
+    }
 }
 
 /// Closes a connection and notifies the peer.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{AcceptPolicy, Allow, Lifetime, UnixTime, error_code};
-use certus_tls::{Admission, BearerCaller, ClientCertificate, Credentials, Server, ServerOptions};
+use certus_tls::{Admission, ClientCertificate, Credentials, Server, ServerOptions};
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 
@@ -20,6 +20,7 @@ use crate::proxy::context::{ALPN, ALPN_E2E, ProxyContext, node_stops};
 use crate::proxy::listener::backend::BackendStream;
 use crate::proxy::listener::plaintext_clients::PermissiveListener;
 use crate::proxy::listener::proxy_header::{self, Addresses};
+use crate::proxy::listener::tokens::Tokens;
 use crate::proxy::shutdown::ShutdownSignal;
 use crate::proxy::stream::break_log::{BreakLog, BrokenConnection};
 use crate::proxy::stream::connection::relay_connection;
@@ -29,13 +30,13 @@ use crate::spec::{Backend, E2e, ListenerSpec, Mtls, Transport};
 
 pub(crate) struct Inbound {
     pub(crate) spec: ListenerSpec,
-    pub(crate) server: Server,
+    pub(crate) server: Arc<Server>,
     pub(crate) context: ProxyContext,
     pub(crate) handshakes: HandshakeLimit,
     /// Records plaintext clients, if the listener is permissive.
     pub(crate) permissive: Option<Arc<PermissiveListener>>,
     /// Checks bearer tokens, if the listener accepts them.
-    bearer: Option<BearerCheck>,
+    tokens: Tokens,
     break_log: BreakLog,
 }
 
@@ -53,7 +54,8 @@ impl Replaceable for Inbound {
         let requires_certificates = !next.spec.plaintext && next.spec.tls.mtls != Mtls::Off;
         let unknown = if requires_certificates { self.server.require_certificates().len() } else { 0 };
         let refused = self.server.set_accept(accept_policy(&next.spec)).len();
-        unknown + refused + self.server.set_plaintext_until(until).len()
+        let withdrawn = self.tokens.set(next.tokens.check(), &self.server);
+        unknown + refused + withdrawn + self.server.set_plaintext_until(until).len()
     }
 
     fn adopt_credentials(&self, next: &Inbound) -> bool {
@@ -67,21 +69,21 @@ impl Replaceable for Inbound {
 }
 
 impl Inbound {
-    /// # Errors
-    /// The keys for bearer tokens cannot be used.
     pub(crate) fn new(
         spec: ListenerSpec,
         credentials: Credentials,
+        bearer: Option<Arc<BearerCheck>>,
         context: ProxyContext,
-    ) -> Result<Inbound, Diagnostic> {
-        let bearer = spec.bearer.as_ref().map(BearerCheck::new).transpose()?;
+    ) -> Inbound {
         let handshakes = HandshakeLimit::new(spec.limits.handshakes);
-        let server = Inbound::server(&spec, credentials);
+        let server = Arc::new(Inbound::server(&spec, credentials));
         if spec.acme.as_ref().is_some_and(|acme| acme.challenge == AcmeChallenge::TlsAlpn01) {
             server.answer_challenges(context.wallet.challenges().clone());
         }
         let permissive = context.clear.watch(&spec);
-        Ok(Inbound { server, spec, context, handshakes, permissive, bearer, break_log: BreakLog::default() })
+        let tokens = Tokens::default();
+        tokens.set(bearer, &server);
+        Inbound { server, spec, context, handshakes, permissive, tokens, break_log: BreakLog::default() }
     }
 
     /// Returns the TLS server that authenticates the clients of a listener.
@@ -122,20 +124,25 @@ impl Inbound {
         self.context.failures.record(Side::Server, name, transport, &from.to_string(), peer, why);
     }
 
-    /// Returns the admission of a stream whose request showed `token`.
-    pub(crate) fn admit_bearer(
+    /// Returns the admission of a stream whose request showed `token`. Refuses one that needs a token and has none.
+    pub(crate) async fn admit_bearer(
         &self,
         token: Option<&str>,
+        is_e2e: bool,
         admission: &Admission,
     ) -> Result<Admission, Diagnostic> {
-        match (&self.bearer, token) {
-            (Some(bearer), Some(token)) => {
-                let claims = bearer.check(token, self.server.now())?;
-                let caller = BearerCaller { subject: claims.subject.into(), expires_at: claims.expires_at };
-                admission.for_bearer(caller).map_err(|rejection| rejection.explain())
-            }
-            _ => Ok(admission.clone()),
+        // In a session, the caller may be an agent that `allow` names.
+        let may_be_named = is_e2e || admission.peer().is_some() || admission.is_plaintext();
+        if token.is_none() && !may_be_named && self.tokens.check().is_some() {
+            let why = Diagnostic::new(error_code::BEARER_REJECTED, "the client showed no bearer token");
+            return Err(why.hint("Authorization: Bearer TOKEN; for a certus peer, `bearer_file: FILE`"));
         }
+        self.tokens.admit(token, admission, &self.server).await
+    }
+
+    /// Returns the limit for the head of a request, which may carry a token.
+    pub(crate) fn head_bytes_max(&self, without_token: usize) -> usize {
+        without_token + self.spec.bearer.as_ref().map_or(0, |bearer| bearer.bytes_max)
     }
 
     /// Checks whether a stream is accepted. Its connection may be old, so the client is authorised anew.
@@ -162,10 +169,6 @@ impl Inbound {
         let is_known = admission.peer().is_some() || admission.is_plaintext() || admission.is_bearer();
         if is_known || self.spec.e2e == E2e::Never {
             return Ok(());
-        }
-        if self.bearer.is_some() {
-            let why = Diagnostic::new(error_code::BEARER_REJECTED, "the client showed no bearer token");
-            return Err(why.hint("Authorization: Bearer TOKEN; for a certus peer, `bearer_file: FILE`"));
         }
         Err(Diagnostic::new(error_code::NO_CERTIFICATE, "the client did not authenticate")
             .compared("a client certificate, or an end-to-end session", "neither")
@@ -354,6 +357,8 @@ fn accept_policy(spec: &ListenerSpec) -> AcceptPolicy {
         // `not: any` refuses a client only after it has authenticated. The reason can be sent only inside the
         // session.
         Allow::Not(Box::new(Allow::Anyone))
+    } else if spec.bearer.is_some() {
+        spec.allow.requiring_tokens()
     } else {
         spec.allow.clone()
     };

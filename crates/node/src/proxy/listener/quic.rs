@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::jwt::TOKEN_BYTES_MAX;
 use certus_pki::{defaults, error_code};
 use certus_tls::quic::QuicConnection;
 use quinn::{Endpoint, Incoming, VarInt};
@@ -28,6 +27,7 @@ use crate::proxy::stream::quic_stream::QuicStream;
 use crate::proxy::stream::transport_stream::TransportStream;
 use crate::takeover::Inherited;
 use crate::task::spawn_in;
+use certus_pki::jwt::TOKEN_BYTES_MAX;
 
 /// Refuses a stream: the listener has no service, or the client may not use it.
 const REFUSED: VarInt = VarInt::from_u32(0x404);
@@ -288,7 +288,7 @@ async fn serve_stream(
     let limit = duration(defaults::HANDSHAKE_TIMEOUT);
     let read = tokio::select! {
         () = shutdown.ending.cancelled() => return,
-        read = tokio::time::timeout(limit, read_head(&mut stream)) => read,
+        read = tokio::time::timeout(limit, read_head(&mut stream, inbound.head_bytes_max(0))) => read,
     };
     let Ok(Ok((kind, token))) = read else { return };
     let mut caller = Ok(admission.clone());
@@ -299,7 +299,9 @@ async fn serve_stream(
             return;
         }
         PLAIN | SEALED | BEARER => {
-            caller = inbound.admit_bearer(token.as_ref().map(|token| token.as_str()), admission);
+            caller = inbound
+                .admit_bearer(token.as_ref().map(|token| token.as_str()), kind == SEALED, admission)
+                .await;
             caller.clone().and_then(|caller| inbound.authorize_stream(kind == SEALED, &caller))
         }
         other => Err(Diagnostic::new(error_code::BAD_MESSAGE, "the first byte of a stream is invalid")
@@ -321,7 +323,10 @@ async fn serve_stream(
 }
 
 /// Reads the first byte of a stream, and the bearer token if one follows.
-async fn read_head(stream: &mut QuicStream) -> io::Result<(u8, Option<Zeroizing<String>>)> {
+async fn read_head(
+    stream: &mut QuicStream,
+    token_bytes_max: usize,
+) -> io::Result<(u8, Option<Zeroizing<String>>)> {
     let mut kind = [0];
     stream.receive.read_exact(&mut kind).await.map_err(io::Error::other)?;
     if kind[0] != BEARER {
@@ -329,7 +334,7 @@ async fn read_head(stream: &mut QuicStream) -> io::Result<(u8, Option<Zeroizing<
     }
     let mut length = [0; 2];
     stream.receive.read_exact(&mut length).await.map_err(io::Error::other)?;
-    let length = usize::from(u16::from_be_bytes(length)).min(TOKEN_BYTES_MAX + 1);
+    let length = usize::from(u16::from_be_bytes(length)).min(token_bytes_max.max(TOKEN_BYTES_MAX) + 1);
     let mut token = Zeroizing::new(vec![0; length]);
     stream.receive.read_exact(&mut token).await.map_err(io::Error::other)?;
     Ok((kind[0], Some(Zeroizing::new(String::from_utf8_lossy(&token).into_owned()))))

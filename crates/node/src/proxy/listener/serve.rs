@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use certus_pki::diagnostic::Diagnostic;
-use parking_lot::Mutex;
 use tokio::net::TcpStream;
 
 use crate::e2e;
@@ -17,7 +16,7 @@ use crate::proxy::listener::inbound::Inbound;
 use crate::proxy::shutdown::ShutdownSignal;
 use crate::proxy::stream::transport_stream::TransportStream;
 use crate::spec::{E2e, Transport};
-use crate::transports::ws;
+use crate::transports::{HEAD_BYTES_MAX, ws};
 use crate::yield_first::YieldFirst;
 
 impl ConnectionHandler for Inbound {
@@ -72,27 +71,22 @@ impl Inbound {
         let supported = [ws::Subprotocol::EndToEnd, ws::Subprotocol::Plain];
         // An unsupported subprotocol is refused with a message.
         let supported = if self.spec.e2e == E2e::Never { &supported[1..] } else { &supported[..] };
-        // The request may show a bearer token, which makes the caller known.
-        let admitted = Mutex::new((admission.clone(), None));
-        let check = |token: Option<&str>| {
-            let outcome = self.admit_bearer(token, &admission);
-            let mut admitted = admitted.lock();
-            match outcome {
-                Ok(caller) => admitted.0 = caller,
-                Err(why) => {
-                    let message = why.message.clone();
-                    admitted.1 = Some(why);
-                    return Err(message);
-                }
+        let (mut admission, mut refused) = (admission, None);
+        let accept = async {
+            let (outer, bytes_max) = (outer.without_cut_errors(), self.head_bytes_max(HEAD_BYTES_MAX));
+            let request = ws::read_request(outer, &self.spec.path, supported, bytes_max).await?;
+            let is_e2e = request.subprotocol() == ws::Subprotocol::EndToEnd;
+            // The request may show a bearer token, which makes the caller known.
+            match self.admit_bearer(request.token(), is_e2e, &admission).await {
+                Ok(caller) => admission = caller,
+                Err(why) => refused = Some(why),
             }
-            Ok(())
+            request.answer(refused.as_ref().map_or(Ok(()), |why| Err(why.message.clone()))).await
         };
-        let outer = outer.without_cut_errors();
         let accepted = tokio::select! {
             () = shutdown.ending.cancelled() => return,
-            accepted = ws::accept_with_token(outer, &self.spec.path, supported, &check) => accepted,
+            accepted = accept => accepted,
         };
-        let (admission, refused) = admitted.into_inner();
         match accepted {
             Ok(accepted) => {
                 let is_e2e = accepted.subprotocol == ws::Subprotocol::EndToEnd;

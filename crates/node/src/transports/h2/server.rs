@@ -40,7 +40,7 @@ where
         .initial_connection_window_size(limits.connection_window())
         .max_concurrent_streams(limits.streams_max)
         .max_frame_size(super::FRAME_BYTES_MAX)
-        .max_header_list_size(super::HEADER_LIST_BYTES_MAX)
+        .max_header_list_size(limits.header_list_bytes)
         .max_send_buffer_size(super::SEND_BUFFER)
         .max_concurrent_reset_streams(super::RESETS_REMEMBERED_MAX)
         .max_pending_accept_reset_streams(super::RESETS_PENDING_MAX)

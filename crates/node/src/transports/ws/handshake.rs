@@ -17,11 +17,12 @@ use tokio_tungstenite::tungstenite::handshake::machine::TryParse;
 use tokio_tungstenite::tungstenite::handshake::server::{
     Request as ServerRequest, create_response, write_response,
 };
+use zeroize::Zeroizing;
 
 use super::error::WsError;
 use super::stream::{Role, WsStream};
 use super::{Ask, Subprotocol, Terms};
-use crate::transports::http_head::{HEAD_BYTES_MAX, HeadError, INTERIM_MAX, read_head};
+use crate::transports::http_head::{HEAD_BYTES_MAX, HeadError, INTERIM_MAX, read_head_within};
 use crate::transports::{BearerToken, bearer, handshake_limit, header_text};
 
 /// The protocol of a peer that sends a TLS record instead of HTTP.
@@ -75,7 +76,7 @@ pub async fn accept<IO>(io: IO, path: &str, speaks: &[Subprotocol]) -> Result<Ac
 where
     IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    within(handshake_limit(), answer(io, path, speaks, &|_| Ok(()))).await
+    accept_with_token(io, path, speaks, &|_| Ok(())).await
 }
 
 /// Decides by the bearer token of a request whether it is accepted.
@@ -94,7 +95,48 @@ pub async fn accept_with_token<IO>(
 where
     IO: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    within(handshake_limit(), answer(io, path, speaks, check)).await
+    let asked = read_request(io, path, speaks, HEAD_BYTES_MAX).await?;
+    let verdict = check(asked.token());
+    asked.answer(verdict).await
+}
+
+/// A valid request for a WebSocket, which waits for its response.
+pub(crate) struct Requested<IO> {
+    io: IO,
+    request: Checked,
+}
+
+/// What a valid request has, and the response that opens its WebSocket.
+struct Checked {
+    response: Vec<u8>,
+    subprotocol: Subprotocol,
+    terms: Terms,
+    token: Option<Zeroizing<String>>,
+}
+
+impl<IO: AsyncRead + AsyncWrite + Unpin> Requested<IO> {
+    pub(crate) fn token(&self) -> Option<&str> {
+        self.request.token.as_ref().map(|token| token.as_str())
+    }
+
+    pub(crate) fn subprotocol(&self) -> Subprotocol {
+        self.request.subprotocol
+    }
+
+    /// Opens the WebSocket, or answers with status 401 and the text.
+    pub(crate) async fn answer(self, verdict: Result<(), String>) -> Result<Accepted<IO>, WsError> {
+        let Requested { mut io, request: Checked { response, subprotocol, terms, token } } = self;
+        within(handshake_limit(), async move {
+            if let Err(why) = verdict {
+                let refusal = Refusal { status: StatusCode::UNAUTHORIZED, why, has_token: token.is_some() };
+                return Err(refuse(&mut io, refusal).await);
+            }
+            io.write_all(&response).await.map_err(WsError::Io)?;
+            io.flush().await.map_err(WsError::Io)?;
+            Ok(Accepted { stream: WsStream::new(io, Role::Server, terms), subprotocol })
+        })
+        .await
+    }
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, WsError>>) -> Result<T, WsError> {
@@ -112,7 +154,7 @@ where
         |why: &dyn ToString| WsError::AnswerError { why: header_text::printable(why.to_string().as_bytes()) };
     let mut interim = 0;
     let answer = loop {
-        let head = head(&mut io).await?;
+        let head = head(&mut io, HEAD_BYTES_MAX).await?;
         let parsed = Answer::try_parse(&head).map_err(|error| bad(&error))?;
         let (_, answer) = parsed.ok_or_else(|| bad(&"not HTTP"))?;
         let status = answer.status();
@@ -188,41 +230,38 @@ fn names<'a>(headers: &'a HeaderMap, header: &'a str) -> impl Iterator<Item = &'
     values.flat_map(|value| value.split(',')).map(str::trim).filter(|name| !name.is_empty())
 }
 
-async fn answer<IO>(
+/// Reads a request whose head has at most `bytes_max`. Answers an invalid one.
+pub(crate) async fn read_request<IO>(
     mut io: IO,
     path: &str,
     speaks: &[Subprotocol],
-    check: CheckToken<'_>,
-) -> Result<Accepted<IO>, WsError>
+    bytes_max: usize,
+) -> Result<Requested<IO>, WsError>
 where
     IO: AsyncRead + AsyncWrite + Unpin,
 {
-    let head = match head(&mut io).await {
-        Ok(head) => head,
-        Err(error @ WsError::HeadTooLong { .. }) => {
-            let refusal = (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, error.to_string());
-            refuse(&mut io, &refusal.into()).await;
-            return Err(error);
+    within(handshake_limit(), async move {
+        let head = match head(&mut io, bytes_max).await {
+            Ok(head) => head,
+            Err(error @ WsError::HeadTooLong { .. }) => {
+                refuse(&mut io, (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, error.to_string()).into())
+                    .await;
+                return Err(error);
+            }
+            // A TLS client reports any plaintext response as an error, which shows the mistake.
+            Err(error @ WsError::NotHttp { came: TLS }) => {
+                let why = "this port expects a WebSocket without TLS".to_owned();
+                refuse(&mut io, (StatusCode::BAD_REQUEST, why).into()).await;
+                return Err(error);
+            }
+            Err(error) => return Err(error),
+        };
+        match check_request(&head, path, speaks) {
+            Ok(request) => Ok(Requested { io, request }),
+            Err(refusal) => Err(refuse(&mut io, refusal).await),
         }
-        // A TLS client reports any plaintext response as an error, which shows the mistake.
-        Err(error @ WsError::NotHttp { came: TLS }) => {
-            let why = "this port expects a WebSocket without TLS".to_owned();
-            refuse(&mut io, &(StatusCode::BAD_REQUEST, why).into()).await;
-            return Err(error);
-        }
-        Err(error) => return Err(error),
-    };
-    match check_request(&head, path, speaks, check) {
-        Ok((bytes, subprotocol, terms)) => {
-            io.write_all(&bytes).await.map_err(WsError::Io)?;
-            io.flush().await.map_err(WsError::Io)?;
-            Ok(Accepted { stream: WsStream::new(io, Role::Server, terms), subprotocol })
-        }
-        Err(refusal) => {
-            refuse(&mut io, &refusal).await;
-            Err(WsError::Answered { status: refusal.status.as_u16(), why: refusal.why })
-        }
-    }
+    })
+    .await
 }
 
 /// A response that opens no WebSocket.
@@ -239,13 +278,8 @@ impl From<(StatusCode, String)> for Refusal {
     }
 }
 
-/// Checks a request. Returns the response that opens the WebSocket with the negotiated terms.
-fn check_request(
-    head: &[u8],
-    path: &str,
-    speaks: &[Subprotocol],
-    check: CheckToken<'_>,
-) -> Result<(Vec<u8>, Subprotocol, Terms), Refusal> {
+/// Checks a request, and negotiates the terms.
+fn check_request(head: &[u8], path: &str, speaks: &[Subprotocol]) -> Result<Checked, Refusal> {
     let request = ServerRequest::try_parse(head).map_err(|error| not_a_websocket(&error))?;
     let not_http = || (StatusCode::BAD_REQUEST, "this is not an HTTP/1.1 request".to_owned());
     let (_, request) = request.ok_or_else(not_http)?;
@@ -265,17 +299,10 @@ fn check_request(
     let knows_half_close = asks().any(|name| name == agreed.with_half_close());
     let name = if knows_half_close { agreed.with_half_close() } else { agreed.name() };
     let terms = agreed.terms(name).unwrap_or_default();
-    let token = bearer::token(request.headers());
-    let has_token = token.is_some();
-    check(token.as_ref().map(|token| token.as_str())).map_err(|why| Refusal {
-        status: StatusCode::UNAUTHORIZED,
-        why,
-        has_token,
-    })?;
     answer.headers_mut().insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static(name));
     let mut bytes = Vec::new();
     write_response(&mut bytes, &answer).map_err(|error| not_a_websocket(&error))?;
-    Ok((bytes, agreed, terms))
+    Ok(Checked { response: bytes, subprotocol: agreed, terms, token: bearer::token(request.headers()) })
 }
 
 /// The response to a request that is not for a WebSocket.
@@ -294,11 +321,11 @@ fn not_a_websocket(error: &Error) -> (StatusCode, String) {
     (status, header_text::printable(format!("this port expects a WebSocket: {error}").as_bytes()))
 }
 
-/// Sends an error response. Failures are ignored.
-async fn refuse(io: &mut (impl AsyncWrite + Unpin), Refusal { status, why, has_token }: &Refusal) {
-    let more = match *status {
+/// Sends an error response, and returns it as an error. Failures are ignored.
+async fn refuse(io: &mut (impl AsyncWrite + Unpin), Refusal { status, why, has_token }: Refusal) -> WsError {
+    let more = match status {
         StatusCode::METHOD_NOT_ALLOWED => "Allow: GET\r\n".to_owned(),
-        StatusCode::UNAUTHORIZED => format!("WWW-Authenticate: {}\r\n", bearer::challenge(*has_token)),
+        StatusCode::UNAUTHORIZED => format!("WWW-Authenticate: {}\r\n", bearer::challenge(has_token)),
         StatusCode::UPGRADE_REQUIRED => "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n".to_owned(),
         _ => String::new(),
     };
@@ -310,11 +337,12 @@ async fn refuse(io: &mut (impl AsyncWrite + Unpin), Refusal { status, why, has_t
     );
     let _ = io.write_all(answer.as_bytes()).await;
     let _ = io.shutdown().await;
+    WsError::Answered { status: status.as_u16(), why }
 }
 
-async fn head(io: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, WsError> {
-    read_head(io).await.map_err(|none| match none {
-        HeadError::TooLong => WsError::HeadTooLong { limit: HEAD_BYTES_MAX },
+async fn head(io: &mut (impl AsyncRead + Unpin), limit: usize) -> Result<Vec<u8>, WsError> {
+    read_head_within(io, limit).await.map_err(|none| match none {
+        HeadError::TooLong => WsError::HeadTooLong { limit },
         HeadError::NotHttp(first) => WsError::NotHttp {
             // A TLS record (RFC 8446 5.1).
             came: if (0x14..=0x17).contains(&first) { TLS } else { "something else" },
