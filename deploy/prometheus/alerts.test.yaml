@@ -558,8 +558,8 @@ tests:
               instance: 'w1:9744'
               source: 'listener web'
             exp_annotations:
-              summary: 'w1:9744 cannot use the new files of listener web'
-              description: 'Its log has the reason. Until the files are correct, the old certificate stays in use.'
+              summary: 'w1:9744 cannot use listener web'
+              description: 'Its log has the reason. Meanwhile the last good certificate, or the last good keys of bearer tokens, stay in use.'
   - interval: 1m
     input_series:
       - series: 'certus_ct_unknown_certificates_total{instance="w1:9744",name="example.org"}'

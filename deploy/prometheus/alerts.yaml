@@ -244,8 +244,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.instance }} cannot use the new files of {{ $labels.source }}'
-          description: 'Its log has the reason. Until the files are correct, the old certificate stays in use.'
+          summary: '{{ $labels.instance }} cannot use {{ $labels.source }}'
+          description: 'Its log has the reason. Meanwhile the last good certificate, or the last good keys of bearer tokens, stay in use.'
       # The time of the last find outlasts a restart, and also counts if the find came before the first scrape.
       - alert: CertusForeignCertificate
         expr: '(certus_ct_found_timestamp_seconds > 0) > time() - 86400 or increase(certus_ct_unknown_certificates_total[1d]) > 0'
