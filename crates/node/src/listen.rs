@@ -7,7 +7,7 @@ mod eviction;
 mod handshake_limit;
 
 use std::io;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 
@@ -39,12 +39,22 @@ const PORTS_TRIED: usize = 16;
 pub async fn listen(address: impl ToSocketAddrs) -> io::Result<TcpListener> {
     let mut last = no_address();
     for address in lookup(address).await? {
-        match listen_at(address) {
+        match listen_at(bindable(address)) {
             Ok(listener) => return Ok(listener),
             Err(error) => last = error,
         }
     }
     Err(last)
+}
+
+/// Returns the address to bind for `address`. `[::]` means every address of this machine, so it becomes `0.0.0.0`
+/// if the kernel has no IPv6.
+pub fn bindable(address: SocketAddr) -> SocketAddr {
+    let lacks_ipv6 = || TcpSocket::new_v6().is_err_and(|error| is_of_other_machine(&error));
+    if address.ip() == Ipv6Addr::UNSPECIFIED && lacks_ipv6() {
+        return (Ipv4Addr::UNSPECIFIED, address.port()).into();
+    }
+    address
 }
 
 fn listen_at(address: SocketAddr) -> io::Result<TcpListener> {
@@ -110,7 +120,7 @@ pub(crate) async fn open_all<S: Socket>(
     inherited: &Inherited,
 ) -> io::Result<Vec<S>> {
     let mut addresses: Vec<SocketAddr> = Vec::new();
-    for address in lookup(address).await?.take(ADDRESSES_MAX) {
+    for address in lookup(address).await?.take(ADDRESSES_MAX).map(bindable) {
         if !addresses.contains(&address) {
             addresses.push(address);
         }

@@ -49,7 +49,7 @@ pub async fn accept_connections(tcp: &TcpListeners, limit: &ConnectionLimit, acc
         if acceptor.waits_for_room() {
             limit.has_room(acceptor.connections_max()).await;
         }
-        let (tcp, from) = match tcp.accept().await {
+        let (tcp, mut from) = match tcp.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 acceptor.accept_failed();
@@ -67,6 +67,8 @@ pub async fn accept_connections(tcp: &TcpListeners, limit: &ConnectionLimit, acc
                 continue;
             }
         };
+        // At `[::]` a client of IPv4 has a mapped address (RFC 4291 2.5.5.2).
+        from.set_ip(from.ip().to_canonical());
         let max = acceptor.connections_max();
         let Some((slot, has_evicted)) = limit.reserve(from.ip(), max) else {
             acceptor.rejected(from, ConnectionLimit::exceeded(max));

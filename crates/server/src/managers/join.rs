@@ -124,7 +124,7 @@ pub async fn join(options: &JoinOptions) -> Result<ManagerJoined, JoinManagerErr
     refuse_existing_manager(&options.data_dir).map_err(JoinManagerError::Place)?;
     // Checked before the others record this address.
     let address = options.listen;
-    std::net::TcpListener::bind(address).map_err(|error| JoinManagerError::Listen { address, error })?;
+    certus_node::listen(address).await.map_err(|error| JoinManagerError::Listen { address, error })?;
     let node_dir = NodeDir::open(&options.data_dir).map_err(JoinManagerError::Files)?;
     refuse_existing_manager(&options.data_dir).map_err(JoinManagerError::Place)?;
     let mut node = NodeOptions::new(options.data_dir.clone(), Role::Manager);

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use certus_node::listen::bindable;
 use certus_node::{NewCredentials, system_clock};
 use certus_pki::{ClusterName, Diagnostic, Explain, error_code, host_port};
 use certus_server::{InitOptions, InitResult, ManagerOptions, StartError};
@@ -127,7 +128,7 @@ fn try_address(listen: SocketAddr, now: bool) -> Result<(), Diagnostic> {
         return Err(diagnostic.hint("use --listen 127.0.0.1:7443"));
     }
     if now {
-        let tried = std::net::TcpListener::bind(listen);
+        let tried = std::net::TcpListener::bind(bindable(listen));
         tried.map_err(|error| StartError::Listen { address: listen, error }.explain())?;
     }
     Ok(())
@@ -147,7 +148,7 @@ pub(crate) fn keep(
 
 /// Returns the address at which this machine reaches a manager with this listen address.
 pub(crate) fn dialable(listen: SocketAddr) -> String {
-    host_port::of_listener(listen, if listen.is_ipv4() { "127.0.0.1" } else { "::1" })
+    host_port::of_listener(listen, if bindable(listen).is_ipv4() { "127.0.0.1" } else { "::1" })
 }
 
 fn report_text(report: &Report, created: &InitResult) -> String {
