@@ -50,10 +50,14 @@ pub(super) fn reachability(replies: &ManagerReplies) -> Check {
         .filter(|answer| advertised(replies, answer).is_none() && !is_of_removed(replies, answer))
         .count();
     let good: Vec<&str> = good.iter().map(|answer| answer.address.as_str()).collect();
-    let seen = match good.is_empty() {
+    let mut seen = match good.is_empty() {
         true => "no manager answers".to_owned(),
         false => format!("{answered} of {} answer: {}", answered + away, good.join(", ")),
     };
+    if replies.inside_kubernetes > 0 {
+        let names = count(replies.inside_kubernetes as u64, "name");
+        seen = format!("{seen}; not checked: {names} inside Kubernetes");
+    }
     Check::of(
         "reachability",
         seen,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use certus_node::api::is_dialable;
 use certus_node::files::StoredInfo;
-use certus_node::task::spawn_with_result;
+use certus_node::task::{join_all, spawn_with_result};
 use certus_node::{Api, ApiError, system_clock};
 use certus_pki::{Bundle, Diagnostic, Explain, Rejection, Role, UnixTime, defaults, error_code};
 use certus_tls::{Clock, HandshakeError, Identity, Publisher, Snapshot};
@@ -45,6 +45,8 @@ pub(super) struct ManagerReplies {
     /// Whether the command line names the addresses. Stored ones may be those of removed managers.
     pub(super) are_named: bool,
     pub(super) answers: Vec<ManagerReply>,
+    /// How many addresses are not among the answers, because they resolve only inside Kubernetes.
+    pub(super) inside_kubernetes: usize,
     /// The cluster's status, if the identity is permitted to read it.
     pub(super) status: Option<Result<v1::ClusterStatus, Diagnostic>>,
     /// The operators and programs with an identity.
@@ -59,6 +61,7 @@ impl ManagerReplies {
             is_expired: false,
             are_named: false,
             answers: Vec::new(),
+            inside_kubernetes: 0,
             status: None,
             clients: Vec::new(),
         };
@@ -79,6 +82,8 @@ impl ManagerReplies {
         let named = answers.iter().flat_map(|answer| &answer.managers).map(|manager| manager.address.clone());
         let fresh: BTreeSet<String> = named.filter(|one| is_dialable(one) && !asked.contains(one)).collect();
         answers.extend(query.all(&fresh.into_iter().collect::<Vec<_>>()).await);
+        let named = if targets.are_named { &targets.addresses[..] } else { &[] };
+        let inside_kubernetes = drop_names_of_kubernetes(&mut answers, named).await;
         // Other nodes have no grant, and the managers would record the refusal.
         let is_operator = targets.caller().is_some_and(|caller| caller.identity.role == Role::Client);
         let (mut status, mut clients) = (None, Vec::new());
@@ -105,6 +110,7 @@ impl ManagerReplies {
             is_expired,
             are_named: targets.are_named,
             answers,
+            inside_kubernetes,
             status,
             clients,
         }
@@ -132,6 +138,26 @@ impl ManagerReplies {
         let best = self.answers.iter().filter(|answer| !answer.managers.is_empty()).max_by_key(known);
         best.map_or(&[], |answer| &answer.managers)
     }
+}
+
+/// Drops the failures at names of Kubernetes that do not resolve here, if a manager answered at another address: a
+/// forwarded port or a load balancer. The check of the quorum still reports managers that are down. Addresses that
+/// the user has `named` stay. Returns how many were dropped.
+async fn drop_names_of_kubernetes(answers: &mut Vec<ManagerReply>, named: &[String]) -> usize {
+    let is_service =
+        |answer: &ManagerReply| answer.address.contains(".svc:") || answer.address.contains(".svc.");
+    if !answers.iter().any(|answer| answer.info.is_ok() && !is_service(answer)) {
+        return 0;
+    }
+    let failed =
+        answers.iter().filter(|one| one.info.is_err() && is_service(one) && !named.contains(&one.address));
+    let lookups = failed.map(|answer| answer.address.clone()).map(|address| async move {
+        let found = tokio::time::timeout(ANSWER_WITHIN, tokio::net::lookup_host(address.clone())).await;
+        (!matches!(found, Ok(Ok(_)))).then_some(address)
+    });
+    let unresolved: Vec<String> = join_all(lookups).await.into_iter().flatten().collect();
+    answers.retain(|answer| !unresolved.contains(&answer.address));
+    unresolved.len()
 }
 
 /// The validity period of the local certificate.

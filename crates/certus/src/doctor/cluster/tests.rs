@@ -20,6 +20,7 @@ fn reached(answers: Vec<ManagerReply>) -> ManagerReplies {
         is_expired: false,
         are_named: false,
         answers,
+        inside_kubernetes: 0,
         status: None,
         clients: Vec::new(),
     }
