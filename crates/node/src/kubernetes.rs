@@ -4,10 +4,13 @@
 //! Token and roots of the account are read again for each request, because kubelet replaces them.
 
 mod pod_certificates;
+mod retry;
+mod watch;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64ct::{Base64, Encoding};
@@ -15,7 +18,7 @@ use bytes::Bytes;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{HostPort, error_code};
 use certus_tls::Clock;
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderValue, Method, Request, StatusCode};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -23,12 +26,18 @@ use zeroize::Zeroizing;
 use crate::https::HttpsClient;
 use crate::sources::{Readers, read_text, read_token};
 use crate::task::boxed;
+use pod_certificates::ServedVersions;
 pub use pod_certificates::{PodAnswer, PodRequest, PodRequests, SignerName};
+use retry::Throttle;
+pub use retry::{Backoff, poll_interval};
+pub use watch::SecretWatch;
 
 /// Longer texts of the API server are cut off.
 const DETAIL_CHARS_MAX: usize = 500;
 /// Under this name the API server notes who set a key.
 const FIELD_MANAGER: &str = "certus";
+/// The audit log of the API server shows it.
+const AGENT: &str = concat!("certus/", env!("CARGO_PKG_VERSION"));
 const MERGE: &str = "application/merge-patch+json";
 /// JSON is valid YAML.
 const APPLY: &str = "application/apply-patch+yaml";
@@ -37,13 +46,16 @@ const PUBLISH_ATTEMPTS_MAX: usize = 10;
 /// The time that others get to finish their change.
 const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Requests to the API server, for the namespace of this pod. Each opens a connection.
+/// Requests to the API server, for the namespace of this pod. Each opens a connection, and is repeated if the
+/// server is overloaded.
 #[derive(Clone)]
 pub struct KubernetesClient {
     server: HostPort,
     account: PathBuf,
     namespace: String,
     clock: Clock,
+    throttle: Throttle,
+    served: Arc<ServedVersions>,
 }
 
 /// A Secret as it was at one moment. No `Debug`: its values are secret (I7).
@@ -98,7 +110,14 @@ impl KubernetesClient {
             error.explain().hint("in a pod, kubelet mounts this folder: automountServiceAccountToken: true")
         })?;
         let namespace = namespace.trim().to_owned();
-        Ok(KubernetesClient { server, account, namespace, clock })
+        Ok(KubernetesClient {
+            server,
+            account,
+            namespace,
+            clock,
+            throttle: Throttle::default(),
+            served: Arc::default(),
+        })
     }
 
     /// The namespace of this pod.
@@ -195,9 +214,15 @@ impl KubernetesClient {
         path: &str,
         body: Option<Body<'_>>,
     ) -> Result<(StatusCode, Value), KubernetesError> {
-        let (https, request) = self.request(method, path, body).map_err(failed)?;
-        let answer = https.send(request).await.map_err(|error| KubernetesError::Failed(error.0))?;
-        Ok((answer.status(), serde_json::from_slice(answer.body()).unwrap_or_default()))
+        let mut attempts = Backoff::default();
+        loop {
+            self.throttle.ready().await;
+            let (https, request) = self.request(method.clone(), path, body).map_err(failed)?;
+            let answer = https.send(request).await.map_err(|error| KubernetesError::Failed(error.0))?;
+            if !self.throttle.repeats(&answer, &mut attempts) {
+                return Ok((answer.status(), serde_json::from_slice(answer.body()).unwrap_or_default()));
+            }
+        }
     }
 
     /// Returns a request with the token of the account, and a client that trusts its roots.
@@ -214,7 +239,11 @@ impl KubernetesClient {
             HeaderValue::from_str(&bearer).map_err(|_| invalid("the token of the service account"))?;
         bearer.set_sensitive(true);
         let url = format!("https://{}{path}", self.server);
-        let request = Request::builder().method(method).uri(url).header(AUTHORIZATION, bearer);
+        let request = Request::builder()
+            .method(method)
+            .uri(url)
+            .header(AUTHORIZATION, bearer)
+            .header(USER_AGENT, AGENT);
         let request = match body {
             Some((kind, body)) => request.header(CONTENT_TYPE, kind).body(Bytes::from(body.to_string())),
             None => request.body(Bytes::new()),

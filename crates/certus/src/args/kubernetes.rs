@@ -6,17 +6,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use certus_node::kubernetes::SignerName;
-use certus_pki::{ClusterName, HostPort, NodeId};
+use certus_pki::{ClusterName, Diagnostic, HostPort, NodeId};
 use certus_server::{AdmittedAccount, AuditLog};
 use clap::{Args, Subcommand};
 
 use super::node::HealthPort;
 use super::public_port::PublicPort;
-use super::service_accounts::ServiceAccounts;
+use super::service_accounts::{SERVICE_ACCOUNT, ServiceAccounts, api_server};
 pub(crate) use publish::{KubernetesPublish, PublishedFile};
-
-/// Where kubelet mounts the service account of a pod.
-const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The commands of `certus kubernetes`.
 #[derive(Subcommand)]
@@ -25,6 +22,16 @@ pub(crate) enum KubernetesCommand {
     Manager(Box<KubernetesManager>),
     /// Write files of a pod to ConfigMaps and Secrets, such as a trust bundle or a token
     Publish(KubernetesPublish),
+}
+
+impl KubernetesCommand {
+    /// Returns the address of the API server.
+    ///
+    /// # Errors
+    /// This process does not run in a pod.
+    pub(crate) fn api_server() -> Result<HostPort, Diagnostic> {
+        api_server()
+    }
 }
 
 /// `certus kubernetes manager`.
@@ -49,15 +56,15 @@ The other Secret gets the key `token`, with which the first operator logs in wit
 To get another one, for example because the operator's identity was lost:
   kubectl patch secret certus-join -p '{\"stringData\":{\"request.operator\":\"\"}}'
 
-The pod's service account needs the verbs `get` and `patch` for the first Secret, and `patch`
-for the second one. If you delete a pod for good, run `certus manager remove`; it can come back
-with an empty volume.
+The pod's service account needs the verbs `get`, `patch` and `watch` for the first Secret, and
+`patch` for the second one. Without `watch` the leader polls. Before you delete a pod for good, run
+`certus manager remove`; it can come back with an empty volume.
 
 Examples:
   certus kubernetes manager --advertise $(POD).certus-peers.$(NAMESPACE).svc:7443 \\
       --data-dir /var/lib/certus/manager --join-secret certus-join \\
-      --operator-secret certus-operator --health-listen 0.0.0.0:7445 \\
-      --metrics-listen 0.0.0.0:9464 --metrics-open
+      --operator-secret certus-operator --health-listen [::]:7445 \\
+      --metrics-listen [::]:9464 --metrics-open
       Kubernetes replaces $(POD) and $(NAMESPACE) by the variables of the container"
 )]
 pub(crate) struct KubernetesManager {
@@ -73,8 +80,8 @@ pub(crate) struct KubernetesManager {
     /// Address at which other pods reach this one: its name in a headless Service
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) advertise: HostPort,
-    /// Address where the manager listens
-    #[arg(long, value_name = "IP:PORT", default_value = "0.0.0.0:7443")]
+    /// Address where the manager listens; the default means IPv6 and IPv4, whichever the pod has
+    #[arg(long, value_name = "IP:PORT", default_value = "[::]:7443")]
     pub(crate) listen: SocketAddr,
     /// Name of this pod, as certus-0, which is also the manager's id [default: the host name]
     #[arg(long, visible_alias = "id", value_name = "POD")]

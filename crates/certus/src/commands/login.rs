@@ -110,6 +110,17 @@ fn target(context: &Context, home: &Home, login: &Login) -> Result<Target, Diagn
     Ok(Target { managers, pin })
 }
 
+/// Replaces the hint for workers in an error about the text of a token.
+fn for_operator(why: Diagnostic) -> Diagnostic {
+    if why.code != error_code::NOT_A_TOKEN {
+        return why;
+    }
+    why.hint(
+        "an admin creates one with `certus token create --role client --grant GRANT`. In Kubernetes, ask the \
+         managers: kubectl -n NAMESPACE patch secret RELEASE-join -p '{\"stringData\":{\"request.operator\":\"\"}}'",
+    )
+}
+
 async fn with_token(
     context: &Context,
     target: &Target,
@@ -119,7 +130,8 @@ async fn with_token(
 ) -> Result<(String, Joined), Diagnostic> {
     let sources = TokenSources { token: None, asked: Some(file), file: Some(file) };
     let none = || Diagnostic::new(error_code::NOT_A_TOKEN, "there is no token in the file");
-    let token: JoinToken = join_token::read(context, &sources, false)?.ok_or_else(none)?;
+    let token: JoinToken =
+        join_token::read(context, &sources, false).map_err(for_operator)?.ok_or_else(none)?;
     let join = async |id: &NodeId| {
         let joined = join_any(&target.managers, &token, Role::Client, id, key, &system_clock()).await;
         joined.map_err(|error| error.map_or_else(no_manager, |error| error.explain()))

@@ -3,6 +3,7 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use base64ct::{Base64, Encoding};
@@ -10,13 +11,10 @@ use certus_pki::diagnostic::Diagnostic;
 use certus_pki::jwt::ServiceAccount;
 use certus_pki::{Csr, Lifetime, PublicKey, San, UnixTime, Validity, pem};
 use http::{Method, StatusCode};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout_at};
 
+use super::watch::{Event, Events};
 use super::{APPLY, FIELD_MANAGER, KubernetesClient, KubernetesError, failed, refusal, refused};
-use crate::https::{broken, read_body};
 use crate::task::boxed;
 
 const GROUP: &str = "certificates.k8s.io";
@@ -24,10 +22,6 @@ const GROUP: &str = "certificates.k8s.io";
 const VERSIONS: [&str; 3] = ["v1", "v1beta1", "v1alpha1"];
 /// The server ends a watch after this time. So a connection that has died is noticed soon.
 const WATCH: Duration = Duration::from_secs(60);
-/// How much longer the client waits.
-const WATCH_GRACE: Duration = Duration::from_secs(10);
-/// The longest event. Kubernetes stores no larger object.
-const EVENT_BYTES_MAX: usize = 2 << 20;
 /// The lifetime of a request that names none.
 const LIFETIME: Lifetime = Lifetime::from_hours(24);
 
@@ -78,10 +72,32 @@ pub enum PodAnswer {
 pub struct PodRequests {
     signer: SignerName,
     version: &'static str,
-    body: Incoming,
-    /// Received bytes that are not parsed yet.
-    received: Vec<u8>,
-    deadline: Instant,
+    events: Events,
+}
+
+/// The versions in which the server has answered last.
+#[derive(Default)]
+pub(super) struct ServedVersions {
+    requests: ServedVersion,
+    bundles: ServedVersion,
+}
+
+/// An index into [`VERSIONS`].
+#[derive(Default)]
+struct ServedVersion(AtomicUsize);
+
+impl ServedVersion {
+    /// Returns all versions, the remembered one first. An upgrade of Kubernetes can remove it.
+    fn candidates(&self) -> [&'static str; VERSIONS.len()] {
+        let mut versions = VERSIONS;
+        versions[..=self.0.load(Ordering::Relaxed)].rotate_right(1);
+        versions
+    }
+
+    fn remember(&self, version: &str) {
+        let index = VERSIONS.iter().position(|known| *known == version);
+        self.0.store(index.unwrap_or_default(), Ordering::Relaxed);
+    }
 }
 
 impl KubernetesClient {
@@ -91,26 +107,18 @@ impl KubernetesClient {
     /// The server has no such objects, the account may not watch them, or the server does not answer.
     #[boxed]
     pub async fn pod_requests(&self, signer: &SignerName) -> Result<PodRequests, KubernetesError> {
-        // Version 0 accepts the server's cache as it is. With older versions of etcd, waiting for it fails.
-        let query = format!("watch=true&resourceVersion=0&timeoutSeconds={}", WATCH.as_secs());
-        let selector = format!("fieldSelector=spec.signerName%3D{}", signer.0.replace('/', "%2F"));
-        for version in VERSIONS {
-            let path = format!("/apis/{GROUP}/{version}/podcertificaterequests?{query}&{selector}");
-            let (https, request) = self.request(Method::GET, &path, None).map_err(failed)?;
-            let answer = https.stream(request).await.map_err(|error| KubernetesError::Failed(error.0))?;
-            let (status, body) = (answer.status(), answer.into_body());
-            if status.is_success() {
-                let (signer, deadline) = (signer.clone(), Instant::now() + WATCH + WATCH_GRACE);
-                return Ok(PodRequests { signer, version, body, received: Vec::new(), deadline });
-            }
-            if status != StatusCode::NOT_FOUND {
-                let body = tokio::time::timeout(WATCH_GRACE, read_body(body)).await;
-                let body = body.ok().and_then(|body| serde_json::from_slice(&body.ok()?).ok());
-                return Err(failed(explain(
-                    status,
-                    &body.unwrap_or_default(),
-                    "`watch` on podcertificaterequests",
-                )));
+        let selector = format!("spec.signerName={signer}");
+        for version in self.served.requests.candidates() {
+            let path = format!("/apis/{GROUP}/{version}/podcertificaterequests");
+            match self.watch(&path, &selector, WATCH).await? {
+                Ok(events) => {
+                    self.served.requests.remember(version);
+                    return Ok(PodRequests { signer: signer.clone(), version, events });
+                }
+                Err((StatusCode::NOT_FOUND, _)) => {}
+                Err((status, body)) => {
+                    return Err(failed(explain(status, &body, "`watch` on podcertificaterequests")));
+                }
             }
         }
         Err(not_served("PodCertificateRequest"))
@@ -149,7 +157,7 @@ impl KubernetesClient {
     #[boxed]
     pub async fn publish_roots(&self, signer: &SignerName, roots_pem: &str) -> Result<(), KubernetesError> {
         let name = signer.bundle_name();
-        for version in VERSIONS {
+        for version in self.served.bundles.candidates() {
             let object = json!({
                 "apiVersion": format!("{GROUP}/{version}"), "kind": "ClusterTrustBundle",
                 "metadata": { "name": name }, "spec": { "signerName": signer.0, "trustBundle": roots_pem },
@@ -157,7 +165,10 @@ impl KubernetesClient {
             let query = format!("fieldManager={FIELD_MANAGER}&force=true");
             let path = format!("/apis/{GROUP}/{version}/clustertrustbundles/{name}?{query}");
             match self.send(Method::PATCH, &path, Some((APPLY, &object))).await? {
-                (status, _) if status.is_success() => return Ok(()),
+                (status, _) if status.is_success() => {
+                    self.served.bundles.remember(version);
+                    return Ok(());
+                }
                 (StatusCode::NOT_FOUND, _) => {}
                 (status, body) => {
                     let rights =
@@ -177,39 +188,14 @@ impl PodRequests {
     /// The connection failed, or the server sent something else than events.
     #[boxed]
     pub async fn next(&mut self) -> Result<Option<PodRequest>, KubernetesError> {
-        while let Some(line) = self.line().await.map_err(failed)? {
-            let mut event: Value = serde_json::from_slice(&line).unwrap_or_default();
-            let object = event.get_mut("object").map(Value::take).unwrap_or_default();
-            match event["type"].as_str() {
-                Some("ADDED" | "MODIFIED") => {
-                    if let Some(request) = PodRequest::read(object, &self.signer, self.version) {
-                        return Ok(Some(request));
-                    }
-                }
-                Some("DELETED" | "BOOKMARK") => {}
-                _ => {
-                    let code = object["code"].as_u64().and_then(|code| u16::try_from(code).ok());
-                    let status = code.and_then(|code| StatusCode::from_u16(code).ok());
-                    return Err(failed(refusal(status.unwrap_or(StatusCode::BAD_GATEWAY), &object)));
-                }
+        while let Some(event) = self.events.next().await.map_err(failed)? {
+            if let Event::Stored(object) = event
+                && let Some(request) = PodRequest::read(object, &self.signer, self.version)
+            {
+                return Ok(Some(request));
             }
         }
         Ok(None)
-    }
-
-    /// Returns the next event, which is one line.
-    async fn line(&mut self) -> Result<Option<Vec<u8>>, Diagnostic> {
-        loop {
-            if let Some(end) = self.received.iter().position(|byte| *byte == b'\n') {
-                return Ok(Some(self.received.drain(..=end).collect()));
-            }
-            if self.received.len() > EVENT_BYTES_MAX {
-                return Err(refused("the API server of Kubernetes sent an event that is too long"));
-            }
-            let Ok(Some(frame)) = timeout_at(self.deadline, self.body.frame()).await else { return Ok(None) };
-            let frame = frame.map_err(|error| broken(&error))?;
-            self.received.extend_from_slice(frame.data_ref().map_or(&[], |data| data));
-        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use certus_node::kubernetes::{KubernetesClient, SecretChanges};
+use certus_node::kubernetes::{Backoff, KubernetesClient, SecretChanges, SecretWatch, poll_interval};
 use certus_node::log_throttle::{LineLimits, LogThrottle};
 use certus_pki::{Diagnostic, ErrorCode, Explain, JoinToken, Lifetime, defaults, error_code};
 use certus_server::Manager;
@@ -12,8 +12,8 @@ use certus_server::Manager;
 use super::join_secret::{self, OPERATOR, Pod};
 use crate::args::KubernetesManager;
 
-/// How often the Secret is read.
-const INTERVAL: Duration = Duration::from_secs(2);
+/// How often leadership, root and addresses are checked. That needs no request.
+const INTERVAL: Duration = Duration::from_secs(1);
 /// A pod uses its token at once. It asks again if that one has ended.
 const TOKEN_TTL: Lifetime = Lifetime::from_hours(1);
 /// How long the same token is offered if a Secret cannot be written. Shorter than [`TOKEN_TTL`].
@@ -30,6 +30,13 @@ pub(super) struct Admission<'a> {
     throttle: LogThrottle<ErrorCode>,
 }
 
+/// The result of reading the Secret, and of writing what it lacked.
+struct Updated {
+    /// The version that was read.
+    version: String,
+    has_open_requests: bool,
+}
+
 impl<'a> Admission<'a> {
     pub(super) fn new(
         args: &'a KubernetesManager,
@@ -43,16 +50,43 @@ impl<'a> Admission<'a> {
     /// Runs beside the manager. The cluster goes on while the API server is away.
     pub(super) async fn run(mut self, manager: &Manager) -> Infallible {
         loop {
-            if manager.leads()
-                && let Err(why) = self.update(manager).await
-            {
-                self.warn(&why, "the Secret of the managers is not up to date");
-            }
+            self.lead(manager).await;
             tokio::time::sleep(INTERVAL).await;
         }
     }
 
-    async fn update(&mut self, manager: &Manager) -> Result<(), Diagnostic> {
+    /// Keeps the Secret up to date as long as the manager leads. Reads it after each change, and polls it only
+    /// while there is no watch or a request is open.
+    async fn lead(&mut self, manager: &Manager) {
+        let mut watch = SecretWatch::new(self.client, &self.args.join_secret);
+        let mut backoff = Backoff::default();
+        let (mut version, mut changed_at) = (String::new(), Instant::now());
+        while manager.leads() {
+            let named = (manager.pin(), manager.addresses());
+            let updated = match self.update(manager).await {
+                Ok(updated) => updated,
+                Err(why) => {
+                    self.warn(&why, "the Secret of the managers is not up to date");
+                    tokio::time::sleep(backoff.failed()).await;
+                    continue;
+                }
+            };
+            backoff.reset();
+            if updated.version != version {
+                (version, changed_at) = (updated.version, Instant::now());
+            }
+            let poll_at = Instant::now() + poll_interval(changed_at.elapsed());
+            while !watch.changed_within(INTERVAL).await {
+                let polls = updated.has_open_requests || !watch.is_open();
+                let is_outdated = named != (manager.pin(), manager.addresses());
+                if !manager.leads() || is_outdated || polls && poll_at <= Instant::now() {
+                    break;
+                }
+            }
+        }
+    }
+
+    async fn update(&mut self, manager: &Manager) -> Result<Updated, Diagnostic> {
         let name = &self.args.join_secret;
         let secret = self.client.secret(name).await.map_err(|error| error.explain())?;
         let root = join_secret::root(&secret);
@@ -69,7 +103,7 @@ impl<'a> Admission<'a> {
         let requests: Vec<&str> = join_secret::requests(&secret).collect();
         self.offered.retain(&requests, Instant::now());
         let mut answered = Vec::new();
-        for asker in requests {
+        for &asker in &requests {
             match self.answer(manager, asker).await {
                 Ok(answer) => {
                     changes.extend(answer);
@@ -78,15 +112,17 @@ impl<'a> Admission<'a> {
                 Err(why) => self.warn(&why, "a request for a token was not answered"),
             }
         }
+        let updated =
+            Updated { version: secret.version.clone(), has_open_requests: answered.len() < requests.len() };
         if changes.is_empty() {
-            return Ok(());
+            return Ok(updated);
         }
         // A cluster that was named meanwhile stays.
         let version = root.is_none().then_some(secret.version.as_str());
         self.client.change_secret(name, &changes, version).await.map_err(|error| error.explain())?;
         // Who asks again needs another token.
         answered.into_iter().for_each(|asker| self.offered.forget(asker));
-        Ok(())
+        Ok(updated)
     }
 
     async fn answer(&mut self, manager: &Manager, asker: &str) -> Result<SecretChanges, Diagnostic> {

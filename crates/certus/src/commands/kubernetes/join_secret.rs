@@ -62,7 +62,15 @@ pub(super) enum Step {
     /// Join.
     Join { managers: Vec<String>, token: JoinToken },
     /// Read the Secret again later.
-    Wait(String),
+    Wait(Wait),
+}
+
+/// What a pod waits for.
+pub(super) enum Wait {
+    /// The managers must answer its request.
+    Token,
+    /// This pod must create the cluster.
+    Founder(String),
 }
 
 /// Decides by the Secret. Only pod 0 creates a cluster, and only if the Secret names none.
@@ -77,9 +85,9 @@ pub(super) fn next_step(secret: &KubernetesSecret, pod: &Pod) -> Step {
         (None, Some(founder), _) if founder == pod.id.as_str() => Step::Create,
         (None, None, _) if pod.ordinal == 0 => Step::Claim,
         _ if !asked => Step::Ask,
-        (Some(_), ..) => Step::Wait("this pod waits for a token of the managers".to_owned()),
-        (None, Some(founder), _) => Step::Wait(format!("this pod waits: {founder} creates the cluster")),
-        (None, None, _) => Step::Wait(format!("this pod waits: {}-0 will create the cluster", pod.set)),
+        (Some(_), ..) => Step::Wait(Wait::Token),
+        (None, Some(founder), _) => Step::Wait(Wait::Founder(founder.to_owned())),
+        (None, None, _) => Step::Wait(Wait::Founder(format!("{}-0", pod.set))),
     }
 }
 
@@ -175,8 +183,8 @@ mod tests {
         let claimed = claim(&first);
         assert!(matches!(next_step(&secret(&[&claimed]), &first), Step::Create));
         let waiting = secret(&[&claimed, &ask("certus-1")]);
-        let Step::Wait(reason) = next_step(&waiting, &second) else { panic!() };
-        assert!(reason.contains("certus-0 creates"), "{reason}");
+        let Step::Wait(Wait::Founder(founder)) = next_step(&waiting, &second) else { panic!() };
+        assert_eq!(founder, "certus-0");
         assert!(matches!(next_step(&secret(&[&claimed]), &pod("other-0")), Step::Ask));
         // Its volume is lost, and the cluster exists.
         assert!(matches!(next_step(&secret(&[&claimed, &named()]), &first), Step::Ask));

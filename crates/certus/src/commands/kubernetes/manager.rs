@@ -10,26 +10,28 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_node::admin::{Admin, AdminPorts, serve_ports};
-use certus_node::kubernetes::{KubernetesClient, KubernetesError};
+use certus_node::kubernetes::{Backoff, KubernetesClient, KubernetesError, poll_interval};
 use certus_node::log_throttle::{LineLimits, LogThrottle};
 use certus_node::{FileError, NodeDir, system_clock};
 use certus_pki::key::Passphrase;
 use certus_pki::{ClusterName, Diagnostic, ErrorCode, Explain, JoinToken, Role, Root, Sha256, error_code};
 use certus_server::{ClusterKeyStorage, InitOptions, InitResult, JoinOptions, Manager, ManagerOptions};
+use serde::de::IgnoredAny;
 use tokio_util::sync::CancellationToken;
 
 use super::admission::Admission;
-use super::join_secret::{self, OPERATOR, Pod, Step, next_step};
+use super::join_secret::{self, OPERATOR, Pod, Step, Wait, next_step};
 use super::pod_signer::PodSigner;
 use crate::args::KubernetesManager;
+use crate::commands::local_manager::LocalManager;
 use crate::commands::node::start;
 use crate::commands::{Context, secret};
 use crate::daemon::Signals;
 use crate::home;
 use crate::terminal::Exit;
 
-/// How often a new pod reads the Secret.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// A pod that waits longer for others warns. Managers that have a leader answer within seconds.
+const WARN_AFTER: Duration = Duration::from_secs(20);
 /// In the data directory, as long as the Secret does not name the cluster that this pod has created.
 const UNPUBLISHED: &str = "unpublished-cluster";
 /// Refusals after which a pod asks for another token.
@@ -64,19 +66,35 @@ pub(crate) async fn run(context: &Context, args: KubernetesManager) -> Result<Ex
     options.advertise = Some(args.advertise.to_string());
     options.managers.clone_from(&context.global.manager);
     options.admin_ports = admin_ports(&args);
-    options.passphrase = passphrase;
+    options.passphrase.clone_from(&passphrase);
     options.audit_log.clone_from(&args.audit_log);
     options.public = args.public_port.clone().options();
-    options.service_accounts = args.service_accounts.clone().options()?;
+    options.service_accounts = args.service_accounts.clone().options_in(&args.service_account_dir)?;
     let admission = Admission::new(&args, &pod, &client);
-    let beside = async |manager: &Manager| match PodSigner::new(&args, &client, manager) {
-        Some(signer) => tokio::select! {
-            never = admission.run(manager) => never,
-            never = signer.run() => never,
-        },
-        None => admission.run(manager).await,
+    let beside = async |manager: &Manager| {
+        if let Some(passphrase) = &passphrase
+            && let Err(why) = encrypt_keys(&args.data_dir, passphrase).await
+        {
+            tracing::error!(code = %why.code, %why, hint = why.hint, "the keys on the volume are not encrypted");
+        }
+        match PodSigner::new(&args, &client, manager) {
+            Some(signer) => tokio::select! {
+                never = admission.run(manager) => never,
+                never = signer.run() => never,
+            },
+            None => admission.run(manager).await,
+        }
     };
     start::manager_beside(options, &mut signals, beside).await
+}
+
+/// Turns autolock on for a volume that is older than the passphrase, or was restored without it.
+async fn encrypt_keys(data_dir: &Path, passphrase: &Passphrase) -> Result<(), Diagnostic> {
+    let manager = LocalManager::at(data_dir.to_owned())?;
+    match manager.post::<IgnoredAny>("/autolock/on", passphrase.as_str().to_owned()).await {
+        Err(why) if why.code != error_code::ALREADY_EXISTS => Err(why),
+        _ => Ok(()),
+    }
 }
 
 fn admin_ports(args: &KubernetesManager) -> AdminPorts {
@@ -95,8 +113,8 @@ struct NewPod<'a> {
 enum Next {
     /// The next one, at once.
     Step,
-    /// The next one, after a pause.
-    Pause(String),
+    /// The next one, after a pause for this reason.
+    Pause(Diagnostic),
 }
 
 /// Why a step failed.
@@ -123,26 +141,50 @@ impl NewPod<'_> {
     /// Joins the cluster, or creates it. Returns when the manager can be started.
     async fn complete(&self) -> Result<(), Diagnostic> {
         let throttle = LogThrottle::new(LineLimits { total: 16, ..LineLimits::default() });
-        let mut waits_for = String::new();
+        let warn = |why: &Diagnostic, what: &str| {
+            if throttle.allow_key(why.code, Instant::now()).is_some() {
+                tracing::warn!(code = %why.code, %why, hint = why.hint, "{what}");
+            }
+        };
+        let (mut waits_for, mut since) = (String::new(), Instant::now());
+        let mut backoff = Backoff::default();
         while !self.is_complete()? {
-            match self.step().await {
+            let pause = match self.step().await {
                 Ok(Next::Step) => continue,
                 Ok(Next::Pause(reason)) => {
-                    if reason != waits_for {
-                        tracing::info!(secret = self.args.join_secret, "{reason}");
+                    backoff.reset();
+                    if reason.message != waits_for {
+                        tracing::info!(secret = self.args.join_secret, "{}", reason.message);
+                        (waits_for, since) = (reason.message, Instant::now());
+                    } else if since.elapsed() > WARN_AFTER {
+                        warn(&reason, "this pod has not joined its cluster");
                     }
-                    waits_for = reason;
+                    poll_interval(since.elapsed())
                 }
                 Err(StepError::Passing(why)) => {
-                    if throttle.allow_key(why.code, Instant::now()).is_some() {
-                        tracing::warn!(code = %why.code, %why, hint = why.hint, "this pod tries again");
-                    }
+                    warn(&why, "this pod tries again");
+                    backoff.failed()
                 }
                 Err(StepError::Final(why)) => return Err(why),
-            }
-            tokio::time::sleep(INTERVAL).await;
+            };
+            tokio::time::sleep(pause).await;
         }
         Ok(())
+    }
+
+    /// Returns the reason of a wait, and what to do if it does not end.
+    fn explain_wait(&self, wait: Wait) -> Diagnostic {
+        let (namespace, secret) = (self.client.namespace(), &self.args.join_secret);
+        let waits = |message: String| Diagnostic::new(error_code::UNAVAILABLE, message);
+        match wait {
+            Wait::Token => waits("this pod waits for a token of the managers".to_owned()).hint(format!(
+                "if a majority of them runs, the leader's log has the reason. If their volumes are lost, recover the \
+                 cluster or restore a backup: docs/kubernetes.md. For a new cluster, delete all volumes and the data \
+                 of the Secret: kubectl -n {namespace} patch secret {secret} --type=merge -p '{{\"data\":null}}'"
+            )),
+            Wait::Founder(founder) => waits(format!("this pod waits: {founder} creates the cluster"))
+                .hint(format!("kubectl -n {namespace} describe pod {founder}")),
+        }
     }
 
     async fn step(&self) -> Result<Next, StepError> {
@@ -168,7 +210,7 @@ impl NewPod<'_> {
                 Ok(Next::Step)
             }
             Step::Join { managers, token } => self.join(managers, token).await,
-            Step::Wait(reason) => Ok(Next::Pause(reason)),
+            Step::Wait(wait) => Ok(Next::Pause(self.explain_wait(wait))),
         }
     }
 
@@ -243,7 +285,8 @@ impl NewPod<'_> {
         let why = error.explain();
         if TOKEN_ENDED.contains(&why.code) {
             self.client.change_secret(name, &join_secret::ask(self.pod.id.as_str()), None).await?;
-            return Ok(Next::Pause(format!("this pod asks for another token: {}", why.message)));
+            let message = format!("this pod asks for another token: {}", why.message);
+            return Ok(Next::Pause(Diagnostic { message, hint: None, ..why }));
         }
         Err(if error.is_passing() { StepError::Passing(why) } else { StepError::Final(why) })
     }
@@ -262,7 +305,8 @@ fn changed<T>(changed: Result<T, KubernetesError>) -> Result<Next, StepError> {
     match changed {
         Ok(_) => Ok(Next::Step),
         Err(KubernetesError::Conflict) => {
-            Ok(Next::Pause("the Secret was changed meanwhile: this pod reads it again".to_owned()))
+            let message = "the Secret was changed meanwhile: this pod reads it again";
+            Ok(Next::Pause(Diagnostic::new(error_code::KUBERNETES, message)))
         }
         Err(error) => Err(error.into()),
     }

@@ -6,7 +6,9 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
-use certus_node::kubernetes::{KubernetesClient, KubernetesError, PodAnswer, PodRequest, SignerName};
+use certus_node::kubernetes::{
+    Backoff, KubernetesClient, KubernetesError, PodAnswer, PodRequest, SignerName,
+};
 use certus_node::log_throttle::{LineLimits, LogThrottle};
 use certus_pki::{Diagnostic, ErrorCode, Explain, San, pem};
 use certus_server::{AdmittedAccount, Manager, PodCertificate, PodOrder};
@@ -76,15 +78,19 @@ impl<'a> PodSigner<'a> {
     }
 
     async fn answer_requests(&self) -> Infallible {
-        let mut failures = Failures::default();
+        let (mut failures, mut backoff) = (Failures::default(), Backoff::default());
         loop {
             if self.manager.leads() {
                 let watched = tokio::select! {
                     watched = self.watch(&mut failures) => watched,
                     () = async { while self.manager.leads() { sleep(INTERVAL).await } } => Ok(()),
                 };
-                if let Err(why) = watched {
-                    self.warn(&why, "pods get no certificates");
+                match watched {
+                    Ok(()) => backoff.reset(),
+                    Err(why) => {
+                        self.warn(&why, "pods get no certificates");
+                        sleep(backoff.failed()).await;
+                    }
                 }
             }
             sleep(INTERVAL).await;
@@ -142,6 +148,7 @@ impl<'a> PodSigner<'a> {
     /// Keeps the `ClusterTrustBundle` equal to `certus cluster bundle`, so that pods follow a new root.
     async fn publish_roots(&self) -> Infallible {
         let mut published: Option<(String, Instant)> = None;
+        let mut backoff = Backoff::default();
         loop {
             let current = self.manager.credentials().current();
             let roots = current.bundle().roots().iter().map(|root| pem::encode(pem::CERTIFICATE, root.der()));
@@ -150,8 +157,14 @@ impl<'a> PodSigner<'a> {
             published.take_if(|(text, at)| !leads || *text != roots || at.elapsed() > REPUBLISH);
             if leads && published.is_none() {
                 match self.client.publish_roots(self.name, &roots).await {
-                    Ok(()) => published = Some((roots, Instant::now())),
-                    Err(error) => self.warn(&error.explain(), "the roots for pods are not up to date"),
+                    Ok(()) => {
+                        published = Some((roots, Instant::now()));
+                        backoff.reset();
+                    }
+                    Err(error) => {
+                        self.warn(&error.explain(), "the roots for pods are not up to date");
+                        sleep(backoff.failed()).await;
+                    }
                 }
             }
             sleep(INTERVAL).await;
