@@ -4,6 +4,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: certus
+  namespace: certus
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
@@ -33,6 +34,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: certus
+  namespace: certus
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
@@ -50,6 +52,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: certus
+  namespace: certus
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
@@ -62,6 +65,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: certus-join
+  namespace: certus
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
@@ -75,6 +79,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: certus-operator
+  namespace: certus
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
@@ -86,6 +91,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
   name: certus
+  namespace: certus
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
@@ -101,11 +107,13 @@ rules:
     verbs:
       - get
       - patch
+      - watch
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
   name: certus
+  namespace: certus
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
@@ -124,6 +132,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: certus
+  namespace: certus
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
@@ -148,6 +157,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: certus-peers
+  namespace: certus
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
@@ -172,6 +182,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: certus
+  namespace: certus
   labels:
     app.kubernetes.io/name: certus
     app.kubernetes.io/instance: certus
@@ -203,12 +214,11 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60
       securityContext:
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        runAsGroup: 65532
         runAsNonRoot: true
         runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # Otherwise each start makes the keys readable for the group.
-        fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
       topologySpreadConstraints:
@@ -236,10 +246,10 @@ spec:
             - --data-dir=/var/lib/certus/manager
             - --join-secret=$(NAME)-join
             - --operator-secret=$(NAME)-operator
-            - --advertise=$(POD).$(NAME)-peers.$(NAMESPACE).svc:7443
             - --public-name=$(NAME).$(NAMESPACE).svc
-            - --health-listen=0.0.0.0:7445
-            - --metrics-listen=0.0.0.0:9464
+            - --advertise=$(POD).$(NAME)-peers.$(NAMESPACE).svc:7443
+            - --health-listen=[::]:7445
+            - --metrics-listen=[::]:9464
             - --metrics-open
           env:
             - name: NAME
@@ -286,10 +296,10 @@ spec:
             timeoutSeconds: 5
           securityContext:
             allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
             capabilities:
               drop:
-                - ALL
+              - ALL
+            readOnlyRootFilesystem: true
           resources:
             limits:
               memory: 1Gi

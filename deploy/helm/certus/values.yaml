@@ -1,18 +1,21 @@
-# The version of the image is that of the chart, unless `tag` names another one.
+# The version of the image is that of the chart, unless `tag` names another one. A `digest`, as sha256:…, pins its content.
 image:
   repository: localhost/certus
   tag: ""
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# Three managers survive the loss of one, five the loss of two. After you lower the number, run `certus manager remove` for the others.
+# Three managers survive the loss of one, five the loss of two.
+# Before you lower the number, run `certus manager remove` for each pod that will go: the others may be no majority.
 replicas: 3
 
 # Name of the cluster, which is part of every identity and cannot be changed. The default is RELEASE.NAMESPACE.
+# It has at most 50 characters.
 cluster: ""
 
 # Service accounts, as NAMESPACE/NAME, whose pods may join the cluster as workers. For services that others call, add the name of the
-# Service, as shop/web=web.shop.svc.
+# Service, as shop/web=web.shop.svc. A new list replaces the former one, and restarts the managers one after another.
 workers: []
 
 # Service accounts, in the same form, whose pods may mount a `podCertificate` of the signer RELEASE.NAMESPACE.svc/pods. This needs
@@ -22,7 +25,13 @@ podCertificates: []
 # Further options of `certus kubernetes manager`, such as --log=json.
 extraArgs: []
 
-# One volume for each manager. 2Gi are enough for 1,000 nodes, 20Gi for 10,000.
+# A Secret of yours, and its key, with a passphrase that encrypts the keys on the volumes.
+passphrase:
+  secretName: ""
+  key: passphrase
+
+# One volume for each manager. 2Gi are enough for 1,000 nodes, 20Gi for 10,000. Kubernetes refuses an upgrade that changes
+# these values; docs/kubernetes.md has the steps for larger volumes.
 storage:
   size: 2Gi
   className: ""
@@ -39,6 +48,30 @@ resources:
 service:
   type: ClusterIP
   annotations: {}
+  labels: {}
+  # As in the spec of a Service. With PreferDualStack it has an address of each family that the cluster has.
+  ipFamilyPolicy: ""
+  ipFamilies: []
+  loadBalancerClass: ""
+  loadBalancerSourceRanges: []
+  externalTrafficPolicy: ""
+
+# The default name is that of the release. With `create: false` the account must exist; it still gets its Role.
+serviceAccount:
+  create: true
+  name: ""
+  annotations: {}
+
+# Leaves out the user and group ids, because OpenShift assigns them. Set it at the installation: the volumes belong to that user.
+openshift: false
+
+# Added to the chart's own settings, which meet the Pod Security Standard `restricted`. A null removes an id.
+podSecurityContext:
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+# The same for the container.
+securityContext: {}
 
 # Lets every client reach the managers, but only these peers read their metrics.
 networkPolicy:
@@ -57,3 +90,25 @@ monitoring:
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+affinity: {}
+# The default spreads the managers over machines and zones, if that is possible.
+topologySpreadConstraints: []
+
+podLabels: {}
+podAnnotations: {}
+# For all objects.
+commonLabels: {}
+commonAnnotations: {}
+
+# For the container of the manager.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# In the place of the release's name, in all names here and in the manual: `fullnameOverride`, or RELEASE-`nameOverride`. Never change
+# them later, because managers with another name have other volumes, and create another cluster.
+fullnameOverride: ""
+nameOverride: ""
+
+# For the `condition` of a chart that depends on this one. This chart does not read it.
+enabled: true

@@ -25,6 +25,7 @@ kubectl get secret demo-token --output='jsonpath={.data.token}' | base64 --decod
 address=${1:-}
 if [ -z "$address" ]; then
     node=$(kubectl get pods --selector=app=demo --output='jsonpath={.items[0].status.hostIP}')
+    [[ $node != *:* ]] || node="[$node]"
     address=$node:$(kubectl get service demo --output='jsonpath={.spec.ports[0].nodePort}')
 fi
 
@@ -33,7 +34,7 @@ cat >"$dir/certus.yaml" <<END
 peers:
   - id: by-name
     transport: h2
-    address: $address
+    address: "$address"
     server_name: demo
     listen: 127.0.0.1:$port
     bearer_file: $dir/token

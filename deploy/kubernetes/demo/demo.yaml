@@ -176,7 +176,7 @@ data:
     tls: {cert: /certs/tls.crt, key: /certs/tls.key, mtls: false}
     listeners:
       - transport: h2
-        address: 0.0.0.0:8443
+        address: "[::]:8443"
         forward: 127.0.0.1:8080
         bearer: {keys: /certs/jwt.json, issuer: demo, audience: web}
         allow: jwt:visitor
@@ -252,7 +252,7 @@ spec:
             - start
             - --config=/etc/certus/certus.yaml
             - --data-dir=/var/lib/certus/agent
-            - --health-listen=0.0.0.0:7445
+            - --health-listen=[::]:7445
           ports:
             - name: https
               containerPort: 8443

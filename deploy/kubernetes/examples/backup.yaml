@@ -26,6 +26,10 @@ spec:
   jobTemplate:
     spec:
       backoffLimit: 3
+      # A pod that cannot start would prevent all later backups.
+      activeDeadlineSeconds: 3600
+      # As long as a finished pod exists, Kubernetes does not delete the claim of certus-0.
+      ttlSecondsAfterFinished: 3600
       template:
         spec:
           restartPolicy: Never

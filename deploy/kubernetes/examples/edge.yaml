@@ -20,7 +20,7 @@ data:
         id: by-name
         transport: tcp
         address: web.default.svc:8443
-        listen: 0.0.0.0:8080
+        listen: "[::]:8080"
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -54,7 +54,7 @@ spec:
             - --pin=$(PIN)
             - --service-account-token=/run/certus/token
             - --data-dir=/var/lib/certus/worker
-            - --health-listen=0.0.0.0:7445
+            - --health-listen=[::]:7445
           env:
             - name: PIN
               valueFrom:
@@ -135,5 +135,5 @@ spec:
           protocol: TCP
       from:
         - ipBlock:
-            # The subnets of the load balancer.
+            # The subnets of the load balancer, IPv4 or IPv6.
             cidr: 10.0.0.0/24

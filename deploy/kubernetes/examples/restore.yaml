@@ -45,6 +45,8 @@ spec:
             - /backups
             - --data-dir=/var/lib/certus/manager
             - --passphrase-file=/etc/certus-backup/passphrase
+            # If the managers had a passphrase:
+            # - --unlock-file=/etc/certus-passphrase/passphrase
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -64,6 +66,9 @@ spec:
             - name: passphrase
               mountPath: /etc/certus-backup
               readOnly: true
+            - name: unlock
+              mountPath: /etc/certus-passphrase
+              readOnly: true
       volumes:
         - name: data
           persistentVolumeClaim:
@@ -75,3 +80,8 @@ spec:
           secret:
             secretName: certus-backup
             defaultMode: 0400
+        - name: unlock
+          secret:
+            secretName: certus-passphrase
+            defaultMode: 0400
+            optional: true

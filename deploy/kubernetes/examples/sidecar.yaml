@@ -5,7 +5,7 @@
 # The pods verify the managers by the cluster's root, whose hash is in the Secret of the managers:
 #
 #   pin=$(kubectl -n certus get secret certus-join -o jsonpath='{.data.root}' | base64 -d)
-#   kubectl create configmap certus-root --from-literal=pin=$pin
+#   kubectl create configmap certus-root --from-literal=pin=$pin --dry-run=client -o yaml | kubectl apply -f -
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -21,7 +21,7 @@ data:
     listeners:
       - name: web
         transport: tcp
-        address: 0.0.0.0:8443
+        address: "[::]:8443"
         forward: 127.0.0.1:8080
         allow: spiffe://certus.certus/worker/*
 ---
@@ -61,7 +61,7 @@ spec:
             - --service-account-token=/run/certus/token
             # Below the volume, because every user can change the root of an emptyDir.
             - --data-dir=/var/lib/certus/worker
-            - --health-listen=0.0.0.0:7445
+            - --health-listen=[::]:7445
           env:
             - name: PIN
               valueFrom:

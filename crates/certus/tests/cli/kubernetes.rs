@@ -1,8 +1,11 @@
 //! Managers in pods: the processes are real, the API server is a mock.
 
+mod api_client;
 pub(crate) mod api_server;
 mod disaster;
 pub(crate) mod kube_apiserver;
+mod networks;
+mod operation;
 mod peer_names;
 mod pod_signer;
 mod publish;

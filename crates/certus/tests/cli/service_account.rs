@@ -32,7 +32,7 @@ server.serve_forever()
 "#;
 
 /// Writes the token that kubelet would mount into a pod of the namespace `shop`. Each has its own id.
-fn mount(world: &World, file: &str, account: &str, pod: &str) {
+pub(crate) fn mount(world: &World, file: &str, account: &str, pod: &str) {
     let key = std::fs::read_to_string(world.path("accounts.key")).unwrap();
     let key = PrivateKey::from_pem(&key).unwrap();
     let now = jiff::Timestamp::now().as_second();

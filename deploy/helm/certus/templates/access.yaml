@@ -1,62 +1,50 @@
+{{- $name := include "certus.name" . -}}
 # In this Secret the managers find each other. Keep it as long as the volumes: without it, a manager that has lost its volume
 # would create a second cluster. The managers write its data, so it has none here, and an upgrade does not change it.
 apiVersion: v1
 kind: Secret
-metadata:
-  name: {{ .Release.Name }}-join
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
-  annotations:
-    helm.sh/resource-policy: keep
+{{ include "certus.metadata" (dict "top" . "suffix" "-join" "annotations" (dict "helm.sh/resource-policy" "keep")) }}
 type: Opaque
 ---
 # Gets the token of the first operator.
 apiVersion: v1
 kind: Secret
-metadata:
-  name: {{ .Release.Name }}-operator
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
+{{ include "certus.metadata" (dict "top" . "suffix" "-operator") }}
 type: Opaque
+{{- $account := .Values.serviceAccount | default dict }}
+{{- if dig "create" true $account }}
 ---
 apiVersion: v1
 kind: ServiceAccount
-metadata:
-  name: {{ .Release.Name }}
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
+{{ include "certus.metadata" (dict "top" . "name" $account.name "annotations" $account.annotations) }}
 automountServiceAccountToken: false
+{{- end }}
 ---
 # Grant nobody else these rights: who can read or change the first Secret can become a manager.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata:
-  name: {{ .Release.Name }}
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
+{{ include "certus.metadata" (dict "top" .) }}
 rules:
   - apiGroups:
       - ""
     resources:
       - secrets
     resourceNames:
-      - {{ .Release.Name }}-join
-      - {{ .Release.Name }}-operator
+      - {{ $name }}-join
+      - {{ $name }}-operator
     verbs:
       - get
       - patch
+      - watch
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata:
-  name: {{ .Release.Name }}
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
+{{ include "certus.metadata" (dict "top" .) }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
-  name: {{ .Release.Name }}
+  name: {{ $name }}
 subjects:
   - kind: ServiceAccount
-    name: {{ .Release.Name }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ include "certus.serviceAccount" . }}
+    namespace: {{ .Release.Namespace | toYaml }}

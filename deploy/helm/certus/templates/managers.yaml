@@ -1,11 +1,10 @@
+{{- $name := include "certus.name" . -}}
+{{- $passphrase := .Values.passphrase | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
-metadata:
-  name: {{ .Release.Name }}
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
+{{ include "certus.metadata" (dict "top" .) }}
 spec:
-  serviceName: {{ .Release.Name }}-peers
+  serviceName: {{ $name }}-peers
   replicas: {{ .Values.replicas }}
   # All managers start at once, because none is ready before a majority runs. Updates still replace one after another.
   podManagementPolicy: Parallel
@@ -19,24 +18,24 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "certus.labels" . | nindent 8 }}
+        {{- include "certus.labels" (list . .Values.podLabels) | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
-      serviceAccountName: {{ .Release.Name }}
+      serviceAccountName: {{ include "certus.serviceAccount" . }}
       # For the Secrets, and for the keys that verify the service accounts of workers.
       automountServiceAccountToken: true
       # Variables of the Service `certus` would begin like those of the program.
       enableServiceLinks: false
       terminationGracePeriodSeconds: 60
       securityContext:
-        runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
-        fsGroup: 65532
-        # Otherwise each start makes the keys readable for the group.
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile:
-          type: RuntimeDefault
+        {{- include "certus.podSecurityContext" . | nindent 8 }}
       topologySpreadConstraints:
+        {{- with .Values.topologySpreadConstraints }}
+        {{- toYaml . | nindent 8 }}
+        {{- else }}
         {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
         - topologyKey: {{ . }}
           maxSkew: 1
@@ -45,6 +44,11 @@ spec:
             matchLabels:
               {{- include "certus.selector" $ | nindent 14 }}
         {{- end }}
+        {{- end }}
+      {{- with .Values.affinity }}
+      affinity:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
       {{- with .Values.image.pullSecrets }}
       imagePullSecrets:
         {{- toYaml . | nindent 8 }}
@@ -62,7 +66,7 @@ spec:
       {{- end }}
       containers:
         - name: manager
-          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+          image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}{{ with .Values.image.digest }}@{{ . }}{{ end }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args:
             - kubernetes
@@ -70,11 +74,18 @@ spec:
             - --data-dir=/var/lib/certus/manager
             - --join-secret=$(NAME)-join
             - --operator-secret=$(NAME)-operator
-            - --advertise=$(POD).$(NAME)-peers.$(NAMESPACE).svc:7443
             - --public-name=$(NAME).$(NAMESPACE).svc
-            - --health-listen=0.0.0.0:7445
-            - --metrics-listen=0.0.0.0:9464
+            {{- /* [::] means IPv6 and IPv4, whichever the pod has. */}}
+            {{- $options := dict "--advertise" "$(POD).$(NAME)-peers.$(NAMESPACE).svc:7443" "--health-listen" "[::]:7445" "--metrics-listen" "[::]:9464" }}
+            {{- range $option, $value := $options }}
+            {{- if not (include "certus.hasArgument" (list $ $option)) }}
+            - {{ $option }}={{ $value }}
+            {{- end }}
+            {{- end }}
             - --metrics-open
+            {{- if $passphrase.secretName }}
+            - --passphrase-file=/etc/certus-passphrase/passphrase
+            {{- end }}
             {{- with .Values.cluster }}
             - --cluster={{ . }}
             {{- end }}
@@ -82,7 +93,7 @@ spec:
             - --service-account={{ . }}
             {{- end }}
             {{- if .Values.podCertificates }}
-            - --pod-signer={{ .Release.Name }}.{{ .Release.Namespace }}.svc/pods
+            - --pod-signer={{ $name }}.{{ .Release.Namespace }}.svc/pods
             {{- end }}
             {{- range .Values.podCertificates }}
             - --pod-certificate={{ . }}
@@ -92,7 +103,7 @@ spec:
             {{- end }}
           env:
             - name: NAME
-              value: {{ .Release.Name }}
+              value: {{ $name }}
             - name: POD
               valueFrom:
                 fieldRef:
@@ -101,6 +112,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
           ports:
             - name: managers
               containerPort: 7443
@@ -134,16 +148,36 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 5
           securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities:
-              drop:
-                - ALL
+            {{- include "certus.securityContext" . | nindent 12 }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
             - name: data
               mountPath: /var/lib/certus
+            {{- if $passphrase.secretName }}
+            - name: passphrase
+              mountPath: /etc/certus-passphrase
+              readOnly: true
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      {{- if or $passphrase.secretName .Values.extraVolumes }}
+      volumes:
+        {{- with $passphrase.secretName }}
+        - name: passphrase
+          secret:
+            secretName: {{ quote . }}
+            defaultMode: 0400
+            items:
+              - key: {{ $passphrase.key | default "passphrase" | quote }}
+                path: passphrase
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+      {{- end }}
+  {{- /* Kubernetes refuses an upgrade that changes anything here, labels too. */}}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -159,10 +193,7 @@ spec:
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
-metadata:
-  name: {{ .Release.Name }}
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
+{{ include "certus.metadata" (dict "top" .) }}
 spec:
   maxUnavailable: 1
   # A manager that is not ready protects nothing: it may be evicted.

@@ -1,16 +1,14 @@
 # For all clients.
 apiVersion: v1
 kind: Service
-metadata:
-  name: {{ .Release.Name }}
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
-  {{- with .Values.service.annotations }}
-  annotations:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
+{{ include "certus.metadata" (dict "top" . "labels" .Values.service.labels "annotations" .Values.service.annotations) }}
 spec:
   type: {{ .Values.service.type }}
+  {{- range $key := list "ipFamilyPolicy" "ipFamilies" "loadBalancerClass" "loadBalancerSourceRanges" "externalTrafficPolicy" }}
+  {{- with get $.Values.service $key }}
+  {{- dict $key . | toYaml | nindent 2 }}
+  {{- end }}
+  {{- end }}
   selector:
     {{- include "certus.selector" . | nindent 4 }}
   ports:
@@ -26,10 +24,7 @@ spec:
 # Gives each manager a name. Managers must find each other before they are ready.
 apiVersion: v1
 kind: Service
-metadata:
-  name: {{ .Release.Name }}-peers
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
+{{ include "certus.metadata" (dict "top" . "suffix" "-peers") }}
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -49,10 +44,7 @@ spec:
 # Kubelet, which asks for the health at port 7445, needs no rule.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
-metadata:
-  name: {{ .Release.Name }}
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
+{{ include "certus.metadata" (dict "top" .) }}
 spec:
   podSelector:
     matchLabels:

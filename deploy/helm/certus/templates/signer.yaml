@@ -1,12 +1,9 @@
 {{- if .Values.podCertificates }}
-{{- $name := printf "%s.%s" .Release.Name .Release.Namespace }}
+{{- $name := printf "%s.%s" (include "certus.name" .) .Release.Namespace }}
 # The managers see all requests of pods, but answer and publish roots for their own signer only.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
-metadata:
-  name: {{ $name }}-signer
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
+{{ include "certus.metadata" (dict "top" . "name" (print $name "-signer") "global" true) }}
 rules:
   - apiGroups: [certificates.k8s.io]
     resources: [podcertificaterequests]
@@ -25,16 +22,13 @@ rules:
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
-metadata:
-  name: {{ $name }}-signer
-  labels:
-    {{- include "certus.labels" . | nindent 4 }}
+{{ include "certus.metadata" (dict "top" . "name" (print $name "-signer") "global" true) }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
   name: {{ $name }}-signer
 subjects:
   - kind: ServiceAccount
-    name: {{ .Release.Name }}
-    namespace: {{ .Release.Namespace }}
+    name: {{ include "certus.serviceAccount" . }}
+    namespace: {{ .Release.Namespace | toYaml }}
 {{- end }}

@@ -3,10 +3,11 @@
 mod accepted;
 mod demo;
 pub(crate) mod objects;
+mod values;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Output};
 
 use serde_json::Value;
 use test_requirements::{has_program, has_python_module};
@@ -41,7 +42,7 @@ print(len(objects))
 const ROOT: &str = "4c8b0e3b81f6084f34df9cdc36619bdd946dd5fc9407b2453415e9e8719aad98";
 
 /// Values of the chart, as options of `helm template`.
-const VALUES: [&[&str]; 5] = [
+const VALUES: [&[&str]; 7] = [
     &[],
     &["--set=monitoring.serviceMonitor=true,monitoring.prometheusRule=true,monitoring.labels.release=prom"],
     &[
@@ -53,6 +54,22 @@ const VALUES: [&[&str]; 5] = [
         "--set=priorityClassName=system-cluster-critical,nodeSelector.disk=ssd,tolerations[0].operator=Exists",
     ],
     &["--set=replicas=1,extraArgs[0]=--log=json", "--set-json=networkPolicy.metricsFrom=[]"],
+    &[
+        "--set=enabled=true,openshift=true,fullnameOverride=pki,passphrase.secretName=unlock",
+        "--set=podLabels.team=a,podAnnotations.team=a,commonLabels.owner=b,commonAnnotations.owner=b",
+        "--set=serviceAccount.name=ca,serviceAccount.annotations.role=c,podCertificates={shop/api}",
+        "--set=service.type=LoadBalancer,service.loadBalancerSourceRanges={192.0.2.0/24}",
+        "--set=service.ipFamilyPolicy=PreferDualStack,service.externalTrafficPolicy=Local",
+        "--set=image.digest=sha256:4c8b0e3b81f6084f34df9cdc36619bdd946dd5fc9407b2453415e9e8719aad98",
+    ],
+    &[
+        "--set=nameOverride=issuing,podSecurityContext.runAsUser=1000,securityContext.runAsGroup=1000",
+        "--set=extraEnv[0].name=CERTUS_LOG,extraEnv[0].value=debug,extraArgs[0]=--health-listen=0.0.0.0:7445",
+        r#"--set-json=extraVolumes=[{"name":"audit","emptyDir":{}}]"#,
+        r#"--set-json=extraVolumeMounts=[{"name":"audit","mountPath":"/audit"}]"#,
+        r#"--set-json=affinity={"nodeAffinity":{}}"#,
+        r#"--set-json=topologySpreadConstraints=[{"topologyKey":"rack","maxSkew":1,"whenUnsatisfiable":"DoNotSchedule"}]"#,
+    ],
 ];
 
 pub(crate) fn folder() -> PathBuf {
@@ -78,11 +95,22 @@ pub(crate) fn read(file: &Path) -> Vec<Value> {
     parse(&fs::read_to_string(file).unwrap())
 }
 
+fn chart() -> PathBuf {
+    repository().join("deploy/helm/certus")
+}
+
+fn template(chart: &Path, release: &str, namespace: &str, values: &[&str]) -> Output {
+    let mut helm = Command::new("helm");
+    helm.args(["template", release, "--namespace", namespace])
+        .args(values)
+        .arg(chart)
+        .bounded_output()
+        .unwrap()
+}
+
 /// Returns the objects of the chart as YAML.
 pub(crate) fn render(release: &str, namespace: &str, values: &[&str]) -> String {
-    let mut helm = Command::new("helm");
-    helm.args(["template", release, "--namespace", namespace]).args(values);
-    let output = helm.arg(repository().join("deploy/helm/certus")).bounded_output().unwrap();
+    let output = template(&chart(), release, namespace, values);
     assert!(output.status.success(), "{values:?}: {}", String::from_utf8_lossy(&output.stderr));
     let yaml = String::from_utf8(output.stdout).unwrap();
     let lines: Vec<&str> = yaml.lines().filter(|line| !line.starts_with("# Source: ")).collect();
@@ -217,12 +245,15 @@ fn the_chart_makes_valid_objects() {
     if !has_program("helm") {
         return;
     }
-    agrees(Command::new("helm").args(["lint", "--strict"]).arg(repository().join("deploy/helm/certus")));
+    agrees(Command::new("helm").args(["lint", "--strict"]).arg(chart()));
     let world = World::new();
     let mut files = Vec::new();
     for (number, values) in VALUES.into_iter().enumerate() {
         let yaml = render("ca", "security", values);
         assert_eq!(mistakes(&parse(&yaml)), Vec::<String>::new(), "{values:?}");
+        for object in parse(&yaml).iter().filter(|object| !text(&object["kind"]).starts_with("Cluster")) {
+            assert_eq!(object["metadata"]["namespace"], "security", "{object}");
+        }
         files.push(world.write(&format!("{number}.yaml"), &yaml));
     }
     check_schemas(&files, &VERSIONS);

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::{Duration, Instant};
 
 use base64ct::{Base64, Encoding};
 use rustls::pki_types::pem::PemObject;
@@ -47,6 +49,20 @@ struct State {
     failing: Option<String>,
     /// The next patch of this key meets another change.
     conflicting: Option<String>,
+    /// The next requests get 429, with these values of `Retry-After`.
+    overloaded: Vec<Option<u64>>,
+    /// The document with the keys of service accounts.
+    key_set: String,
+    requests: Vec<Received>,
+}
+
+/// A request, as in the audit log.
+#[derive(Clone, Debug)]
+pub(super) struct Received {
+    pub(super) at: Instant,
+    pub(super) verb: &'static str,
+    pub(super) path: String,
+    pub(super) agent: String,
 }
 
 impl ApiServer {
@@ -84,7 +100,7 @@ impl ApiServer {
             state: Arc::new(Mutex::new(state)),
         };
         server.replace_token("first");
-        server.allow("certus-join", &["get", "patch"]);
+        server.allow("certus-join", &["get", "patch", "watch"]);
         server.allow("certus-operator", &["patch"]);
         let state = server.state.clone();
         // It runs until the test process exits.
@@ -106,6 +122,7 @@ impl ApiServer {
     pub(super) fn replace_token(&self, token: &str) {
         let mut state = self.state();
         fs::write(self.account.join("next"), token).unwrap();
+        fs::set_permissions(self.account.join("next"), fs::Permissions::from_mode(0o600)).unwrap();
         fs::rename(self.account.join("next"), self.account.join("token")).unwrap();
         token.clone_into(&mut state.token);
     }
@@ -146,6 +163,19 @@ impl ApiServer {
         self.state().conflicting = Some(key.to_owned());
     }
 
+    /// Answers the next requests with 429, and these values of `Retry-After`.
+    pub(super) fn overload(&self, answers: &[Option<u64>]) {
+        self.state().overloaded = answers.iter().rev().copied().collect();
+    }
+
+    pub(super) fn publish_keys(&self, key_set: &str) {
+        key_set.clone_into(&mut self.state().key_set);
+    }
+
+    pub(super) fn requests(&self) -> Vec<Received> {
+        self.state().requests.clone()
+    }
+
     /// Gives the account these verbs for the objects with this name.
     pub(crate) fn allow(&self, name: &str, verbs: &[&str]) {
         let verbs = verbs.iter().map(|verb| (*verb).to_owned()).collect();
@@ -166,7 +196,7 @@ impl ApiServer {
 pub(super) fn issue_certificate(world: &World, name: &str) -> [PathBuf; 2] {
     world.run(&["ca", "init", "--preset", "mesh", "-o", name]).ok();
     let issue = ["cert", "issue", "--role", "server", "kubernetes.default.svc", "--ip", "127.0.0.1"];
-    world.run(&[&issue[..], &["--ca", name, "-o", name]].concat()).ok();
+    world.run(&[&issue[..], &["--ip", "::1", "--ca", name, "-o", name]].concat()).ok();
     ["crt", "key"].map(|ending| world.path(&format!("{name}/kubernetes.default.svc.{ending}")))
 }
 
@@ -209,21 +239,50 @@ fn serve(tcp: TcpStream, config: Arc<ServerConfig>, state: &Mutex<State>, certif
         _ => panic!("{head:?}"),
     };
     let is_known = header("authorization") == Some(format!("Bearer {}", state.lock().unwrap().token));
+    let agent = header("user-agent").unwrap_or_default();
+    state.lock().unwrap().requests.push(Received { at: Instant::now(), verb, path: path.to_owned(), agent });
+    let overloaded = state.lock().unwrap().overloaded.pop();
     let (status, answer) = match path.strip_prefix("/apis/certificates.k8s.io/") {
+        _ if overloaded.is_some() => (429, json!({ "message": "too many requests" })),
         _ if !is_known => (401, json!({ "message": "Unauthorized" })),
         Some(path) if verb == "watch" && certificates.serves(path) => {
             return certificates.watch(tls.get_mut());
         }
         Some(path) => certificates.answer(verb, path, &body),
+        None if path == "/openid/v1/jwks" => (200, state.lock().unwrap().key_set.parse().unwrap()),
+        None if verb == "watch" => {
+            let name =
+                rest.split_once("fieldSelector=metadata.name%3D").unwrap().1.split(' ').next().unwrap();
+            if state.lock().unwrap().rights[name].iter().any(|right| right == verb) {
+                return watch(state, name, tls.get_mut());
+            }
+            (403, json!({ "message": "cannot watch resource \"secrets\"" }))
+        }
         None => state.lock().unwrap().answer(verb, path, &body),
     };
     let answer = answer.to_string();
-    let head =
-        format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", answer.len());
+    let retry = overloaded.flatten().map(|secs| format!("Retry-After: {secs}\r\n")).unwrap_or_default();
+    let head = format!(
+        "HTTP/1.1 {status} X\r\n{retry}Content-Length: {}\r\nConnection: close\r\n\r\n",
+        answer.len()
+    );
     let tls = tls.get_mut();
     let _ = tls.write_all((head + &answer).as_bytes()).and_then(|()| tls.flush());
     tls.conn.send_close_notify();
     let _ = tls.flush();
+}
+
+/// Sends an event for a Secret and for each change of it, until the client is gone.
+fn watch(state: &Mutex<State>, name: &str, client: &mut impl Write) {
+    let (mut text, mut sent) = ("HTTP/1.1 200 OK\r\n\r\n".to_owned(), None);
+    while client.write_all(text.as_bytes()).and_then(|()| client.flush()).is_ok() {
+        let current = || state.lock().unwrap().secrets.get(name).cloned();
+        while current() == sent {
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        sent = current();
+        text = format!("{}\n", json!({ "type": "MODIFIED", "object": { "metadata": { "name": name } } }));
+    }
 }
 
 impl State {

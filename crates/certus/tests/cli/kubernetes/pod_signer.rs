@@ -22,6 +22,7 @@ impl Signing {
         let (world, pod) = (World::new(), Pod::new(0));
         let api = ApiServer::start(&world, "kubernetes");
         api.certificates.objects().api_version = api_version;
+        api.certificates.objects().expired_watches = 1;
         let mut command = pod.command(&world);
         api.mount(&mut command);
         command.args(["--pod-signer", SIGNER, "--pod-certificate", "shop/web=web.shop.svc"]);
@@ -106,6 +107,13 @@ fn pods_get_certificates_as_kubernetes_demands_them() {
 
         world.run(&["cluster", "root", "rotate"]).ok();
         assert_eq!(signing.roots().matches("BEGIN CERTIFICATE").count(), 2);
+
+        // The first watch has ended with 410, which is no failure.
+        assert!(!signing.manager.log().contains("pods get no certificates"), "{}", signing.manager.log());
+        // The versions are tried once for each kind.
+        let is_other = |path: &str| path.starts_with("/apis/") && !path.contains(&format!("/{api_version}/"));
+        let tried = signing.api.requests().iter().filter(|request| is_other(&request.path)).count();
+        assert_eq!(tried, if api_version == "v1" { 0 } else { 4 });
     }
 }
 

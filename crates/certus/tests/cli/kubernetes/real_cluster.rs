@@ -1,6 +1,7 @@
 //! The chart, the examples and the demo in the Kubernetes of `.ci/kubernetes`, with the commands of the manual.
 
 use std::cell::RefCell;
+use std::fs;
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -34,6 +35,21 @@ impl Kubernetes {
         let said = self.try_shell(line, "");
         assert_eq!(said.code, 0, "{line}\n{}{}{}", said.stdout, said.stderr, self.state());
         said.stdout
+    }
+
+    /// Runs a block of commands below a heading of the manual; the first has the number 0.
+    #[track_caller]
+    fn follow(&self, heading: &str, block: usize) {
+        let page = fs::read_to_string(repository().join("docs/kubernetes.md")).unwrap();
+        let section = page.split_once(&format!("\n### {heading}\n")).unwrap().1.split("\n##").next().unwrap();
+        let commands = section.split("```sh\n").nth(block + 1).unwrap().split_once("```").unwrap().0;
+        // The nodes reach no registry. `apply` starts these examples with another image.
+        let is_example =
+            |line: &&str| line.ends_with("/sidecar.yaml") || line.ends_with("/pod-certificate.yaml");
+        let commands = commands.lines().filter(|line| !is_example(line)).collect::<Vec<_>>().join("\n");
+        let files = "deploy/kubernetes/examples/backup-files.yaml";
+        let local = format!("<(sed 's|docker.io/library/busybox:.*|localhost/busybox:1|' {files})");
+        self.shell(&commands.replace(files, &local).replace("deploy/", "$DEPLOY/"));
     }
 
     /// Repeats a line until it succeeds.
@@ -71,7 +87,7 @@ impl Kubernetes {
         self.shell("kubectl -n certus rollout status statefulset/certus --timeout=3m");
         self.eventually("kubectl -n certus wait --for=condition=Ready --timeout=5s pod/certus-{0,1,2}");
         drop(self.forward.take());
-        let words = ["-n", "certus", "port-forward", "service/certus", "7443"];
+        let words = ["-n", "certus", "port-forward", "pod/certus-0", "7443"];
         let forward = self.world.daemon_with(self.world.command_of("kubectl".as_ref(), &words));
         until("the port is open", || forward.out().contains("Forwarding"), || forward.log());
         self.forward.replace(Some(forward));
@@ -113,12 +129,15 @@ fn the_manual_works_in_kubernetes() {
     install(&kubernetes);
     admit_pods(&kubernetes);
     kubernetes.under_traffic(|| {
+        kubernetes.follow("Backups", 0);
         lose_a_volume(&kubernetes);
         upgrade(&kubernetes);
         replace_the_root(&kubernetes);
-        back_up(&kubernetes);
     });
     drain(&kubernetes);
+    recover_and_restore(&kubernetes);
+    set_a_passphrase(&kubernetes);
+    shrink(&kubernetes);
     uninstall(&kubernetes);
     run_without_managers(&kubernetes);
     install_without_helm(&kubernetes);
@@ -141,11 +160,11 @@ fn log_in(kubernetes: &Kubernetes) {
 /// Pods with a sidecar, and with a `podCertificate`.
 fn admit_pods(kubernetes: &Kubernetes) {
     kubernetes.shell(
-        "helm upgrade certus $DEPLOY/helm/certus -n certus --reset-then-reuse-values --wait \
-           --set 'workers={default/web=web.default.svc,default/edge}' --set 'podCertificates={default/api=api.default.svc}'
-         pin=$(kubectl -n certus get secret certus-join -o jsonpath='{.data.root}' | base64 -d)
-         kubectl create configmap certus-root --from-literal=pin=$pin",
+        "helm upgrade certus $DEPLOY/helm/certus -n certus --reset-then-reuse-values --wait --set 'workers={default/edge}'",
     );
+    // The first must keep the account of `edge`.
+    kubernetes.follow("A sidecar", 0);
+    kubernetes.follow("A volume", 0);
     kubernetes.is_whole();
     ["sidecar", "edge", "pod-certificate"]
         .iter()
@@ -171,9 +190,7 @@ fn admit_pods(kubernetes: &Kubernetes) {
 
 /// The pod that has created the cluster does not create another one.
 fn lose_a_volume(kubernetes: &Kubernetes) {
-    kubernetes.shell(
-        "kubectl -n certus delete pvc data-certus-0 --wait=false; kubectl -n certus delete pod certus-0",
-    );
+    kubernetes.follow("A volume is lost", 0);
     kubernetes.is_whole();
     assert!(kubernetes.shell("kubectl -n certus logs certus-0").contains("this pod has joined"));
 }
@@ -197,14 +214,39 @@ fn replace_the_root(kubernetes: &Kubernetes) {
     );
 }
 
-fn back_up(kubernetes: &Kubernetes) {
+fn recover_and_restore(kubernetes: &Kubernetes) {
     kubernetes.shell(
-        "kubectl -n certus create secret generic certus-backup --from-literal=passphrase='a long passphrase'
-         kubectl apply -f $DEPLOY/kubernetes/examples/backup.yaml
-         kubectl -n certus create job backup --from=cronjob/certus-backup
-         kubectl -n certus wait --for=condition=complete --timeout=2m job/backup
-         kubectl -n certus delete job backup",
+        "kubectl -n certus create job newest --from=cronjob/certus-backup
+         kubectl -n certus wait --for=condition=complete --timeout=2m job/newest",
     );
+    kubernetes.follow("Backups", 1);
+    kubernetes.shell("certus cluster restore backups --verify --passphrase-file backup.pass");
+    for heading in ["Most volumes are lost", "All volumes are lost"] {
+        kubernetes.follow(heading, 0);
+        kubernetes.is_whole();
+    }
+}
+
+fn set_a_passphrase(kubernetes: &Kubernetes) {
+    kubernetes.follow("A passphrase", 0);
+    kubernetes.eventually(
+        "kubectl -n certus exec certus-0 -- certus cluster autolock status --json --data-dir /var/lib/certus/manager | \
+         jq -e '.autolock and .in_clear == []'",
+    );
+    kubernetes.follow("A passphrase", 1);
+    kubernetes.shell("kubectl -n certus delete pod certus-1");
+    kubernetes.is_whole();
+}
+
+/// The chart refuses the wrong order.
+fn shrink(kubernetes: &Kubernetes) {
+    let lower =
+        "helm upgrade certus $DEPLOY/helm/certus -n certus --reset-then-reuse-values --set replicas=1";
+    let said = kubernetes.try_shell(lower, "");
+    assert!(said.stderr.contains("would lose its majority"), "{}", said.stderr);
+    kubernetes.follow("Fewer managers", 0);
+    assert_eq!(voters(&kubernetes.world), MANAGERS[..1]);
+    kubernetes.follow("An offline root", 0);
 }
 
 /// Two of three nodes are drained at once. The managers move one at a time, with their volumes.
@@ -223,11 +265,8 @@ fn drain(kubernetes: &Kubernetes) {
 }
 
 fn uninstall(kubernetes: &Kubernetes) {
-    kubernetes.shell(
-        "kubectl delete deployment web edge api
-         helm uninstall certus -n certus
-         kubectl -n certus delete pvc,secret -l app.kubernetes.io/instance=certus",
-    );
+    kubernetes.shell("kubectl delete deployment web edge api");
+    kubernetes.follow("Remove everything", 0);
     assert_eq!(
         kubernetes.shell("kubectl -n certus get pvc -o name"),
         "persistentvolumeclaim/certus-backups\n"

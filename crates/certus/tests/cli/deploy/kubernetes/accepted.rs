@@ -12,7 +12,9 @@ use crate::kubernetes::kube_apiserver::KubeApiServer;
 fn the_api_server_accepts_the_manifests() {
     let world = World::new();
     let server = KubeApiServer::start(&world);
-    server.kubectl(&["create", "namespace", "certus"]).ok();
+    for namespace in ["certus", "security"] {
+        server.kubectl(&["create", "namespace", namespace]).ok();
+    }
     let create = |objects: &[Value]| server.send(&["create", "--dry-run=server"], objects);
     let accepts = |mut objects: Vec<Value>| {
         // The namespace exists already.

@@ -66,7 +66,7 @@ impl Demo {
                 None => part.to_owned(),
             }
         };
-        let text = text.replace("0.0.0.0", "127.0.0.1");
+        let text = text.replace("[::]", "127.0.0.1");
         text.split_inclusive(|c: char| !c.is_ascii_digit()).map(replaced).collect()
     }
 

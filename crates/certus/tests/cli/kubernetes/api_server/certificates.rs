@@ -16,6 +16,8 @@ pub(crate) struct Objects {
     pub(crate) api_version: &'static str,
     /// Updates of a status are refused with these codes, from the last to the first.
     pub(crate) refusals: Vec<u16>,
+    /// So many watches end at once with the event 410.
+    pub(crate) expired_watches: usize,
     /// The `spec` of the trust bundle.
     pub(crate) trust_bundle: Value,
     requests: BTreeMap<String, Value>,
@@ -45,6 +47,13 @@ impl Certificates {
     /// Sends all requests and their changes, also those for other signers, until the client is gone.
     pub(super) fn watch(&self, client: &mut impl Write) {
         let (mut text, mut sent) = ("HTTP/1.1 200 OK\r\n\r\n".to_owned(), 0);
+        let expired = self.objects().expired_watches.checked_sub(1);
+        if let Some(left) = expired {
+            self.objects().expired_watches = left;
+            let event = json!({ "type": "ERROR", "object": { "kind": "Status", "code": 410 } });
+            let _ = writeln!(client, "{text}{event}").and_then(|()| client.flush());
+            return;
+        }
         // Events do not arrive in one piece.
         while text
             .as_bytes()
