@@ -9,6 +9,7 @@ mod keepers;
 
 mod account;
 mod order;
+mod validation;
 
 mod answers;
 mod dns;
@@ -18,20 +19,21 @@ mod claims;
 mod error;
 mod history;
 mod http;
+mod retry;
 mod schedule;
 mod store;
 
 use std::path::{Path, PathBuf};
 
 use certus_pki::defaults::ACME_HOOK_TIMEOUT;
-use certus_pki::{Lifetime, San};
+use certus_pki::{KeyType, Lifetime, San};
 
-pub use dns::{look_up_addresses, look_up_texts};
+pub use dns::{check_dns_key, look_up_addresses, look_up_texts};
 pub use history::AcmeStatus;
 pub(crate) use history::report;
 pub(crate) use keeper::Keeper;
 pub(crate) use keepers::{AcmeContext, Keepers, ListenerCertificate};
-pub(crate) use store::own_keys;
+pub(crate) use store::{best_stored, own_keys};
 
 /// The state of the certificates as the node with this data directory stored it, in the format of `GET /acme` at its
 /// admin socket. None if it had no certificate of an ACME CA.
@@ -58,6 +60,11 @@ pub struct AcmeSpec {
     pub binding: Option<AcmeBinding>,
     /// A kind of certificate that the CA offers.
     pub profile: Option<String>,
+    /// The type of the certificate's key.
+    pub key_type: KeyType,
+    /// With [`AcmeChallenge::Dns01`]: the name at which the program sets the records, if `_acme-challenge.NAME` is an alias of
+    /// it that the node cannot see.
+    pub hook_alias: Option<String>,
 }
 
 impl AcmeSpec {
@@ -71,6 +78,8 @@ impl AcmeSpec {
             email: None,
             binding: None,
             profile: None,
+            key_type: KeyType::P256,
+            hook_alias: None,
         }
     }
 }

@@ -20,7 +20,7 @@ mod error;
 
 pub(crate) use config::agent_credentials::OwnSources;
 pub use config::credential_store::CredentialStore;
-pub(crate) use config::issued::issued_credentials;
+pub(crate) use config::issued::{Issuer, Succession, related_stand_in};
 pub use config::reload::Reloaded;
 pub(crate) use config::shadow::{LiveEndpoints, Shadow};
 pub(crate) use config::stale_gate::{NEVER, StaleGate};

@@ -27,6 +27,7 @@ struct Certificate {
     next_try: Option<String>,
     failures: u32,
     last_failure: Option<Why>,
+    explanation_url: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -87,6 +88,7 @@ fn status_text(status: &Status) -> String {
         lines.push(one.names.join(", "));
         lines.push(format!("  valid until  {}", one.not_after.as_deref().unwrap_or("no certificate yet")));
         lines.extend(one.next_try.iter().map(|at| format!("  next try     {at}")));
+        lines.extend(one.explanation_url.iter().map(|url| format!("  because of   {url}")));
         lines.push(format!("  from         {}", one.directory));
         if let Some(why) = &one.last_failure {
             lines.push(format!(

@@ -1,9 +1,11 @@
 //! `acme` in the `tls` of a listener: a certificate that an ACME CA issues.
 
-use certus_node::acme::{AcmeBinding, AcmeChallenge, AcmeSpec, DnsHookSpec, DnsUpdateSpec};
+use std::path::PathBuf;
+
+use certus_node::acme::{AcmeBinding, AcmeChallenge, AcmeSpec, DnsHookSpec, DnsUpdateSpec, check_dns_key};
 use certus_pki::{Diagnostic, San};
 
-use super::choices::{ACME_CHALLENGES, AcmeWord};
+use super::choices::{ACME_CHALLENGES, ACME_KEY_TYPES, AcmeWord, word_for};
 use super::doc::Doc;
 use super::keys::{RawAcme, RawTls, ShownAcme};
 use super::reader::Reader;
@@ -26,10 +28,14 @@ impl Reader<'_> {
         }
         let mut spec = AcmeSpec::new(directory, self.acme_names(raw)?);
         spec.challenge = self.acme_challenge(raw, &spec.names)?;
+        if matches!(spec.challenge, AcmeChallenge::Dns01(_)) {
+            spec.hook_alias = self.dns_alias(raw)?;
+        }
         spec.ca = raw.ca.as_ref().map(|ca| self.needed_file("acme.ca", ca, false)).transpose()?;
         spec.email = raw.email.as_ref().map(|email| self.value(email)).transpose()?.map(|value| value.text);
         spec.profile =
             raw.profile.as_ref().map(|profile| self.value(profile)).transpose()?.map(|value| value.text);
+        spec.key_type = self.one_of_or("key_type", raw.key_type.as_ref(), &ACME_KEY_TYPES, spec.key_type)?;
         spec.binding = match (&raw.eab_id, &raw.eab_key_file) {
             (Some(id), Some(key)) => Some(AcmeBinding {
                 id: self.value(id)?.text,
@@ -106,22 +112,34 @@ impl Reader<'_> {
         Ok(spec)
     }
 
+    fn dns_alias(&self, raw: &RawAcme) -> Result<Option<String>, Diagnostic> {
+        self.optional("dns_alias", raw.dns_alias.as_ref())
+    }
+
+    /// Reads the path, and checks the key. A file that is missing is reported with the other needed files.
+    fn dns_key_file(&self, raw: &Text) -> Result<PathBuf, Diagnostic> {
+        let path = self.needed_file("dns_key_file", raw, true)?;
+        match check_dns_key(&path) {
+            Err(why) => {
+                let mut error = self.error_at(raw, &format!("dns_key_file: {}", why.message));
+                error.facts.extend(why.facts);
+                Err(Diagnostic { hint: why.hint, ..error })
+            }
+            Ok(()) => Ok(path),
+        }
+    }
+
     fn dns_update(&self, raw: &RawAcme) -> Result<Option<DnsUpdateSpec>, Diagnostic> {
         match (&raw.dns_server, &raw.dns_key_file) {
             // The program makes the change.
-            (_, None) if raw.dns_hook.is_some() => match &raw.dns_alias {
-                Some(alias) => {
-                    Err(self.error_at(alias, "dns_alias: dns_hook is told the name of the record"))
-                }
-                None => Ok(None),
-            },
+            (_, None) if raw.dns_hook.is_some() => Ok(None),
             (Some(server), Some(key)) => Ok(Some(DnsUpdateSpec {
                 server: self.address("dns_server", server)?,
-                key_file: self.needed_file("dns_key_file", key, true)?,
-                alias: raw.dns_alias.as_ref().map(|raw| self.value(raw)).transpose()?.map(|value| value.text),
+                key_file: self.dns_key_file(key)?,
+                alias: self.dns_alias(raw)?,
             })),
             (None, None) => match &raw.dns_alias {
-                Some(alias) => Err(self.error_at(alias, "dns_alias: needs dns_server")),
+                Some(alias) => Err(self.error_at(alias, "dns_alias: needs dns_server or dns_hook")),
                 None => Ok(None),
             },
             (Some(one), None) | (None, Some(one)) => {
@@ -152,12 +170,16 @@ pub(super) fn shown(spec: &AcmeSpec) -> Doc {
         dns_hook_timeout: hook.map(|hook| Doc::text(hook.timeout)),
         dns_server: dns_server.map(Doc::text),
         dns_key_file: update.map(|update| Doc::text(update.key_file.display())),
-        dns_alias: update.and_then(|update| update.alias.as_ref()).map(Doc::text),
+        dns_alias: update
+            .and_then(|update| update.alias.as_ref())
+            .or(spec.hook_alias.as_ref())
+            .map(Doc::text),
         ca: spec.ca.as_ref().map(|ca| Doc::text(ca.display())),
         email: spec.email.as_ref().map(Doc::text),
         eab_id: spec.binding.as_ref().map(|binding| Doc::text(&binding.id)),
         eab_key_file: spec.binding.as_ref().map(|binding| Doc::text(binding.key_file.display())),
         profile: spec.profile.as_ref().map(Doc::text),
+        key_type: Some(Doc::text(word_for(&ACME_KEY_TYPES, &spec.key_type))),
     };
     shown.into()
 }

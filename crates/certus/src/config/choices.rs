@@ -3,6 +3,7 @@
 //! The reader, the schema and `config show` use the same tables.
 
 use certus_node::{CloseNotify, E2e, OnStale, Transport};
+use certus_pki::KeyType;
 use certus_tls::Versions;
 
 pub(super) const TRANSPORTS: [(&str, Transport); 4] =
@@ -25,6 +26,15 @@ pub(super) enum AcmeWord {
 
 pub(super) const ACME_CHALLENGES: [(&str, AcmeWord); 3] =
     [("tls-alpn-01", AcmeWord::TlsAlpn01), ("http-01", AcmeWord::Http01), ("dns-01", AcmeWord::Dns01)];
+
+/// The keys for which public ACME CAs issue certificates.
+pub(super) const ACME_KEY_TYPES: [(&str, KeyType); 5] = [
+    ("p256", KeyType::P256),
+    ("p384", KeyType::P384),
+    ("rsa2048", KeyType::Rsa(2048)),
+    ("rsa3072", KeyType::Rsa(3072)),
+    ("rsa4096", KeyType::Rsa(4096)),
+];
 
 /// A value of `mtls`. `permissive` needs `mtls_until` as well.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -245,7 +245,7 @@ sections! {
         /// how the CA is shown that the names are ours: `tls-alpn-01` on the listener's own port, which must be 443 from
         /// outside; `http-01` at port 80; `dns-01` with `dns_hook` or `dns_server`
         challenge: Option<Text> = "`tls-alpn-01`; with `dns_hook` or `dns_server`, `dns-01`", || one_of(&ACME_CHALLENGES);
-        /// with `http-01`: HOST:PORT to listen on while the CA validates
+        /// with `http-01`: HOST:PORT to listen on while the CA validates; `0.0.0.0` and `[::]` both mean IPv4 and IPv6
         http_address: Option<Text> = "`0.0.0.0:80`", text;
         /// with `dns-01`: program that sets and removes a record; called as lego calls its `exec` provider. The CA is asked
         /// when all name servers of the zone have the record
@@ -269,6 +269,8 @@ sections! {
         eab_key_file: Option<Text> = "none", text;
         /// a kind of certificate that the CA offers
         profile: Option<Text> = "the CA's default", text;
+        /// type of the certificate's key: `p256`, `p384`, `rsa2048`, `rsa3072` or `rsa4096`
+        key_type: Option<Text> = "`p256`", || one_of(&super::choices::ACME_KEY_TYPES);
     }
 
     /// `vault` in a `tls` section: certificate, key and roots from Vault or OpenBao.

@@ -1,6 +1,9 @@
 //! An ACME CA that refuses, answers wrongly, recalls certificates or is away, and a node that is killed meanwhile: the
 //! last good certificate stays, and the CA never sees a loop.
 
+mod changes;
+mod retries;
+
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use certus_pki::UnixTime;
@@ -54,6 +57,11 @@ fn a_recalled_certificate_is_replaced_at_the_next_check_and_not_in_a_loop() {
     let all = || node.log() + &front.log() + &pebble_log(&world);
     until("it is replaced", || serial(&world, pebble.tls).is_some_and(|serial| serial != first), all);
     until("the node notices", || node.log().contains("is due for renewal already"), all);
+    until(
+        "the CA's page is shown",
+        || state(&world, "a")["explanation_url"] == "https://ca.test/recall",
+        all,
+    );
     until("it waits", || secs_until(&state(&world, "a")["next_try"]) > 30, all);
     assert_eq!((front.count("order 201 replaces"), front.count("order 201")), (1, 2), "{}", all());
     assert_eq!(node.end(), 0);

@@ -11,10 +11,19 @@ status of the answer.
     hold      N: the CA acts, but the answers to the N-th request and later ones do not come until this changes
     name      certificates are for this name instead
     days      certificates end after so many days
+    faults    for a kind of request, what its next requests get, one after the other:
+                nonce   `badNonce`
+                500     `serverInternal`
+                429     `rateLimited`, with a `Retry-After` of a second
+                502     a page of a proxy
+                503     the same, with a `Retry-After` that is a date
+                lost    the CA acts, but the connection ends without the answer
+    broken    kinds of requests that get `serverInternal` once an order was finalized
 """
 
 import base64
 import datetime
+import email.utils
 import http.client
 import http.server
 import json
@@ -40,6 +49,8 @@ KINDS = {
 LOCK = threading.Lock()
 REQUESTS = [0]
 ASKED = []
+FAULTS = {}
+FINALIZED = threading.Event()
 CA = ssl.create_default_context(cafile="web/ca.crt")
 
 
@@ -63,6 +74,28 @@ def problem(status, kind):
     return status, {"Content-Type": "application/problem+json"}, json.dumps(body).encode()
 
 
+def next_fault(kind):
+    with LOCK:
+        faults = plan().get("faults", {}).get(kind, [])
+        done = FAULTS.get(kind, 0)
+        if done < len(faults):
+            FAULTS[kind] = done + 1
+            return faults[done]
+    return "500" if kind in plan().get("broken", []) and FINALIZED.is_set() else None
+
+
+def refusal(fault):
+    if fault == "nonce":
+        return problem(400, "badNonce")
+    if fault == "500":
+        return problem(500, "serverInternal")
+    if fault == "429":
+        status, headers, text = problem(429, "rateLimited")
+        return status, headers | {"Retry-After": "1"}, text
+    later = {"Retry-After": email.utils.formatdate(time.time() + 2, usegmt=True)} if fault == "503" else {}
+    return int(fault), {"Content-Type": "text/html"} | later, b"<h1>no upstream</h1>"
+
+
 def suggestion(certificate, recalled):
     if certificate not in ASKED:
         ASKED.append(certificate)
@@ -71,7 +104,7 @@ def suggestion(certificate, recalled):
     begin = datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(days=2)
     window = [begin, begin + datetime.timedelta(days=1)]
     start, end = (at.strftime("%Y-%m-%dT%H:%M:%SZ") for at in window)
-    body = json.dumps({"suggestedWindow": {"start": start, "end": end}}).encode()
+    body = json.dumps({"suggestedWindow": {"start": start, "end": end}, "explanationURL": "https://ca.test/recall"}).encode()
     return 200, {"Content-Type": "application/json", "Retry-After": "3600"}, body
 
 
@@ -108,6 +141,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         if replaces and "replaces" in now:
             return problem(409 if now["replaces"] == "alreadyReplaced" else 403, now["replaces"])
         if kind == "finalize":
+            FINALIZED.set()
             request = payload(body)["csr"]
             with open("front.csr", "wb") as file:
                 file.write(base64.urlsafe_b64decode(request + "=" * (-len(request) % 4)))
@@ -124,15 +158,20 @@ class Handler(http.server.BaseHTTPRequestHandler):
     def answer(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         kind = KINDS.get(self.path.split("/")[1], "other")
-        status, headers, text = self.decide(kind, body)
-        replaces = " replaces" if kind == "order" and payload(body).get("replaces") else ""
+        fault = next_fault(kind)
+        status, headers, text = self.decide(kind, body) if fault in (None, "lost") else refusal(fault)
+        asked = payload(body) if kind == "order" else {}
+        more = " replaces" if asked.get("replaces") else ""
+        more += " profile=" + asked["profile"] if asked.get("profile") else ""
         with LOCK:
             REQUESTS[0] += 1
             number = REQUESTS[0]
             with open("front.log", "a") as log:
-                log.write("%s %s%s\n" % (kind, status, replaces))
+                log.write("%s %s%s\n" % (kind, status, more))
         while number >= plan().get("hold", number + 1):
             time.sleep(0.02)
+        if fault == "lost":
+            return
         self.send_response(status)
         for name, value in headers.items():
             self.send_header(name, value)

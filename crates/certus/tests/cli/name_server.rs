@@ -29,6 +29,8 @@ const ZONE: &str = "$TTL 60
 @ NS ns
 ns A 127.0.0.1
 _acme-challenge.alias CNAME _acme-challenge
+shop CNAME @
+* CNAME lb.cloud.test.
 ";
 
 /// A key in the format of `tsig-keygen`.
@@ -45,6 +47,13 @@ pub(crate) fn secret(world: &World, file: &str, text: &str) {
 impl NameServer<'_> {
     /// BIND (`named`).
     pub(crate) fn bind(world: &World) -> NameServer<'_> {
+        NameServer::bind_with(world, "ZONE")
+    }
+
+    /// The same with views or other zones. `ZONE` stands for the statement of `example.test`.
+    pub(crate) fn bind_with<'a>(world: &'a World, views: &str) -> NameServer<'a> {
+        let zone = "zone \"example.test\" { type primary; file \"zone\"; update-policy {
+  grant acme name _acme-challenge.example.test. TXT; grant acme name _acme-challenge.shop.example.test. TXT; }; };";
         let config = |dir: &str, port| {
             format!(
                 "{}
@@ -53,12 +62,10 @@ options {{
   listen-on port {port} {{ 127.0.0.1; }}; listen-on-v6 {{ none; }};
 }};
 controls {{ }};
-zone \"example.test\" {{
-  type primary; file \"zone\";
-  update-policy {{ grant acme name _acme-challenge.example.test. TXT; }};
-}};
+{}
 ",
-                key("acme", SECRET)
+                key("acme", SECRET),
+                views.replace("ZONE", zone)
             )
         };
         NameServer::start(world, &["named", "-g", "-c"], &config)

@@ -6,14 +6,14 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::error_code;
 use instant_acme::{Account, ExternalAccountKey, NewAccount};
 
-use super::error::{explain, explain_account, internal};
+use super::error::{Failure, internal};
 use super::http::AcmeHttp;
 use super::order::AcmeClient;
 use crate::sources::{Readers, read_text};
 
 impl AcmeClient {
     /// Returns the stored account, or makes one. The CA does not know that with the id `lost` any more.
-    pub(super) async fn account(&self, http: &AcmeHttp, lost: Option<&str>) -> Result<Account, Diagnostic> {
+    pub(super) async fn account(&self, http: &AcmeHttp, lost: Option<&str>) -> Result<Account, Failure> {
         if let Some(account) = self.stored_account(http, lost).await? {
             return Ok(account);
         }
@@ -25,18 +25,13 @@ impl AcmeClient {
         }
     }
 
-    async fn stored_account(
-        &self,
-        http: &AcmeHttp,
-        lost: Option<&str>,
-    ) -> Result<Option<Account>, Diagnostic> {
+    async fn stored_account(&self, http: &AcmeHttp, lost: Option<&str>) -> Result<Option<Account>, Failure> {
         let Some(stored) = self.store.account().map_err(|error| internal(&error))? else { return Ok(None) };
-        let account = Account::builder_with_http(Box::new(http.clone())).from_credentials(stored).await;
-        let account = account.map_err(|error| explain(&error))?;
+        let account = Account::builder_with_http(Box::new(http.clone())).from_credentials(stored).await?;
         Ok(Some(account).filter(|account| lost != Some(account.id())))
     }
 
-    async fn new_account(&self, http: &AcmeHttp) -> Result<Account, Diagnostic> {
+    async fn new_account(&self, http: &AcmeHttp) -> Result<Account, Failure> {
         let contact = self.spec.email.as_ref().map(|email| format!("mailto:{email}"));
         let contact: Vec<&str> = contact.iter().map(String::as_str).collect();
         let new =
@@ -44,7 +39,8 @@ impl AcmeClient {
         let binding = self.binding()?;
         let builder = Account::builder_with_http(Box::new(http.clone()));
         let made = builder.create(&new, self.spec.directory.clone(), binding.as_ref()).await;
-        let (account, credentials) = made.map_err(|error| explain_account(&error, binding.is_some()))?;
+        let (account, credentials) =
+            made.map_err(|error| Failure::from(error).of_account(binding.is_some()))?;
         self.store.keep_account(&credentials).map_err(|error| internal(&error))?;
         tracing::info!(directory = self.spec.directory, "made an account at an ACME CA");
         Ok(account)

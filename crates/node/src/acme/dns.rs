@@ -1,9 +1,11 @@
-//! Records for the challenge dns-01 by dynamic updates (RFC 2136), signed with a shared key (TSIG, RFC 8945).
+//! Records for the challenge dns-01: where they belong, dynamic updates (RFC 2136) that are signed with a shared key
+//! (TSIG, RFC 8945), and the wait until all name servers have them.
 //!
-//! By hand, because it is one message of 200 bytes: crates that can sign it bring 68 others.
+//! By hand, because an update is one message of 200 bytes: crates that can sign it bring 68 others.
 
 mod lookup;
 mod message;
+mod transport;
 mod tsig;
 
 use std::net::{IpAddr, SocketAddr};
@@ -11,31 +13,32 @@ use std::path::Path;
 use std::time::Duration;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{UnixTime, error_code};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use certus_tls::Clock;
 use tokio::time::Instant;
 
 use super::error::refused;
-use crate::connect::connect_tcp;
 use crate::sources::{Readers, read_text};
-use message::{Answer, Kind, question, update};
+use crate::task::join_all;
+use message::{ALIASES_MAX, Answer, Kind, REFUSED, code_name, normalized, question, update};
+use transport::exchange;
 use tsig::TsigKey;
 
 pub use lookup::{look_up_addresses, look_up_texts};
 
-/// How long a name server may take to answer.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the other name servers may take to have a new record.
+/// How long the other name servers may take to have new records.
 const SPREAD_MAX: Duration = Duration::from_secs(120);
 /// How often they are asked.
 const SPREAD_CHECK: Duration = Duration::from_secs(2);
+/// The most name servers of a zone that are asked. Zones have 13 at most.
+const NAME_SERVERS_MAX: usize = 16;
 
 /// Where the system names its resolvers.
 const RESOLVERS: &str = "/etc/resolv.conf";
-/// More aliases in a row are a circle.
-const ALIASES_MAX: usize = 8;
 /// The port of name servers.
 const PORT: u16 = 53;
+
+/// A TXT record: its name with the final dot, and its value.
+pub(super) type Record = (String, String);
 
 /// A change of one record. Others at the same name stay, because a wildcard and its base need two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,50 +47,185 @@ pub(super) enum Change {
     Remove,
 }
 
-/// Adds or removes a TXT record through the name server at `server`. Returns when all servers of the zone have a new one.
-pub(super) async fn change(
-    server: &str,
-    key_file: &Path,
-    (name, value): (&str, &str),
-    change: Change,
-    now: UnixTime,
-) -> Result<(), Diagnostic> {
-    let text = read_text(key_file, Readers::Private).map_err(|error| error.explain())?;
-    let key = TsigKey::read(&text).ok_or_else(|| {
-        Diagnostic::new(error_code::BAD_ENCODING, "the file has no key for DNS updates")
-            .fact("file", key_file.display())
-            .hint("tsig-keygen acme > FILE")
-    })?;
-    let name = &canonical_name(server, name).await;
-    let zone = zone_of(server, name).await?;
-    let message = update(&zone, name, value, change == Change::Add);
-    let (signed, mac) = key.sign(&message, now);
-    let answer = exchange(server, &signed).await?;
-    let explained = |why: Diagnostic| why.fact("server", server).fact("zone", &zone).fact("record", name);
-    key.check(&answer, &mac).map_err(explained)?;
-    if change == Change::Add {
-        let all = [vec![server.to_owned()], name_servers(server, &zone).await].concat();
-        wait_until_served(all, (name, value)).await;
-    }
-    Ok(())
+/// Checks the key for DNS updates in a file, if the file can be read.
+///
+/// # Errors
+/// It has no key, or one with an algorithm that is not supported.
+pub fn check_dns_key(file: &Path) -> Result<(), Diagnostic> {
+    read_text(file, Readers::Private).map_or(Ok(()), |text| TsigKey::read(&text).map(drop))
 }
 
-/// Waits until all servers of the zone have a new record, as [`change`] does. `server` is one of them; without it, the
-/// system's resolver names them.
-pub(super) async fn wait(server: Option<&str>, (name, value): (&str, &str)) {
-    let resolver = || std::fs::read_to_string(RESOLVERS).ok().and_then(|text| first_resolver(&text));
-    let Some(asked) = server.map(str::to_owned).or_else(resolver) else { return };
-    let name = &canonical_name(&asked, name).await;
-    match zone_of(&asked, name).await {
-        Ok(zone) => {
-            // Not the resolver itself: it would remember that there is no such record.
-            let known = server.iter().map(|server| (*server).to_owned());
-            let all = known.chain(name_servers(&asked, &zone).await).collect();
-            wait_until_served(all, (name, value)).await;
+/// A name server or a resolver.
+pub(super) struct NameServer {
+    /// `HOST:PORT`.
+    address: String,
+    /// Signs questions too: a server with several views chooses the view by the key.
+    key: Option<(TsigKey, Clock)>,
+}
+
+impl NameServer {
+    pub(super) fn at(address: &str) -> NameServer {
+        NameServer { address: address.to_owned(), key: None }
+    }
+
+    /// The first resolver of the system.
+    pub(super) fn of_system() -> Option<NameServer> {
+        let text = std::fs::read_to_string(RESOLVERS).ok()?;
+        Some(NameServer::at(&first_resolver(&text)?))
+    }
+
+    /// The primary server of a zone, which accepts updates with the key in `key_file`.
+    pub(super) fn primary(address: &str, key_file: &Path, clock: Clock) -> Result<NameServer, Diagnostic> {
+        let text = read_text(key_file, Readers::Private).map_err(|error| error.explain())?;
+        let key = TsigKey::read(&text).map_err(|why| why.fact("file", key_file.display()))?;
+        Ok(NameServer { address: address.to_owned(), key: Some((key, clock)) })
+    }
+
+    /// Adds or removes a record by a signed update.
+    pub(super) async fn update(&self, (name, value): &Record, change: Change) -> Result<(), Diagnostic> {
+        let Some((key, clock)) = &self.key else { return Err(refused("there is no key for DNS updates")) };
+        let zone = self.zone_of(name).await?;
+        let (signed, mac) = key.sign(&update(&zone, name, value, change == Change::Add), clock());
+        let answer = exchange(&self.address, &signed).await?;
+        let explained =
+            |why: Diagnostic| why.fact("server", &self.address).fact("zone", &zone).fact("record", name);
+        key.check(&answer, &mac).map_err(explained)
+    }
+
+    /// Follows the aliases (CNAME) of a name, as far as they can be found. Returns the last name, with the final dot.
+    pub(super) async fn canonical_name(&self, name: &str) -> String {
+        let mut name = normalized(name);
+        for _ in 0..ALIASES_MAX {
+            match self.alias_target(&name).await {
+                Some(target) => name = target,
+                None => break,
+            }
         }
-        Err(why) => {
-            tracing::debug!(code = %why.code, %why, "does not wait until name servers have a new record");
+        name + "."
+    }
+
+    /// Returns the target of a name's own CNAME record. That of a wildcard does not count: a record at the name hides it.
+    async fn alias_target(&self, name: &str) -> Option<String> {
+        let (_, parent) = name.split_once('.')?;
+        let authority = self.authority_for(parent).await.ok()?;
+        let server = authority.as_ref().unwrap_or(self);
+        let target = server.ask(name, Kind::Cname).await.ok()?.names(name, Kind::Cname).pop()?;
+        let wildcard = format!("*.{parent}");
+        let of_wildcard = server.ask(&wildcard, Kind::Cname).await.ok()?.names(&wildcard, Kind::Cname);
+        let is_host_name = !target.is_empty() && !target.starts_with('-') && !target.contains(['?', '*']);
+        (is_host_name && !of_wildcard.contains(&target)).then_some(target)
+    }
+
+    /// Returns a server of the zone of `name`, if this one is a resolver. A resolver would remember that a record is
+    /// missing, and the CA may use the same one.
+    async fn authority_for(&self, name: &str) -> Result<Option<NameServer>, Diagnostic> {
+        if self.key.is_some() || self.ask(name, Kind::Soa).await?.is_authoritative() {
+            return Ok(None);
         }
+        let Ok(zone) = self.zone_of(name).await else { return Ok(None) };
+        let mut servers = self.name_servers(&zone).await;
+        let answers =
+            join_all(servers.iter().map(|server| server.ask(&zone, Kind::Soa)).collect::<Vec<_>>()).await;
+        let first = answers.iter().position(|answer| answer.as_ref().is_ok_and(Answer::is_authoritative));
+        Ok(first.map(|index| servers.swap_remove(index)))
+    }
+
+    /// Returns the zone that has `name`: the longest end of it that has a SOA record of its own.
+    async fn zone_of(&self, name: &str) -> Result<String, Diagnostic> {
+        let mut rest = name.trim_end_matches('.');
+        let mut first_code = None;
+        loop {
+            let answer = self.ask(rest, Kind::Soa).await?;
+            if answer.has(rest, Kind::Soa) {
+                return Ok(rest.to_owned());
+            }
+            let code = *first_code.get_or_insert(answer.code);
+            let Some((_, above)) = rest.split_once('.') else {
+                let why = refused("the name server has no zone for this name").fact("server", &self.address);
+                let why = why.fact("name", name).fact("response code", code_name(code));
+                return Err(why.hint("dns_server: the primary server of the zone"));
+            };
+            rest = above;
+        }
+    }
+
+    /// Waits until all name servers of their zones have `records`. `is_asked_too` is false for a resolver.
+    pub(super) async fn wait_until_served(&self, records: &[Record], is_asked_too: bool) {
+        let deadline = Instant::now() + SPREAD_MAX;
+        let mut zones: Vec<(String, Vec<&Record>)> = Vec::new();
+        for record in records {
+            match self.zone_of(&record.0).await {
+                Ok(zone) => match zones.iter_mut().find(|(known, _)| *known == zone) {
+                    Some((_, of_zone)) => of_zone.push(record),
+                    None => zones.push((zone, vec![record])),
+                },
+                Err(why) => tracing::debug!(code = %why.code, %why, "does not wait for a new DNS record"),
+            }
+        }
+        for (zone, records) in &zones {
+            let others = self.name_servers(zone).await;
+            // This server is asked with the key, so that the answer comes from the view that was changed.
+            let others = others.iter().filter(|other| !is_asked_too || other.address != self.address);
+            let servers = others.chain(is_asked_too.then_some(self));
+            join_all(servers.map(|server| server.wait_for(records, deadline)).collect::<Vec<_>>()).await;
+        }
+    }
+
+    /// Waits until this server has the records. One that does not answer this machine is skipped: it may answer the CA.
+    async fn wait_for(&self, records: &[&Record], deadline: Instant) {
+        for (name, value) in records.iter().copied() {
+            loop {
+                let answer = self.ask(name, Kind::Txt).await.ok().filter(|answer| answer.code != REFUSED);
+                let Some(answer) = answer else { return };
+                if answer.texts(&answer.end_of_aliases(name)).contains(value) {
+                    break;
+                }
+                if Instant::now() >= deadline {
+                    let server = &self.address;
+                    return tracing::warn!(
+                        name,
+                        server,
+                        "a name server lacks a new record; the CA may refuse it"
+                    );
+                }
+                tokio::time::sleep(SPREAD_CHECK).await;
+            }
+        }
+    }
+
+    /// The name servers of a zone, as this server knows them.
+    async fn name_servers(&self, zone: &str) -> Vec<NameServer> {
+        let names = self.ask(zone, Kind::Ns).await.map(|answer| answer.names(zone, Kind::Ns));
+        let mut all = Vec::new();
+        for name in names.unwrap_or_default().into_iter().take(NAME_SERVERS_MAX) {
+            // The server knows the addresses in its own zone. The system resolves the others.
+            let addresses = lookup::addresses(self, &name).await.unwrap_or_default();
+            if addresses.is_empty() {
+                all.push(format!("{name}:{PORT}"));
+            }
+            // Both families lead to the same server, and many machines have only IPv4.
+            let has_ipv4 = addresses.iter().any(IpAddr::is_ipv4);
+            let addresses = addresses.into_iter().filter(|address| address.is_ipv4() == has_ipv4);
+            all.extend(addresses.map(|address| SocketAddr::new(address, PORT).to_string()));
+        }
+        all.iter().take(NAME_SERVERS_MAX).map(|address| NameServer::at(address)).collect()
+    }
+
+    /// Asks for records of a name.
+    async fn ask(&self, name: &str, kind: Kind) -> Result<Answer, Diagnostic> {
+        if let Some((key, clock)) = &self.key {
+            let answer = self.send(&key.sign(&question(name, kind), clock()).0).await?;
+            // Otherwise the key may be for updates only. If it is wrong, the update says so.
+            if answer.is_conclusive() {
+                return Ok(answer);
+            }
+        }
+        self.send(&question(name, kind)).await
+    }
+
+    async fn send(&self, message: &[u8]) -> Result<Answer, Diagnostic> {
+        let answer = Answer::read(exchange(&self.address, message).await?);
+        answer.ok_or_else(|| refused("the name server's answer cannot be read").fact("server", &self.address))
     }
 }
 
@@ -97,105 +235,6 @@ fn first_resolver(text: &str) -> Option<String> {
         text.lines().filter_map(|line| line.strip_prefix("nameserver")?.split_whitespace().next());
     let address = addresses.filter_map(|address| address.parse::<IpAddr>().ok()).next();
     address.map(|address| SocketAddr::new(address, PORT).to_string())
-}
-
-/// Follows the aliases (CNAME) of a name, as far as the server knows them: that keeps the key for updates away from the
-/// main zone.
-async fn canonical_name(server: &str, name: &str) -> String {
-    let mut name = name.to_owned();
-    for _ in 0..ALIASES_MAX {
-        let target =
-            ask(server, &name, Kind::Cname).await.ok().and_then(|answer| answer.names(Kind::Cname).pop());
-        match target {
-            Some(target) => name = target,
-            None => break,
-        }
-    }
-    name
-}
-
-/// Returns the zone that has `name`: the longest end of it for which the server has a SOA record.
-async fn zone_of(server: &str, name: &str) -> Result<String, Diagnostic> {
-    let mut rest = name.trim_end_matches('.');
-    loop {
-        if ask(server, rest, Kind::Soa).await?.has_soa() {
-            return Ok(rest.to_owned());
-        }
-        match rest.split_once('.') {
-            Some((_, above)) if !above.is_empty() => rest = above,
-            _ => {
-                let why = refused("the name server has no zone for this name").fact("server", server);
-                return Err(why.fact("name", name).hint("dns_server: the primary server of the zone"));
-            }
-        }
-    }
-}
-
-/// Waits until each name server of the zone has the record. Servers that cannot be reached from here do not count: the CA
-/// may reach them.
-async fn wait_until_served(mut waiting: Vec<String>, (name, value): (&str, &str)) {
-    let begin = Instant::now();
-    while begin.elapsed() < SPREAD_MAX {
-        let mut behind = Vec::new();
-        for other in waiting {
-            let answer = ask(&other, name, Kind::Txt).await;
-            if answer.is_ok_and(|answer| !answer.texts().iter().any(|text| text == value)) {
-                behind.push(other);
-            }
-        }
-        if behind.is_empty() {
-            return;
-        }
-        waiting = behind;
-        tokio::time::sleep(SPREAD_CHECK).await;
-    }
-    tracing::warn!(
-        name,
-        servers = waiting.join(", "),
-        "these name servers lack a new record; the CA may refuse it"
-    );
-}
-
-/// The addresses of the zone's name servers, as `server` knows them.
-async fn name_servers(server: &str, zone: &str) -> Vec<String> {
-    let mut all = Vec::new();
-    let names = ask(server, zone, Kind::Ns).await.map(|answer| answer.names(Kind::Ns));
-    for name in names.unwrap_or_default() {
-        // The server knows those in its own zone.
-        let addresses =
-            ask(server, &name, Kind::A).await.map(|answer| answer.addresses()).unwrap_or_default();
-        match addresses.is_empty() {
-            true => all.push(format!("{name}:{PORT}")),
-            false => all.extend(addresses.iter().map(|address| format!("{address}:{PORT}"))),
-        }
-    }
-    all
-}
-
-/// Asks for records of a name.
-async fn ask(server: &str, name: &str, kind: Kind) -> Result<Answer, Diagnostic> {
-    let answer = Answer::read(exchange(server, &question(name, kind)).await?);
-    answer.ok_or_else(|| refused("the name server's answer cannot be read").fact("server", server))
-}
-
-/// Sends a message over TCP, and returns the answer.
-async fn exchange(server: &str, message: &[u8]) -> Result<Vec<u8>, Diagnostic> {
-    let exchanged = async {
-        let mut tcp = connect_tcp(server).await?;
-        let length = u16::try_from(message.len()).unwrap_or(u16::MAX).to_be_bytes();
-        tcp.write_all(&[&length, message].concat()).await?;
-        let mut answer = vec![0; tcp.read_u16().await?.into()];
-        tcp.read_exact(&mut answer).await?;
-        Ok::<_, std::io::Error>(answer)
-    };
-    let failed = |why: &dyn std::fmt::Display| {
-        let message = "the name server was not reached";
-        Diagnostic::new(error_code::UNREACHABLE, message).fact("server", server).fact("because", why)
-    };
-    match tokio::time::timeout(TIMEOUT, exchanged).await {
-        Ok(answer) => answer.map_err(|error| failed(&error)),
-        Err(_) => Err(failed(&format!("no answer within {} s", TIMEOUT.as_secs()))),
-    }
 }
 
 #[cfg(test)]

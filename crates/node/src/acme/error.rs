@@ -1,24 +1,95 @@
 //! Why a certificate was not obtained, in the CA's words and with a next step.
 
+use std::time::{Duration, Instant};
+
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::error_code;
-use instant_acme::Problem;
+use instant_acme::{Error, Problem};
 
-use crate::https::HttpsError;
+use super::schedule::PAUSE_SECS_MAX;
 
 /// Longer texts of the CA are cut off.
 const DETAIL_CHARS_MAX: usize = 500;
 
-/// Explains an error of the protocol.
-pub(super) fn explain(error: &instant_acme::Error) -> Diagnostic {
-    match error {
-        instant_acme::Error::Api(problem) => explain_problem(problem),
-        instant_acme::Error::Other(other) => match other.downcast_ref::<HttpsError>() {
-            Some(HttpsError(why)) => (**why).clone(),
-            None => refused("the CA's answer cannot be used").fact("because", other),
-        },
-        instant_acme::Error::Timeout(_) => refused("the CA did not decide in time"),
-        other => refused("the CA's answer cannot be used").fact("because", other),
+/// Why a step failed, and whether it may succeed later.
+#[derive(Debug, thiserror::Error)]
+#[error("{}", why.message)]
+pub(super) struct Failure {
+    pub(super) why: Diagnostic,
+    /// The CA's problem document (RFC 8555 §6.7).
+    pub(super) problem: Option<Box<Problem>>,
+    /// Whether the cause is in the server or the network, and not in the request.
+    pub(super) is_passing: bool,
+    /// How long the CA wants to be left alone.
+    pub(super) pause: Option<Duration>,
+}
+
+impl Failure {
+    /// Whether the CA reported a problem of this kind.
+    pub(super) fn is(&self, kind: &str) -> bool {
+        self.problem.as_ref().is_some_and(|problem| is(problem, kind))
+    }
+
+    /// Whether the CA itself refuses the request, and would do so again.
+    pub(super) fn is_refusal(&self) -> bool {
+        self.problem.is_some() && !self.is_passing
+    }
+
+    /// Whether the CA has no account any more for the key that signs the requests.
+    pub(super) fn is_lost_account(&self) -> bool {
+        // There is no kind of its own for the second case.
+        let detail = self.problem.as_ref().and_then(|problem| problem.detail.as_deref());
+        let is_deactivated = detail.is_some_and(|said| said.contains("deactivated"));
+        self.is("accountDoesNotExist") || self.is("unauthorized") && is_deactivated
+    }
+
+    /// Explains why the CA made no account. `is_bound`: the request named one that exists there.
+    pub(super) fn of_account(mut self, is_bound: bool) -> Failure {
+        // The hint for a missing binding is right here too.
+        if !self.is_refusal() || self.is("externalAccountRequired") {
+            return self;
+        }
+        let hint = match self.is("invalidContact") || self.is("unsupportedContact") {
+            true => Some("correct `email`"),
+            false => is_bound.then_some(
+                "compare `eab_id`, and the key in `eab_key_file`, with those on the CA's web site",
+            ),
+        };
+        (self.why.message, self.why.hint) = ("the CA made no account".to_owned(), hint.map(str::to_owned));
+        self
+    }
+}
+
+impl From<Diagnostic> for Failure {
+    fn from(why: Diagnostic) -> Failure {
+        let passing = [error_code::UNREACHABLE, error_code::HANDSHAKE_FAILED, error_code::HANDSHAKE_TIMEOUT];
+        Failure { is_passing: passing.contains(&why.code), why, problem: None, pause: None }
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Failure {
+        let unusable = |error: &dyn std::fmt::Display| {
+            Failure::from(refused("the CA's answer cannot be used").fact("because", error))
+        };
+        match error {
+            // A lost nonce, or the error of an order or a challenge. The HTTP client reports all other problems.
+            Error::Api(problem) => Failure {
+                why: explain_problem(&problem),
+                is_passing: is(&problem, "badNonce"),
+                problem: Some(Box::new(problem)),
+                pause: None,
+            },
+            Error::Other(other) => {
+                other.downcast::<Failure>().map_or_else(|other| unusable(&other), |own| *own)
+            }
+            Error::Timeout(at) => {
+                let longest = Duration::from_secs(PAUSE_SECS_MAX);
+                let pause = at.map(|at| at.saturating_duration_since(Instant::now()).min(longest));
+                Failure { pause, ..refused("the CA did not decide in time").into() }
+            }
+            other => unusable(&other),
+        }
     }
 }
 
@@ -47,37 +118,9 @@ pub(super) fn explain_problem(problem: &Problem) -> Diagnostic {
     why.hint(hint)
 }
 
-/// Explains why the CA made no account. `is_bound`: the request named one that exists there.
-pub(super) fn explain_account(error: &instant_acme::Error, is_bound: bool) -> Diagnostic {
-    let why = explain(error);
-    let instant_acme::Error::Api(problem) = error else { return why };
-    let hint = match problem.r#type.as_deref().unwrap_or_default().rsplit(':').next() {
-        // Their hints are right here too.
-        Some("rateLimited" | "externalAccountRequired") => return why,
-        Some("invalidContact" | "unsupportedContact") => Some("correct `email`"),
-        _ if is_bound => {
-            Some("compare `eab_id`, and the key in `eab_key_file`, with those on the CA's web site")
-        }
-        _ => None,
-    };
-    Diagnostic { message: "the CA made no account".to_owned(), hint: hint.map(str::to_owned), ..why }
-}
-
 /// Whether a problem is of this kind (RFC 8555 §6.7).
 pub(super) fn is(problem: &Problem, kind: &str) -> bool {
     problem.r#type.as_deref().is_some_and(|came| came.rsplit(':').next() == Some(kind))
-}
-
-/// Whether the CA refuses every request now: it wants another nonce, or to be left alone.
-pub(super) fn is_busy(problem: &Problem) -> bool {
-    is(problem, "badNonce") || is(problem, "rateLimited") || matches!(problem.status, Some(429 | 503))
-}
-
-/// Whether the CA has no account any more for the key that signs the requests.
-pub(super) fn is_lost_account(problem: &Problem) -> bool {
-    // There is no kind of its own for the second case.
-    let is_deactivated = || problem.detail.as_deref().is_some_and(|said| said.contains("deactivated"));
-    is(problem, "accountDoesNotExist") || is(problem, "unauthorized") && is_deactivated()
 }
 
 pub(super) fn refused(message: &str) -> Diagnostic {

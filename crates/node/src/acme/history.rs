@@ -21,11 +21,18 @@ pub struct AcmeStatus {
     pub failures: u32,
     /// Why the last one failed.
     pub last_failure: Option<Diagnostic>,
+    /// A page on which the CA explains the time that it suggests for the renewal (RFC 9773). It is not stored.
+    pub explanation_url: Option<String>,
 }
 
 /// The states of several certificates, as the admin socket shows them.
 pub(crate) fn report(all: &[AcmeStatus]) -> Value {
-    json!({ "certificates": all.iter().map(AcmeStatus::to_json).collect::<Vec<_>>() })
+    let shown = |status: &AcmeStatus| {
+        let mut value = status.to_json();
+        value["explanation_url"] = json!(status.explanation_url);
+        value
+    };
+    json!({ "certificates": all.iter().map(shown).collect::<Vec<_>>() })
 }
 
 impl AcmeStatus {
@@ -48,6 +55,7 @@ impl AcmeStatus {
             next_try: time_from_json(&value["next_try"]),
             failures: number(&value["failures"]),
             last_failure: diagnostic_from_json(&value["last_failure"]),
+            explanation_url: None,
         })
     }
 }
@@ -135,6 +143,7 @@ mod tests {
             next_try: Some(UnixTime::from_secs(2_000_000_000)),
             failures: 3,
             last_failure: Some(why),
+            explanation_url: None,
         };
         let pause_until = Some(UnixTime::from_secs(7));
         let history = History { status, settings: "1a".to_owned(), pause_until, interrupted: 2, early: 1 };

@@ -1,33 +1,29 @@
-//! The HTTP client of the ACME protocol, for one order or question. It remembers how long the CA wants to be left alone.
+//! The HTTP client of the ACME protocol. It turns each answer that is no success into a [`Failure`] with its status and URL.
 
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use certus_pki::diagnostic::Diagnostic;
 use certus_tls::Clock;
-use http::header::RETRY_AFTER;
-use http::{HeaderValue, Method, Request, StatusCode};
+use http::header::{CONTENT_TYPE, DATE, HeaderName, LOCATION, RETRY_AFTER};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
 
-use super::error::is;
+use super::error::{Failure, explain_problem, is, refused};
 use super::schedule::PAUSE_SECS_MAX;
-use crate::https::HttpsClient;
+use crate::https::{HttpsClient, shown};
 
 /// When to ask again what the CA suggests, if it does not say: after six hours.
 const ASK_AGAIN_SECS: &str = "21600";
+/// An error has so much of a body that is no problem document.
+const BODY_CHARS_SHOWN: usize = 200;
 
 #[derive(Clone)]
 pub(super) struct AcmeHttp {
     https: HttpsClient,
-    /// The longest pause that a refusal asked for, in seconds.
-    pause: Arc<AtomicU64>,
-    /// Whether the last answer was `badNonce`.
-    has_lost_nonce: Arc<AtomicBool>,
 }
 
 impl AcmeHttp {
@@ -36,22 +32,23 @@ impl AcmeHttp {
     /// # Errors
     /// There is no root.
     pub(super) fn new(ca: Option<&Path>, clock: Clock) -> Result<AcmeHttp, Diagnostic> {
-        Ok(AcmeHttp {
-            https: HttpsClient::new(ca, clock)?,
-            pause: Arc::default(),
-            has_lost_nonce: Arc::default(),
-        })
+        Ok(AcmeHttp { https: HttpsClient::new(ca, clock)? })
     }
 
-    /// Returns whether the CA did not know the nonce of the last request, and nothing else is wrong.
-    pub(super) fn has_lost_nonce(&self) -> bool {
-        self.has_lost_nonce.load(Ordering::Relaxed)
-    }
-
-    /// Returns how long the CA wants to be left alone.
-    pub(super) fn pause(&self) -> Option<Duration> {
-        let secs = self.pause.load(Ordering::Relaxed);
-        (secs > 0).then(|| Duration::from_secs(secs))
+    async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<BytesResponse, Failure> {
+        let (head, body) = request.into_parts();
+        let (method, url) = (head.method.clone(), head.uri.clone());
+        let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
+        let mut response =
+            self.https.send(Request::from_parts(head, body)).await.map_err(|error| *error.0)?;
+        if let Some(failure) = failure_in(&response, &method, &url) {
+            return Err(failure);
+        }
+        if method == Method::GET {
+            // Without this header, `instant_acme` drops the answer.
+            response.headers_mut().entry(RETRY_AFTER).or_insert(HeaderValue::from_static(ASK_AGAIN_SECS));
+        }
+        Ok(BytesResponse::from(response.map(Full::new)))
     }
 }
 
@@ -60,35 +57,68 @@ impl HttpClient for AcmeHttp {
         &self,
         request: Request<BodyWrapper<Bytes>>,
     ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
-        let client = self.clone();
-        Box::pin(async move {
-            let (head, body) = request.into_parts();
-            let is_question = head.method == Method::GET;
-            let body = body.collect().await.map(|body| body.to_bytes()).unwrap_or_default();
-            let response = client.https.send(Request::from_parts(head, body)).await;
-            let refusal = response.as_ref().ok().filter(|response| !response.status().is_success());
-            let problem =
-                refusal.and_then(|response| serde_json::from_slice::<Problem>(response.body()).ok());
-            client
-                .has_lost_nonce
-                .store(problem.is_some_and(|problem| is(&problem, "badNonce")), Ordering::Relaxed);
-            let mut response = response.map_err(|error| Error::Other(Box::new(error)))?;
-            let is_refusal =
-                matches!(response.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
-            if let Some(secs) = response.headers().get(RETRY_AFTER).filter(|_| is_refusal).and_then(seconds) {
-                client.pause.fetch_max(secs.min(PAUSE_SECS_MAX), Ordering::Relaxed);
-            }
-            if is_question && response.status().is_success() {
-                // Without this header, `instant_acme` drops the answer.
-                response.headers_mut().entry(RETRY_AFTER).or_insert(HeaderValue::from_static(ASK_AGAIN_SECS));
-            }
-            Ok(BytesResponse::from(response.map(Full::new)))
-        })
+        let sent = self.clone().send(request);
+        Box::pin(async move { sent.await.map_err(|failure| Error::Other(Box::new(failure))) })
     }
 }
 
-/// CAs send seconds. A date would need a clock that agrees with theirs, so it counts as an hour.
-fn seconds(value: &HeaderValue) -> Option<u64> {
-    let text = value.to_str().ok()?.trim();
-    Some(text.parse().unwrap_or(3_600))
+/// Returns why a response cannot be used.
+fn failure_in(response: &Response<Bytes>, method: &Method, url: &Uri) -> Option<Failure> {
+    let (status, body) = (response.status(), String::from_utf8_lossy(response.body()));
+    let is_document = body.trim_start().starts_with('{') || body.contains("-----BEGIN");
+    if status.is_success() && (is_document || method == Method::HEAD) {
+        return None;
+    }
+    let problem = serde_json::from_str::<Problem>(&body).ok().filter(|problem| problem.r#type.is_some());
+    // `instant_acme` repeats the request with the nonce of this response.
+    if status == StatusCode::BAD_REQUEST && problem.as_ref().is_some_and(|problem| is(problem, "badNonce")) {
+        return None;
+    }
+    let is_passing = status.is_server_error()
+        || matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT)
+        || problem.as_ref().is_some_and(|problem| is(problem, "rateLimited") || is(problem, "badNonce"));
+    let why = match &problem {
+        Some(problem) => explain_problem(problem),
+        None => explain_other(response, &body, is_passing),
+    };
+    Some(Failure {
+        why: why.fact("status", status).fact("URL", shown(url)),
+        problem: problem.map(Box::new),
+        is_passing,
+        pause: retry_after(response).filter(|_| is_passing),
+    })
+}
+
+/// Explains a response that is not of ACME. It may come from a proxy, or from another server than the CA.
+fn explain_other(response: &Response<Bytes>, body: &str, is_passing: bool) -> Diagnostic {
+    let mut why =
+        refused(&format!("the CA's server answers {}, without an ACME document", response.status()));
+    let words: Vec<&str> = body.split_whitespace().take(BODY_CHARS_SHOWN).collect();
+    let start: String = words.join(" ").chars().take(BODY_CHARS_SHOWN).collect();
+    let facts = [
+        ("location", header(response, LOCATION)),
+        ("content type", header(response, CONTENT_TYPE)),
+        ("body", Some(start.as_str()).filter(|start| !start.is_empty())),
+    ];
+    why.facts
+        .extend(facts.into_iter().filter_map(|(label, value)| Some((label.to_owned(), value?.to_owned()))));
+    why.hint(match is_passing {
+        true => "the CA, or a proxy before it, is out of order; the node tries again",
+        false => "`directory` must be the URL of the CA's ACME directory",
+    })
+}
+
+/// Returns how long the server wants to be left alone (RFC 9110 §10.2.3). A date counts by the server's own clock.
+fn retry_after(response: &Response<Bytes>) -> Option<Duration> {
+    let wish = header(response, RETRY_AFTER)?;
+    let pause = wish.parse().map(Duration::from_secs).ok().or_else(|| {
+        let now = header(response, DATE).and_then(|date| httpdate::parse_http_date(date).ok());
+        let now = now.unwrap_or_else(std::time::SystemTime::now);
+        httpdate::parse_http_date(wish).ok()?.duration_since(now).ok()
+    })?;
+    Some(pause.min(Duration::from_secs(PAUSE_SECS_MAX)))
+}
+
+fn header(response: &Response<Bytes>, name: HeaderName) -> Option<&str> {
+    response.headers().get(name)?.to_str().ok().map(str::trim)
 }

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Certificate, Sha256, UnixTime, Validity, error_code};
+use certus_pki::{Certificate, San, Sha256, UnixTime, Validity, error_code};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
-use tokio_util::sync::DropGuard;
+use tokio_util::sync::CancellationToken;
 
 use super::AcmeChallenge;
 use super::claims::Claims;
-use super::error::{internal, refused};
+use super::error::{Failure, internal, refused};
 use super::history::{AcmeStatus, History};
 use super::http::AcmeHttp;
 use super::keepers::{AcmeContext, ListenerCertificate};
-use super::order::{AcmeClient, Failure};
+use super::order::AcmeClient;
 use super::schedule::{PAUSE_SECS_MAX, Suggestion, due, interval, pause};
 use super::store::{Early, Store};
 use crate::clock::jitter;
@@ -37,7 +37,13 @@ pub(crate) struct RunningKeeper {
     status: watch::Receiver<AcmeStatus>,
     wanted: watch::Sender<ListenerCertificate>,
     renew: Arc<Notify>,
-    _stop: DropGuard,
+    pub(super) stop: CancellationToken,
+}
+
+impl Drop for RunningKeeper {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
 }
 
 impl RunningKeeper {
@@ -82,12 +88,17 @@ impl RunningKeeper {
                 () = task.run(&wishes) => {}
             }
         });
-        Ok(Arc::new(RunningKeeper { store, status, wanted, renew, _stop: stop.drop_guard() }))
+        Ok(Arc::new(RunningKeeper { store, status, wanted, renew, stop }))
     }
 
     /// The file with key and chain. It does not exist before the first certificate.
     pub(crate) fn credentials_path(&self) -> std::path::PathBuf {
         self.store.credentials_path()
+    }
+
+    /// The names of the certificate.
+    pub(crate) fn names(&self) -> Vec<San> {
+        self.wanted.borrow().spec.names.clone()
     }
 
     pub(crate) fn status(&self) -> watch::Receiver<AcmeStatus> {
@@ -146,7 +157,11 @@ impl KeeperTask {
         // A keeper that was just stopped may still write.
         let _files = self.client.claims.claim([self.client.store.dir().display().to_string()]).await;
         self.resume();
-        self.client.remove_records().await;
+        self.client.store.assume_profile(&self.client.spec);
+        // The CA may be validating an order that was interrupted. Its next try removes the records.
+        if !matches!(self.client.store.order(&self.client.spec), Ok(Some(_))) {
+            self.client.remove_records().await;
+        }
         loop {
             let certificate = self.wait_until_due(renew).await;
             let ownership = self.client.store.ownership().clone();
@@ -214,8 +229,10 @@ impl KeeperTask {
             }
             let due = match (early, &certificate) {
                 (Early::From(at), _) => at,
-                (_, Some(certificate)) => due(validity(certificate), self.suggestion),
-                (_, None) => now,
+                (_, Some(certificate)) if self.client.store.is_as_wanted(certificate, &self.client.spec) => {
+                    due(validity(certificate), self.suggestion.as_ref())
+                }
+                _ => now,
             };
             if std::mem::take(&mut self.is_new) {
                 self.check_pace(certificate.as_ref().map(validity), due, now);
@@ -255,7 +272,13 @@ impl KeeperTask {
     /// Asks the CA when to renew, if it is time to ask.
     async fn ask(&mut self, certificate: &Certificate) {
         if Instant::now() >= self.ask_at {
-            let (suggestion, again) = self.client.suggestion(certificate, self.suggestion).await;
+            let (suggestion, again) = self.client.suggestion(certificate, self.suggestion.take()).await;
+            let (status, url) = (&mut self.history.status, suggestion.as_ref());
+            let url = url.and_then(|suggestion| suggestion.explanation_url.clone());
+            if url.is_some() && url != status.explanation_url {
+                tracing::info!(names = status.names.join(", "), url, "the ACME CA explains when to renew");
+            }
+            status.explanation_url = url;
             (self.suggestion, self.ask_at) = (suggestion, Instant::now() + again);
         }
     }
@@ -281,7 +304,7 @@ impl KeeperTask {
     /// It cannot be stored. Then a certificate could not be stored either, and must not be ordered.
     fn begin(&mut self) -> Result<(), Failure> {
         self.history.interrupted += 1;
-        self.publish().map_err(|why| Failure { why, pause: None })
+        Ok(self.publish()?)
     }
 
     fn succeeded(&mut self) {
@@ -290,7 +313,7 @@ impl KeeperTask {
         (self.history.interrupted, self.history.pause_until) = (0, None);
         let current = self.client.store.certificate().map(|certificate| validity(&certificate));
         let status = &mut self.history.status;
-        (status.failures, status.last_failure) = (0, None);
+        (status.failures, status.last_failure, status.explanation_url) = (0, None, None);
         status.not_after = current.map(|current| current.not_after);
         status.next_try = current.map(|current| due(current, None));
         tracing::info!(names = status.names.join(", "), "an ACME CA issued a certificate");
@@ -298,13 +321,15 @@ impl KeeperTask {
         let _ = self.publish();
     }
 
-    fn failed(&mut self, Failure { why, pause: wish }: Failure, current: Option<&Certificate>) {
+    fn failed(&mut self, Failure { why, pause: wish, .. }: Failure, current: Option<&Certificate>) {
         let now = (self.client.clock)();
         self.history.interrupted = 0;
         let status = &mut self.history.status;
         status.failures += 1;
         let pause = pause(status.failures, (current.map(validity), now), wish, jitter());
         let names = status.names.join(", ");
+        let has_url = why.facts.iter().any(|(label, _)| label == "URL");
+        let why = if has_url { why } else { why.fact("directory", &status.directory) };
         let facts: Vec<String> = why.facts.iter().map(|(label, value)| format!("{label}: {value}")).collect();
         tracing::warn!(code = %why.code, names, failures = status.failures, hint = why.hint,
             facts = facts.join("; "), next_try_secs = pause.as_secs(), "no certificate from the ACME CA: {why}");

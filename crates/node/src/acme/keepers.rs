@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::AcmeSpec;
 use super::claims::Claims;
 use super::keeper::{Keeper, RunningKeeper};
-use super::store::Store;
+use super::store::{Store, mark_unused};
 use crate::metrics::Metrics;
 use crate::takeover::Ownership;
 
@@ -69,15 +69,22 @@ impl Keepers {
         Ok(keeper)
     }
 
-    /// Lets the keepers follow a new configuration. If two listeners want one certificate in different ways, the first
-    /// counts.
+    /// Lets the keepers follow a new configuration, and stops those whose certificate it lacks. If two listeners want one
+    /// certificate in different ways, the first counts.
     pub(crate) fn configure<'a>(&self, all: impl Iterator<Item = &'a ListenerCertificate> + Clone) {
         let dir = self.context.data_dir.join("acme");
-        for keeper in self.running() {
-            if let Some(wanted) = all.clone().find(|wanted| keeper.store.is_for(&dir, &wanted.spec)) {
-                keeper.configure(wanted);
+        self.running.lock().retain(|keeper| {
+            let Some(keeper) = keeper.upgrade() else { return false };
+            let wanted = all.clone().find(|wanted| keeper.store.is_for(&dir, &wanted.spec));
+            match wanted {
+                Some(wanted) => keeper.configure(wanted),
+                // Open connections may still hold it.
+                None => keeper.stop.cancel(),
             }
-        }
+            wanted.is_some()
+        });
+        let specs: Vec<&AcmeSpec> = all.map(|wanted| &wanted.spec).collect();
+        self.context.ownership.write(|| mark_unused(&self.context.data_dir, &specs));
     }
 
     pub(crate) fn running(&self) -> Vec<Keeper> {

@@ -1,34 +1,33 @@
-//! One order at an ACME CA: from the account to the stored certificate. It takes up an order that a crash interrupted.
+//! One order at an ACME CA: from the account to the stored certificate. It takes up an order that a crash or a failure
+//! interrupted.
 
 use std::time::Duration;
 
 use base64ct::{Base64UrlUnpadded, Encoding};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Certificate, Csr, KeyType, Names, PrivateKey, San, Subject, UnixTime};
+use certus_pki::{Certificate, Csr, Names, PrivateKey, San, Subject, UnixTime};
 use certus_tls::{AcmeChallenges, Clock};
 use instant_acme::{
-    Account, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, Identifier, NewOrder, Order,
-    OrderStatus, RetryPolicy,
+    Account, CertificateIdentifier, Error, Identifier, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 
-use super::answers::Answers;
+use super::AcmeSpec;
 use super::claims::Claims;
-use super::error::{explain, explain_problem, internal, is_busy, is_lost_account, refused};
+use super::error::{Failure, internal, refused};
 use super::http::AcmeHttp;
+use super::retry::{Tries, retried};
 use super::schedule::Suggestion;
 use super::store::Store;
-use super::{AcmeChallenge, AcmeSpec};
 use crate::clock::jitter;
-use crate::https::HttpsError;
+use crate::task::spawn_blocking;
 
-/// How long the CA may take to validate or to issue.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// The first wait between two questions. It doubles.
-const FIRST_QUESTION: Duration = Duration::from_millis(250);
-/// A CA may refuse every other nonce (RFC 8555 §6.5). Then two of three tries of an order with several names fail.
-const NONCE_TRIES: usize = 30;
-/// An order with which the CA does not go on is replaced after so many tries.
+/// How often the CA is asked whether it has validated or issued, and how long it may take. The pause doubles.
+pub(super) const POLLING: RetryPolicy =
+    RetryPolicy::new().initial_delay(Duration::from_millis(250)).timeout(Duration::from_secs(120));
+/// An order for which the CA has issued nothing is replaced after so many tries.
 const ORDER_TRIES: u32 = 3;
+/// The same for one that may have a certificate, which counts against the CA's limits. The pauses add up to a day.
+const ISSUED_ORDER_TRIES: u32 = 8;
 /// When to ask again what the CA suggests, after a failure.
 const SUGGESTION_RETRY: Duration = Duration::from_secs(3_600);
 /// The shortest and the longest time between two such questions (RFC 9773 §4.3.2).
@@ -41,32 +40,33 @@ pub(super) struct AcmeClient {
     pub(super) challenges: AcmeChallenges,
     pub(super) claims: Claims,
     pub(super) clock: Clock,
-    /// How often the stored order was tried without success.
+    /// How often the stored order was tried while the CA's directory answered.
     pub(super) order_tries: u32,
-}
-
-/// Why there is no certificate.
-pub(super) struct Failure {
-    pub(super) why: Diagnostic,
-    /// How long the CA wants to be left alone.
-    pub(super) pause: Option<Duration>,
 }
 
 impl AcmeClient {
     /// Gets a certificate and puts it in force. `current` is the one that it replaces.
     pub(super) async fn obtain(&mut self, current: Option<&Certificate>) -> Result<(), Failure> {
-        let http = AcmeHttp::new(self.spec.ca.as_deref(), self.clock.clone());
-        let http = http.map_err(|why| Failure { why, pause: None })?;
-        let mut has_begun = false;
-        let mut outcome = self.order(&http, current, &mut has_begun).await;
-        for _ in 0..NONCE_TRIES {
-            match &outcome {
-                // Nothing else is wrong: the order continues where it was.
-                Err(_) if http.has_lost_nonce() => outcome = self.order(&http, current, &mut has_begun).await,
-                _ => break,
+        let http = AcmeHttp::new(self.spec.ca.as_deref(), self.clock.clone())?;
+        let account = retried!(Tries::few(), self.account(&http, None))?;
+        self.order_tries += 1;
+        let (mut order, key) = match self.interrupted(&account).await? {
+            Some(interrupted) => interrupted,
+            None => {
+                self.order_tries = 1;
+                let key = self.new_key().await?;
+                // Before the CA learns of the key: a certificate without it would be one of a few a week.
+                self.store.keep_key(&key, &self.spec).map_err(|error| internal(&error))?;
+                let order = self.new_order(&http, &account, current).await?;
+                self.store.keep_order(order.url()).map_err(|error| internal(&error))?;
+                (order, key)
             }
+        };
+        let outcome = self.complete(&mut order, &key).await;
+        if order.state().status == OrderStatus::Invalid {
+            self.store.forget_order().map_err(|error| internal(&error))?;
         }
-        outcome.map_err(|why| Failure { why, pause: http.pause() })
+        outcome
     }
 
     /// Asks the CA when to renew; `None` if it has no opinion. Also returns when to ask again. After a failure, the `last`
@@ -78,86 +78,56 @@ impl AcmeClient {
     ) -> (Option<Suggestion>, Duration) {
         let [shortest, longest] = SUGGESTION_SECS.map(Duration::from_secs);
         let Some(id) = certificate_id(certificate) else { return (None, longest) };
-        let http = AcmeHttp::new(self.spec.ca.as_deref(), self.clock.clone());
         let asked = async {
-            let account = self.account(http.as_ref().map_err(Clone::clone)?, None).await?;
-            match account.renewal_info(&id).await {
-                Ok((info, again)) => Ok(Some((info.suggested_window, again))),
+            let http = AcmeHttp::new(self.spec.ca.as_deref(), self.clock.clone())?;
+            match self.account(&http, None).await?.renewal_info(&id).await {
                 Err(Error::Unsupported(_)) => Ok(None),
-                Err(error) => Err(explain(&error)),
+                answer => answer.map(Some).map_err(Failure::from),
             }
         };
         match asked.await {
-            Ok(Some((window, again))) => {
-                let at = |time: i64| UnixTime::from_secs(time);
-                let window = (at(window.start.unix_timestamp()), at(window.end.unix_timestamp()));
+            Ok(Some((info, again))) => {
+                let window = [info.suggested_window.start, info.suggested_window.end];
+                let window = window.map(|time| UnixTime::from_secs(time.unix_timestamp())).into();
                 // The chosen moment stays as long as the window does (RFC 9773 §4.2).
                 let same = last.filter(|last| last.window == window);
                 let suggestion = same.unwrap_or_else(|| Suggestion::within(window, jitter()));
-                (Some(suggestion), again.clamp(shortest, longest))
+                let explanation_url = info.explanation_url;
+                (Some(Suggestion { explanation_url, ..suggestion }), again.clamp(shortest, longest))
             }
             Ok(None) => (None, longest),
-            Err(why) => {
+            Err(Failure { why, pause, is_passing, .. }) => {
                 tracing::debug!(code = %why.code, %why, "the ACME CA was not asked when to renew");
-                let pause = http.as_ref().ok().and_then(AcmeHttp::pause);
-                (last, pause.unwrap_or(SUGGESTION_RETRY).clamp(shortest, longest))
+                let usual = if is_passing { SUGGESTION_RETRY / 4 } else { SUGGESTION_RETRY };
+                (last, pause.unwrap_or(usual).clamp(shortest, longest))
             }
         }
-    }
-
-    /// `has_begun` is set once there is an order. If that becomes invalid, it is a refusal, and no other is made.
-    async fn order(
-        &mut self,
-        http: &AcmeHttp,
-        current: Option<&Certificate>,
-        has_begun: &mut bool,
-    ) -> Result<(), Diagnostic> {
-        let account = self.account(http, None).await?;
-        let (mut order, key) = match self.interrupted(&account, *has_begun).await? {
-            Some(interrupted) => interrupted,
-            None => {
-                self.order_tries = 0;
-                let key = PrivateKey::generate(KeyType::P256).map_err(|error| internal(&error))?;
-                // Before the CA learns of the key: a certificate without it would be one of a few a week.
-                self.store.keep_key(&key).map_err(|error| internal(&error))?;
-                let order = self.new_order(http, &account, current).await?;
-                self.store.keep_order(order.url()).map_err(|error| internal(&error))?;
-                (order, key)
-            }
-        };
-        *has_begun = true;
-        let outcome = self.complete(http, &mut order, &key).await;
-        if outcome.is_err() && !http.has_lost_nonce() && http.pause().is_none() {
-            self.order_tries += 1;
-            let is_over = match order.refresh().await.map(|state| state.status) {
-                Ok(OrderStatus::Invalid) => true,
-                // The CA still works on it, or does not answer.
-                Ok(OrderStatus::Processing) | Err(_) => false,
-                Ok(_) => self.order_tries >= ORDER_TRIES,
-            };
-            if is_over {
-                self.store.forget_order().map_err(|error| internal(&error))?;
-            }
-        }
-        outcome
     }
 
     /// The order that was not complete when the last try ended, if it still leads to a certificate.
-    async fn interrupted(
-        &self,
-        account: &Account,
-        has_begun: bool,
-    ) -> Result<Option<(Order, PrivateKey)>, Diagnostic> {
-        let Some((url, key)) = self.store.order().map_err(|error| internal(&error))? else { return Ok(None) };
-        match account.order(url).await {
-            Ok(mut order) => {
-                let is_usable = has_begun || order.state().status != OrderStatus::Invalid;
-                Ok(is_usable.then_some((order, key)))
-            }
+    async fn interrupted(&self, account: &Account) -> Result<Option<(Order, PrivateKey)>, Failure> {
+        let stored = self.store.order(&self.spec).map_err(|error| internal(&error))?;
+        let Some((url, key)) = stored.filter(|_| self.order_tries <= ISSUED_ORDER_TRIES) else {
+            return Ok(None);
+        };
+        let mut order = match retried!(Tries::few(), account.order(url.clone())) {
             // The CA does not know it.
-            Err(Error::Api(problem)) if !is_busy(&problem) => Ok(None),
-            Err(error) => Err(explain(&error)),
-        }
+            Err(failure) if failure.is_refusal() => return Ok(None),
+            order => order?,
+        };
+        let is_usable = match order.state().status {
+            OrderStatus::Invalid => false,
+            OrderStatus::Pending | OrderStatus::Ready => self.order_tries <= ORDER_TRIES,
+            OrderStatus::Processing | OrderStatus::Valid => true,
+        };
+        Ok(is_usable.then_some((order, key)))
+    }
+
+    /// Generates a key. One of RSA takes seconds.
+    async fn new_key(&self) -> Result<PrivateKey, Diagnostic> {
+        let key_type = self.spec.key_type;
+        let generated = spawn_blocking(move || PrivateKey::generate(key_type)).await;
+        generated.map_err(|_| refused("the node is stopping"))?.map_err(|error| internal(&error))
     }
 
     /// Makes another account if the CA has lost this one.
@@ -166,146 +136,68 @@ impl AcmeClient {
         http: &AcmeHttp,
         account: &Account,
         current: Option<&Certificate>,
-    ) -> Result<Order, Diagnostic> {
-        let order = match self.new_order_by(account, current).await {
-            Err(Error::Api(problem)) if is_lost_account(&problem) => {
-                let account = self.account(http, Some(account.id())).await?;
+    ) -> Result<Order, Failure> {
+        match self.new_order_by(account, current).await {
+            Err(failure) if failure.is_lost_account() => {
+                let account = retried!(Tries::few(), self.account(http, Some(account.id())))?;
                 self.new_order_by(&account, current).await
             }
             order => order,
-        };
-        order.map_err(|error| explain(&error))
+        }
     }
 
-    async fn new_order_by(&self, account: &Account, current: Option<&Certificate>) -> Result<Order, Error> {
+    async fn new_order_by(&self, account: &Account, current: Option<&Certificate>) -> Result<Order, Failure> {
         let names: Vec<Identifier> = self.spec.names.iter().map(identifier).collect();
         let order = || match &self.spec.profile {
             Some(profile) => NewOrder::new(&names).profile(profile),
             None => NewOrder::new(&names),
         };
         if let Some(id) = current.and_then(certificate_id) {
-            match account.new_order(&order().replaces(id)).await {
+            let replacing = order().replaces(id);
+            match retried!(Tries::few(), account.new_order(&replacing)) {
                 // Then it is an order like any other.
-                Err(error) if may_be_about_replacing(&error) => {
-                    tracing::debug!(%error, "the ACME CA refuses an order that replaces a certificate");
+                Err(failure) if may_be_about_replacing(&failure) => {
+                    tracing::debug!(%failure, "the ACME CA refuses an order that replaces a certificate");
                 }
                 outcome => return outcome,
             }
         }
-        account.new_order(&order()).await
+        let order = order();
+        retried!(Tries::few(), account.new_order(&order))
     }
 
-    async fn complete(&self, http: &AcmeHttp, order: &mut Order, key: &PrivateKey) -> Result<(), Diagnostic> {
-        let mut answers = Answers::new(self);
-        let mut validated = self.validate(order, &mut answers).await;
-        // The answers must stay: the CA may be validating.
-        for _ in 0..NONCE_TRIES {
-            if validated.is_err() && http.has_lost_nonce() {
-                validated = self.validate(order, &mut answers).await;
-            }
-        }
-        // The CA has decided, or does not matter any more.
-        answers.clean_up().await;
-        validated?;
-        let patience = RetryPolicy::new().initial_delay(FIRST_QUESTION).timeout(PATIENCE);
-        if order.state().status == OrderStatus::Ready {
-            let names: Vec<certus_pki::AltName> = self.spec.names.iter().cloned().map(Into::into).collect();
-            let names = Names::new(names).map_err(|error| error.explain())?;
-            let csr = Csr::make_for(key, &Subject::empty(), &names).map_err(|error| internal(&error))?;
-            order.finalize_csr(&csr).await.map_err(|error| explain(&error))?;
-        }
-        let chain = order.poll_certificate(&patience).await.map_err(|error| explain(&error))?;
-        self.store.keep_certificate(&chain, key, (&self.spec.names[..], (self.clock)()))
+    async fn complete(&self, order: &mut Order, key: &PrivateKey) -> Result<(), Failure> {
+        self.validate(order).await?;
+        let names: Vec<certus_pki::AltName> = self.spec.names.iter().cloned().map(Into::into).collect();
+        let names = Names::new(names).map_err(|error| error.explain())?;
+        let csr = Csr::make_for(key, &Subject::empty(), &names).map_err(|error| internal(&error))?;
+        retried!(Tries::few(), finalize(order, &csr))?;
+        let chain = retried!(Tries::few(), order.poll_certificate(&POLLING))?;
+        Ok(self.store.keep_certificate(&chain, key, (&self.spec, (self.clock)()))?)
     }
+}
 
-    /// Proves that the names are ours, as far as the CA does not know it from earlier orders.
-    async fn validate(&self, order: &mut Order, answers: &mut Answers<'_>) -> Result<(), Diagnostic> {
-        match order.state().status {
-            OrderStatus::Pending => {}
-            OrderStatus::Invalid => return Err(self.refusal(order).await),
-            _ => return Ok(()),
-        }
-        let kind = match self.spec.challenge {
-            AcmeChallenge::TlsAlpn01 => ChallengeType::TlsAlpn01,
-            AcmeChallenge::Http01 { .. } => ChallengeType::Http01,
-            AcmeChallenge::Dns01Update(_) | AcmeChallenge::Dns01(_) => ChallengeType::Dns01,
-        };
-        let mut authorizations = order.authorizations();
-        while let Some(authorization) = authorizations.next().await {
-            let mut authorization = authorization.map_err(|error| explain(&error))?;
-            if authorization.status == AuthorizationStatus::Valid {
-                continue;
-            }
-            let name = san(authorization.identifier().identifier)?;
-            let token =
-                authorization.challenges.iter().find(|one| one.r#type == kind).map(|one| one.token.clone());
-            let (Some(mut challenge), Some(token)) = (authorization.challenge(kind.clone()), token) else {
-                return Err(refused("the CA does not offer this challenge")
-                    .fact("name", &name)
-                    .fact("challenge", self.spec.challenge.as_str())
-                    .hint("a wildcard needs dns-01"));
-            };
-            answers.give(&name, &token, &challenge.key_authorization()).await?;
-            if !answers.announced.contains(&token) {
-                challenge.set_ready().await.map_err(|error| explain(&error))?;
-                answers.announced.push(token);
-            }
-        }
-        let patience = RetryPolicy::new().initial_delay(FIRST_QUESTION).timeout(PATIENCE);
-        match order.poll_ready(&patience).await {
-            Ok(OrderStatus::Invalid) => Err(self.refusal(order).await),
-            Ok(_) => Ok(()),
-            // A busy CA has not decided, and a further request would hide that it only lost the nonce.
-            Err(Error::Api(problem)) if !is_busy(&problem) => {
-                let refusal = self.refusal(order).await;
-                Err(if refusal.facts.is_empty() { explain_problem(&problem) } else { refusal })
-            }
-            Err(error) => Err(explain(&error)),
-        }
-    }
-
-    /// Why the CA did not validate: the error is in the challenge that failed.
-    async fn refusal(&self, order: &mut Order) -> Diagnostic {
-        let mut authorizations = order.authorizations();
-        while let Some(Ok(mut authorization)) = authorizations.next().await {
-            let name = authorization.identifier().to_string();
-            let Ok(state) = authorization.refresh().await else { continue };
-            if let Some(problem) = state.challenges.iter().find_map(|challenge| challenge.error.as_ref()) {
-                return explain_problem(problem).fact("name", name);
-            }
-        }
-        refused("the CA did not validate the names")
+/// Sends the CSR, unless the CA has it: the answer to an earlier try may have been lost.
+async fn finalize(order: &mut Order, csr: &[u8]) -> Result<(), Error> {
+    match order.refresh().await?.status {
+        OrderStatus::Ready => order.finalize_csr(csr).await,
+        _ => Ok(()),
     }
 }
 
 /// Whether the CA may accept the same order if it replaces nothing.
 ///
 /// CAs refuse in many ways: they know no `replaces`, or not the certificate, or have issued a successor already, or
-/// issued the certificate to another account.
-fn may_be_about_replacing(error: &Error) -> bool {
-    match error {
-        Error::Api(problem) => !is_busy(problem) && !is_lost_account(problem),
-        Error::Unsupported(_) => true,
-        // The order does not say what it replaces.
-        Error::Other(other) => !other.is::<HttpsError>(),
-        _ => false,
-    }
+/// issued the certificate to another account. Some report an internal error.
+fn may_be_about_replacing(failure: &Failure) -> bool {
+    let is_lasting = !failure.is_passing || failure.is("serverInternal") && failure.pause.is_none();
+    is_lasting && !failure.is_lost_account()
 }
 
 fn identifier(name: &San) -> Identifier {
     match name {
         San::Dns(name) => Identifier::Dns(name.clone()),
         San::Ip(ip) => Identifier::Ip(*ip),
-    }
-}
-
-fn san(identifier: &Identifier) -> Result<San, Diagnostic> {
-    match identifier {
-        Identifier::Dns(name) => {
-            name.parse().map_err(|_| refused("the CA asks for a name that is not valid"))
-        }
-        Identifier::Ip(ip) => Ok(San::Ip(*ip)),
-        _ => Err(refused("the CA asks for a name of another kind")),
     }
 }
 

@@ -16,10 +16,12 @@ const INTERVAL_SECS_MAX: i64 = 3_600;
 pub(super) const PAUSE_SECS_MAX: u64 = 86_400;
 
 /// The time that the CA suggests (RFC 9773), chosen once from its window.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Suggestion {
     pub(super) window: (UnixTime, UnixTime),
     pub(super) renew_at: UnixTime,
+    /// A page that says why the CA suggests this window.
+    pub(super) explanation_url: Option<String>,
 }
 
 impl Suggestion {
@@ -27,7 +29,7 @@ impl Suggestion {
     pub(super) fn within(window: (UnixTime, UnixTime), share: u8) -> Suggestion {
         let length = window.1.secs_since(window.0).max(0);
         let renew_at = UnixTime::from_secs(window.0.secs() + length * i64::from(share) / 255);
-        Suggestion { window, renew_at }
+        Suggestion { window, renew_at, explanation_url: None }
     }
 }
 
@@ -35,7 +37,7 @@ impl Suggestion {
 ///
 /// The CA's word counts. Without one, that is after two thirds of the lifetime, or half of a short one. The last
 /// twentieth overrules both.
-pub(super) fn due(validity: Validity, suggestion: Option<Suggestion>) -> UnixTime {
+pub(super) fn due(validity: Validity, suggestion: Option<&Suggestion>) -> UnixTime {
     let life = lifetime(validity);
     let usual = if life < SHORT_SECS { life / 2 } else { life * 2 / 3 };
     let usual = UnixTime::from_secs(validity.not_before.secs() + usual);
@@ -89,7 +91,7 @@ mod tests {
     fn a_certificate_is_due_when_the_ca_says_or_after_a_share_of_its_life() {
         let due = |life, suggested: Option<i64>| {
             let suggestion = suggested.map(|secs| Suggestion::within((at(secs), at(secs)), 0));
-            due(lives(life), suggestion).secs()
+            due(lives(life), suggestion.as_ref()).secs()
         };
         assert_eq!(due(90 * DAY, None), 60 * DAY);
         assert_eq!(due(6 * DAY, None), 3 * DAY);

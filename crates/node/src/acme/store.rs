@@ -13,7 +13,7 @@ use super::AcmeSpec;
 use super::error::{internal, refused};
 use super::history::{AcmeStatus, History};
 use crate::files::FileError;
-use crate::files::atomic::{read, remove, write};
+use crate::files::atomic::{read, remove, write, write_if_changed};
 use crate::files::modes::make_own_dir;
 use crate::sources::{MaterialError, Needs, Texts, read_texts};
 use crate::takeover::Ownership;
@@ -27,6 +27,12 @@ const HISTORY: &str = "state.json";
 const KEYS: &str = "keys";
 const KEYS_MAX: usize = 500;
 const ORDER_KEY: &str = "order.key";
+/// The profile that the order asks for. Empty for the CA's default.
+const ORDER_PROFILE: &str = "order.profile";
+/// The same of the newest certificate.
+const PROFILE: &str = "profile";
+/// Exists while the configuration has no certificate for these names.
+const UNUSED: &str = "unused";
 /// Key and chain in one file, so that they are replaced together.
 const CREDENTIALS: &str = "credentials.pem";
 /// The same of a certificate that is not valid yet.
@@ -95,18 +101,22 @@ impl Store {
         self.put(&self.dir.join(HISTORY), history.to_json().as_bytes())
     }
 
-    /// The address of an order that is not complete, and the key for its certificate.
-    pub(super) fn order(&self) -> Result<Option<(String, PrivateKey)>, FileError> {
+    /// The address of an order that is not complete, and the key for its certificate. None if it is for another type of key
+    /// or another profile than `spec`.
+    pub(super) fn order(&self, spec: &AcmeSpec) -> Result<Option<(String, PrivateKey)>, FileError> {
         let (Some(order), Some(key)) = (read(&self.dir.join(ORDER))?, read(&self.dir.join(ORDER_KEY))?)
         else {
             return Ok(None);
         };
         let key = std::str::from_utf8(&key).ok().and_then(|key| PrivateKey::from_pem(key).ok());
+        let key = key.filter(|key| {
+            key.public_key().key_type() == spec.key_type && self.has_profile(ORDER_PROFILE, spec)
+        });
         Ok(key.map(|key| (String::from_utf8_lossy(&order).into_owned(), key)))
     }
 
     /// Called before there is an order, so that a full disk costs none.
-    pub(super) fn keep_key(&self, key: &PrivateKey) -> Result<(), FileError> {
+    pub(super) fn keep_key(&self, key: &PrivateKey, spec: &AcmeSpec) -> Result<(), FileError> {
         self.forget_order()?;
         let keys = self.dir.join(KEYS);
         let known =
@@ -114,6 +124,7 @@ impl Store {
         let new = key.public_key().hash().to_string();
         let lines: Vec<&str> = [new.as_str()].into_iter().chain(known.lines()).take(KEYS_MAX).collect();
         self.put(&keys, lines.join("\n").as_bytes())?;
+        self.keep_profile(ORDER_PROFILE, spec)?;
         let pem = key.to_pem().unwrap_or_default();
         self.put(&self.dir.join(ORDER_KEY), pem.as_bytes())
     }
@@ -125,7 +136,31 @@ impl Store {
 
     pub(super) fn forget_order(&self) -> Result<(), FileError> {
         self.delete(ORDER)?;
+        self.delete(ORDER_PROFILE)?;
         self.delete(ORDER_KEY)
+    }
+
+    /// Whether the certificate in force has the type of key and the profile that `spec` asks for.
+    pub(super) fn is_as_wanted(&self, certificate: &Certificate, spec: &AcmeSpec) -> bool {
+        certificate.public_key.key_type() == spec.key_type && self.has_profile(PROFILE, spec)
+    }
+
+    /// Records that the certificate has the profile of `spec`, if an earlier version stored it without its profile.
+    pub(super) fn assume_profile(&self, spec: &AcmeSpec) {
+        if self.credentials_path().exists() && !self.dir.join(PROFILE).exists() {
+            // Otherwise a changed profile waits for the next renewal.
+            let _ = self.keep_profile(PROFILE, spec);
+        }
+    }
+
+    /// Whether `file` names the profile of `spec`, or is missing.
+    fn has_profile(&self, file: &str, spec: &AcmeSpec) -> bool {
+        let stored = read(&self.dir.join(file)).ok().flatten();
+        stored.is_none_or(|stored| **stored == *spec.profile.as_deref().unwrap_or_default().as_bytes())
+    }
+
+    fn keep_profile(&self, file: &str, spec: &AcmeSpec) -> Result<(), FileError> {
+        self.put(&self.dir.join(file), spec.profile.as_deref().unwrap_or_default().as_bytes())
     }
 
     /// The DNS records that were set and not removed yet, each with its value.
@@ -163,11 +198,11 @@ impl Store {
         &self,
         chain: &str,
         key: &PrivateKey,
-        (names, now): (&[San], UnixTime),
+        (spec, now): (&AcmeSpec, UnixTime),
     ) -> Result<(), Diagnostic> {
         let pem = key.to_pem().unwrap_or_default();
         let both = Zeroizing::new([pem.as_str(), chain].concat());
-        let valid_from = match valid_from(&both, names, now) {
+        let valid_from = match valid_from(&both, &spec.names, now) {
             Ok(valid_from) => valid_from,
             Err(why) => {
                 // The CA would send the same one again.
@@ -177,6 +212,7 @@ impl Store {
         };
         let file = if valid_from.is_none() { CREDENTIALS } else { EARLY_CREDENTIALS };
         self.put(&self.dir.join(file), both.as_bytes()).map_err(|error| internal(&error))?;
+        self.keep_profile(PROFILE, spec).map_err(|error| internal(&error))?;
         self.forget_order().map_err(|error| internal(&error))?;
         match valid_from {
             None => self.delete(EARLY_CREDENTIALS).map_err(|error| internal(&error)),
@@ -263,7 +299,30 @@ pub(super) fn stored_statuses(data_dir: &Path) -> Vec<AcmeStatus> {
         let status = History::from_json(std::str::from_utf8(&text).ok()?)?.status;
         Some(AcmeStatus { not_after: certificate_in(&dir).map(|leaf| leaf.not_after), ..status })
     };
-    orders(data_dir).into_iter().filter_map(stored).collect()
+    orders(data_dir).into_iter().filter(|dir| !dir.join(UNUSED).exists()).filter_map(stored).collect()
+}
+
+/// Marks the certificates that are not in `wanted`, so that [`stored_statuses`] leaves them out. Their files stay, because
+/// the configuration may return to them.
+pub(super) fn mark_unused(data_dir: &Path, wanted: &[&AcmeSpec]) {
+    let wanted: Vec<PathBuf> = wanted.iter().map(|spec| places(&data_dir.join("acme"), spec).1).collect();
+    for dir in orders(data_dir) {
+        let mark = dir.join(UNUSED);
+        let marked = if wanted.contains(&dir) { remove(&mark) } else { write_if_changed(&mark, b"") };
+        if let Err(error) = marked {
+            tracing::debug!(%error, "cannot record which ACME certificates are configured");
+        }
+    }
+}
+
+/// Returns the file of the valid certificate that has most of `names`, from any ACME CA.
+pub(crate) fn best_stored(data_dir: &Path, names: &[San], now: UnixTime) -> Option<PathBuf> {
+    let ranked = orders(data_dir).into_iter().filter_map(|dir| {
+        let leaf = certificate_in(&dir).filter(|leaf| leaf.not_after > now)?;
+        let shared = names.iter().filter(|name| leaf.sans.contains(name)).count();
+        (shared > 0).then(|| (shared, leaf.not_before, dir.join(CREDENTIALS)))
+    });
+    ranked.max().map(|(_, _, file)| file)
 }
 
 /// The directories of all keepers.

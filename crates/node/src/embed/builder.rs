@@ -21,13 +21,11 @@ use crate::clock::system_clock;
 #[cfg(feature = "cluster")]
 use crate::metrics::Metrics;
 #[cfg(feature = "cluster")]
-use crate::proxy::issued_credentials;
+use crate::proxy::{Issuer, Succession, related_stand_in};
 #[cfg(feature = "cluster")]
 use crate::sources::publish::sweep;
 use crate::sources::publish::{Follow, empty_credentials};
 use crate::sources::{Development, EnvSource, Ephemeral, FileSource, OwnKeys, Source, SourceError};
-#[cfg(feature = "cluster")]
-use crate::spec::MaterialSpec;
 #[cfg(feature = "cluster")]
 use crate::takeover::Ownership;
 use crate::task::boxed;
@@ -174,8 +172,9 @@ impl EndpointBuilder {
             TlsSource::Cluster(credentials) => (credentials.clone(), None),
             #[cfg(feature = "cluster")]
             TlsSource::Acme(spec) => {
+                let data_dir = self.needed_cert_dir()?;
                 let keepers = Keepers::new(AcmeContext {
-                    data_dir: self.needed_cert_dir()?,
+                    data_dir: data_dir.clone(),
                     challenges: challenges.clone(),
                     metrics: Metrics::new(),
                     clock: self.clock.clone(),
@@ -185,9 +184,11 @@ impl EndpointBuilder {
                 let wanted = ListenerCertificate { spec: (**spec).clone(), address: String::new() };
                 let keeper = keepers.keep(&wanted).map_err(EndpointError::Material)?;
                 let base = empty_credentials(self.clock.clone());
-                let (keys, none) = (options.policy.keys, MaterialSpec::default());
-                let issued = issued_credentials(base, keeper, &none, keys, stop.clone()).await;
-                let issued = issued.map_err(EndpointError::Material)?;
+                let stand_in = related_stand_in(&keeper, &data_dir, &self.clock).await;
+                let (issuer, keys) = (Issuer::Acme(keeper), options.policy.keys);
+                let succession =
+                    Succession { base, issuer, stand_in, ca: None, served: None, stop: stop.clone() };
+                let issued = Box::pin(succession.start()).await.map_err(EndpointError::Material)?;
                 sweep(issued.credentials.clone());
                 (issued.credentials, Some((issued.status, Arc::default(), OwnKeys::new(keys))))
             }

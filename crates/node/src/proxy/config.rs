@@ -10,5 +10,6 @@ pub(crate) mod validate;
 pub(crate) mod agent_credentials;
 pub(crate) mod credential_store;
 pub(crate) mod issued;
+pub(crate) mod last_good;
 pub(crate) mod material;
 pub(crate) mod stale_gate;

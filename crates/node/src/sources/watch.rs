@@ -1,6 +1,7 @@
 //! The task that follows a source. Checks it on notifications and periodically, publishes valid new
 //! generations, and otherwise keeps the last good one (I9).
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -159,6 +160,8 @@ pub struct Watch {
     reload: Arc<Notify>,
     stop: CancellationToken,
     task: Option<JoinHandle<()>>,
+    /// The first file that it reads.
+    file: Option<PathBuf>,
 }
 
 impl Watch {
@@ -189,8 +192,14 @@ impl Watch {
     }
 
     /// The trigger to check the source now, for a task that does not hold this value.
-    pub(super) fn reload_trigger(&self) -> Arc<Notify> {
+    pub(crate) fn reload_trigger(&self) -> Arc<Notify> {
         self.reload.clone()
+    }
+
+    /// The first file that the source reads. For Vault, that is the bundle that its keeper stores.
+    #[cfg_attr(not(feature = "cluster"), allow(dead_code))]
+    pub(crate) fn file(&self) -> Option<&Path> {
+        self.file.as_deref()
     }
 
     /// Stops the source, and waits for its task.
@@ -212,6 +221,7 @@ impl Drop for Watch {
 
 pub(super) async fn start(reader: Arc<dyn SourceReader>, clock: Clock) -> Result<Watch, SourceError> {
     let settings = reader.settings();
+    let file = settings.files.first().cloned();
     let (mut watcher, notifications) = FileWatcher::new(settings.files.clone());
     // Before the first read, so that no change is missed.
     let (watcher, watching) = blocking(move || {
@@ -250,7 +260,7 @@ pub(super) async fn start(reader: Arc<dyn SourceReader>, clock: Clock) -> Result
     task.log_warnings();
     task.update_alarm();
     let task = crate::task::spawn(task.run(notifications, reload.clone(), stop.clone()));
-    Ok(Watch { material: material_receiver, status: status_receiver, reload, stop, task: Some(task) })
+    Ok(Watch { material: material_receiver, status: status_receiver, reload, stop, task: Some(task), file })
 }
 
 struct SourceTask {

@@ -1,8 +1,8 @@
-//! Messages of the DNS (RFC 1035), as far as updates of TXT records need them.
+//! Messages of the DNS (RFC 1035), as far as ACME challenges need them.
+//!
+//! The fuzz target `dns` includes this file and `tsig.rs`, so they use no other module of the crate.
 
-use std::net::{Ipv4Addr, Ipv6Addr};
-
-use crate::clock::jitter;
+use std::net::IpAddr;
 
 /// Types of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,10 +23,35 @@ const CLASS_NONE: u16 = 254;
 const UPDATE: u16 = 5 << 11;
 /// Asks a resolver to find the answer elsewhere. Name servers of zones ignore it.
 const RECURSION: u16 = 1 << 8;
+const RESPONSE: u16 = 1 << 15;
+const AUTHORITATIVE: u16 = 1 << 10;
+const TRUNCATED: u16 = 1 << 9;
 /// A server may change; the record lives only while the CA validates.
 const TTL_SECS: u32 = 60;
 /// The number of bytes before the first section.
-pub(super) const HEADER_BYTES: usize = 12;
+const HEADER_BYTES: usize = 12;
+/// The longest name (RFC 1035 2.3.4).
+const NAME_CHARS_MAX: usize = 253;
+/// A longer chain of aliases (CNAME) counts as a loop.
+pub(super) const ALIASES_MAX: usize = 8;
+
+/// Response codes (RFC 1035 4.1.1, RFC 2136 2.2).
+pub(super) const NO_ERROR: u8 = 0;
+pub(super) const SERVER_FAILURE: u8 = 2;
+pub(super) const NO_SUCH_NAME: u8 = 3;
+pub(super) const REFUSED: u8 = 5;
+pub(super) const NOT_AUTHORITATIVE: u8 = 9;
+
+/// Returns a response code as `dig` shows it.
+pub(super) fn code_name(code: u8) -> String {
+    let names = "NOERROR FORMERR SERVFAIL NXDOMAIN NOTIMP REFUSED YXDOMAIN YXRRSET NXRRSET NOTAUTH NOTZONE";
+    names.split(' ').nth(code.into()).map_or_else(|| code.to_string(), str::to_owned)
+}
+
+/// Returns a name as answers have it: in lower case, and without the final dot.
+pub(super) fn normalized(name: &str) -> String {
+    name.trim_end_matches('.').to_ascii_lowercase()
+}
 
 /// A name in wire format, in lower case.
 pub(super) fn encoded_name(name: &str) -> Vec<u8> {
@@ -42,7 +67,9 @@ pub(super) fn encoded_name(name: &str) -> Vec<u8> {
 }
 
 fn header(flags: u16, counts: [u16; 4]) -> Vec<u8> {
-    let mut message = vec![jitter(), jitter()];
+    // The id is random, so that others cannot guess it (RFC 5452 4.3). Without random numbers there is no TLS either.
+    let mut message = vec![0; 2];
+    let _ = aws_lc_rs::rand::fill(&mut message);
     message.extend(flags.to_be_bytes());
     message.extend(counts.iter().flat_map(|count| count.to_be_bytes()));
     message
@@ -74,8 +101,33 @@ pub(super) fn update(zone: &str, name: &str, value: &str, add: bool) -> Vec<u8> 
     message
 }
 
+/// Returns whether `answer` responds to `request`: it has the id and the question (RFC 5452 9.1). The rest may be cut off.
+pub(super) fn responds_to(answer: &[u8], request: &[u8]) -> bool {
+    let question = |message: &[u8]| {
+        let (name, end) = name_at(message, HEADER_BYTES)?;
+        Some((name, number_at(message, end)?))
+    };
+    // Refusals and answers to updates may omit the question.
+    let is_same = number_at(answer, 4) == Some(0) || question(answer) == question(request);
+    has_flag(answer, RESPONSE) && number_at(answer, 0) == number_at(request, 0) && is_same
+}
+
+/// Returns whether an answer did not fit into its datagram.
+pub(super) fn is_truncated(answer: &[u8]) -> bool {
+    has_flag(answer, TRUNCATED)
+}
+
+fn has_flag(message: &[u8], flag: u16) -> bool {
+    number_at(message, 2).is_some_and(|flags| flags & flag != 0)
+}
+
+fn number_at(message: &[u8], at: usize) -> Option<u16> {
+    Some(u16::from_be_bytes([*message.get(at)?, *message.get(at + 1)?]))
+}
+
 /// A record of an answer.
 pub(super) struct Record {
+    owner: String,
     /// Where it begins in the message.
     pub(super) begin: usize,
     pub(super) kind: u16,
@@ -85,7 +137,7 @@ pub(super) struct Record {
 
 /// A parsed answer.
 pub(super) struct Answer {
-    pub(super) message: Vec<u8>,
+    message: Vec<u8>,
     /// The response code.
     pub(super) code: u8,
     records: Vec<Record>,
@@ -96,7 +148,7 @@ pub(super) struct Answer {
 impl Answer {
     /// Reads an answer. None if it is malformed.
     pub(super) fn read(message: Vec<u8>) -> Option<Answer> {
-        let count = |place: usize| Some(u16::from_be_bytes([*message.get(place)?, *message.get(place + 1)?]));
+        let count = |place: usize| number_at(&message, place);
         let (questions, mut at) = (count(4)?, HEADER_BYTES);
         for _ in 0..questions {
             at = name_at(&message, at)?.1 + 4;
@@ -118,54 +170,71 @@ impl Answer {
         Some(Answer { message, code, records, additional })
     }
 
-    fn of(&self, kind: Kind) -> impl Iterator<Item = &Record> {
-        self.records.iter().filter(move |record| record.kind == kind as u16)
+    /// Whether the server says what the name has, or that it does not exist.
+    pub(super) fn is_conclusive(&self) -> bool {
+        matches!(self.code, NO_ERROR | NO_SUCH_NAME)
     }
 
-    /// Whether there is a SOA record, which only the name of a zone has.
-    pub(super) fn has_soa(&self) -> bool {
-        self.of(Kind::Soa).next().is_some()
+    /// Whether the answer comes from a server of the zone, and not from a cache.
+    pub(super) fn is_authoritative(&self) -> bool {
+        has_flag(&self.message, AUTHORITATIVE)
     }
 
-    /// The values of the TXT records.
-    pub(super) fn texts(&self) -> Vec<String> {
+    /// The records of a name. An answer also has those of the names to which aliases lead.
+    fn of(&self, name: &str, kind: Kind) -> impl Iterator<Item = &Record> {
+        let name = normalized(name);
+        self.records.iter().filter(move |record| record.kind == kind as u16 && record.owner == name)
+    }
+
+    /// Whether `name` itself has a record of this kind.
+    pub(super) fn has(&self, name: &str, kind: Kind) -> bool {
+        self.of(name, kind).next().is_some()
+    }
+
+    /// Follows the aliases of `name`, as far as this answer has them.
+    pub(super) fn end_of_aliases(&self, name: &str) -> String {
+        let next = |name: &String| self.names(name, Kind::Cname).pop();
+        let chain = std::iter::successors(Some(normalized(name)), next);
+        chain.take(ALIASES_MAX + 1).last().unwrap_or_default()
+    }
+
+    /// The values of the TXT records of a name.
+    pub(super) fn texts(&self, name: &str) -> Vec<String> {
         let text = |record: &Record| {
             // Only the first part: the values of ACME have no others.
             let data = &self.message[record.data.clone()];
             let text = data.split_first().and_then(|(length, rest)| rest.get(..usize::from(*length)));
             String::from_utf8_lossy(text.unwrap_or_default()).into_owned()
         };
-        self.of(Kind::Txt).map(text).collect()
+        self.of(name, Kind::Txt).map(text).collect()
     }
 
-    /// The names in the records of a kind that has nothing else: NS or CNAME.
-    pub(super) fn names(&self, kind: Kind) -> Vec<String> {
-        self.of(kind).filter_map(|record| Some(name_at(&self.message, record.data.start)?.0)).collect()
+    /// The names in the NS or CNAME records of a name.
+    pub(super) fn names(&self, name: &str, kind: Kind) -> Vec<String> {
+        self.of(name, kind).filter_map(|record| Some(name_at(&self.message, record.data.start)?.0)).collect()
     }
 
-    /// The IPv6 addresses.
-    pub(super) fn ipv6_addresses(&self) -> Vec<Ipv6Addr> {
-        let address = |record: &Record| <[u8; 16]>::try_from(&self.message[record.data.clone()]).ok();
-        self.of(Kind::Aaaa).filter_map(address).map(Ipv6Addr::from).collect()
-    }
-
-    /// The IPv4 addresses.
-    pub(super) fn addresses(&self) -> Vec<Ipv4Addr> {
-        let address = |record: &Record| <[u8; 4]>::try_from(&self.message[record.data.clone()]).ok();
-        self.of(Kind::A).filter_map(address).map(Ipv4Addr::from).collect()
+    /// The addresses in the A and AAAA records of a name.
+    pub(super) fn addresses(&self, name: &str) -> Vec<IpAddr> {
+        let data = |record: &Record| &self.message[record.data.clone()];
+        let v4 = self.of(name, Kind::A).filter_map(|record| <[u8; 4]>::try_from(data(record)).ok());
+        let v6 = self.of(name, Kind::Aaaa).filter_map(|record| <[u8; 16]>::try_from(data(record)).ok());
+        v4.map(IpAddr::from).chain(v6.map(IpAddr::from)).collect()
     }
 }
 
 fn record_at(message: &[u8], begin: usize) -> Option<Record> {
-    let (_, at) = name_at(message, begin)?;
+    let (owner, at) = name_at(message, begin)?;
     let fixed = message.get(at..at + 10)?;
     let length = usize::from(u16::from_be_bytes([fixed[8], fixed[9]]));
     let data = at + 10..at + 10 + length;
     message.get(data.clone())?;
-    Some(Record { begin, kind: u16::from_be_bytes([fixed[0], fixed[1]]), data })
+    Some(Record { owner, begin, kind: u16::from_be_bytes([fixed[0], fixed[1]]), data })
 }
 
-/// Returns the name at this place, and where the next field begins. Names may point to earlier ones.
+/// Returns the name at this place in lower case, and where the next field begins. Names may point to earlier ones.
+///
+/// Bytes that no host name has become `?`, because names reach files, logs and the arguments of hooks.
 fn name_at(message: &[u8], begin: usize) -> Option<(String, usize)> {
     let (mut name, mut at, mut end) = (String::new(), begin, None);
     // A name has 127 labels at most. Pointers in a circle end here too.
@@ -177,7 +246,12 @@ fn name_at(message: &[u8], begin: usize) -> Option<(String, usize)> {
                 if !name.is_empty() {
                     name.push('.');
                 }
-                name.push_str(&String::from_utf8_lossy(label));
+                let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || b"-_*".contains(&byte);
+                let shown = |byte: &u8| if is_usual(*byte) { byte.to_ascii_lowercase() } else { b'?' };
+                name.extend(label.iter().map(shown).map(char::from));
+                if name.len() > NAME_CHARS_MAX {
+                    return None;
+                }
                 at += 1 + usize::from(length);
             }
             high @ 0xc0.. => {
@@ -202,14 +276,19 @@ mod tests {
         message.extend([0, 16, 0, 1]);
         // Points to the question's name.
         message.extend([0xc0, 12, 0, 16, 0, 1, 0, 0, 0, 60, 0, 4, 3, b'a', b'b', b'c']);
-        assert_eq!(Answer::read(message.clone()).unwrap().texts(), ["abc"]);
+        assert_eq!(Answer::read(message.clone()).unwrap().texts("WWW.example.org."), ["abc"]);
         for place in 0..message.len() {
             assert!(Answer::read(message[..place].to_vec()).is_none(), "{place}");
             for byte in 0..=u8::MAX {
                 let mut changed = message.clone();
                 changed[place] = byte;
                 let answer = Answer::read(changed);
-                drop(answer.map(|answer| (answer.texts(), answer.names(Kind::Ns), answer.addresses())));
+                let name = "www.example.org";
+                drop(
+                    answer.map(|answer| {
+                        (answer.texts(name), answer.end_of_aliases(name), answer.addresses(name))
+                    }),
+                );
             }
         }
     }

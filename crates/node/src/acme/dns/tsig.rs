@@ -2,11 +2,10 @@
 
 use aws_lc_rs::hmac;
 use base64ct::{Base64, Encoding};
-use certus_pki::UnixTime;
 use certus_pki::diagnostic::Diagnostic;
+use certus_pki::{UnixTime, error_code};
 
-use super::message::{Answer, encoded_name};
-use crate::acme::error::refused;
+use super::message::{Answer, NO_ERROR, NOT_AUTHORITATIVE, REFUSED, SERVER_FAILURE, code_name, encoded_name};
 
 const TSIG: u16 = 250;
 const CLASS_ANY: u16 = 255;
@@ -24,26 +23,42 @@ pub(super) struct TsigKey {
 impl TsigKey {
     /// Reads a key as `tsig-keygen` or Knot's `keymgr` writes it, or as nsupdate's option `-y` takes it:
     /// `hmac-sha256:NAME:SECRET`.
-    pub(super) fn read(text: &str) -> Option<TsigKey> {
+    ///
+    /// # Errors
+    /// The text has no key, or one with an algorithm that is not supported.
+    pub(super) fn read(text: &str) -> Result<TsigKey, Diagnostic> {
+        let unusable = |message: &str| {
+            Diagnostic::new(error_code::BAD_ENCODING, message).hint("tsig-keygen -a hmac-sha256 acme > FILE")
+        };
+        let no_key = || unusable("the file has no key for DNS updates");
         let is_sign = |c: char| c.is_whitespace() || matches!(c, '"' | ';' | '{' | '}' | ':');
         let words: Vec<&str> = text.split(is_sign).filter(|word| !word.is_empty() && *word != "-").collect();
         let after = |label| words.iter().position(|word| *word == label).and_then(|at| words.get(at + 1));
         let (algorithm, name, secret) = match (after("algorithm"), after("secret"), &words[..]) {
             (Some(algorithm), Some(secret), _) => {
-                (*algorithm, *after("id").or_else(|| after("key"))?, *secret)
+                (*algorithm, *after("id").or_else(|| after("key")).ok_or_else(no_key)?, *secret)
             }
             (_, _, [algorithm, name, secret]) => (*algorithm, *name, *secret),
-            _ => return None,
+            _ => return Err(no_key()),
         };
-        let kind = match algorithm.trim_end_matches('.') {
+        let kind = match algorithm.trim_end_matches('.').to_ascii_lowercase().as_str() {
+            // RFC 8945 6 requires it. Collisions of SHA-1 do not weaken an HMAC.
+            "hmac-sha1" => hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY,
+            "hmac-sha224" => hmac::HMAC_SHA224,
             "hmac-sha256" => hmac::HMAC_SHA256,
             "hmac-sha384" => hmac::HMAC_SHA384,
             "hmac-sha512" => hmac::HMAC_SHA512,
-            _ => return None,
+            // The word is not shown: in a file of another form it may be the secret (I7).
+            _ => {
+                let why = unusable("the algorithm of the key for DNS updates is not supported");
+                return Err(
+                    why.fact("supported", "hmac-sha1, hmac-sha224, hmac-sha256, hmac-sha384, hmac-sha512")
+                );
+            }
         };
-        let secret = zeroize::Zeroizing::new(Base64::decode_vec(secret).ok()?);
+        let secret = zeroize::Zeroizing::new(Base64::decode_vec(secret).map_err(|_| no_key())?);
         let (name, algorithm) = (encoded_name(name), encoded_name(algorithm));
-        Some(TsigKey { name, algorithm, key: hmac::Key::new(kind, &secret) })
+        Ok(TsigKey { name, algorithm, key: hmac::Key::new(kind, &secret) })
     }
 
     /// Appends a signature. Returns the message and the signature alone, which that of the answer covers too.
@@ -92,16 +107,26 @@ impl TsigKey {
                     "the clocks of this machine and the name server differ by over five minutes",
                 ));
             }
-            (0, _) => {}
-            (5, _) => {
+            (NO_ERROR, _) => {}
+            // By this code the update is tried again.
+            (SERVER_FAILURE, _) => {
+                let why =
+                    Diagnostic::new(error_code::UNREACHABLE, "the name server cannot update the zone now");
+                return Err(why
+                    .fact("response code", code_name(SERVER_FAILURE))
+                    .hint("see the name server's log"));
+            }
+            (REFUSED, _) => {
                 let why = refused("the key may not change this record");
                 return Err(
                     why.hint("BIND: grant KEY. name _acme-challenge.NAME. TXT; in the zone's update-policy")
                 );
             }
-            (9, _) => return Err(refused("the server is not the primary one of the zone")),
+            (NOT_AUTHORITATIVE, _) => return Err(refused("the server is not the primary one of the zone")),
             (code, _) => {
-                return Err(refused("the name server refused the update").fact("response code", code));
+                return Err(
+                    refused("the name server refused the update").fact("response code", code_name(code))
+                );
             }
         }
         let (Some(record), Some(fields)) = (tsig, fields) else {
@@ -127,6 +152,10 @@ impl TsigKey {
         let fixed = [CLASS_ANY.to_be_bytes(), [0, 0], [0, 0]].concat();
         [&self.name, &fixed, &self.algorithm, time, fudge, error, other].concat()
     }
+}
+
+fn refused(message: &str) -> Diagnostic {
+    Diagnostic::new(error_code::ACME, message)
 }
 
 /// The data of a signature.
@@ -172,12 +201,13 @@ mod tests {
                 "# hmac-sha256:acme:{SECRET}\nkey:\n  - id: acme\n    algorithm: hmac-sha256\n    secret: {SECRET}\n"
             ),
             format!("hmac-sha256:acme:{SECRET}\n"),
+            format!("HMAC-SHA1:acme:{SECRET}\n"),
         ] {
-            let key = TsigKey::read(&text).unwrap_or_else(|| panic!("{text}"));
+            let key = TsigKey::read(&text).unwrap_or_else(|_| panic!("{text}"));
             assert_eq!(key.name, b"\x04acme\x00", "{text}");
         }
         for text in ["", "hmac-md5:acme:c2Vj", "hmac-sha256:acme:?", "key acme { algorithm hmac-sha256; };"] {
-            assert!(TsigKey::read(text).is_none(), "{text}");
+            assert!(TsigKey::read(text).is_err(), "{text}");
         }
     }
 

@@ -7,10 +7,14 @@ use std::sync::{Arc, OnceLock, Weak};
 use certus_pki::KeyPolicy;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_tls::{Clock, Credentials, CutRecord};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::audit::Trail;
+use crate::proxy::config::issued::{First, Issuer};
+use crate::proxy::config::last_good::{InForce, LastGood, Origin, Served, User};
 use crate::proxy::config::material::{is_of_vault, label, source_of};
 use crate::sources::publish::{Follow, Layer, empty_credentials, sweep};
 use crate::sources::{Ephemeral, OwnKeys, Source, SourceError, SourceStatus, Watch, check_own};
@@ -29,6 +33,7 @@ pub(crate) struct OwnSources {
     next: Mutex<Weak<Loaded>>,
     /// Receives what the sources refuse.
     trail: OnceLock<Trail>,
+    in_force: InForce,
 }
 
 /// Sources that were read once and are watched.
@@ -39,9 +44,28 @@ pub(crate) struct Loaded {
     configured: Option<Arc<Watch>>,
     /// Present if no certificate is configured.
     generated: Option<Arc<Watch>>,
+    /// None for a generated certificate, which no other process can serve.
+    last_good: Option<LastGood>,
+    /// Present if `configured` stands in for a certificate of Vault.
+    awaited: Option<Awaited>,
+}
+
+/// A certificate that Vault has not provided yet.
+struct Awaited {
+    issuer: Issuer,
+    /// Taken by the task that waits for it.
+    first: Mutex<Option<BoxFuture<'static, Watch>>>,
+    ask: Arc<Notify>,
+    stop: CancellationToken,
 }
 
 impl Loaded {
+    /// The sources of a configuration that names a certificate.
+    fn of(spec: MaterialSpec, keys: OwnKeys, origin: Origin, source: Watch) -> Loaded {
+        let last_good = Some(LastGood::of(origin, &source));
+        Loaded { spec, keys, configured: Some(Arc::new(source)), generated: None, last_good, awaited: None }
+    }
+
     fn all(&self) -> Vec<Arc<Watch>> {
         self.configured.iter().chain(&self.generated).cloned().collect()
     }
@@ -70,13 +94,39 @@ impl OwnSources {
         data_dir: Option<&Path>,
         stop: CancellationToken,
     ) -> Result<OwnSources, Diagnostic> {
-        let loaded = Arc::new(load(spec, &clock, (name, data_dir), None).await?);
+        let loaded = match load_with_stand_in(spec, &clock, data_dir, &stop).await {
+            Some(loaded) => Arc::new(loaded),
+            None => Arc::new(load(spec, &clock, (name, data_dir), None).await?),
+        };
+        let in_force = InForce::new(loaded.last_good.clone().into());
         let follow = Follow { base: empty_credentials(clock.clone()), lends_identity: true, stop };
         let layer = follow.over(loaded.all())?;
         sweep(layer.credentials());
         let (current, next) = (Mutex::new(loaded), Mutex::default());
         let (name, data_dir, trail) = (name.to_owned(), data_dir.map(Path::to_owned), OnceLock::new());
-        Ok(OwnSources { name, data_dir, clock, layer, current, next, trail })
+        Ok(OwnSources { name, data_dir, clock, layer, current, next, trail, in_force })
+    }
+
+    /// The configured certificate in force.
+    pub(crate) fn in_force(&self) -> InForce {
+        self.in_force.clone()
+    }
+
+    /// Replaces the stand-in, if there is one, as soon as Vault provides a certificate.
+    pub(crate) fn await_successor(self: &Arc<OwnSources>, served: Served) {
+        let current = self.current();
+        let Some(awaited) = &current.awaited else { return };
+        let Some(first) = awaited.first.lock().take() else { return };
+        let (issuer, ask, stop) = (awaited.issuer.clone(), awaited.ask.clone(), awaited.stop.clone());
+        let (sources, spec, keys) = (self.clone(), current.spec.clone(), current.keys.clone());
+        crate::task::spawn(async move {
+            let first = stop.run_until_cancelled(issuer.wait(first, &ask, &sources.clock)).await;
+            let Some(source) = first else { return };
+            match sources.switch(Arc::new(Loaded::of(spec, keys, issuer.origin(&source), source))) {
+                Ok(_) => served.store(),
+                Err(why) => tracing::error!(code = %why.code, %why, "cannot use the new certificate"),
+            }
+        });
     }
 
     pub(crate) fn credentials(&self) -> Credentials {
@@ -125,6 +175,10 @@ impl OwnSources {
     pub(crate) fn switch(&self, next: Arc<Loaded>) -> Result<Vec<CutRecord>, Diagnostic> {
         let cuts = self.layer.switch(next.all())?;
         let before = std::mem::replace(&mut *self.current.lock(), next.clone());
+        if let Some(awaited) = &before.awaited {
+            awaited.stop.cancel();
+        }
+        self.in_force.lock().clone_from(&next.last_good);
         if let Some(trail) = self.trail.get() {
             let known = before.all();
             let is_new = |source: &Arc<Watch>| !known.iter().any(|known| Arc::ptr_eq(known, source));
@@ -161,15 +215,21 @@ impl OwnSources {
     /// Asks Vault now, if it provides the certificate.
     pub(crate) fn ask_vault(&self) {
         let current = self.current();
-        if let Some(source) = current.configured.as_ref().filter(|_| is_of_vault(&current.spec)) {
+        if let Some(awaited) = &current.awaited {
+            awaited.ask.notify_one();
+        } else if let Some(source) = current.configured.as_ref().filter(|_| is_of_vault(&current.spec)) {
             source.reload();
         }
     }
 
     /// Returns the status of each source. The source of the certificate is named `own`.
     pub(crate) fn statuses(&self) -> Vec<(String, SourceStatus)> {
-        let named = self.current().named();
-        named.into_iter().map(|(name, source)| (name, source.status().borrow().clone())).collect()
+        let current = self.current();
+        let status = |source: &Watch| match &current.awaited {
+            Some(awaited) => awaited.issuer.awaited_status(Some(source), &self.clock),
+            None => source.status().borrow().clone(),
+        };
+        current.named().into_iter().map(|(name, source)| (name, status(&source))).collect()
     }
 
     fn place(&self) -> (&str, Option<&Path>) {
@@ -185,6 +245,28 @@ fn follow(trail: &Trail, (name, source): (String, Arc<Watch>)) {
     trail.follow(name, source.status());
 }
 
+/// Starts a source at Vault, if the certificate of the last process can stand in for it.
+async fn load_with_stand_in(
+    spec: &MaterialSpec,
+    clock: &Clock,
+    data_dir: Option<&Path>,
+    stop: &CancellationToken,
+) -> Option<Loaded> {
+    let data_dir = data_dir.filter(|_| is_of_vault(spec))?;
+    let last_good = LastGood::stored(data_dir, &User::node(), clock).await?;
+    let stand_in = last_good.stand_in(spec.ca.as_ref(), clock).await?;
+    let (spec, keys) = (spec.clone(), OwnKeys::new(KeyPolicy::any()));
+    let issuer = Issuer::Vault { spec: spec.clone(), data_dir: data_dir.to_owned(), keys: keys.clone() };
+    let first = match issuer.start(clock).await {
+        First::Ready(source) => return Some(Loaded::of(spec, keys, issuer.origin(&source), source)),
+        First::Awaited(first) => Mutex::new(Some(first)),
+    };
+    tracing::info!("the last good certificate serves until its successor is issued");
+    let awaited = Some(Awaited { issuer, first, ask: Arc::default(), stop: stop.child_token() });
+    let (configured, last_good) = (stand_in.source, Some(stand_in.last_good));
+    Some(Loaded { spec, keys, configured, generated: None, last_good, awaited })
+}
+
 /// Reads what `spec` names. If it names no certificate, uses `generated` or generates one.
 async fn load(
     spec: &MaterialSpec,
@@ -197,10 +279,14 @@ async fn load(
         let started = source.start_held(keys, clock.clone()).await;
         started.map(Arc::new).map_err(|error| error.explain())
     };
-    let mut loaded = Loaded { spec: spec.clone(), keys: keys.clone(), configured: None, generated: None };
+    let (configured, last_good, awaited) = (None, None, None);
+    let mut loaded =
+        Loaded { spec: spec.clone(), keys: keys.clone(), configured, generated: None, last_good, awaited };
     if !spec.is_empty() {
         let source = source_of(spec, data_dir).map_err(|error| error.explain())?;
-        loaded.configured = Some(start(source, keys).await?);
+        let source = start(source, keys).await?;
+        loaded.last_good = spec.cert.is_some().then(|| LastGood::of(Origin::of(spec, &source), &source));
+        loaded.configured = Some(source);
     }
     if spec.cert.is_none() {
         loaded.generated = match generated {

@@ -7,18 +7,19 @@ use std::sync::Arc;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{KeyPolicy, error_code};
 use certus_tls::{AcmeChallenges, Credentials};
-use tokio::sync::{Mutex, Notify, watch};
+use tokio::sync::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::acme::{AcmeContext, AcmeSpec, Keeper, Keepers, ListenerCertificate};
 use crate::audit::Trail;
 use crate::metrics::Metrics;
 use crate::proxy::config::agent_credentials::OwnSources;
-use crate::proxy::config::issued::issued_credentials;
+use crate::proxy::config::issued::{Issued, Issuer, Succession, related_stand_in};
+use crate::proxy::config::last_good::{InForce, LastGood, Origin, Served, StandIn, User};
 use crate::proxy::config::material::{is_of_vault, label, source_of};
 use crate::sources::publish::Follow;
 use crate::sources::{OwnKeys, SourceStatus};
-use crate::spec::{ListenerSpec, MaterialSpec, TlsSpec};
+use crate::spec::{ListenerSpec, MaterialSpec, Pem, TlsSpec};
 use crate::takeover::Ownership;
 
 /// The credentials of all listeners and peers. Cheap to clone; all clones share their sources.
@@ -43,6 +44,7 @@ pub(crate) struct IssuedContext {
     /// The node's data directory, where they are stored.
     data_dir: PathBuf,
     keepers: Keepers,
+    served: Served,
 }
 
 /// The former name of [`CredentialStore`].
@@ -52,16 +54,23 @@ pub type Wallet = CredentialStore;
 /// Credentials that replace the node's own.
 struct Other {
     shown: Shown,
-    credentials: Credentials,
-    status: watch::Receiver<SourceStatus>,
-    /// Asks Vault now, if it provides the certificate.
-    ask_vault: Option<Arc<Notify>>,
+    issued: Issued,
+    /// Whether only open connections use it, and its keeper has stopped.
+    is_retired: bool,
     stop: CancellationToken,
 }
 
+impl Other {
+    fn is_for(&self, shown: &Shown) -> bool {
+        !self.is_retired && self.shown.is_like(shown)
+    }
+}
+
 /// The material that a listener or peer uses, and which keys its certificate may have.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Shown {
+    /// None for a peer.
+    user: Option<User>,
     spec: MaterialSpec,
     acme: Option<ListenerCertificate>,
     keys: KeyPolicy,
@@ -71,13 +80,19 @@ impl Shown {
     pub(crate) fn by(tls: &TlsSpec, plaintext: bool) -> Shown {
         // Without TLS no certificate is shown.
         let keys = if plaintext { KeyPolicy::any() } else { tls.keys };
-        Shown { spec: tls.material.clone(), acme: None, keys }
+        Shown { user: None, spec: tls.material.clone(), acme: None, keys }
     }
 
     pub(crate) fn by_listener(spec: &ListenerSpec) -> Shown {
         let wanted =
             |acme: &AcmeSpec| ListenerCertificate { spec: acme.clone(), address: spec.address.clone() };
-        Shown { acme: spec.acme.as_ref().map(wanted), ..Shown::by(&spec.tls, spec.plaintext) }
+        let user = (!spec.plaintext).then(|| User::listener(spec));
+        Shown { user, acme: spec.acme.as_ref().map(wanted), ..Shown::by(&spec.tls, spec.plaintext) }
+    }
+
+    /// Whether both can use the same credentials.
+    fn is_like(&self, other: &Shown) -> bool {
+        (&self.spec, &self.acme, self.keys) == (&other.spec, &other.acme, other.keys)
     }
 
     fn label(&self) -> String {
@@ -125,7 +140,8 @@ impl CredentialStore {
             ownership: ownership.clone(),
             stop: self.stop.clone(),
         };
-        IssuedContext { data_dir: data_dir.to_owned(), keepers: Keepers::new(context) }
+        let served = Served::new(data_dir, ownership.clone());
+        IssuedContext { data_dir: data_dir.to_owned(), keepers: Keepers::new(context), served }
     }
 
     /// The answers for ACME CAs that validate names of the listeners.
@@ -158,47 +174,89 @@ impl CredentialStore {
     /// # Errors
     /// A source cannot be used, or its certificate has a key of a kind that is not allowed.
     pub(crate) async fn credentials(&self, shown: &Shown) -> Result<Credentials, Diagnostic> {
-        let Shown { spec, acme, keys } = shown;
-        if let (None, Some(sources)) = (&spec.cert, &self.sources) {
+        let Shown { spec, acme, keys, .. } = shown;
+        if let (None, None, Some(sources)) = (&spec.cert, acme, &self.sources) {
             sources.check_keys(*keys).map_err(|error| error.explain())?;
         }
         if spec.is_empty() && acme.is_none() {
             return Ok(self.own.clone());
         }
         let mut others = self.others.lock().await;
-        if let Some(other) = others.iter().find(|other| other.shown == *shown) {
-            return Ok(other.credentials.clone());
+        if let Some(other) = others.iter().find(|other| other.is_for(shown)) {
+            return Ok(other.issued.credentials.clone());
         }
         let stop = self.stop.child_token();
-        let base = self.own.clone();
-        let (credentials, status, ask_vault) = match acme {
-            Some(acme) => {
-                let context = self.issued.as_ref().ok_or_else(|| {
-                    Diagnostic::new(
-                        error_code::CONFIGURATION,
-                        "a certificate of an ACME CA needs a data directory",
-                    )
-                    .hint("--data-dir DIR")
-                })?;
-                let keeper = context.keepers.keep(acme)?;
-                let issued = issued_credentials(base, keeper, spec, *keys, stop.clone()).await?;
-                (issued.credentials, issued.status, None)
-            }
-            None => {
-                let source = source_of(spec, self.issued.as_ref().map(|issued| issued.data_dir.as_path()))
-                    .map_err(|error| error.explain())?;
-                let follow = Follow { base, lends_identity: true, stop: stop.clone() };
-                let following = follow.start(source, OwnKeys::new(*keys)).await?;
-                let ask_vault = is_of_vault(spec).then_some(following.reload);
-                (following.credentials, following.status, ask_vault)
-            }
-        };
+        // Stops what was started, if this fails or is dropped.
+        let started = stop.clone().drop_guard();
+        let issued = self.start(shown, &stop).await?;
+        started.disarm();
         if let Some(trail) = &self.trail {
-            trail.follow(shown.label(), status.clone());
+            trail.follow(shown.label(), issued.status.clone());
         }
-        let (shown, credentials_too) = (shown.clone(), credentials.clone());
-        others.push(Other { shown, credentials: credentials_too, status, ask_vault, stop });
+        let credentials = issued.credentials.clone();
+        others.push(Other { shown: shown.clone(), issued, is_retired: false, stop });
         Ok(credentials)
+    }
+
+    /// Starts the source of `shown`. The last good certificate stands in until an ACME CA or Vault has issued one.
+    async fn start(&self, shown: &Shown, stop: &CancellationToken) -> Result<Issued, Diagnostic> {
+        let (spec, clock) = (&shown.spec, self.own.clock());
+        let Some(context) = &self.issued else {
+            if shown.acme.is_some() {
+                let message = "a certificate of an ACME CA needs a data directory";
+                return Err(Diagnostic::new(error_code::CONFIGURATION, message).hint("--data-dir DIR"));
+            }
+            return self.start_at_once(shown, stop).await;
+        };
+        let (issuer, stand_in, ca) = if let Some(acme) = &shown.acme {
+            let keeper = context.keepers.keep(acme)?;
+            let stand_in = match self.stand_in(context, shown, None).await {
+                None => related_stand_in(&keeper, &context.data_dir, clock).await,
+                stand_in => stand_in,
+            };
+            (Issuer::Acme(keeper), stand_in, spec.ca.clone())
+        } else {
+            let stand_in =
+                if is_of_vault(spec) { self.stand_in(context, shown, spec.ca.as_ref()).await } else { None };
+            let Some(stand_in) = stand_in else {
+                return self.start_at_once(shown, stop).await;
+            };
+            let (spec, data_dir, keys) = (spec.clone(), context.data_dir.clone(), OwnKeys::new(shown.keys));
+            (Issuer::Vault { spec, data_dir, keys }, Some(stand_in), None)
+        };
+        let (base, served, stop) = (self.own.clone(), Some(context.served.clone()), stop.clone());
+        Succession { base, issuer, stand_in, ca, served, stop }.start().await
+    }
+
+    /// Returns the certificate that the listener of `shown` served last.
+    async fn stand_in(&self, context: &IssuedContext, shown: &Shown, ca: Option<&Pem>) -> Option<StandIn> {
+        let clock = self.own.clock();
+        let last_good = context.served.last_good(shown.user.as_ref()?, clock).await?;
+        // An agent may have the data directory of a former worker.
+        let is_gone = last_good.is_of_cluster() && self.sources.is_some();
+        if is_gone { None } else { last_good.stand_in(ca, clock).await }
+    }
+
+    /// Starts a source that must have its material now.
+    async fn start_at_once(&self, shown: &Shown, stop: &CancellationToken) -> Result<Issued, Diagnostic> {
+        let data_dir = self.issued.as_ref().map(|issued| issued.data_dir.as_path());
+        let source = source_of(&shown.spec, data_dir).map_err(|error| error.explain())?;
+        let source = source.start_held(OwnKeys::new(shown.keys), self.own.clock().clone()).await;
+        let source = Arc::new(source.map_err(|error| error.explain())?);
+        let (status, ask) = (source.status(), source.reload_trigger());
+        let in_force = match shown.spec.cert {
+            Some(_) => InForce::new(Some(LastGood::of(Origin::of(&shown.spec, &source), &source)).into()),
+            None => self.own_in_force(),
+        };
+        let layer =
+            Follow { base: self.own.clone(), lends_identity: true, stop: stop.clone() }.over(vec![source])?;
+        Ok(Issued { credentials: layer.credentials(), status, in_force, ask })
+    }
+
+    /// The node's own certificate.
+    fn own_in_force(&self) -> InForce {
+        let of_cluster = || InForce::new(Some(LastGood::of_cluster()).into());
+        self.sources.as_ref().map_or_else(of_cluster, |sources| sources.in_force())
     }
 
     /// Asks Vault now for what it provides, instead of at the next regular time.
@@ -206,12 +264,11 @@ impl CredentialStore {
         if let Some(sources) = &self.sources {
             sources.ask_vault();
         }
-        self.others
-            .lock()
-            .await
+        let others = self.others.lock().await;
+        others
             .iter()
-            .filter_map(|other| other.ask_vault.as_ref())
-            .for_each(|ask| ask.notify_one());
+            .filter(|other| is_of_vault(&other.shown.spec))
+            .for_each(|other| other.issued.ask.notify_one());
     }
 
     /// Stops the sources that neither `all` nor an open connection uses, and requires of the node's own
@@ -221,15 +278,27 @@ impl CredentialStore {
             let users = all.iter().filter(|shown| shown.spec.cert.is_none() && shown.acme.is_none());
             sources.require_keys(users.fold(KeyPolicy::any(), |keys, shown| keys.and(shown.keys)));
         }
-        self.others.lock().await.retain(|other| {
-            let stays = all.contains(&other.shown) || other.credentials.is_used();
+        let mut others = self.others.lock().await;
+        others.retain_mut(|other| {
+            let is_configured = all.iter().any(|shown| other.is_for(shown));
+            other.is_retired = !is_configured && other.shown.acme.is_some();
+            let stays = is_configured || other.issued.credentials.is_used();
             if !stays {
                 other.stop.cancel();
             }
             stays
         });
-        if let Some(issued) = &self.issued {
-            issued.keepers.configure(all.iter().filter_map(|shown| shown.acme.as_ref()));
+        let Some(issued) = &self.issued else { return };
+        issued.keepers.configure(all.iter().filter_map(|shown| shown.acme.as_ref()));
+        let listeners = all.iter().filter_map(|shown| {
+            let other = others.iter().find(|other| other.is_for(shown));
+            let in_force = other.map_or_else(|| self.own_in_force(), |other| other.issued.in_force.clone());
+            Some((shown.user.clone()?, in_force))
+        });
+        let node = self.sources.iter().map(|sources| (User::node(), sources.in_force()));
+        issued.served.set(listeners.chain(node).collect());
+        if let Some(sources) = &self.sources {
+            sources.await_successor(issued.served.clone());
         }
     }
 
@@ -238,8 +307,8 @@ impl CredentialStore {
     pub fn statuses(&self) -> Vec<(String, SourceStatus)> {
         let own = self.sources.iter().flat_map(|sources| sources.statuses());
         let others = self.others.try_lock();
-        let others = others.iter().flat_map(|others| others.iter());
-        own.chain(others.map(|other| (other.shown.label(), other.status.borrow().clone()))).collect()
+        let others = others.iter().flat_map(|others| others.iter()).filter(|other| !other.is_retired);
+        own.chain(others.map(|other| (other.shown.label(), other.issued.status.borrow().clone()))).collect()
     }
 
     /// Stops all sources when the guard is dropped.

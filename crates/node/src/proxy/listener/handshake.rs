@@ -168,12 +168,26 @@ impl Inbound {
             return Ok(None);
         }
         self.context.metrics.handshake(Side::Server, outcome.as_ref().map(drop));
-        let tls = outcome.map_err(|error| error.explain())?;
+        let tls = outcome.map_err(|error| self.explain(&error))?;
         let admission = tls.admission().clone();
         addresses.tls = Some(tls.version());
         self.context.report_expired(self.details(&addresses.from.to_string()), &admission);
         let outer = SocketStream::Tls(Box::new(tls));
         Ok(Some(AuthenticatedConnection::new(outer, admission, *addresses)))
+    }
+
+    /// Explains a failed handshake. The usual hint for an error of TLS is for dialers.
+    fn explain(&self, error: &HandshakeError) -> Diagnostic {
+        let why = error.explain();
+        match (error, self.spec.tls.versions) {
+            (HandshakeError::Tls { .. }, certus_tls::Versions::Tls13) => {
+                why.hint("if the client lacks TLS 1.3, set `versions: 1.2+` in the listener's `tls`")
+            }
+            (HandshakeError::Tls { .. }, _) => {
+                why.hint("the client needs TLS 1.2 with ECDHE and AES-GCM or ChaCha20, or TLS 1.3")
+            }
+            _ => why,
+        }
     }
 
     /// Counts a connection without any data, as health checks make them. It is not a failure.

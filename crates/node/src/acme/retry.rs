@@ -1,0 +1,78 @@
+//! Repeats a step of an order if its failure means "try again": a lost nonce, 429, 5xx or a broken connection.
+//!
+//! Only that step is repeated, so the order and its answers stay. When a bound is reached, the keeper's pause begins.
+
+use std::time::Duration;
+
+use super::error::Failure;
+
+/// A CA may refuse every other nonce (RFC 8555 §6.5). Another nonce needs no pause.
+const NONCE_TRIES: u32 = 30;
+/// The first pause. It doubles.
+const PAUSE_FIRST: Duration = Duration::from_millis(250);
+/// The longest pause that the CA did not ask for.
+const PAUSE_MAX: Duration = Duration::from_secs(8);
+/// The pause after `rateLimited` without `Retry-After`.
+const PAUSE_LIMITED: Duration = Duration::from_secs(60);
+
+/// What is left of the tries for one step.
+pub(super) struct Tries {
+    nonces: u32,
+    left: u32,
+    next_pause: Duration,
+    /// The sum of the pauses that may follow.
+    time_left: Duration,
+}
+
+impl Tries {
+    /// For a step that the keeper's next try can continue: 8 s of pauses, or 30 s if the CA asks for them.
+    pub(super) fn few() -> Tries {
+        Tries::new(5, Duration::from_secs(30))
+    }
+
+    /// For a step while the CA validates. Its failure takes the answers back, which makes the order invalid.
+    pub(super) fn many() -> Tries {
+        Tries::new(40, Duration::from_secs(300))
+    }
+
+    fn new(left: u32, time_left: Duration) -> Tries {
+        Tries { nonces: NONCE_TRIES, left, next_pause: PAUSE_FIRST, time_left }
+    }
+
+    /// Returns the pause before the next try, or `None` if there is to be none.
+    pub(super) fn after(&mut self, failure: &Failure) -> Option<Duration> {
+        if failure.is("badNonce") {
+            self.nonces = self.nonces.checked_sub(1)?;
+            return Some(Duration::ZERO);
+        }
+        self.left = self.left.checked_sub(1).filter(|_| failure.is_passing)?;
+        let wish = failure.pause.or(failure.is("rateLimited").then_some(PAUSE_LIMITED));
+        let pause = wish.unwrap_or_default().max(self.next_pause);
+        self.time_left = self.time_left.checked_sub(pause)?;
+        self.next_pause = (self.next_pause * 2).min(PAUSE_MAX);
+        let why = &failure.why;
+        tracing::info!(code = %why.code, %why, pause_ms = pause.as_millis(), "repeating a step of an ACME order");
+        Some(pause)
+    }
+}
+
+/// Awaits `$step` until it succeeds, or `$tries` allows no further try. Its error becomes a [`Failure`].
+///
+/// A macro, because the future of an async closure that borrows is not known to be `Send`.
+macro_rules! retried {
+    ($tries:expr, $step:expr) => {{
+        let mut tries: $crate::acme::retry::Tries = $tries;
+        loop {
+            let failure: $crate::acme::error::Failure = match $step.await {
+                Ok(value) => break Ok(value),
+                Err(error) => Into::into(error),
+            };
+            match tries.after(&failure) {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => break Err(failure),
+            }
+        }
+    }};
+}
+
+pub(super) use retried;

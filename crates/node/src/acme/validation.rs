@@ -1,0 +1,159 @@
+//! Proves to the CA that the names of an order are ours: gives all answers, tells the CA, and waits for its decision.
+
+use certus_pki::San;
+use certus_pki::diagnostic::Diagnostic;
+use instant_acme::{
+    AuthorizationHandle, AuthorizationStatus, ChallengeStatus, ChallengeType, Error, Identifier,
+    KeyAuthorization, Order, OrderStatus,
+};
+
+use super::AcmeChallenge;
+use super::answers::Answers;
+use super::error::{Failure, explain_problem, refused};
+use super::order::{AcmeClient, POLLING};
+use super::retry::{Tries, retried};
+
+/// A challenge whose authorization is not valid yet.
+pub(super) struct OpenChallenge {
+    pub(super) name: San,
+    pub(super) token: String,
+    pub(super) authorization: KeyAuthorization,
+    /// Whether an earlier try has told the CA to validate it.
+    pub(super) is_announced: bool,
+}
+
+impl AcmeClient {
+    /// Validates the names that the CA does not know from earlier orders. The answers stay until it has decided.
+    pub(super) async fn validate(&self, order: &mut Order) -> Result<(), Failure> {
+        let mut answers = Answers::new(self);
+        let outcome = match order.state().status {
+            OrderStatus::Pending => self.answer(order, &mut answers).await,
+            _ => Ok(()),
+        };
+        answers.clean_up().await;
+        if order.state().status != OrderStatus::Invalid {
+            return outcome;
+        }
+        // The challenge that failed says more than the order.
+        Err(match (retried!(Tries::few(), failed_challenge(order)), outcome) {
+            (Ok(Some(why)), _) => why.into(),
+            (_, Err(failure)) => failure,
+            (_, Ok(())) => refused("the CA did not validate the names").into(),
+        })
+    }
+
+    async fn answer(&self, order: &mut Order, answers: &mut Answers<'_>) -> Result<(), Failure> {
+        let mut open = Vec::new();
+        for index in 0..order.state().authorizations.len() {
+            let challenge = retried!(Tries::few(), self.open_challenge(order, index))?;
+            open.extend(challenge.map(|challenge| (index, challenge)));
+        }
+        // All answers come first. A wildcard and its base name share a record's name, and the CA's resolver would cache
+        // the first value alone.
+        for (_, challenge) in &open {
+            answers.give(challenge).await?;
+        }
+        answers.wait_until_served().await;
+        for (index, challenge) in &open {
+            if !challenge.is_announced {
+                self.announce(order, *index).await?;
+            }
+        }
+        retried!(Tries::many(), order.poll_ready(&POLLING)).map(drop)
+    }
+
+    /// Returns the challenge of an authorization, unless that is valid.
+    async fn open_challenge(
+        &self,
+        order: &mut Order,
+        index: usize,
+    ) -> Result<Option<OpenChallenge>, Failure> {
+        let mut authorizations = order.authorizations();
+        let mut authorization = nth(&mut authorizations, index).await?;
+        if authorization.status == AuthorizationStatus::Valid {
+            return Ok(None);
+        }
+        let name = san(authorization.identifier().identifier)?;
+        let Some(challenge) = authorization.challenge(self.challenge_type()) else {
+            let why = refused("the CA does not offer this challenge").fact("name", &name);
+            return Err(why
+                .fact("challenge", self.spec.challenge.as_str())
+                .hint("a wildcard needs dns-01")
+                .into());
+        };
+        Ok(Some(OpenChallenge {
+            name,
+            token: challenge.token.clone(),
+            authorization: challenge.key_authorization(),
+            is_announced: challenge.status != ChallengeStatus::Pending,
+        }))
+    }
+
+    /// Tells the CA to validate a challenge.
+    async fn announce(&self, order: &mut Order, index: usize) -> Result<(), Failure> {
+        let Err(failure) = retried!(Tries::many(), self.set_ready(order, index)) else { return Ok(()) };
+        // The CA may have acted on a request whose answer was lost, and refuse the repeated one.
+        let has_begun = failure.is_refusal() && retried!(Tries::many(), self.has_begun(order, index))?;
+        if has_begun { Ok(()) } else { Err(failure) }
+    }
+
+    async fn set_ready(&self, order: &mut Order, index: usize) -> Result<(), Error> {
+        let mut authorizations = order.authorizations();
+        let mut authorization = nth(&mut authorizations, index).await?;
+        let challenge = authorization.challenge(self.challenge_type());
+        challenge.ok_or(Error::Str("the challenge"))?.set_ready().await
+    }
+
+    /// Asks whether the CA validates an authorization, or has done so.
+    async fn has_begun(&self, order: &mut Order, index: usize) -> Result<bool, Error> {
+        let mut authorizations = order.authorizations();
+        let mut authorization = nth(&mut authorizations, index).await?;
+        let state = authorization.refresh().await?;
+        Ok(state.challenges.iter().any(|challenge| challenge.status != ChallengeStatus::Pending))
+    }
+
+    fn challenge_type(&self) -> ChallengeType {
+        match self.spec.challenge {
+            AcmeChallenge::TlsAlpn01 => ChallengeType::TlsAlpn01,
+            AcmeChallenge::Http01 { .. } => ChallengeType::Http01,
+            AcmeChallenge::Dns01Update(_) | AcmeChallenge::Dns01(_) => ChallengeType::Dns01,
+        }
+    }
+}
+
+/// Returns an authorization. The order fetches each one once.
+async fn nth<'a>(
+    authorizations: &'a mut instant_acme::Authorizations<'_>,
+    index: usize,
+) -> Result<AuthorizationHandle<'a>, Error> {
+    for _ in 0..index {
+        authorizations.next().await.transpose()?;
+    }
+    authorizations.next().await.unwrap_or_else(|| Err(Error::Str("an authorization")))
+}
+
+/// Returns why the CA did not validate a name.
+async fn failed_challenge(order: &mut Order) -> Result<Option<Diagnostic>, Error> {
+    let mut authorizations = order.authorizations();
+    while let Some(authorization) = authorizations.next().await {
+        let mut authorization = authorization?;
+        if authorization.status == AuthorizationStatus::Pending {
+            authorization.refresh().await?;
+        }
+        if let Some(problem) = authorization.challenges.iter().find_map(|challenge| challenge.error.as_ref())
+        {
+            return Ok(Some(explain_problem(problem).fact("name", authorization.identifier())));
+        }
+    }
+    Ok(None)
+}
+
+fn san(identifier: &Identifier) -> Result<San, Diagnostic> {
+    match identifier {
+        Identifier::Dns(name) => {
+            name.parse().map_err(|_| refused("the CA asks for a name that is not valid"))
+        }
+        Identifier::Ip(ip) => Ok(San::Ip(*ip)),
+        _ => Err(refused("the CA asks for a name of another kind")),
+    }
+}
