@@ -29,9 +29,9 @@ const OWN_VARIABLES: [&str; 9] = [
 ];
 /// How often a running program is checked.
 const CHECK: Duration = Duration::from_millis(50);
-/// How long to wait for the end of its standard error, after it has failed.
+/// How long to wait for the end of its output, after it has failed.
 const OUTPUT_WAIT: Duration = Duration::from_secs(1);
-/// An error has this much of the program's standard error.
+/// An error has this much of the program's output.
 const OUTPUT_BYTES: u64 = 500;
 
 /// The variables from which the configuration took a secret. The environment belongs to the process, and so
@@ -58,7 +58,7 @@ pub(crate) enum RunError {
     #[error(transparent)]
     System(#[from] io::Error),
     #[error("{status}")]
-    Failed { status: ExitStatus, stderr: String },
+    Failed { status: ExitStatus, said: String },
     #[error("it did not end within {} s", .0.as_secs())]
     TimedOut(Duration),
     #[error("the node is stopping")]
@@ -70,7 +70,7 @@ impl RunError {
     pub(crate) fn add_to(&self, diagnostic: Diagnostic) -> Diagnostic {
         let diagnostic = diagnostic.fact("because", self);
         match self {
-            RunError::Failed { stderr, .. } if !stderr.is_empty() => diagnostic.fact("it says", stderr),
+            RunError::Failed { said, .. } if !said.is_empty() => diagnostic.fact("it says", said),
             _ => diagnostic,
         }
     }
@@ -78,40 +78,43 @@ impl RunError {
 
 /// Runs a program. Kills it, with all that it started, after `limit` or if this future is dropped.
 pub(crate) async fn run(mut command: Command, limit: Duration) -> Result<(), RunError> {
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).process_group(0);
+    // One pipe for both outputs: scripts often print their errors on the standard output.
+    let (output, writer) = io::pipe()?;
+    command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).process_group(0);
     let (ended, outcome) = oneshot::channel();
     // The runtime would wait for a thread of its own when the node stops.
     std::thread::Builder::new().name("child".to_owned()).spawn(move || {
-        let outcome = run_until(&mut command, limit, || ended.is_closed());
+        let outcome = run_until(command, output, limit, || ended.is_closed());
         let _ = ended.send(outcome);
     })?;
     outcome.await.unwrap_or(Err(RunError::Cancelled))
 }
 
 fn run_until(
-    command: &mut Command,
+    mut command: Command,
+    mut pipe: io::PipeReader,
     limit: Duration,
     is_cancelled: impl Fn() -> bool,
 ) -> Result<(), RunError> {
     let mut child = command.spawn()?;
+    // It has the pipe's other end, which would stay open.
+    drop(command);
     let (sender, output) = mpsc::channel();
-    if let Some(mut stderr) = child.stderr.take() {
-        // What the program starts may keep the pipe open for longer than we wait.
-        std::thread::spawn(move || {
-            let mut text = Vec::new();
-            let _ = stderr.by_ref().take(OUTPUT_BYTES).read_to_end(&mut text);
-            let _ = sender.send(text);
-            let _ = io::copy(&mut stderr, &mut io::sink());
-        });
-    }
+    // What the program starts may keep the pipe open for longer than we wait.
+    std::thread::spawn(move || {
+        let mut text = Vec::new();
+        let _ = pipe.by_ref().take(OUTPUT_BYTES).read_to_end(&mut text);
+        let _ = sender.send(text);
+        let _ = io::copy(&mut pipe, &mut io::sink());
+    });
     let begin = Instant::now();
     loop {
         match child.try_wait()? {
             Some(status) if status.success() => return Ok(()),
             Some(status) => {
-                let stderr = output.recv_timeout(OUTPUT_WAIT).unwrap_or_default();
-                let stderr = String::from_utf8_lossy(&stderr).trim().to_owned();
-                return Err(RunError::Failed { status, stderr });
+                let said = output.recv_timeout(OUTPUT_WAIT).unwrap_or_default();
+                let said = String::from_utf8_lossy(&said).trim().to_owned();
+                return Err(RunError::Failed { status, said });
             }
             None if begin.elapsed() > limit => {
                 kill(&mut child);

@@ -109,7 +109,7 @@ fn each_refusal_of_a_name_server_has_its_sentence() {
 fn program(world: &World, script: &str) -> String {
     let hook = world.write("hook", &format!("#!/bin/sh\necho \"$1 $2\" >> hook.log\n{script}\n"));
     std::fs::set_permissions(&hook, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
-    "dns_hook: ./hook".to_owned()
+    "dns_hook: hook".to_owned()
 }
 
 pub(crate) fn hook_calls(world: &World) -> Vec<String> {
@@ -159,12 +159,15 @@ fn a_program_that_hangs_or_fails_is_reported_and_called_again() {
     // The record may be there, so each start and each order tries to remove it.
     let calls = |verb: &str| hook_calls(&world).iter().filter(|call| call.starts_with(verb)).count();
     let cleanups = calls("cleanup");
-    config(&program(&world, "head -c 1000000 /dev/zero | tr '\\0' x >&2\nexit 7"));
+    config(&program(&world, "echo refused\nhead -c 1000000 /dev/zero | tr '\\0' x >&2\nexit 7"));
     let (node, _) = start(&world, "node", Some("hook.yaml"));
     until("it fails", || state(&world, "node")["failures"] == 2, || node.log() + &pebble_log(&world));
     let facts = state(&world, "node")["last_failure"]["facts"].clone();
     let said = facts["it says"].as_str().unwrap();
-    assert!(facts["because"].as_str().unwrap().contains('7') && said.len() == 500, "{facts}");
+    assert!(
+        facts["because"].as_str().unwrap().contains('7') && said.len() == 500 && said.starts_with("refused"),
+        "{facts}"
+    );
     assert!(calls("cleanup") > cleanups, "{}", node.log());
     assert_eq!(node.end(), 0);
 }

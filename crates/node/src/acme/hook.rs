@@ -14,7 +14,8 @@ pub(super) async fn run(
     verb: &'static str,
     (name, value): (&str, &str),
 ) -> Result<(), Diagnostic> {
-    let mut command = child::command(&hook.program);
+    // A bare name is a file in the working directory, like every other path, and is not searched in `PATH`.
+    let mut command = child::command(std::path::Path::new(".").join(&hook.program));
     command.args([verb, name, value]);
     child::run(command, duration(hook.timeout)).await.map_err(|error| {
         let failed = refused("the program for the challenge dns-01 failed");

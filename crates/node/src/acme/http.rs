@@ -11,6 +11,8 @@ use http::header::{CONTENT_TYPE, DATE, HeaderName, LOCATION, RETRY_AFTER};
 use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full};
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
+use jiff::Timestamp;
+use jiff::fmt::rfc2822::DateTimeParser;
 
 use super::error::{Failure, explain_problem, is, refused};
 use super::schedule::PAUSE_SECS_MAX;
@@ -110,13 +112,12 @@ fn explain_other(response: &Response<Bytes>, body: &str, is_passing: bool) -> Di
 
 /// Returns how long the server wants to be left alone (RFC 9110 §10.2.3). A date counts by the server's own clock.
 fn retry_after(response: &Response<Bytes>) -> Option<Duration> {
-    let wish = header(response, RETRY_AFTER)?;
-    let pause = wish.parse().map(Duration::from_secs).ok().or_else(|| {
-        let now = header(response, DATE).and_then(|date| httpdate::parse_http_date(date).ok());
-        let now = now.unwrap_or_else(std::time::SystemTime::now);
-        httpdate::parse_http_date(wish).ok()?.duration_since(now).ok()
+    let date = |name| DateTimeParser::new().parse_timestamp(header(response, name)?).ok();
+    let secs = header(response, RETRY_AFTER)?.parse::<u64>().ok().or_else(|| {
+        let now = date(DATE).unwrap_or_else(Timestamp::now);
+        u64::try_from(date(RETRY_AFTER)?.as_second() - now.as_second()).ok()
     })?;
-    Some(pause.min(Duration::from_secs(PAUSE_SECS_MAX)))
+    Some(Duration::from_secs(secs.min(PAUSE_SECS_MAX)))
 }
 
 fn header(response: &Response<Bytes>, name: HeaderName) -> Option<&str> {

@@ -218,7 +218,7 @@ impl CredentialStore {
         } else {
             let stand_in =
                 if is_of_vault(spec) { self.stand_in(context, shown, spec.ca.as_ref()).await } else { None };
-            let Some(stand_in) = stand_in else {
+            let Some(stand_in) = stand_in.filter(|stand_in| stand_in.has_key_of(shown.keys)) else {
                 return self.start_at_once(shown, stop).await;
             };
             let (spec, data_dir, keys) = (spec.clone(), context.data_dir.clone(), OwnKeys::new(shown.keys));

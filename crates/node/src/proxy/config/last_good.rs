@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use certus_pki::KeyPolicy;
 use certus_tls::Clock;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -13,7 +14,7 @@ use zeroize::Zeroizing;
 
 use crate::files::atomic::{read, write_if_changed};
 use crate::proxy::config::material::source_of;
-use crate::sources::{FilePaths, FileSource, Material, Needs, Source, Watch};
+use crate::sources::{FilePaths, FileSource, Material, Needs, Source, Watch, check_own};
 use crate::spec::{ListenerSpec, MaterialSpec, Pem, Transport};
 use crate::takeover::Ownership;
 use crate::vault::{VaultSecret, VaultSpec};
@@ -128,6 +129,15 @@ pub(crate) struct StandIn {
     pub(crate) last_good: LastGood,
     /// None for the cluster's certificate, if no roots are configured.
     pub(crate) source: Option<Arc<Watch>>,
+}
+
+impl StandIn {
+    /// Whether `keys` allows its key, as it must allow that of the successor.
+    pub(crate) fn has_key_of(&self, keys: KeyPolicy) -> bool {
+        let material = self.source.as_ref().map(|source| source.current());
+        let pair = material.as_ref().and_then(|material| material.pair());
+        pair.is_none_or(|pair| check_own(keys, pair.leaf()).is_ok())
+    }
 }
 
 impl LastGood {
