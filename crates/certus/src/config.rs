@@ -213,6 +213,7 @@ impl Reader<'_> {
         self.set_names("peer", given, named.collect())?;
 
         self.check_addresses(raw, &listeners, &peers)?;
+        vault::drop_unused_roots(&mut tls, &mut listeners, &mut peers);
         Ok(Config {
             node,
             id: self.optional("id", raw.id.as_ref())?,

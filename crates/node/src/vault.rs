@@ -5,12 +5,17 @@
 
 mod client;
 mod keeper;
+mod lockout;
+mod mount;
+mod roots;
+mod sign;
 mod source;
 mod store;
+mod token;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use certus_pki::{AltName, Lifetime};
+use certus_pki::{AltName, KeyType, Lifetime};
 
 pub use source::VaultSource;
 
@@ -18,7 +23,7 @@ pub use source::VaultSource;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct VaultSpec {
-    /// The server's URL: `https://HOST:PORT`.
+    /// The server's URL: `https://HOST:PORT`. An agent on this machine may have `http://`.
     pub address: String,
     /// A file with the roots by which the server's own certificate is verified. None are those of the system.
     pub ca: Option<PathBuf>,
@@ -28,12 +33,20 @@ pub struct VaultSpec {
     pub auth: VaultAuth,
     /// What to ask for.
     pub secret: VaultSecret,
+    /// The type of the key that the PKI engine signs. `None` is P-256, or the type that the role demands.
+    pub key_type: Option<KeyType>,
 }
 
 impl VaultSpec {
     /// Asks the server at `address`, whose certificate the system's roots verify.
     pub fn new(address: impl Into<String>, auth: VaultAuth, secret: VaultSecret) -> VaultSpec {
-        VaultSpec { address: address.into(), ca: None, namespace: None, auth, secret }
+        VaultSpec { address: address.into(), ca: None, namespace: None, auth, secret, key_type: None }
+    }
+
+    /// Returns whether `address` is that of a server on this machine that speaks plain HTTP, such as Vault Agent.
+    pub fn is_local_http(address: &str) -> bool {
+        let url = address.parse::<http::Uri>().ok().filter(|url| url.scheme_str() == Some("http"));
+        url.is_some_and(|url| url.host().is_some_and(crate::sources::proxy_variables::is_loopback))
     }
 }
 
@@ -61,6 +74,20 @@ pub enum VaultAuth {
         /// A file with the token.
         token_file: PathBuf,
     },
+    /// No login: the server is an agent or a proxy that adds its own token.
+    Agent,
+}
+
+impl VaultAuth {
+    /// The file with the secret.
+    fn file(&self) -> Option<&Path> {
+        match self {
+            VaultAuth::TokenFile(file)
+            | VaultAuth::AppRole { secret_id_file: file, .. }
+            | VaultAuth::Jwt { token_file: file, .. } => Some(file),
+            VaultAuth::Agent => None,
+        }
+    }
 }
 
 /// What to ask for.

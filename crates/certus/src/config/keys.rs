@@ -275,14 +275,14 @@ sections! {
 
     /// `vault` in a `tls` section: certificate, key and roots from Vault or OpenBao.
     "vault" RawVault, shown as ShownVault {
-        /// URL of the server, `https://HOST:PORT`
+        /// URL of the server, `https://HOST:PORT`; or of an agent on this machine, `http://127.0.0.1:PORT`
         address: Text = "", text;
         /// file with the roots by which the server is verified
         ca: Option<Text> = "the system's", text;
         /// namespace of all paths
         namespace: Option<Text> = "none", text;
         /// how to log in
-        auth: Option<RawVaultAuth> = "required", || section("vault_auth");
+        auth: Option<RawVaultAuth> = "required; with `http://` the agent's token", || section("vault_auth");
         /// the PKI engine signs a certificate; its key is made here
         pki: Option<RawVaultPki> = "this or `kv`", || section("vault_pki");
         /// the KV engine holds certificate, key and roots
@@ -323,6 +323,8 @@ sections! {
         names: Option<Tree> = "required", || one_or_more(&text());
         /// lifetime; the role may shorten it
         ttl: Option<Text> = "the role's", text;
+        /// type of the key: `p256`, `p384`, `ed25519`, `rsa2048`, `rsa3072` or `rsa4096`
+        key_type: Option<Text> = "`p256`, or what the role demands", text;
     }
 
     /// `kv` of `vault`.

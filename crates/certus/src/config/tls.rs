@@ -75,6 +75,9 @@ impl Reader<'_> {
         }
         let material = own.map(|raw| self.material(raw)).transpose()?.unwrap_or_default();
         let mut default = base.node.tls();
+        if vault::asks_for_rsa(if material.cert.is_some() { &material } else { &base.material }) {
+            default.keys = KeyPolicy::any();
+        }
         let keys = Layers { own, file: base.tls };
         // Requirements for certificates of the mesh, and whether any certificate is verified.
         let (mut of_mesh, mut verified) = (Layers { own, file: base.tls }, Layers { own, file: base.tls });

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use certus_node::vault::{VaultAuth, VaultSecret, VaultSpec};
-use certus_node::{MaterialSpec, Pem};
-use certus_pki::{AltName, Diagnostic, Lifetime};
+use certus_node::{ListenerSpec, MaterialSpec, Mtls, PeerSpec, Pem, TlsSpec};
+use certus_pki::{AltName, Diagnostic, KeyType, Lifetime};
 
 use super::doc::Doc;
 use super::keys::{
@@ -25,14 +25,21 @@ impl Reader<'_> {
             return Err(self.error_at(cert, "cert: the certificate is already that of `vault`"));
         }
         let address = self.value(&vault.address)?.text;
-        let host = address.strip_prefix("https://").map(|rest| rest.strip_suffix('/').unwrap_or(rest));
+        let is_local = VaultSpec::is_local_http(&address);
+        let host = address.strip_prefix(if is_local { "http://" } else { "https://" });
+        let host = host.map(|rest| rest.strip_suffix('/').unwrap_or(rest));
         if host.is_none_or(|host| host.is_empty() || host.contains('/')) {
             let error = self.error_at(&vault.address, "address: not the URL of a Vault server");
-            return Err(error.compared("https://HOST:PORT", address));
+            return Err(error.compared(
+                "https://HOST:PORT, or http://127.0.0.1:PORT for an agent on this machine",
+                address,
+            ));
         }
-        let mut spec = VaultSpec::new(address, self.vault_auth(vault)?, self.vault_secret(vault)?);
+        let mut spec = VaultSpec::new(address, self.vault_auth(vault, is_local)?, self.vault_secret(vault)?);
         spec.ca = vault.ca.as_ref().map(|ca| self.needed_file("vault.ca", ca, false)).transpose()?;
         spec.namespace = self.text_of(vault.namespace.as_ref())?;
+        spec.key_type =
+            self.optional("key_type", vault.pki.as_ref().and_then(|pki| pki.key_type.as_ref()))?;
         let provided = Pem::Vault(Arc::new(spec));
         Ok(MaterialSpec {
             cert: Some(provided.clone()),
@@ -41,9 +48,12 @@ impl Reader<'_> {
         })
     }
 
-    fn vault_auth(&self, vault: &RawVault) -> Result<VaultAuth, Diagnostic> {
+    fn vault_auth(&self, vault: &RawVault, is_local: bool) -> Result<VaultAuth, Diagnostic> {
         const EXPECTED: &str = "one of token_file, approle, kubernetes, jwt";
         let Some(raw) = &vault.auth else {
+            if is_local {
+                return Ok(VaultAuth::Agent);
+            }
             let error = self.error_at(&vault.address, "vault: it does not say how to log in");
             return Err(error.fact("expected", format!("auth: {EXPECTED}")));
         };
@@ -133,6 +143,23 @@ impl Reader<'_> {
     }
 }
 
+/// Returns whether `key_type` names RSA, which `key_types` then accepts by default.
+pub(super) fn asks_for_rsa(material: &MaterialSpec) -> bool {
+    matches!(&material.cert, Some(Pem::Vault(spec)) if matches!(spec.key_type, Some(KeyType::Rsa(_))))
+}
+
+/// Demands roots from Vault only where a listener or a peer verifies certificates with them.
+pub(super) fn drop_unused_roots(node: &mut TlsSpec, listeners: &mut [ListenerSpec], peers: &mut [PeerSpec]) {
+    let listeners = listeners.iter_mut().map(|one| (one.tls.mtls != Mtls::Off, &mut one.tls));
+    let peers = peers.iter_mut().map(|one| (one.tls.strict, &mut one.tls));
+    let mut users: Vec<(bool, &mut TlsSpec)> = listeners.chain(peers).collect();
+    let is_inherited = users.iter().any(|(verifies, tls)| *verifies && tls.material.ca.is_none());
+    users.push((is_inherited, node));
+    for (verifies, tls) in users {
+        tls.material.ca.take_if(|ca| !verifies && matches!(ca, Pem::Vault(_)));
+    }
+}
+
 /// The section as `config show` prints it.
 pub(super) fn shown(material: &MaterialSpec) -> Option<Doc> {
     let Some(Pem::Vault(spec)) = &material.cert else { return None };
@@ -172,6 +199,9 @@ pub(super) fn shown(material: &MaterialSpec) -> Option<Doc> {
                 role: Some(Doc::text(role)),
                 names: Some(Doc::texts(names)),
                 ttl: ttl.as_ref().map(Doc::text),
+                key_type: spec
+                    .key_type
+                    .map(|key_type| Doc::text(key_type.to_string().to_lowercase().replace('-', ""))),
             };
             pki = Some(shown.into());
         }
@@ -185,7 +215,7 @@ pub(super) fn shown(material: &MaterialSpec) -> Option<Doc> {
         address: Some(Doc::text(&spec.address)),
         ca: spec.ca.as_deref().and_then(path),
         namespace: spec.namespace.as_ref().map(Doc::text),
-        auth: Some(auth.into()),
+        auth: (spec.auth != VaultAuth::Agent).then(|| auth.into()),
         pki,
         kv,
     };

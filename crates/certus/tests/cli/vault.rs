@@ -1,5 +1,9 @@
 //! Nodes with certificates from OpenBao, whose API is that of Vault.
 
+mod changes;
+mod networks;
+mod roles;
+
 use std::collections::BTreeSet;
 use std::process::{Child, Command, Stdio};
 

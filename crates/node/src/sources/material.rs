@@ -8,7 +8,8 @@ use aws_lc_rs::digest::{Context, SHA256};
 use certus_pki::chain::{ChainQuery, accept_chain};
 use certus_pki::inspect::Details;
 use certus_pki::{
-    Certificate, Diagnostic, Explain, PrivateKey, Root, Sha256, Signer, UnixTime, Usage, error_code,
+    Certificate, Diagnostic, Explain, PrivateKey, Revocation, Root, Sha256, Signer, UnixTime, Usage,
+    error_code,
 };
 
 mod error;
@@ -114,6 +115,8 @@ pub struct Material {
     roots: Vec<Root>,
     /// Roots that this program does not support.
     ignored_roots: Vec<MaterialError>,
+    /// The certificates that the CA of the source has revoked.
+    revocations: Vec<Revocation>,
     digest: Sha256,
     /// Unusable blocks of the texts.
     passed_over: Vec<(Part, Diagnostic)>,
@@ -122,8 +125,25 @@ pub struct Material {
 impl Material {
     /// Creates a generation.
     pub fn new(pair: Option<Pair>, roots: Vec<Root>) -> Material {
-        let digest = digest(pair.as_ref(), &roots);
-        Material { pair, roots, ignored_roots: Vec::new(), digest, passed_over: Vec::new() }
+        let digest = digest(pair.as_ref(), &roots, &[]);
+        Material {
+            pair,
+            roots,
+            ignored_roots: Vec::new(),
+            revocations: Vec::new(),
+            digest,
+            passed_over: Vec::new(),
+        }
+    }
+
+    /// Adds the certificates that the CA of the source has revoked.
+    pub(crate) fn with_revocations(self, revocations: Vec<Revocation>) -> Material {
+        let digest = digest(self.pair.as_ref(), &self.roots, &revocations);
+        Material { revocations, digest, ..self }
+    }
+
+    pub(super) fn revocations(&self) -> &[Revocation] {
+        &self.revocations
     }
 
     /// Adds the unusable blocks of the texts that it was read from.
@@ -330,7 +350,7 @@ fn check_validity(certificate: &Certificate, now: UnixTime) -> Result<(), Materi
 }
 
 /// Hashes public values only, because the digest appears in logs and metrics.
-fn digest(pair: Option<&Pair>, roots: &[Root]) -> Sha256 {
+fn digest(pair: Option<&Pair>, roots: &[Root], revocations: &[Revocation]) -> Sha256 {
     let mut context = Context::new(&SHA256);
     let mut part = |kind: u8, bytes: &[u8]| {
         context.update(&[kind]);
@@ -342,6 +362,10 @@ fn digest(pair: Option<&Pair>, roots: &[Root]) -> Sha256 {
         pair.chain.iter().for_each(|der| part(b'c', der));
     }
     roots.iter().for_each(|root| part(b'r', root.der()));
+    for Revocation { cert, .. } in revocations {
+        part(b'i', cert.issuer.as_bytes());
+        part(b's', cert.serial.significant());
+    }
     let mut bytes = [0; 32];
     bytes.copy_from_slice(context.finish().as_ref());
     Sha256::from_bytes(bytes)

@@ -216,7 +216,8 @@ impl Follow {
         let roots = if roots.is_empty() { base.bundle().roots() } else { roots };
         let epoch = Epoch { generation: 0, revision };
         // Certificates revoked by a cluster stay revoked if its roots are also trusted as plain CAs.
-        let revoked = base.bundle().revocations().copied();
+        let of_sources = material.0.iter().flat_map(|one| one.revocations());
+        let revoked = base.bundle().revocations().chain(of_sources).copied();
         let bundle = Bundle::of_authorities(epoch, roots.to_vec(), revoked);
         Ok(Snapshot::new(identity, Arc::new(bundle.with_distrusted(base.bundle().distrusted().copied()))))
     }

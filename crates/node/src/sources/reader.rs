@@ -32,5 +32,5 @@ pub(crate) struct WatchSettings {
     pub(super) poll: Duration,
     pub(super) settle: Duration,
     /// The files to get change notifications for.
-    pub(super) files: Vec<PathBuf>,
+    pub(crate) files: Vec<PathBuf>,
 }

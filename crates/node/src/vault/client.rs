@@ -1,27 +1,34 @@
 //! Requests to Vault's HTTP API.
 
 use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use bytes::Bytes;
-use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{AltName, Csr, KeyType, Names, PrivateKey, Subject, error_code, pem};
+use certus_pki::diagnostic::Diagnostic;
+use certus_pki::{KeyType, error_code};
 use certus_tls::Clock;
-use http::header::{CONTENT_TYPE, LOCATION};
-use http::{HeaderValue, Method, Request, StatusCode};
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use super::lockout::LoginAttempt;
 use super::{VaultAuth, VaultSecret, VaultSpec};
-use crate::https::HttpsClient;
+use crate::https::{HttpsClient, REDIRECTS_MAX, redirect_target, shown, too_many_redirects};
 use crate::sources::read_token;
 
-/// A standby server sends clients to the active one.
-const REDIRECTS_MAX: usize = 2;
 /// Longer texts of the server are cut off.
 const DETAIL_CHARS_MAX: usize = 500;
 /// How many different warnings of the server are logged.
 const WARNINGS_MAX: usize = 20;
+/// The longest `Retry-After` that is obeyed, in seconds.
+const RETRY_AFTER_SECS_MAX: u64 = 300;
+/// The pause after a refused login that does not count towards a lockout.
+const LOGIN_PAUSE: Duration = Duration::from_secs(60);
+/// The pauses while a replica does not know a new token yet. Another login would meet the same delay.
+const REPLICATION_PAUSES_MS: [u64; 4] = [100, 500, 1_000, 2_000];
 
 /// What the server provided, as PEM texts.
 pub(super) struct Provided {
@@ -32,48 +39,67 @@ pub(super) struct Provided {
 
 /// A failed request.
 pub(super) struct VaultError {
-    pub(super) why: Diagnostic,
-    /// Whether the same request may succeed a little later: the server is not reached, or not ready.
-    pub(super) is_passing: bool,
+    pub(super) why: Box<Diagnostic>,
+    /// The server's answer, if there is one.
+    pub(super) status: Option<StatusCode>,
+    /// The errors in that answer.
+    pub(super) said: String,
+    /// The shortest time before the next request.
+    pub(super) pause: Duration,
+}
+
+impl VaultError {
+    /// Returns whether the same request may succeed a little later: the server is not reached, or not ready.
+    pub(super) fn is_passing(&self) -> bool {
+        match self.status {
+            // 412: a replica lags behind. 472 and 473: a standby.
+            Some(status) => matches!(status.as_u16(), 408 | 412 | 425 | 429 | 472 | 473 | 500..),
+            None => matches!(self.why.code, error_code::UNREACHABLE | error_code::HANDSHAKE_TIMEOUT),
+        }
+    }
 }
 
 impl From<Diagnostic> for VaultError {
     fn from(why: Diagnostic) -> VaultError {
-        let is_passing = matches!(why.code, error_code::UNREACHABLE | error_code::HANDSHAKE_TIMEOUT);
-        VaultError { why, is_passing }
+        VaultError { why: Box::new(why), status: None, said: String::new(), pause: Duration::ZERO }
     }
 }
 
 pub(super) struct VaultClient {
-    spec: VaultSpec,
-    clock: Clock,
+    pub(super) spec: VaultSpec,
+    pub(super) clock: Clock,
+    /// Where refused logins are recorded.
+    dir: PathBuf,
     /// The warnings that were logged, without their numbers.
     warned: Mutex<BTreeSet<String>>,
 }
 
-/// Requests with one token, to a server that the roots verify as they are now.
-struct Session<'a> {
-    client: &'a VaultClient,
+/// Requests with one token or with none, to a server that the roots verify as they are now.
+pub(super) struct Session<'a> {
+    pub(super) client: &'a VaultClient,
     https: HttpsClient,
     token: Option<Zeroizing<String>>,
 }
 
 impl VaultClient {
-    pub(super) fn new(spec: VaultSpec, clock: Clock) -> VaultClient {
-        VaultClient { spec, clock, warned: Mutex::default() }
+    pub(super) fn new(spec: VaultSpec, dir: &Path, clock: Clock) -> VaultClient {
+        VaultClient { spec, clock, dir: dir.to_owned(), warned: Mutex::default() }
     }
 
-    /// Logs in, asks for what the specification names, and gives the token back.
-    pub(super) async fn obtain(&self) -> Result<Provided, VaultError> {
+    /// Logs in, asks for what the specification names, and gives the token back. `last_key` is the type of the key
+    /// that the server signed last.
+    pub(super) async fn obtain(&self, last_key: Option<KeyType>) -> Result<Provided, VaultError> {
         let session = self.log_in().await?;
         let provided = match &self.spec.secret {
             VaultSecret::Pki { mount, role, names, ttl } => {
-                let path = format!("{mount}/sign/{role}");
-                session.sign(&path, names, ttl.map(|ttl| ttl.secs())).await
+                let path = format!("{}/sign/{role}", mount.trim_matches('/'));
+                session.sign(&path, names, *ttl, last_key).await
             }
-            VaultSecret::Kv { path, cert, key, ca } => session.read(path, [cert, key, ca]).await,
+            VaultSecret::Kv { path, cert, key, ca } => {
+                session.read(path.trim_matches('/'), [cert, key, ca]).await
+            }
         };
-        if !self.has_own_token() {
+        if matches!(self.spec.auth, VaultAuth::AppRole { .. } | VaultAuth::Jwt { .. }) {
             // It would end by itself. Until then it counts in the server's lists.
             let revoked = session.call(Method::POST, "auth/token/revoke-self", None).await;
             if let Err(VaultError { why, .. }) = revoked {
@@ -83,49 +109,33 @@ impl VaultClient {
         provided
     }
 
-    /// Whether something else provides the token.
-    pub(super) fn has_own_token(&self) -> bool {
-        matches!(self.spec.auth, VaultAuth::TokenFile(_))
-    }
-
-    /// Extends the token in the file. Returns the seconds until it ends; 0 if it never does.
-    pub(super) async fn renew_token(&self) -> Result<u64, VaultError> {
-        let session = self.log_in().await?;
-        let answer = session.call(Method::POST, "auth/token/renew-self", Some(json!({}))).await?;
-        Ok(answer["auth"]["lease_duration"].as_u64().unwrap_or(0))
-    }
-
-    /// Reads the files with the roots and the secret each time, because others replace them.
-    async fn log_in(&self) -> Result<Session<'_>, VaultError> {
-        let https = match self.spec.address.starts_with("http://") {
+    /// Returns a session without a token. Reads the roots each time, because others replace them.
+    pub(super) fn anonymous(&self) -> Result<Session<'_>, VaultError> {
+        let https = match VaultSpec::is_local_http(&self.spec.address) {
             true => HttpsClient::local(self.clock.clone()),
             false => HttpsClient::new(self.spec.ca.as_deref(), self.clock.clone())?,
         };
-        let mut session = Session { client: self, https, token: None };
-        let (mount, body) = match &self.spec.auth {
-            VaultAuth::TokenFile(path) => {
-                session.token = Some(read_token(path)?);
-                return Ok(session);
-            }
+        Ok(Session { client: self, https, token: None })
+    }
+
+    /// Reads the secret each time, because others replace it.
+    pub(super) async fn log_in(&self) -> Result<Session<'_>, VaultError> {
+        let mut session = self.anonymous()?;
+        session.token = match &self.spec.auth {
+            VaultAuth::Agent => None,
+            VaultAuth::TokenFile(path) => Some(read_token(path)?),
             VaultAuth::AppRole { mount, role_id, secret_id_file } => {
                 let secret = read_token(secret_id_file)?;
-                (mount, json!({ "role_id": role_id, "secret_id": secret.trim() }))
+                let role = format!("{} {:?} {mount} {role_id}", self.spec.address, self.spec.namespace);
+                let attempt = LoginAttempt::begin(&self.dir, role, &secret, &self.clock).await?;
+                let body = json!({ "role_id": role_id, "secret_id": secret.as_str() });
+                Some(attempt.end(session.token_for(mount, body).await, (self.clock)())?)
             }
             VaultAuth::Jwt { mount, role, token_file } => {
-                let token = read_token(token_file)?;
-                (mount, json!({ "role": role, "jwt": token.trim() }))
+                let body = json!({ "role": role, "jwt": read_token(token_file)?.as_str() });
+                Some(session.token_for(mount, body).await?)
             }
         };
-        let answer = session.call(Method::POST, &format!("auth/{mount}/login"), Some(body)).await;
-        let answer = answer.map_err(|mut error| {
-            if error.why.code == error_code::VAULT {
-                "Vault refused the login".clone_into(&mut error.why.message);
-            }
-            error
-        })?;
-        let token =
-            answer["auth"]["client_token"].as_str().ok_or_else(|| refused("a login gave no token"))?;
-        session.token = Some(Zeroizing::new(token.to_owned()));
         Ok(session)
     }
 
@@ -143,32 +153,21 @@ impl VaultClient {
 }
 
 impl Session<'_> {
-    /// Makes a key, and has a certificate signed for it.
-    async fn sign(&self, path: &str, names: &[AltName], ttl: Option<u32>) -> Result<Provided, VaultError> {
-        let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
-        let first = names.iter().find(|name| matches!(name, AltName::Dns(_)));
-        let common_name = first.map(AltName::value).unwrap_or_default();
-        // Most roles demand a common name.
-        let subject = match common_name.as_str() {
-            "" => Subject::empty(),
-            name => Subject::common_name(name).unwrap_or_else(|_| Subject::empty()),
-        };
-        let all = Names::new(names.to_vec()).map_err(|error| error.explain())?;
-        let csr = Csr::make_for(&key, &subject, &all).map_err(|error| error.explain())?;
-        let mut body = json!({ "csr": pem::encode("CERTIFICATE REQUEST", &csr) });
-        if let Some(secs) = ttl {
-            body["ttl"] = json!(format!("{secs}s"));
-        }
-        let answer = self.call(Method::POST, path, Some(body)).await?;
-        let data = &answer["data"];
-        let certificate = data["certificate"].as_str().ok_or_else(|| refused("there is no certificate"))?;
-        let mut certificates = vec![certificate];
-        match data["ca_chain"].as_array().filter(|chain| !chain.is_empty()) {
-            Some(chain) => certificates.extend(chain.iter().filter_map(Value::as_str)),
-            None => certificates.extend(data["issuing_ca"].as_str()),
-        }
-        let certificates = certificates.into_iter().map(|pem| format!("{}\n", pem.trim())).collect();
-        Ok(Provided { key: key.to_pem().map_err(|error| error.explain())?, certificates })
+    /// Logs in at the method at `mount`.
+    async fn token_for(&self, mount: &str, body: Value) -> Result<Zeroizing<String>, VaultError> {
+        let path = format!("auth/{}/login", mount.trim_matches('/'));
+        let answer = self.call(Method::POST, &path, Some(body)).await.map_err(|mut error| {
+            if error.status.is_some() && !error.is_passing() {
+                "Vault refused the login".clone_into(&mut error.why.message);
+                error.why.hint =
+                    Some("check the role, the mount of the method, and the token in the file".to_owned());
+                error.pause = LOGIN_PAUSE;
+            }
+            error
+        })?;
+        let token =
+            answer["auth"]["client_token"].as_str().ok_or_else(|| refused("a login gave no token"))?;
+        Ok(Zeroizing::new(token.to_owned()))
     }
 
     /// Reads certificate, key and roots from the fields of a secret.
@@ -194,37 +193,64 @@ impl Session<'_> {
         Ok(Provided { key: Zeroizing::new(format!("{key}\n")), certificates })
     }
 
-    async fn call(&self, method: Method, path: &str, body: Option<Value>) -> Result<Value, VaultError> {
+    /// Sends a request, and reads the JSON of its answer.
+    pub(super) async fn call(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<Value>,
+    ) -> Result<Value, VaultError> {
         // Otherwise the lifetime is the server's own, and being shortened is no surprise.
         let asks_for_ttl = body.as_ref().is_some_and(|body| !body["ttl"].is_null());
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
-        let mut url = format!("{}/v1/{path}", self.client.spec.address.trim_end_matches('/'));
+        let answer = serde_json::from_slice(&self.fetch(method, path, body).await?).unwrap_or_default();
+        // The CSR and the fields of the request both have the names, and the role takes one of them.
+        let is_expected =
+            |warning: &str| !asks_for_ttl && warning.contains("TTL") || warning.contains("use_csr_");
+        self.client.log_warnings(path, &answer, is_expected);
+        Ok(answer)
+    }
+
+    /// Sends a request, and returns the body of its answer.
+    pub(super) async fn fetch(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, VaultError> {
+        let url = format!("{}/v1/{path}", self.client.spec.address.trim_end_matches('/'));
+        let url: Uri = url.parse().map_err(|_| invalid("the address or a path of the Vault server"))?;
+        let mut response = self.follow(&method, &url, &body).await?;
+        for pause in REPLICATION_PAUSES_MS {
+            if response.status() != StatusCode::PRECONDITION_FAILED {
+                break;
+            }
+            tokio::time::sleep(Duration::from_millis(pause)).await;
+            response = self.follow(&method, &url, &body).await?;
+        }
+        body_of(&url, response)
+    }
+
+    /// A standby server sends clients to the active one, which needs the token and the body too.
+    async fn follow(
+        &self,
+        method: &Method,
+        first: &Uri,
+        body: &Bytes,
+    ) -> Result<Response<Bytes>, Diagnostic> {
+        let mut url = first.clone();
         for _ in 0..=REDIRECTS_MAX {
-            let request = self.request(&method, &url, body.clone())?;
+            let request = self.request(method, &url, body.clone())?;
             let response = self.https.send_once(request).await.map_err(|error| match error.0.code {
                 error_code::UNKNOWN_AUTHORITY => {
                     error.0.hint("name the root of the Vault server with `ca` in `vault`")
                 }
                 _ => *error.0,
             })?;
-            let moved = response.headers().get(LOCATION).and_then(|url| url.to_str().ok());
-            if let Some(next) = moved.filter(|_| response.status().is_redirection()) {
-                next.clone_into(&mut url);
-                continue;
+            match redirect_target(&url, &response) {
+                Some(target) => url = target,
+                None => return Ok(response),
             }
-            let status = response.status();
-            let is_passing = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-            let answer =
-                answer(path, status, response.body()).map_err(|why| VaultError { why, is_passing })?;
-            let is_expected = |warning: &str| !asks_for_ttl && warning.contains("TTL");
-            self.client.log_warnings(path, &answer, is_expected);
-            return Ok(answer);
         }
-        Err(refused("the servers send requests in a circle").into())
+        Err(too_many_redirects().fact("URL", shown(first)))
     }
 
-    fn request(&self, method: &Method, url: &str, body: Bytes) -> Result<Request<Bytes>, Diagnostic> {
-        let invalid = |what: &str| Diagnostic::new(error_code::CONFIGURATION, format!("{what} is not valid"));
+    fn request(&self, method: &Method, url: &Uri, body: Bytes) -> Result<Request<Bytes>, Diagnostic> {
         let mut request = Request::builder()
             .method(method)
             .uri(url)
@@ -239,30 +265,34 @@ impl Session<'_> {
             value.set_sensitive(true);
             request = request.header("x-vault-token", value);
         }
-        request.body(body).map_err(|_| invalid("the address or the namespace of the Vault server"))
+        request.body(body).map_err(|_| invalid("the namespace of the Vault server"))
     }
 }
 
-/// Reads an answer. That of a deleted secret has the status 404 and yet a body with `data`.
-fn answer(path: &str, status: StatusCode, body: &[u8]) -> Result<Value, Diagnostic> {
-    let json: Value = serde_json::from_slice(body).unwrap_or_default();
+/// Returns the body of a successful answer. That for a deleted secret has the status 404 and yet a body with `data`.
+fn body_of(url: &Uri, response: Response<Bytes>) -> Result<Bytes, VaultError> {
+    let status = response.status();
+    let json: Value = serde_json::from_slice(response.body()).unwrap_or_default();
     if status.is_success() || status == StatusCode::NOT_FOUND && json["data"].is_object() {
-        return Ok(json);
+        return Ok(response.into_body());
     }
     let errors = json["errors"].as_array().into_iter().flatten().filter_map(Value::as_str);
     let said = shortened(&errors.collect::<Vec<_>>().join("; "));
-    let why = refused("Vault refused the request").fact("path", path).fact("status", status.as_u16());
+    let why = refused("Vault refused the request").fact("URL", shown(url)).fact("status", status.as_u16());
     let why = if said.is_empty() { why } else { why.fact("Vault says", &said) };
-    Err(match status {
-        _ if said.contains("requires keys of type") => {
-            why.hint("keys are P-256 here: allow them with key_type=ec or key_type=any in the role")
-        }
-        StatusCode::FORBIDDEN if path.ends_with("/login") => why.hint("check the address and the mount"),
+    let why = match status {
         StatusCode::FORBIDDEN => why.hint("the token has ended, or its policy does not allow this path"),
         StatusCode::NOT_FOUND => why.hint("check the path and the mount"),
         StatusCode::SERVICE_UNAVAILABLE => why.hint("unseal the server"),
         _ => why,
-    })
+    };
+    let wish = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
+    let pause = Duration::from_secs(wish.unwrap_or(0).min(RETRY_AFTER_SECS_MAX));
+    Err(VaultError { why: Box::new(why), status: Some(status), said, pause })
+}
+
+fn invalid(what: &str) -> Diagnostic {
+    Diagnostic::new(error_code::CONFIGURATION, format!("{what} is not valid"))
 }
 
 fn shortened(text: &str) -> String {
@@ -271,4 +301,24 @@ fn shortened(text: &str) -> String {
 
 pub(super) fn refused(message: &str) -> Diagnostic {
     Diagnostic::new(error_code::VAULT, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn answers_that_mean_try_again_are_passing_and_their_pause_is_bounded() {
+        let error = |status: u16, wish: &str| {
+            let response = Response::builder().status(status).header(RETRY_AFTER, wish).body(Bytes::new());
+            body_of(&"https://vault.internal/v1/pki".parse().unwrap(), response.unwrap()).err().unwrap()
+        };
+        for status in [408, 412, 429, 473, 500, 501, 502, 503] {
+            assert!(error(status, "").is_passing(), "{status}");
+        }
+        for status in [400, 403, 404] {
+            assert!(!error(status, "").is_passing(), "{status}");
+        }
+        assert_eq!(["", "7", "99999"].map(|wish| error(429, wish).pause.as_secs()), [0, 7, 300]);
+    }
 }

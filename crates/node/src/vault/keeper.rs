@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::renewal::renew_at;
-use certus_pki::{UnixTime, error_code};
+use certus_pki::{Certificate, Sha256, UnixTime, error_code};
 use certus_tls::Clock;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -14,11 +14,14 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::client::{VaultClient, VaultError};
-use super::store::Store;
-use super::{VaultSecret, VaultSpec};
+use super::roots::{LIST_INTERVAL, MountFollower, SPREAD_TIME};
+use super::sign::check_names;
+use super::store::{DIR, Store};
+use super::token::TokenRenewal;
+use super::{VaultAuth, VaultSecret, VaultSpec};
 use crate::clock::jitter;
-use crate::renewal_schedule::{CHECK_INTERVAL, retry_after, time_until};
-use crate::sources::Needs;
+use crate::renewal_schedule::{retry_after, time_until};
+use crate::sources::{Needs, read_token};
 
 /// How often a secret of the KV engine is read.
 const KV_INTERVAL: Duration = Duration::from_secs(300);
@@ -30,19 +33,26 @@ const RETRY: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(30)];
 const UNUSABLE_RETRY_MAX: Duration = Duration::from_secs(300);
 /// How long a start waits for the first certificate.
 const FIRST_WAIT: Duration = Duration::from_secs(20);
-/// When to ask again about a token that the server does not extend.
-const TOKEN_RETRY: Duration = Duration::from_secs(60);
-/// The longest time between two extensions of a token: the file may have another one.
-const TOKEN_INTERVAL_MAX: Duration = Duration::from_secs(3_600);
-
-const NEW_TOKEN: &str = "put a new token into the file before this one ends";
+/// How often the file with the secret is compared after a failure.
+const FILE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A running keeper. It stops when this is dropped.
 pub(super) struct Keeper {
-    store: Store,
+    pub(super) store: Store,
     failure: Failure,
     request: Arc<Notify>,
     _stop: DropGuard,
+}
+
+/// What the source asks of its keeper.
+#[derive(Clone, Copy)]
+pub(super) struct KeeperOptions {
+    /// What the server must provide.
+    pub(super) needs: Needs,
+    /// Whether the roots and revocations of a PKI mount are followed.
+    pub(super) verifies_peers: bool,
+    /// Whether the start waits for the first certificate without a limit, also after a refusal.
+    pub(super) is_patient: bool,
 }
 
 /// Why the last request failed. None if it succeeded.
@@ -57,32 +67,34 @@ impl Keeper {
         spec: &VaultSpec,
         data_dir: &Path,
         clock: Clock,
-        needs: Needs,
+        KeeperOptions { needs, verifies_peers, is_patient }: KeeperOptions,
     ) -> Result<Keeper, Diagnostic> {
-        let (store, stop) = (Store::new(data_dir, spec), CancellationToken::new());
-        let client = VaultClient::new(spec.clone(), clock.clone());
-        let (failure, request) = (Failure::default(), Arc::new(Notify::new()));
-        let is_kv = matches!(spec.secret, VaultSecret::Kv { .. });
-        let interval = if is_kv { KV_INTERVAL } else { PKI_INTERVAL_MIN };
-        let (store_too, failure_too, failures) = (store.clone(), failure.clone(), 0);
-        let mut task = KeeperTask {
-            client,
-            store: store_too,
-            clock,
-            needs,
-            is_kv,
-            interval,
-            received_at: None,
-            failure: failure_too,
-            failures,
-            lease_max: 0,
-            token_problem: None,
+        let store = Store::new(data_dir, spec);
+        let mount = match &spec.secret {
+            VaultSecret::Pki { mount, .. } => Some(MountFollower::new(mount, &store)),
+            VaultSecret::Kv { .. } => None,
         };
-        let now = (task.clock)();
-        if !task.store.is_usable(now, needs) {
-            let first = tokio::time::timeout(FIRST_WAIT, task.first()).await;
+        let (failure, request) = (Failure::default(), Arc::new(Notify::new()));
+        let mut task = KeeperTask {
+            client: VaultClient::new(spec.clone(), &data_dir.join(DIR), clock),
+            store: store.clone(),
+            needs,
+            list_at: (verifies_peers && mount.is_some()).then(Instant::now),
+            mount,
+            ask_at: Instant::now(),
+            is_wanted: false,
+            received_at: None,
+            failure: failure.clone(),
+            failures: 0,
+            secret: None,
+        };
+        task.has_new_secret();
+        if !store.is_usable(task.now(), needs) {
+            let limit = if is_patient { Duration::MAX } else { FIRST_WAIT };
+            let first = tokio::time::timeout(limit, task.first(is_patient)).await;
             first.unwrap_or_else(|_| Err(failure.lock().clone().unwrap_or_else(|| silent(&spec.address))))?;
         }
+        let stop = CancellationToken::new();
         let (stopped, requested) = (stop.clone(), request.clone());
         crate::task::spawn(async move {
             tokio::select! {
@@ -91,11 +103,6 @@ impl Keeper {
             }
         });
         Ok(Keeper { store, failure, request, _stop: stop.drop_guard() })
-    }
-
-    /// The file with key, certificate and roots.
-    pub(super) fn path(&self) -> &Path {
-        self.store.path()
     }
 
     pub(super) fn failure(&self) -> Option<Diagnostic> {
@@ -127,122 +134,153 @@ fn due_at(
 struct KeeperTask {
     client: VaultClient,
     store: Store,
-    clock: Clock,
     /// What the source must provide.
     needs: Needs,
-    is_kv: bool,
-    /// The shortest time between two requests that succeed.
-    interval: Duration,
+    /// `None` for a secret of the KV engine.
+    mount: Option<MountFollower>,
+    /// When to list the issuers of the mount. `None` if that happens only before a request.
+    list_at: Option<Instant>,
+    /// The earliest time for the next request.
+    ask_at: Instant,
+    /// Whether to request a certificate before it is due.
+    is_wanted: bool,
     /// When the last certificate arrived. `None` if it was stored before the start.
     received_at: Option<UnixTime>,
     failure: Failure,
     failures: u32,
-    /// The longest time for which the token was extended, in seconds.
-    lease_max: u64,
-    /// Why the token ends, to log each reason once.
-    token_problem: Option<String>,
+    /// The digest of the secret for the login, to notice a new one.
+    secret: Option<Sha256>,
 }
 
 impl KeeperTask {
     /// Obtains the first certificate. The server may start at the same time as this process.
-    async fn first(&mut self) -> Result<(), Diagnostic> {
+    async fn first(&mut self, is_patient: bool) -> Result<(), Diagnostic> {
         loop {
+            self.update_mount().await;
             match self.obtain().await {
                 Ok(()) => return Ok(()),
-                Err((VaultError { why, is_passing: false }, _)) => return Err(why),
-                Err((VaultError { why, .. }, pause)) => {
+                Err(error) if !is_patient && !error.is_passing() => return Err(*error.why),
+                Err(VaultError { why, .. }) => {
                     tracing::warn!(code = %why.code, %why, hint = why.hint, "waiting for a certificate from Vault");
-                    tokio::time::sleep(pause).await;
                 }
+            }
+            while Instant::now() < self.ask_at && !self.has_new_secret() {
+                tokio::time::sleep_until(self.ask_at.min(Instant::now() + FILE_INTERVAL)).await;
             }
         }
     }
 
     async fn run(mut self, request: &Notify) {
-        let (mut renew_token_at, jitter) = (self.client.has_own_token().then(Instant::now), jitter());
-        // Not before this moment. The stored secret of a KV engine may be old.
-        let mut ask_at = Instant::now();
+        let has_token = matches!(self.client.spec.auth, VaultAuth::TokenFile(_));
+        let (mut token, mut token_at) = (TokenRenewal::default(), has_token.then(Instant::now));
+        let jitter = jitter();
         loop {
-            if renew_token_at.is_some_and(|at| at <= Instant::now()) {
-                renew_token_at = Some(Instant::now() + self.renew_token().await);
-            }
-            let now = (self.clock)();
-            let wait = match self.due(jitter) {
-                Some(due) if due > now && self.failures == 0 => time_until(due, now),
-                _ => ask_at.saturating_duration_since(Instant::now()),
-            };
-            if !wait.is_zero() {
-                // In steps, because the token may be due.
-                let token = renew_token_at.map(|at| at.saturating_duration_since(Instant::now()));
-                let step = wait.min(CHECK_INTERVAL).min(token.unwrap_or(CHECK_INTERVAL));
-                tokio::select! {
-                    () = tokio::time::sleep(step) => continue,
-                    () = request.notified() => {}
+            if self.has_new_secret() {
+                (token, token_at) = (TokenRenewal::default(), has_token.then(Instant::now));
+                if self.failures > 0 {
+                    self.ask_at = Instant::now();
                 }
             }
-            let pause = match self.obtain().await {
-                Ok(()) => self.interval,
-                Err((_, pause)) => pause,
-            };
-            ask_at = Instant::now() + pause;
+            if token_at.is_some_and(|at| at <= Instant::now()) {
+                token_at = Some(Instant::now() + token.renew(&self.client).await);
+            }
+            if self.list_at.is_some_and(|at| at <= Instant::now()) {
+                self.update_mount().await;
+            }
+            let next = self.next_request(jitter);
+            if next <= Instant::now() {
+                self.ask().await;
+                continue;
+            }
+            // In steps: the file with the secret may change, and so may the clock.
+            let step = Instant::now() + if self.failures > 0 { FILE_INTERVAL } else { LIST_INTERVAL };
+            let wake_at = [token_at, self.list_at].into_iter().flatten().fold(next.min(step), Instant::min);
+            tokio::select! {
+                () = tokio::time::sleep_until(wake_at) => {}
+                () = request.notified() => {
+                    (self.is_wanted, self.ask_at) = (true, Instant::now());
+                    self.mount.iter_mut().for_each(MountFollower::forget_ids);
+                }
+            }
         }
     }
 
-    /// When the stored certificate is to be renewed. None for a secret, which others replace.
-    fn due(&self, jitter: u8) -> Option<UnixTime> {
-        let leaf = self.store.certificate().filter(|_| !self.is_kv);
-        leaf.map(|leaf| due_at((leaf.not_before, leaf.not_after), self.received_at, jitter))
+    /// Returns when to ask the server for the certificate.
+    fn next_request(&self, jitter: u8) -> Instant {
+        let is_regular = self.failures == 0 && !self.is_wanted;
+        let Some(leaf) = self.store.certificate().filter(|leaf| is_regular && self.is_good(leaf)) else {
+            return self.ask_at;
+        };
+        let (due, now) = (due_at((leaf.not_before, leaf.not_after), self.received_at, jitter), self.now());
+        if due > now { Instant::now() + time_until(due, now) } else { self.ask_at }
     }
 
-    /// Asks once. Returns after a failure how long to wait.
-    async fn obtain(&mut self) -> Result<(), (VaultError, Duration)> {
-        let obtained = self.client.obtain().await;
-        let now = (self.clock)();
+    /// Returns whether the stored certificate may stay until it is due. Others replace a secret at any time.
+    fn is_good(&self, leaf: &Certificate) -> bool {
+        let VaultSecret::Pki { names, .. } = &self.client.spec.secret else { return false };
+        self.client.spec.key_type.is_none_or(|key_type| key_type == leaf.public_key.key_type())
+            && check_names(leaf, names).is_ok()
+    }
+
+    /// Returns whether the file has another secret than at the last call.
+    fn has_new_secret(&mut self) -> bool {
+        let secret = self.client.spec.auth.file().and_then(|file| read_token(file).ok());
+        let digest = secret.map(|secret| Sha256::of(secret.as_bytes()));
+        std::mem::replace(&mut self.secret, digest) != digest && digest.is_some()
+    }
+
+    /// Wants a new certificate if peers are about to refuse the stored one.
+    async fn update_mount(&mut self) {
+        let Some(mount) = &mut self.mount else { return };
+        self.list_at = self.list_at.map(|_| Instant::now() + LIST_INTERVAL);
+        self.is_wanted |= mount.update(&self.client, &self.store).await;
+        if let Some(leaf) = self.store.certificate() {
+            self.is_wanted |= self.store.revocations().iter().any(|one| one.cert.serial == leaf.serial);
+        }
+    }
+
+    /// Asks for the certificate, unless it could have a root that peers do not trust yet.
+    async fn ask(&mut self) {
+        self.update_mount().await;
+        let left = self.store.certificate().map_or(0, |leaf| leaf.not_after.secs_since(self.now()));
+        let has_time = u64::try_from(left).is_ok_and(|left| left > 2 * SPREAD_TIME.as_secs());
+        let spread_at = self.mount.as_ref().and_then(MountFollower::spread_at);
+        match spread_at.filter(|at| *at > Instant::now() && has_time) {
+            Some(at) => self.ask_at = at,
+            // The source reports a failure, once for each problem.
+            None => drop(self.obtain().await),
+        }
+    }
+
+    /// Asks once, and sets the earliest time for the next request.
+    async fn obtain(&mut self) -> Result<(), VaultError> {
+        let stored = self.store.certificate();
+        let obtained = self.client.obtain(stored.as_ref().map(|leaf| leaf.public_key.key_type())).await;
+        let now = self.now();
         let was_served = obtained.is_ok();
-        let outcome = obtained.and_then(|provided| Ok(self.store.keep(&provided, now, self.needs)?));
-        let Err(VaultError { why, is_passing }) = outcome else {
-            (self.failures, self.received_at) = (0, Some(now));
+        let roots = self.mount.as_ref().map(MountFollower::roots).unwrap_or_default();
+        let outcome = obtained.and_then(|provided| Ok(self.store.keep(&provided, roots, now, self.needs)?));
+        let Err(error) = outcome else {
+            (self.failures, self.received_at, self.is_wanted) = (0, Some(now), false);
+            self.ask_at = Instant::now() + if self.mount.is_some() { PKI_INTERVAL_MIN } else { KV_INTERVAL };
             *self.failure.lock() = None;
             return Ok(());
         };
         self.failures += 1;
         let (end, retry_max) = match was_served {
             true => (None, UNUSABLE_RETRY_MAX),
-            false => (self.store.certificate().map(|leaf| leaf.not_after), RETRY[1]),
+            false => (stored.map(|leaf| leaf.not_after), RETRY[1]),
         };
         let pause = retry_after(self.failures, end, now, jitter()).clamp(RETRY[0], retry_max);
-        // The source reports it, once for each problem.
+        self.ask_at = Instant::now() + pause.max(error.pause);
+        let why = &error.why;
         tracing::debug!(code = %why.code, %why, failures = self.failures, "Vault provides no certificate");
-        *self.failure.lock() = Some(why.clone());
-        Err((VaultError { why, is_passing }, pause))
+        *self.failure.lock() = Some(Diagnostic::clone(why));
+        Err(error)
     }
 
-    /// Extends the token that something else provides. Returns when to do it again.
-    async fn renew_token(&mut self) -> Duration {
-        match self.client.renew_token().await {
-            Ok(secs) => {
-                self.lease_max = self.lease_max.max(secs);
-                if secs == 0 || secs >= self.lease_max / 3 {
-                    self.token_problem = None;
-                } else if self.token_problem.is_none() {
-                    // Each token has an end beyond which no server extends it.
-                    tracing::warn!(ends_in_secs = secs, hint = NEW_TOKEN, "the Vault token ends soon");
-                    self.token_problem = Some(String::new());
-                }
-                // A token that never ends may be replaced by one that does.
-                let longest = TOKEN_INTERVAL_MAX.as_secs();
-                Duration::from_secs(if secs == 0 { longest } else { (secs * 2 / 3).clamp(1, longest) })
-            }
-            Err(VaultError { why, .. }) => {
-                let problem = Some(why.to_string());
-                if self.token_problem != problem {
-                    tracing::warn!(code = %why.code, %why, hint = NEW_TOKEN,
-                        "the Vault token was not extended");
-                    self.token_problem = problem;
-                }
-                TOKEN_RETRY
-            }
-        }
+    fn now(&self) -> UnixTime {
+        (self.client.clock)()
     }
 }
 
@@ -250,7 +288,6 @@ impl KeeperTask {
 mod tests {
     use super::*;
     use crate::clock::system_clock;
-    use crate::vault::VaultAuth;
 
     #[test]
     fn a_certificate_that_arrives_late_in_its_life_is_not_replaced_at_once() {
@@ -280,9 +317,15 @@ mod tests {
         let mut spec = VaultSpec::new(address, VaultAuth::TokenFile(path("token")), secret);
         spec.ca = Some(path("ca.crt"));
         let begin = Instant::now();
-        let started = Keeper::start(&spec, dir.path(), system_clock(), Needs::IDENTITY).await;
+        let started = Keeper::start(
+            &spec,
+            dir.path(),
+            system_clock(),
+            KeeperOptions { needs: Needs::IDENTITY, verifies_peers: false, is_patient: false },
+        )
+        .await;
         let why = started.err().unwrap();
-        assert!(VaultError::from(why.clone()).is_passing, "{why}");
+        assert!(VaultError::from(why.clone()).is_passing(), "{why}");
         assert!(begin.elapsed() < FIRST_WAIT + Duration::from_millis(100), "{:?}", begin.elapsed());
     }
 }
