@@ -33,7 +33,7 @@ Examples:
 /// The root, and the stores.
 #[derive(Args)]
 pub(crate) struct TrustArgs {
-    /// Certificate of the root [default: the CA here, else this user's cluster]
+    /// File with one root or several [default: the CA here, else this user's cluster]
     #[arg(value_name = "FILE")]
     pub(crate) file: Option<PathBuf>,
     /// Only these trust stores [default: all that exist]

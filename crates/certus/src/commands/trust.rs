@@ -1,13 +1,15 @@
-//! `certus trust`: adds a root to the trust stores of this machine, removes it, and shows where it is.
+//! `certus trust`: adds roots to the trust stores of this machine, removes them, and shows where they are.
 
+mod image;
 mod java;
 mod nss;
 mod system;
 mod tool;
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use certus_pki::{Certificate, Diagnostic, Explain, NameConstraints, error_code};
+use certus_pki::{Certificate, Diagnostic, Explain, NameConstraints, error_code, pem};
 use serde::Serialize;
 
 use crate::args::{CaSelection, TrustArgs, TrustCommand, TrustStoreName};
@@ -16,11 +18,44 @@ use crate::commands::file_io;
 use crate::terminal::{Exit, table};
 use tool::StoreError;
 
+const PEM_BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+const PEM_END: &str = "-----END CERTIFICATE-----";
+
 /// A root, as the stores need it.
 struct Root {
     certificate: Certificate,
     /// The same for a certificate everywhere, so that no other is replaced or removed.
     name: String,
+    /// Whether it may sign only for some names.
+    is_constrained: bool,
+}
+
+impl Root {
+    /// Returns whether a text has this root among its PEM blocks.
+    fn is_in(&self, text: &str) -> bool {
+        certificates_in(text).any(|der| der == self.certificate.der)
+    }
+
+    /// Returns whether a text has this root, and no other certificate.
+    fn is_all_of(&self, text: &str) -> bool {
+        self.is_in(text) && certificates_in(text).all(|der| der == self.certificate.der)
+    }
+}
+
+/// Returns the certificates in a text, DER. One block that is broken does not hide the others.
+fn certificates_in(text: &str) -> impl Iterator<Item = Vec<u8>> {
+    let blocks =
+        text.split_inclusive(PEM_END).filter_map(|part| pem::decode(&part[part.rfind(PEM_BEGIN)?..]).ok());
+    blocks.flatten().map(|block| block.der.to_vec())
+}
+
+/// What a store has of a root.
+#[derive(Clone, Copy)]
+struct State {
+    /// Whether the programs that read the store accept servers below the root.
+    is_trusted: bool,
+    /// Whether the store has an entry to remove. It may have no effect.
+    has_entry: bool,
 }
 
 /// A trust store that exists on this machine.
@@ -29,16 +64,28 @@ trait TrustStore {
 
     fn path(&self) -> &Path;
 
-    /// Returns whether it has the root.
-    fn has(&self, root: &Root) -> Result<bool, Diagnostic>;
+    fn state(&self, root: &Root) -> Result<State, Diagnostic>;
 
     fn install(&self, root: &Root) -> Result<(), StoreError>;
 
     fn uninstall(&self, root: &Root) -> Result<(), StoreError>;
+
+    /// What the user has to do after a change.
+    fn next_step(&self) -> Option<String> {
+        None
+    }
 }
 
 #[derive(Serialize)]
-struct Report {
+struct Report<'a> {
+    /// The newest root.
+    #[serde(flatten)]
+    newest: Option<&'a RootReport>,
+    roots: &'a [RootReport],
+}
+
+#[derive(Serialize)]
+struct RootReport {
     subject: String,
     sha256: String,
     constrained: bool,
@@ -56,43 +103,77 @@ struct StoreReport {
 
 pub(crate) async fn run(context: &Context, command: TrustCommand) -> Result<Exit, Diagnostic> {
     let (TrustCommand::Install(args) | TrustCommand::Uninstall(args) | TrustCommand::Status(args)) = &command;
-    let (file, certificate) = root(context, args)?;
-    let constraints = NameConstraints::of(&certificate).map_err(|error| error.explain())?;
-    let constrained = !constraints.permitted.is_empty();
-    let sha256 = certificate.fingerprint().to_string();
-    let root = Root { name: format!("certus-{}", &sha256[..16]), certificate };
-    if matches!(command, TrustCommand::Install(_)) && !constrained {
+    let (file, roots) = roots(context, args)?;
+    let stores = stores(args)?;
+    let (mut reports, mut errors) = (Vec::new(), Vec::new());
+    for root in &roots {
+        let mut rows = Vec::new();
+        for store in &stores {
+            let (row, error) = apply(&command, store.as_ref(), root);
+            rows.push(row);
+            let Some(error) = error else { continue };
+            let hint = error.needs_root.then(|| command_for_root(&command, store.kind(), &file, args));
+            errors.push(hint.into_iter().fold(error.diagnostic, Diagnostic::hint));
+        }
+        let (subject, sha256) =
+            (root.certificate.subject.clone(), root.certificate.fingerprint().to_string());
+        reports.push(RootReport { subject, sha256, constrained: root.is_constrained, stores: rows });
+    }
+    if matches!(command, TrustCommand::Install(_)) && roots.iter().any(|root| !root.is_constrained) {
         context.terminal.note(
             "this root may sign for every name: whoever has its key can pose as any web site for this machine. \
              `certus ca init --permit NAME` limits a new one",
         );
     }
-    let stores = stores(args)?;
-    let mut report =
-        Report { subject: root.certificate.subject.clone(), sha256, constrained, stores: Vec::new() };
-    let mut failed = false;
-    for store in stores {
-        let had = store.has(&root);
-        let done = match (&command, &had) {
-            (_, Err(why)) => Err(why.clone().into()),
-            (TrustCommand::Install(_), Ok(false)) => store.install(&root),
-            (TrustCommand::Uninstall(_), Ok(true)) => store.uninstall(&root),
-            _ => Ok(()),
-        };
-        if let Err(error) = done {
-            failed = true;
-            let hint = error.needs_root.then(|| command_for_root(&command, store.kind(), &file, args));
-            context.terminal.error(&hint.into_iter().fold(error.diagnostic, Diagnostic::hint));
-        }
-        let trusted = had.as_ref().ok().and_then(|_| store.has(&root).ok());
-        let (path, changed) = (store.path().display().to_string(), trusted.is_some() && trusted != had.ok());
-        report.stores.push(StoreReport { store: word(store.kind()), path, trusted, changed });
+    let is_changed = reports.iter().flat_map(|report| &report.stores).any(|store| store.changed);
+    for step in stores.iter().filter(|_| is_changed).filter_map(|store| store.next_step()) {
+        context.terminal.note(&step);
     }
-    context.terminal.report(&report, || report_text(&report));
-    Ok(if failed { Exit::Failed } else { Exit::Done })
+    errors.dedup();
+    errors.iter().for_each(|error| context.terminal.error(error));
+    let text = || reports.iter().map(report_text).collect::<Vec<_>>().join("\n\n");
+    context.terminal.report(&Report { newest: reports.last(), roots: &reports }, text);
+    Ok(if errors.is_empty() { Exit::Done } else { Exit::Failed })
 }
 
-fn report_text(report: &Report) -> String {
+/// Runs the command for one root in one store, and reads the result from the store.
+fn apply(command: &TrustCommand, store: &dyn TrustStore, root: &Root) -> (StoreReport, Option<StoreError>) {
+    let path = store.path().display().to_string();
+    let mut row = StoreReport { store: word(store.kind()), path, trusted: None, changed: false };
+    let before = match store.state(root) {
+        Ok(state) => state,
+        Err(why) => return (row, Some(why.into())),
+    };
+    row.trusted = Some(before.is_trusted);
+    let (done, is_wanted) = match command {
+        TrustCommand::Install(_) if !before.is_trusted || !before.has_entry => (store.install(root), true),
+        TrustCommand::Uninstall(_) if before.is_trusted || before.has_entry => (store.uninstall(root), false),
+        _ => return (row, None),
+    };
+    let after = store.state(root).map(|state| state.is_trusted);
+    row.trusted = after.as_ref().ok().copied();
+    row.changed = row.trusted == Some(!before.is_trusted);
+    let checked = done.and_then(|()| match after? == is_wanted {
+        true => Ok(()),
+        false => Err(without_effect(&row, root, is_wanted).into()),
+    });
+    (row, checked.err())
+}
+
+fn without_effect(row: &StoreReport, root: &Root, is_wanted: bool) -> Diagnostic {
+    let (state, hint) = match is_wanted {
+        true => ("does not trust", "the store may have a rule against this root, such as a blocklist"),
+        false => {
+            ("still trusts", "a package, or a file with further certificates, provides it: remove it there")
+        }
+    };
+    Diagnostic::new(error_code::FILE, format!("the {} store {state} the root", row.store))
+        .fact("root", &root.certificate.subject)
+        .fact("store", &row.path)
+        .hint(hint)
+}
+
+fn report_text(report: &RootReport) -> String {
     let rows = report.stores.iter().map(|store| {
         let state = match (store.trusted, store.changed) {
             (Some(true), true) => "trusted now",
@@ -103,7 +184,8 @@ fn report_text(report: &Report) -> String {
         };
         vec![store.store.to_owned(), state.to_owned(), store.path.clone()]
     });
-    format!("{}\n{}", report.subject, table(&["STORE", "STATE", "PATH"], rows))
+    // The roots of a rotation may have one subject.
+    format!("{} ({})\n{}", report.subject, &report.sha256[..16], table(&["STORE", "STATE", "PATH"], rows))
 }
 
 const fn word(kind: TrustStoreName) -> &'static str {
@@ -125,8 +207,8 @@ fn command_for_root(command: &TrustCommand, kind: TrustStoreName, file: &Path, a
     format!("sudo {own} trust {verb} {file} --store {}{sysroot}", word(kind))
 }
 
-/// Returns the root to trust, and its file.
-fn root(context: &Context, args: &TrustArgs) -> Result<(PathBuf, Certificate), Diagnostic> {
+/// Returns the file, and its roots, oldest first. A cluster that replaces its root has several.
+fn roots(context: &Context, args: &TrustArgs) -> Result<(PathBuf, Vec<Root>), Diagnostic> {
     let file = match &args.file {
         Some(file) => file.clone(),
         None => {
@@ -140,19 +222,31 @@ fn root(context: &Context, args: &TrustArgs) -> Result<(PathBuf, Certificate), D
             })?
         }
     };
-    let mut all = file_io::certificates(&file)?;
-    if all.len() > 1 {
-        // A cluster that replaces its root has two. The last one is the newest.
-        all.sort_by_key(|one| one.not_before);
-    }
-    let root = all.pop().filter(|one| one.is_ca && one.issuer_der == one.subject_der);
+    let (mut all, others): (Vec<_>, Vec<_>) = file_io::certificates(&file)?.into_iter().partition(is_root);
     let file = std::path::absolute(&file).unwrap_or(file);
-    match root {
-        Some(root) => Ok((file, root)),
-        None => Err(Diagnostic::new(error_code::BROKEN_RULE, "the certificate is not a root")
+    if all.is_empty() || others.iter().any(|one| !one.is_ca) {
+        return Err(Diagnostic::new(error_code::BROKEN_RULE, "the certificate is not a root")
             .fact("file", file.display())
-            .hint("the root is usually in ca.crt")),
+            .hint("the root is usually in ca.crt"));
     }
+    for other in others {
+        context.terminal.note(&format!("{} is not a root, and is left out", other.subject));
+    }
+    let mut seen = BTreeSet::new();
+    all.retain(|one| seen.insert(one.fingerprint()));
+    all.sort_by_key(|one| one.not_before);
+    let roots = all.into_iter().map(|certificate| {
+        let constraints = NameConstraints::of(&certificate).map_err(|error| error.explain())?;
+        let name = format!("certus-{}", &certificate.fingerprint().to_string()[..16]);
+        Ok(Root { certificate, name, is_constrained: !constraints.permitted.is_empty() })
+    });
+    Ok((file, roots.collect::<Result<_, Diagnostic>>()?))
+}
+
+/// By names and key identifiers, because old roots have signatures that are not verified any more.
+fn is_root(one: &Certificate) -> bool {
+    let keys = one.authority_key_id.as_ref().zip(one.subject_key_id.as_ref());
+    one.is_ca && one.issuer_der == one.subject_der && keys.is_none_or(|(issuer, own)| issuer == own)
 }
 
 /// Returns the selected stores that exist.
@@ -173,7 +267,7 @@ fn stores(args: &TrustArgs) -> Result<Vec<Box<dyn TrustStore>>, Diagnostic> {
     }
     if sysroot.is_none() {
         if wanted(TrustStoreName::Nss) {
-            stores.extend(nss::NssStore::find_all()?.into_iter().map(|store| Box::new(store) as _));
+            stores.extend(nss::NssStore::find_all().into_iter().map(|store| Box::new(store) as _));
         }
         if wanted(TrustStoreName::Java) {
             stores.extend(java::JavaStore::find().into_iter().map(|store| Box::new(store) as _));

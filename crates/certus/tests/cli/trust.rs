@@ -1,8 +1,9 @@
 //! Roots in the trust stores of a machine. No test changes those of the machine that it runs on.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::Command;
 
 use test_requirements::Bounded;
@@ -78,6 +79,76 @@ fn a_root_is_trusted_by_a_system_until_it_is_removed() {
     world.run(&["trust", "install", "c/ca.crt", "--sysroot", "none"]).failed(1, "CT-3101");
 }
 
+/// Returns for each root of `file` whether the image trusts it after the command.
+fn in_image(world: &World, verb: &str, file: &str) -> Vec<bool> {
+    let json = world.run(&["trust", verb, file, "--sysroot", "sys", "--json"]).ok().json();
+    json["roots"].as_array().unwrap().iter().map(|root| root["stores"][0]["trusted"] == true).collect()
+}
+
+/// Makes the roots `a` and `b`, and `both.pem`. Returns their texts.
+fn two_roots(world: &World) -> [String; 2] {
+    let roots = ["a", "b"].map(|dir| {
+        world.run(&["ca", "init", "--preset", "mesh", "-o", dir]).ok();
+        fs::read_to_string(world.path(dir).join("ca.crt")).unwrap()
+    });
+    world.write("both.pem", &roots.concat());
+    roots
+}
+
+#[test]
+fn an_image_gets_every_root_of_a_file_with_links_that_are_valid_inside() {
+    if !has_program("update-ca-certificates") {
+        return;
+    }
+    let world = World::new();
+    debian(&world);
+    let [a, _] = two_roots(&world);
+    let hook = world.write(
+        "sys/etc/ca-certificates/update.d/hook",
+        &format!("#!/bin/sh\n: > '{}'\n", world.path("ran").display()),
+    );
+    fs::set_permissions(hook, Permissions::from_mode(0o755)).unwrap();
+    symlink("/only/in/the/image", world.path("sys/etc/ssl/certs/own.pem")).unwrap();
+    let targets = || {
+        let entries = fs::read_dir(world.path("sys/etc/ssl/certs")).unwrap().flatten();
+        entries.filter_map(|entry| fs::read_link(entry.path()).ok()).collect::<Vec<_>>()
+    };
+    // Debian ignores a file with this ending.
+    world.write("sys/usr/local/share/ca-certificates/a.pem", &a);
+    assert_eq!(in_image(&world, "status", "both.pem"), [false, false]);
+    assert_eq!(in_image(&world, "install", "both.pem"), [true, true]);
+    let to_roots =
+        targets().iter().filter(|target| target.starts_with("/usr/local/share/ca-certificates")).count();
+    assert_eq!((to_roots, targets().len()), (2, 5), "{:?}", targets());
+    assert_eq!(in_image(&world, "uninstall", "both.pem"), [false, false]);
+    assert_eq!(targets(), [Path::new("/only/in/the/image")]);
+    assert!(!world.path("ran").exists());
+
+    // A root that a package provides cannot be removed.
+    world.write("sys/usr/share/ca-certificates/a.crt", &a);
+    world.write("sys/etc/ca-certificates.conf", "a.crt\n");
+    in_image(&world, "install", "a/ca.crt");
+    let said = world.run(&["trust", "uninstall", "a/ca.crt", "--sysroot", "sys"]).failed(1, "CT-3101");
+    assert!(said.stderr.contains("still trusts the root"), "{}", said.stderr);
+}
+
+#[test]
+fn an_absolute_link_in_an_image_does_not_lead_out_of_it() {
+    let world = World::new();
+    let [a, b] = two_roots(&world);
+    fs::create_dir_all(world.path("sys/etc/pki/ca-trust/source/anchors")).unwrap();
+    let outside = world.path("outside");
+    let inside = world.path("sys").join(outside.strip_prefix("/").unwrap()).join("pem");
+    symlink(&outside, world.path("sys/etc/pki/ca-trust/extracted")).unwrap();
+    fs::create_dir_all(&inside).unwrap();
+    fs::write(inside.join("tls-ca-bundle.pem"), format!("# a public CA\n{a}")).unwrap();
+    assert_eq!(in_image(&world, "install", "b/ca.crt"), [true]);
+    assert_eq!(in_image(&world, "status", "both.pem"), [true, true]);
+    assert_eq!(in_image(&world, "uninstall", "b/ca.crt"), [false]);
+    let left = fs::read_to_string(inside.join("tls-ca-bundle.pem")).unwrap();
+    assert!(left.contains(a.trim()) && !left.contains(b.trim()) && !outside.exists());
+}
+
 #[test]
 fn the_one_command_that_needs_root_is_printed() {
     if !is_root("another user") || !has_program("update-ca-certificates") {
@@ -130,7 +201,7 @@ fn browsers_trust_a_root_until_it_is_removed() {
     }
     let world = World::new();
     world.run(&["ca", "init", "--preset", "mesh", "-o", "c"]).ok();
-    for dir in [".pki/nssdb", ".mozilla/firefox/a.default"] {
+    for dir in [".pki/nssdb", ".local/share/pki/nssdb", ".mozilla/firefox/a.default"] {
         let dir = world.path("user").join(dir);
         fs::create_dir_all(&dir).unwrap();
         let database = format!("sql:{}", dir.display());
@@ -140,14 +211,21 @@ fn browsers_trust_a_root_until_it_is_removed() {
     }
     let trust = |verb: &str| {
         let mut command = world.command(&["trust", verb, "c/ca.crt", "--store", "nss", "--json"]);
-        command.env("HOME", world.path("user"));
+        command.env_remove("XDG_DATA_HOME").env_remove("XDG_CONFIG_HOME");
         let json = world.run_with(command, "").ok().json();
         let stores = json["stores"].as_array().unwrap().clone();
         stores.iter().map(|store| store["trusted"].as_bool().unwrap()).collect::<Vec<_>>()
     };
-    assert_eq!(trust("status"), [false, false]);
-    assert_eq!(trust("install"), [true, true]);
-    assert_eq!(trust("uninstall"), [false, false]);
+    assert_eq!(trust("status"), [false; 3]);
+    // A user has imported it: once with trust, and once only for e-mail.
+    for (dir, flags) in [(".pki/nssdb", "C,,"), (".local/share/pki/nssdb", ",C,")] {
+        let mut add = Command::new("certutil");
+        add.args(["-A", "-n", "our root", "-t", flags, "-i", "c/ca.crt", "-d", &format!("sql:user/{dir}")]);
+        assert!(add.current_dir(world.path("")).bounded_status().unwrap().success());
+    }
+    assert_eq!(trust("status"), [true, false, false]);
+    assert_eq!(trust("install"), [true; 3]);
+    assert_eq!(trust("uninstall"), [false; 3]);
 }
 
 #[test]
@@ -162,7 +240,7 @@ fn java_trusts_a_root_until_it_is_removed() {
     let home = world.path("java");
     fs::create_dir_all(home.join("lib/security")).unwrap();
     fs::create_dir_all(home.join("bin")).unwrap();
-    std::os::unix::fs::symlink(&java, home.join("bin/keytool")).unwrap();
+    symlink(&java, home.join("bin/keytool")).unwrap();
     let store = home.join("lib/security/cacerts");
     let make = [
         "-genkeypair",
@@ -187,6 +265,12 @@ fn java_trusts_a_root_until_it_is_removed() {
     assert!(!trust("status"));
     assert!(trust("install"));
     assert!(!trust("uninstall"));
+    let mut import = Command::new("keytool");
+    import
+        .args(["-importcert", "-noprompt", "-alias", "our root", "-storepass", "changeit", "-keystore"])
+        .arg(&store);
+    assert!(import.arg("-file").arg(world.path("c/ca.crt")).bounded_output().unwrap().status.success());
+    assert!(trust("status") && !trust("uninstall"));
 }
 
 fn find(program: &str) -> std::path::PathBuf {

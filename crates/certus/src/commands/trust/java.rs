@@ -7,7 +7,7 @@ use std::process::Command;
 use certus_pki::Diagnostic;
 
 use super::tool::{StoreError, run, temporary};
-use super::{Root, TrustStore};
+use super::{Root, State, TrustStore};
 use crate::args::TrustStoreName;
 
 /// Every Java is delivered with this one.
@@ -36,10 +36,26 @@ impl JavaStore {
         (!store.starts_with("/etc") && keytool.is_file()).then_some(JavaStore { store, keytool })
     }
 
-    fn keytool(&self, action: &str, root: &Root) -> Command {
+    fn keytool(&self, action: &str) -> Command {
         let mut command = certus_node::child::command(&self.keytool);
-        command.args([action, "-alias", &root.name, "-storepass", PASSPHRASE, "-keystore"]).arg(&self.store);
+        // The labels of its output are translated.
         command
+            .args(["-J-Duser.language=en", action, "-storepass", PASSPHRASE, "-keystore"])
+            .arg(&self.store);
+        command
+    }
+
+    /// Returns the aliases under which the store trusts the root.
+    fn aliases(&self, root: &Root) -> Result<Vec<String>, Diagnostic> {
+        // The tool refuses an empty file.
+        if fs::metadata(&self.store).is_ok_and(|meta| meta.len() == 0) {
+            return Ok(Vec::new());
+        }
+        let listed = run(self.keytool("-list").arg("-rfc"))?;
+        let listed = String::from_utf8_lossy(&listed);
+        let entries = listed.split("Alias name: ").skip(1);
+        let own = entries.filter(|entry| entry.contains("trustedCertEntry") && root.is_in(entry));
+        Ok(own.filter_map(|entry| entry.lines().next()).map(str::to_owned).collect())
     }
 
     fn check_writable(&self) -> Result<(), StoreError> {
@@ -57,23 +73,23 @@ impl TrustStore for JavaStore {
         &self.store
     }
 
-    fn has(&self, root: &Root) -> Result<bool, Diagnostic> {
-        // It fails if there is no certificate of this name.
-        let pem = run(self.keytool("-exportcert", root).arg("-rfc")).unwrap_or_default();
-        let blocks = certus_pki::pem::decode(&String::from_utf8_lossy(&pem)).unwrap_or_default();
-        Ok(blocks.iter().any(|block| *block.der == *root.certificate.der))
+    fn state(&self, root: &Root) -> Result<State, Diagnostic> {
+        let is_trusted = !self.aliases(root)?.is_empty();
+        Ok(State { is_trusted, has_entry: is_trusted })
     }
 
     fn install(&self, root: &Root) -> Result<(), StoreError> {
         self.check_writable()?;
         let file = temporary(&root.certificate)?;
-        run(self.keytool("-importcert", root).args(["-noprompt", "-file"]).arg(file.path()))?;
+        run(self.keytool("-importcert").args(["-alias", &root.name, "-noprompt", "-file"]).arg(file.path()))?;
         Ok(())
     }
 
     fn uninstall(&self, root: &Root) -> Result<(), StoreError> {
         self.check_writable()?;
-        run(&mut self.keytool("-delete", root))?;
+        for alias in self.aliases(root)? {
+            run(self.keytool("-delete").args(["-alias", &alias]))?;
+        }
         Ok(())
     }
 }

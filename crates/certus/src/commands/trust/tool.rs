@@ -1,6 +1,8 @@
 //! Runs the tools that change a trust store, and reports what failed.
 
-use std::io;
+use std::fs::{self, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
@@ -34,10 +36,22 @@ impl StoreError {
     }
 }
 
+/// Replaces a file, or a link in its place, by one that everybody may read.
+pub(super) fn write(path: &Path, content: &[u8]) -> Result<(), StoreError> {
+    let dir = path.parent().unwrap_or(path);
+    let written = fs::create_dir_all(dir).and_then(|()| {
+        let mut file = NamedTempFile::new_in(dir)?;
+        file.write_all(content)?;
+        file.as_file().set_permissions(Permissions::from_mode(0o644))?;
+        file.persist(path).map(drop).map_err(|error| error.error)
+    });
+    written.map_err(|error| StoreError::of_file("write", path, &error))
+}
+
 /// Writes a certificate to a temporary file, from which a tool reads it.
 pub(super) fn temporary(certificate: &Certificate) -> Result<NamedTempFile, StoreError> {
     let file = NamedTempFile::new().and_then(|file| {
-        std::fs::write(file.path(), certificate.to_pem())?;
+        fs::write(file.path(), certificate.to_pem())?;
         Ok(file)
     });
     file.map_err(|error| StoreError::of_file("write to", &std::env::temp_dir(), &error))
@@ -56,7 +70,7 @@ pub(super) fn run(command: &mut Command) -> Result<Vec<u8>, Diagnostic> {
 }
 
 /// Runs a tool. Fails only if the tool cannot be started.
-pub(super) fn output(command: &mut Command) -> Result<Output, Diagnostic> {
+fn output(command: &mut Command) -> Result<Output, Diagnostic> {
     let name = command.get_program().to_string_lossy().into_owned();
     command.stdin(Stdio::null()).output().map_err(|error| {
         let diagnostic = Diagnostic::new(error_code::FILE, format!("cannot run {name}"));
