@@ -21,8 +21,8 @@ use crate::spec::{MaterialSpec, Pem};
 
 /// How long a start or a reload waits for Vault before the last good certificate stands in.
 const VAULT_WAIT: Duration = Duration::from_secs(3);
-/// The pause after a source could not start. Vault locks a role whose logins fail more often.
-const UNUSABLE_RETRY: Duration = Duration::from_secs(16 * 60);
+/// The pause after a source could not start. The keeper of a Vault source has its own pauses for refusals.
+const UNUSABLE_RETRY: Duration = Duration::from_secs(60);
 
 /// A source whose first certificate may take long.
 #[derive(Clone)]
@@ -125,6 +125,9 @@ async fn first_of_acme(keeper: Keeper, clock: Clock) -> Watch {
 async fn first_of_vault(spec: MaterialSpec, data_dir: PathBuf, keys: OwnKeys, clock: Clock) -> Watch {
     loop {
         let started = match source_of(&spec, Some(&data_dir)) {
+            Ok(Source::Vault(vault)) => {
+                Source::Vault(vault.patient()).start_held(keys.clone(), clock.clone()).await
+            }
             Ok(source) => source.start_held(keys.clone(), clock.clone()).await,
             Err(error) => Err(error),
         };
