@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, digest};
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA256, SHA384, SHA512, digest};
 use const_oid::ObjectIdentifier;
 use const_oid::db::rfc5912;
 use der::asn1::{Any, BitString, GeneralizedTime, Null, OctetString};
@@ -58,7 +58,7 @@ struct RequestContent {
 struct SingleRequest {
     cert: AskedCert,
     #[asn1(context_specific = "0", tag_mode = "EXPLICIT", optional = "true")]
-    extensions: Option<Any>,
+    extensions: Option<Vec<Extension>>,
 }
 
 /// A certificate as a request names it.
@@ -81,6 +81,8 @@ impl AskedCert {
         let algorithm = match self.algorithm.oid {
             SHA1_OID => &SHA1_FOR_LEGACY_USE_ONLY,
             rfc5912::ID_SHA_256 => &SHA256,
+            rfc5912::ID_SHA_384 => &SHA384,
+            rfc5912::ID_SHA_512 => &SHA512,
             _ => return false,
         };
         let is = |asked: &OctetString, bytes: &[u8]| asked.as_bytes() == digest(algorithm, bytes).as_ref();
@@ -101,13 +103,20 @@ impl OcspRequest {
     /// Parses a request.
     ///
     /// # Errors
-    /// It is malformed, too long, or asks for no certificate or too many.
+    /// It is malformed, too long, has an unknown critical extension, or asks for no certificate or too many.
     pub fn from_der(der: &[u8]) -> Result<OcspRequest, MalformedRequest> {
         if der.len() > OCSP_REQUEST_BYTES_MAX {
             return Err(MalformedRequest);
         }
         let content = SignedRequest::from_der(der).map_err(|_| MalformedRequest)?.request;
         if content.certs.is_empty() || content.certs.len() > CERTS_MAX {
+            return Err(MalformedRequest);
+        }
+        // RFC 6960 4.1.2: an unknown extension is ignored unless it is critical.
+        let of_certs = content.certs.iter().flat_map(|single| single.extensions.iter().flatten());
+        let mut extensions = content.extensions.iter().flatten().chain(of_certs);
+        let is_unknown = extensions.any(|extension| extension.critical && extension.extn_id != NONCE);
+        if is_unknown || content.version.is_some_and(|version| version != 0) {
             return Err(MalformedRequest);
         }
         let nonce = content.extensions.into_iter().flatten().find(|extension| extension.extn_id == NONCE);
@@ -256,6 +265,22 @@ impl OcspResponder<'_> {
         statuses: &[OcspStatus],
         (this_update, next_update): (UnixTime, UnixTime),
     ) -> Result<Vec<u8>, IssueError> {
+        self.answer_with_chain(request, statuses, (this_update, next_update), this_update, &[])
+    }
+
+    /// The same, signed at `produced_at`. The answer also contains `chain`, the certificates above the responder's own
+    /// as DER: Apache verifies it with these and its roots only.
+    ///
+    /// # Errors
+    /// Those of [`OcspResponder::answer`].
+    pub fn answer_with_chain(
+        &self,
+        request: &OcspRequest,
+        statuses: &[OcspStatus],
+        (this_update, next_update): (UnixTime, UnixTime),
+        produced_at: UnixTime,
+        chain: &[Vec<u8>],
+    ) -> Result<Vec<u8>, IssueError> {
         let responses = request.certs.iter().zip(statuses).map(|(cert, status)| {
             Ok(SingleResponse {
                 cert: cert.clone(),
@@ -267,16 +292,17 @@ impl OcspResponder<'_> {
         let key = digest(&SHA1_FOR_LEGACY_USE_ONLY, &key_bits(self.key.public_key())?);
         let content = ResponseContent {
             responder: OctetString::new(key.as_ref()).map_err(encoding)?,
-            produced_at: time(this_update)?,
+            produced_at: time(produced_at)?,
             responses: responses.collect::<Result<_, IssueError>>()?,
             extensions: request.nonce.clone().map(|nonce| vec![nonce]),
         };
         let content = content.to_der().map_err(encoding)?;
+        let certs = [self.certificate].into_iter().chain(chain.iter().map(Vec::as_slice));
         let basic = BasicResponse {
             signature: bit_string(&self.key.sign(&content).map_err(IssueError::Signing)?)?,
             content: Any::from_der(&content).map_err(encoding)?,
             algorithm: Signing::algorithm(self.key.public_key()),
-            certs: vec![Any::from_der(self.certificate).map_err(encoding)?],
+            certs: certs.map(Any::from_der).collect::<Result<_, _>>().map_err(encoding)?,
         };
         let response = OctetString::new(basic.to_der().map_err(encoding)?).map_err(encoding)?;
         let bytes = Some(ResponseBytes { kind: BASIC_RESPONSE, response });

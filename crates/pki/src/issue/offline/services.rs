@@ -23,7 +23,7 @@ const NO_HOST: &str = "none.invalid";
 
 impl Issuer {
     /// Signs the certificate of an issuer for services. It may sign leaves with DNS names and addresses, and
-    /// none with a URI.
+    /// none with a URI. The name constraint is critical, as RFC 5280 4.2.1.10 demands.
     ///
     /// # Errors
     /// Those of [`Issuer::sign_authority`].
@@ -36,21 +36,57 @@ impl Issuer {
         key: &dyn Signer,
     ) -> Result<Issuer, IssueError> {
         let plan = AuthorityPlan::new(subject.clone(), Some(0), validity);
+        self.sign_without_uris(&plan, public_key, serial, true, key)
+    }
+
+    /// The same with a name constraint that is not critical. mbedTLS cannot parse a critical one. Verifiers that
+    /// implement name constraints enforce both.
+    ///
+    /// # Errors
+    /// Those of [`Issuer::sign_authority`].
+    pub fn sign_noncritical_service_issuer(
+        &self,
+        subject: &Subject,
+        public_key: &PublicKey,
+        validity: Validity,
+        serial: Serial,
+        key: &dyn Signer,
+    ) -> Result<Issuer, IssueError> {
+        let plan = AuthorityPlan::new(subject.clone(), Some(0), validity);
+        self.sign_without_uris(&plan, public_key, serial, false, key)
+    }
+
+    fn sign_without_uris(
+        &self,
+        plan: &AuthorityPlan,
+        public_key: &PublicKey,
+        serial: Serial,
+        is_critical: bool,
+        key: &dyn Signer,
+    ) -> Result<Issuer, IssueError> {
         self.may_sign(plan.validity, &plan.names, key)?;
         self.has_room(plan.path_len)?;
-        let mut extensions = authority_extensions(&plan, public_key, &self.key_id(), self.url.as_ref())?;
-        add(&mut extensions, true, &no_uris().map_err(encoding)?)?;
-        let tbs = Tbs { serial, issuer: &self.subject_name()?, subject, validity };
+        let mut extensions = authority_extensions(plan, public_key, &self.key_id(), self.url.as_ref())?;
+        add(&mut extensions, is_critical, &no_uris().map_err(encoding)?)?;
+        let tbs =
+            Tbs { serial, issuer: &self.subject_name()?, subject: &plan.subject, validity: plan.validity };
         Issuer::from_der(&tbs.sign(public_key, extensions, key)?)
     }
 
-    /// Returns true if verifiers reject every URI in certificates below this issuer.
+    /// Returns true if its name constraint forbids every URI in certificates below this issuer.
     pub fn is_for_services(&self) -> bool {
-        let parsed = x509_cert::Certificate::from_der(&self.certificate().der);
-        let stated = parsed.and_then(|parsed| parsed.tbs_certificate().get_extension::<NameConstraints>());
-        let stated = stated.ok().flatten();
-        self.certificate().path_len == Some(0)
-            && no_uris().is_ok_and(|expected| stated == Some((true, expected)))
+        let stated = self.name_constraints().map(|(_, stated)| stated);
+        self.certificate().path_len == Some(0) && no_uris().is_ok_and(|expected| stated == Some(expected))
+    }
+
+    /// Returns true if it has name constraints that are marked critical.
+    pub fn has_critical_name_constraints(&self) -> bool {
+        self.name_constraints().is_some_and(|(is_critical, _)| is_critical)
+    }
+
+    fn name_constraints(&self) -> Option<(bool, NameConstraints)> {
+        let parsed = x509_cert::Certificate::from_der(&self.certificate().der).ok()?;
+        parsed.tbs_certificate().get_extension().ok()?
     }
 
     /// Returns the serial number of a certificate if it has exactly the content that this CA signs for the
@@ -124,7 +160,8 @@ mod tests {
         let (subject, public_key) =
             (Subject::common_name("prod services m1").unwrap(), issuer_key.public_key());
         let serial = Serial::from_random([2; 16]);
-        let issuer = root.sign_service_issuer(&subject, public_key, years, serial, &root_key).unwrap();
+        let issuer =
+            root.sign_noncritical_service_issuer(&subject, public_key, years, serial, &root_key).unwrap();
         assert!(issuer.is_for_services() && !root.is_for_services());
         (root, issuer, issuer_key)
     }
