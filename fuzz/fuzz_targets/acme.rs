@@ -1,7 +1,7 @@
 //! The body of a request to the ACME server, and everything that is read from it.
 #![no_main]
 
-use certus_acme::payload::{NewAccount, NewOrder, Revocation, contacts, csr_key};
+use certus_acme::payload::{NewAccount, NewOrder, Revocation, contacts, csr};
 use certus_acme::{Sender, SignedRequest};
 use certus_pki::{San, UnixTime};
 use libfuzzer_sys::fuzz_target;
@@ -13,7 +13,7 @@ fuzz_target!(|body: &[u8]| {
     let _ = (contacts(&payload), Revocation::read(&payload));
     if let Sender::Key(key) = &request.sender {
         let _ = request.new_key("https://m1.internal:7444/acme/account/1", key);
-        let _ = csr_key(&payload, &[San::Dns("web.internal".to_owned())], key);
+        let _ = csr(&payload, &[San::Dns("web.internal".to_owned())]);
         if let Ok(NewAccount { binding: Some(binding), .. }) = NewAccount::read(&payload) {
             let _ = binding.check(b"secret", &request.url, key);
         }

@@ -2,7 +2,7 @@
 //!
 //! A challenge is a flat object unless it has failed: acme.sh reads it with regular expressions.
 
-use certus_pki::{San, UnixTime};
+use certus_pki::San;
 use serde_json::{Value, json};
 
 use crate::challenge::{ChallengeKind, token};
@@ -61,9 +61,14 @@ impl Urls {
     }
 }
 
-/// Returns an account. `status` is `valid` or `deactivated`.
-pub fn account(status: &str, contacts: &[String]) -> Value {
-    json!({ "status": status, "contact": contacts })
+/// Returns the account with this id. `status` is `valid`, `deactivated` or `revoked`.
+pub fn account(urls: &Urls, id: &str, status: &str, contacts: &[String]) -> Value {
+    json!({ "status": status, "contact": contacts, "orders": urls.of(&format!("orders/{id}")) })
+}
+
+/// Returns the orders of an account (§7.1.2.1). The list may be incomplete, and is empty: no order is on record.
+pub fn orders() -> Value {
+    json!({ "orders": [] })
 }
 
 /// Returns an order and its URL. `certificate` is the URL of its certificate, once it has one.
@@ -104,13 +109,20 @@ pub fn authorization(
     state: &AuthorizationState,
 ) -> Value {
     let kinds = ChallengeKind::for_name(&authorization.name);
-    // A name that needs no proof has one challenge all the same: some clients stop without any.
-    let kinds = if matches!(state, AuthorizationState::Valid { .. }) { &kinds[..1] } else { kinds };
+    let kinds = match state {
+        // The challenge that was tried. A name that needs no proof has one all the same: some clients stop without any.
+        AuthorizationState::Valid { challenge, .. } | AuthorizationState::Invalid { challenge, .. } => {
+            challenge.as_ref().map_or(&kinds[..1], std::slice::from_ref)
+        }
+        _ => kinds,
+    };
     let challenges = kinds.iter().map(|kind| challenge(urls, key, authorization, *kind, state));
     let (status, expires) = match state {
         AuthorizationState::Pending => ("pending", authorization.expires_at),
-        AuthorizationState::Valid { until } => ("valid", *until),
-        AuthorizationState::Invalid(_) => ("invalid", authorization.expires_at),
+        AuthorizationState::Valid { until, .. } => ("valid", *until),
+        AuthorizationState::Invalid { .. } => ("invalid", authorization.expires_at),
+        AuthorizationState::Deactivated => ("deactivated", authorization.expires_at),
+        AuthorizationState::Expired => ("expired", authorization.expires_at),
     };
     let (name, is_wildcard) = match &authorization.name {
         San::Dns(name) => match name.strip_prefix("*.") {
@@ -131,7 +143,8 @@ pub fn authorization(
     json
 }
 
-/// Returns a challenge of an authorization.
+/// Returns a challenge of an authorization. One that was not tried follows the authorization: some clients poll it
+/// until it is no longer pending.
 pub fn challenge(
     urls: &Urls,
     key: &SealKey,
@@ -146,18 +159,15 @@ pub fn challenge(
         "status": match state {
             AuthorizationState::Pending => "pending",
             AuthorizationState::Valid { .. } => "valid",
-            AuthorizationState::Invalid(_) => "invalid",
+            _ => "invalid",
         },
     });
     match state {
-        AuthorizationState::Pending => {}
-        // Required once it is valid (§8). The moment itself is not on record.
-        AuthorizationState::Valid { until } => json["validated"] = json!(validated_at(*until).to_string()),
-        AuthorizationState::Invalid(why) => json["error"] = why.to_json(),
+        AuthorizationState::Valid { at, .. } => json["validated"] = json!(at.to_string()),
+        AuthorizationState::Invalid { challenge, problem } if challenge.is_none_or(|tried| tried == kind) => {
+            json["error"] = problem.to_json();
+        }
+        _ => {}
     }
     json
-}
-
-fn validated_at(until: UnixTime) -> UnixTime {
-    until.minus(certus_pki::defaults::PROOF_LIFETIME)
 }

@@ -2,8 +2,9 @@
 
 use base64ct::{Base64UrlUnpadded, Encoding};
 use certus_pki::csr_policy::Request;
+use certus_pki::defaults::{BACKDATE, LEAF_LIFETIME_MIN};
 use certus_pki::jwt::{FlattenedJws, from_jwk};
-use certus_pki::{AltName, Certificate, PublicKey, Reason, San, UnixTime};
+use certus_pki::{AltName, Certificate, Lifetime, PublicKey, Reason, San, UnixTime};
 use serde_json::{Map, Value};
 
 use crate::problem::{Problem, ProblemKind};
@@ -11,13 +12,13 @@ use crate::renewal::CertName;
 
 /// The longest names of one order, together: its URL contains them.
 const NAMES_BYTES_MAX: usize = 2 << 10;
+/// Clients compute the dates of an order with their own clocks.
+const CLOCK_SKEW: Lifetime = Lifetime::from_minutes(1);
 
 /// The request for an account (RFC 8555 §7.3).
 pub struct NewAccount {
     /// Where its owner can be reached.
     pub contacts: Vec<String>,
-    /// The client asks for its existing account. If there is none, none is created.
-    pub only_existing: bool,
     /// The binding to a token.
     pub binding: Option<Binding>,
 }
@@ -31,10 +32,19 @@ impl NewAccount {
         let binding = payload.get("externalAccountBinding").filter(|binding| !binding.is_null());
         Ok(NewAccount {
             contacts: contacts(payload)?.unwrap_or_default(),
-            only_existing: payload.get("onlyReturnExisting") == Some(&Value::Bool(true)),
             binding: binding.map(Binding::read).transpose()?,
         })
     }
+}
+
+/// Returns true if the client asks for its existing account. If there is none, none is created.
+pub fn only_existing(payload: &Map<String, Value>) -> bool {
+    payload.get("onlyReturnExisting") == Some(&Value::Bool(true))
+}
+
+/// Returns true if the client deactivates its account or an authorization (RFC 8555 §7.3.6, §7.5.2).
+pub fn deactivates(payload: &Map<String, Value>) -> bool {
+    payload.get("status").is_some_and(|status| status == "deactivated")
 }
 
 /// Reads the contacts of an account; `None` if the request does not change them.
@@ -42,22 +52,28 @@ impl NewAccount {
 /// # Errors
 /// They are no list of e-mail addresses.
 pub fn contacts(payload: &Map<String, Value>) -> Result<Option<Vec<String>>, Problem> {
-    let invalid = || {
-        Problem::new(
-            ProblemKind::InvalidContact,
-            "expected a list of e-mail addresses, mailto:ann@example.com",
-        )
-    };
     match payload.get("contact") {
         None | Some(Value::Null) => Ok(None),
-        Some(Value::Array(list)) => {
-            let contact = |contact: &Value| {
-                let text = contact.as_str().filter(|text| text.starts_with("mailto:"));
-                text.map(str::to_owned).ok_or_else(invalid)
-            };
-            list.iter().map(contact).collect::<Result<_, _>>().map(Some)
+        Some(Value::Array(list)) => list.iter().map(contact).collect::<Result<_, _>>().map(Some),
+        Some(_) => Err(Problem::new(ProblemKind::InvalidContact, "`contact` is not a list")),
+    }
+}
+
+/// Reads a `mailto` URL with one address and no header fields (RFC 8555 §7.3).
+fn contact(json: &Value) -> Result<String, Problem> {
+    let refuse = |kind| Err(Problem::new(kind, "a contact is one e-mail address, as mailto:ops@example.com"));
+    let text = json.as_str().unwrap_or_default();
+    let is_address = |to: &str| {
+        let has_parts =
+            to.split_once('@').is_some_and(|(local, domain)| !local.is_empty() && !domain.is_empty());
+        has_parts && !to.contains(['?', ','])
+    };
+    match text.split_once(':') {
+        Some((scheme, _)) if !scheme.eq_ignore_ascii_case("mailto") => {
+            refuse(ProblemKind::UnsupportedContact)
         }
-        Some(_) => Err(invalid()),
+        Some((_, to)) if is_address(to) => Ok(text.to_owned()),
+        _ => refuse(ProblemKind::InvalidContact),
     }
 }
 
@@ -66,6 +82,8 @@ pub struct Binding {
     jws: FlattenedJws,
     /// The id of the token.
     pub key_id: String,
+    /// The binding as the client sent it. The new account repeats it.
+    pub json: Value,
 }
 
 impl Binding {
@@ -76,7 +94,10 @@ impl Binding {
         let jws = FlattenedJws::of_object(object).map_err(malformed)?;
         let key_id =
             jws.header().get("kid").and_then(Value::as_str).ok_or_else(|| malformed("kid"))?.to_owned();
-        Ok(Binding { jws, key_id })
+        if jws.header().contains_key("nonce") {
+            return Err(Problem::malformed("the external account binding must not have a `nonce`"));
+        }
+        Ok(Binding { jws, key_id, json: json.clone() })
     }
 
     /// Checks that the holder of the token's secret has bound this account key, for this URL.
@@ -87,7 +108,7 @@ impl Binding {
         let unauthorized = |detail: &str| Problem::new(ProblemKind::Unauthorized, detail);
         if !self.jws.is_signed_with(secret) {
             return Err(unauthorized(
-                "the external account binding is not signed with the HMAC key of its key id (HS256), or that token was closed after a compromise",
+                "the external account binding is not signed with the HMAC key of its key id (HS256, HS384 or HS512), or that token was closed after a compromise",
             ));
         }
         let payload: Option<Value> = serde_json::from_slice(self.jws.payload()).ok();
@@ -117,7 +138,7 @@ impl NewOrder {
     /// Reads the payload.
     ///
     /// # Errors
-    /// A name is malformed, there are too many, or the certificate shall begin later.
+    /// A name is malformed, there are too many, or the certificate shall begin at another time than now.
     pub fn read(payload: &Map<String, Value>, now: UnixTime) -> Result<NewOrder, Problem> {
         let list = payload.get("identifiers").and_then(Value::as_array);
         let list = list.ok_or_else(|| Problem::malformed("the order has no `identifiers`"))?;
@@ -139,10 +160,12 @@ impl NewOrder {
             );
             return Err(Problem::malformed(detail));
         }
-        if time(payload, "notBefore")?.is_some_and(|at| at > now) {
-            return Err(Problem::malformed(
-                "a certificate cannot begin in the future: leave out `notBefore`",
-            ));
+        let begins = now.minus(BACKDATE).minus(CLOCK_SKEW)..=now.plus(CLOCK_SKEW);
+        if let Some(asked) = time(payload, "notBefore")?.filter(|asked| !begins.contains(asked)) {
+            let detail = format!(
+                "a certificate begins when it is issued, now {now}, not at {asked}: leave out `notBefore`"
+            );
+            return Err(Problem::malformed(detail));
         }
         let text = |name: &str| payload.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
         let replaces = text("replaces").map(|text| {
@@ -155,6 +178,23 @@ impl NewOrder {
             replaces: replaces.transpose()?,
         })
     }
+
+    /// Returns the requested end, for certificates that live `longest` at most. An end that only the skew of the client's
+    /// clock makes too late becomes the latest one.
+    ///
+    /// # Errors
+    /// No certificate can end then.
+    pub fn end(&self, now: UnixTime, longest: Lifetime) -> Result<Option<UnixTime>, Problem> {
+        let (earliest, latest) = (now.plus(LEAF_LIFETIME_MIN), now.plus(longest));
+        match self.not_after {
+            Some(asked) if asked < earliest || asked > latest.plus(CLOCK_SKEW) => {
+                Err(Problem::malformed(format!(
+                    "`notAfter` is {asked}, expected {earliest} to {latest}: certificates live {longest} at most"
+                )))
+            }
+            asked => Ok(asked.map(|asked| asked.min(latest))),
+        }
+    }
 }
 
 /// Reads a name.
@@ -165,7 +205,12 @@ fn read_identifier(json: &Value) -> Result<San, Problem> {
     };
     let shown: String = value.chars().take(80).collect();
     match (kind, value.parse::<San>()) {
-        ("dns", Ok(name @ San::Dns(_))) | ("ip", Ok(name @ San::Ip(_))) => Ok(name),
+        // RFC 8555 §7.1.4: A-labels must decode.
+        ("dns", Ok(San::Dns(name))) => match AltName::dns(&name) {
+            Ok(_) => Ok(San::Dns(name)),
+            Err(error) => Err(Problem::malformed(error.to_string())),
+        },
+        ("ip", Ok(name @ San::Ip(_))) => Ok(name),
         ("dns" | "ip", _) => Err(Problem::malformed(format!("`{shown}` is not a name of the type `{kind}`"))),
         _ => Err(Problem::new(ProblemKind::UnsupportedIdentifier, "the types are `dns` and `ip`")),
     }
@@ -184,23 +229,17 @@ fn time(payload: &Map<String, Value>, name: &str) -> Result<Option<UnixTime>, Pr
     }
 }
 
-/// Reads the certificate request that finalizes an order (RFC 8555 §7.4), and returns its key.
+/// Reads the certificate request that finalizes an order (RFC 8555 §7.4). Returns its key, and the order's names with
+/// the requested common name first.
 ///
 /// # Errors
 /// It is malformed, or its names are not exactly those of the order.
-pub fn csr_key(
-    payload: &Map<String, Value>,
-    names: &[San],
-    account_key: &PublicKey,
-) -> Result<PublicKey, Problem> {
+pub fn csr(payload: &Map<String, Value>, names: &[San]) -> Result<(PublicKey, Vec<San>), Problem> {
     let bad = |detail: String| Problem::new(ProblemKind::BadCsr, detail);
     let csr =
         payload.get("csr").and_then(Value::as_str).and_then(|text| Base64UrlUnpadded::decode_vec(text).ok());
     let csr = csr.ok_or_else(|| Problem::malformed("the request has no `csr` in base64url"))?;
     let request = Request::read(&csr).map_err(|error| bad(error.to_string()))?;
-    if request.public_key == *account_key {
-        return Err(bad("the certificate must have another key than the account".to_owned()));
-    }
     let claims = &request.claims;
     let mut asked: Vec<San> = Vec::new();
     for name in &claims.names {
@@ -212,15 +251,25 @@ pub fn csr_key(
             }
         }
     }
-    if claims.other_names > 0 || claims.is_ca {
-        return Err(bad("the request is for a CA, or has names of another kind".to_owned()));
+    if claims.is_ca {
+        return Err(bad("the request is for a CA".to_owned()));
+    }
+    if claims.other_names > 0 {
+        return Err(bad(
+            "the request has a name that is malformed, or neither a DNS name nor an address".to_owned()
+        ));
     }
     // Old clients have their name only there.
-    asked.extend(claims.subject.first_common_name().and_then(|name| name.parse().ok()));
+    let common_name = claims.subject.first_common_name().and_then(|name| name.parse::<San>().ok());
+    asked.extend(common_name.clone());
     let missing = names.iter().find(|name| !asked.contains(name));
     let excess = asked.iter().find(|name| !names.contains(name));
     match (missing, excess) {
-        (None, None) => Ok(request.public_key),
+        (None, None) => {
+            let mut names = names.to_vec();
+            names.sort_by_key(|name| (matches!(name, San::Ip(_)), Some(name) != common_name.as_ref()));
+            Ok((request.public_key, names))
+        }
         (Some(name), _) => Err(bad(format!("the request lacks the name {name} of the order"))),
         (None, Some(name)) => Err(bad(format!("the order does not have the requested name {name}"))),
     }

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use crate::identifier::identifier;
 
 /// The accepted signature algorithms (RFC 7518 §3.1), which a problem lists.
-pub const ALGORITHMS: [&str; 3] = ["ES256", "ES384", "RS256"];
+pub const ALGORITHMS: [&str; 9] =
+    ["ES256", "ES384", "EdDSA", "RS256", "RS384", "RS512", "PS256", "PS384", "PS512"];
 
 /// The type of a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,12 +54,21 @@ pub enum ProblemKind {
     Tls,
     /// The client may not do this.
     Unauthorized,
+    /// A contact has another scheme than `mailto`.
+    UnsupportedContact,
     /// The names are of a kind that is not issued.
     UnsupportedIdentifier,
 }
 
 impl ProblemKind {
-    const fn name(self) -> &'static str {
+    /// Returns the type of a failed challenge with this name.
+    pub fn of_challenge(name: &str) -> ProblemKind {
+        let mut kinds = [ProblemKind::Connection, ProblemKind::Dns, ProblemKind::Tls].into_iter();
+        kinds.find(|kind| kind.name() == name).unwrap_or(ProblemKind::IncorrectResponse)
+    }
+
+    /// Returns its name, without the namespace.
+    pub const fn name(self) -> &'static str {
         match self {
             ProblemKind::AccountDoesNotExist => "accountDoesNotExist",
             ProblemKind::AlreadyReplaced => "alreadyReplaced",
@@ -81,6 +91,7 @@ impl ProblemKind {
             ProblemKind::ServerInternal => "serverInternal",
             ProblemKind::Tls => "tls",
             ProblemKind::Unauthorized => "unauthorized",
+            ProblemKind::UnsupportedContact => "unsupportedContact",
             ProblemKind::UnsupportedIdentifier => "unsupportedIdentifier",
         }
     }

@@ -1,7 +1,7 @@
 //! Signed requests (RFC 8555 §6.2): the reader of everything that clients send.
 
+use certus_pki::PublicKey;
 use certus_pki::jwt::{FlattenedJws, from_jwk};
-use certus_pki::{KeyType, PublicKey};
 use serde_json::{Map, Value};
 
 use crate::problem::{ALGORITHMS, Problem, ProblemKind};
@@ -42,13 +42,21 @@ impl SignedRequest {
             let detail = format!("expected one of {}", ALGORITHMS.join(", "));
             return Err(Problem::new(ProblemKind::BadSignatureAlgorithm, detail));
         }
-        let sender = match (jws.header().get("jwk"), text("kid")) {
+        let sender = match (jws.header().get("jwk"), jws.header().get("kid")) {
             (Some(Value::Object(jwk)), None) => Sender::Key(account_key(jwk)?),
-            (None, Some(account)) => Sender::Account(account.to_owned()),
+            (None, Some(Value::String(account))) => Sender::Account(account.clone()),
             _ => return Err(Problem::malformed("the JWS needs exactly one of `jwk` and `kid`")),
         };
         let url = text("url").ok_or_else(|| Problem::malformed("the JWS has no `url`"))?.to_owned();
-        let nonce = text("nonce").map(str::to_owned);
+        if jws.header().contains_key("b64") {
+            return Err(Problem::malformed("the JWS must not have the header `b64`"));
+        }
+        // RFC 8555 §6.5.2.
+        let nonce = match jws.header().get("nonce") {
+            None => None,
+            Some(Value::String(nonce)) if is_base64url(nonce) => Some(nonce.clone()),
+            Some(_) => return Err(Problem::malformed("the `nonce` of the JWS is not base64url")),
+        };
         Ok(SignedRequest { url, nonce, sender, jws })
     }
 
@@ -103,10 +111,13 @@ impl SignedRequest {
     }
 }
 
+fn is_base64url(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
+}
+
 fn account_key(jwk: &Map<String, Value>) -> Result<PublicKey, Problem> {
-    let key = from_jwk(jwk).filter(|key| key.key_type() != KeyType::Ed25519);
-    key.ok_or_else(|| {
-        Problem::new(ProblemKind::BadPublicKey, "expected P-256, P-384, or RSA from 2048 bits on")
+    from_jwk(jwk).ok_or_else(|| {
+        Problem::new(ProblemKind::BadPublicKey, "expected P-256, P-384, Ed25519, or RSA from 2048 bits on")
     })
 }
 

@@ -2,6 +2,7 @@
 
 use certus_pki::UnixTime;
 
+use crate::challenge::ChallengeKind;
 use crate::problem::Problem;
 
 /// The state of an authorization.
@@ -11,11 +12,31 @@ pub enum AuthorizationState {
     Pending,
     /// The account controls the name.
     Valid {
+        /// The challenge that proved it; `None` if none was needed, or an earlier version recorded the proof.
+        challenge: Option<ChallengeKind>,
+        /// When.
+        at: UnixTime,
         /// Until when that counts.
         until: UnixTime,
     },
     /// A challenge failed. That is final: the client needs another order.
-    Invalid(Problem),
+    Invalid {
+        /// The challenge; `None` if an earlier version recorded the failure.
+        challenge: Option<ChallengeKind>,
+        /// The reason.
+        problem: Problem,
+    },
+    /// The account gave it up. That is final too.
+    Deactivated,
+    /// Its time is over.
+    Expired,
+}
+
+impl AuthorizationState {
+    /// Returns true if it never changes again.
+    pub fn is_final(&self) -> bool {
+        !matches!(self, AuthorizationState::Pending | AuthorizationState::Valid { .. })
+    }
 }
 
 /// The state of an order. None is ever `processing`: a certificate is signed while its client waits.
@@ -50,12 +71,10 @@ pub fn order_status(
     authorizations: &[AuthorizationState],
     has_certificate: bool,
 ) -> OrderStatus {
-    let is_invalid = |state: &AuthorizationState| matches!(state, AuthorizationState::Invalid(_));
-    let is_valid =
-        |state: &AuthorizationState| matches!(state, AuthorizationState::Valid { until } if *until >= now);
+    let is_valid = |state: &AuthorizationState| matches!(state, AuthorizationState::Valid { .. });
     if has_certificate {
         OrderStatus::Valid
-    } else if now > expires_at || authorizations.iter().any(is_invalid) {
+    } else if now > expires_at || authorizations.iter().any(AuthorizationState::is_final) {
         OrderStatus::Invalid
     } else if authorizations.iter().all(is_valid) {
         OrderStatus::Ready
@@ -71,15 +90,16 @@ mod tests {
     #[test]
     fn an_order_follows_its_authorizations() {
         let at = UnixTime::from_secs;
-        let valid = || AuthorizationState::Valid { until: at(20) };
-        let failed = || AuthorizationState::Invalid(Problem::bad_nonce());
+        let valid = || AuthorizationState::Valid { challenge: None, at: at(0), until: at(20) };
+        let failed = || AuthorizationState::Invalid { challenge: None, problem: Problem::bad_nonce() };
         let status = |now, states: &[AuthorizationState]| order_status(at(now), at(10), states, false);
         assert_eq!(status(5, &[valid(), AuthorizationState::Pending]), OrderStatus::Pending);
         assert_eq!(status(5, &[valid(), valid()]), OrderStatus::Ready);
         assert_eq!(status(5, &[AuthorizationState::Pending, failed()]), OrderStatus::Invalid);
         assert_eq!(status(11, &[valid()]), OrderStatus::Invalid, "it took too long");
         assert_eq!(order_status(at(11), at(10), &[failed()], true), OrderStatus::Valid);
-        let late = AuthorizationState::Valid { until: at(4) };
-        assert_eq!(status(5, &[late]), OrderStatus::Pending);
+        for ended in [AuthorizationState::Deactivated, AuthorizationState::Expired] {
+            assert_eq!(status(5, &[valid(), ended]), OrderStatus::Invalid);
+        }
     }
 }

@@ -38,7 +38,7 @@ pub use life_cycle::{
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use plan::{
     ServiceDecision, check_chain, distrust_unknown, open_service_account, plan_join, plan_renew,
-    plan_service, plan_token, unconfirmed,
+    plan_service, plan_token, service_lifetime, unconfirmed,
 };
 pub use read::{
     AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit, all_issuers,
@@ -48,20 +48,20 @@ pub use read::{
     CertFilter, CertOrder, Cursor, Deltas, ListingCa, NodeFilter, Page, RestoredCopy, Successor,
     active_issuers, active_nodes, adopted_ca, adopted_cert, adopted_certs, after_audit_record, audit,
     audit_end, audit_hash, before_last, bundle, cert, certs, certs_by_serial, certs_like, cluster,
-    deltas_since, due, epoch, features, find_adopted_certs, find_node, is_forgotten, issuer, issuers,
-    last_backup, last_certs, latest_cert, listing_cas, live_certs, manager, managers, node, nodes,
+    deltas_since, due, epoch, features, find_adopted_certs, find_node, is_forgotten, issuer, issuer_chain,
+    issuers, last_backup, last_certs, latest_cert, listing_cas, live_certs, manager, managers, node, nodes,
     outdated_tokens, policy, public_url, recovery_window, restored_copy, revision, revocation, root,
     root_rotation, roots, roots_changed_since, signing_root, state_hash, successor, token, tokens,
     tokens_before_revocation,
 };
 pub use read::{
-    ServiceCertFilter, find_service_certs, is_revoked_service_key, name_proof, service_account,
-    service_account_by_key, service_accounts, service_cert, service_cert_of_order, service_certs,
-    service_issuer, service_issuers, service_token, service_tokens,
+    ServiceCertFilter, authorization, find_service_certs, is_revoked_service_key, name_proof, proven_by,
+    service_account, service_account_by_key, service_accounts, service_cert, service_cert_of_order,
+    service_certs, service_issuer, service_issuers, service_successor, service_token, service_tokens,
 };
 pub use record::{
-    AccountId, AccountIdError, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent,
-    ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
+    AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId,
+    ServiceAccount, ServiceCert, ServiceEvent, ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
 };
 pub use record::{
     AdoptedCa, AdoptedCert, AuditRecord, CertRecord, ClusterState, DueNode, Event, IssueReason, IssuerRecord,

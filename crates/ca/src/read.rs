@@ -14,7 +14,7 @@ mod service;
 pub use adopted::{adopted_ca, adopted_cert, adopted_certs, find_adopted_certs};
 pub use credential::{AnyToken, Credential, Permit, grant_to_admit, open_tokens, permits, terms};
 pub(crate) use credential::{grant_of, origin, suspended_accounts, suspended_since};
-pub use crl::{ListingCa, active_issuers, listing_cas, revocation};
+pub use crl::{ListingCa, active_issuers, issuer_chain, listing_cas, revocation};
 pub(crate) use crl::{above_undone, former_roots, has_unlisted_chain};
 pub use holder::{Successor, successor};
 pub(crate) use issuers::further_certs;
@@ -28,9 +28,9 @@ pub use population::{Holder, HolderKind, holders, node_holder};
 pub(crate) use population::{accounts, active_of_role, joining_managers, live_service_certs};
 
 pub use service::{
-    ServiceCertFilter, find_service_certs, is_revoked_service_key, name_proof, service_account,
-    service_account_by_key, service_accounts, service_cert, service_cert_of_order, service_certs,
-    service_issuer, service_issuers, service_token, service_tokens,
+    ServiceCertFilter, authorization, find_service_certs, is_revoked_service_key, name_proof, proven_by,
+    service_account, service_account_by_key, service_accounts, service_cert, service_cert_of_order,
+    service_certs, service_issuer, service_issuers, service_successor, service_token, service_tokens,
 };
 
 use std::ops::Bound;

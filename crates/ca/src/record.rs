@@ -9,9 +9,11 @@ use certus_pki::{
 
 use crate::command::Settings;
 
+mod authorization;
 mod life_cycle;
 mod service;
 
+pub use authorization::{AuthorizationId, AuthorizationOutcome};
 pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since};
 pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, Selection, Terms};
 pub use service::{

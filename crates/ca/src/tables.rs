@@ -8,7 +8,7 @@ use certus_pki::{CertId, ClusterName, Epoch, Role, San, Serial, Sha256, SpiffeId
 
 use crate::command::Settings;
 use crate::format::Document;
-use crate::record::{AccountId, OrderId};
+use crate::record::{AccountId, AuthorizationId, OrderId};
 use crate::store::{Row, StoreError, Table, View};
 
 /// The constants of a cluster, set when it is initialised.
@@ -87,6 +87,9 @@ pub(crate) const META_UNDONE_ROOT: &[u8] = b"undone root/";
 pub(crate) const META_TERMS: &[u8] = b"terms/";
 /// Followed by the id of a suspended ACME account.
 pub(crate) const META_SUSPENDED: &[u8] = b"suspended/";
+
+/// Followed by the end of an ACME order, its account, its id and a name. The value is the authorization's outcome.
+pub(crate) const META_AUTHORIZATION: &[u8] = b"authorization/";
 
 /// Reads and decodes the value of `key`.
 pub(crate) fn get<T: Document>(view: &dyn View, table: Table, key: &[u8]) -> Result<Option<T>, StoreError> {
@@ -302,6 +305,21 @@ pub(crate) mod key {
     /// The last certificate of a series.
     pub(crate) fn service_series(series: &Sha256) -> Vec<u8> {
         [&b"service series/"[..], series.as_bytes()].concat()
+    }
+
+    /// The certificate whose order named this one in `replaces`.
+    pub(crate) fn service_successor(id: &CertId) -> Vec<u8> {
+        [&b"service successor/"[..], &cert(id)].concat()
+    }
+
+    pub(crate) fn authorization(id: &AuthorizationId) -> Vec<u8> {
+        let (account, name) = (account_bytes(&id.account), id.name.to_string());
+        [META_AUTHORIZATION, &time(id.expires_at), &account, &id.order.0, name.as_bytes()].concat()
+    }
+
+    /// The authorization in which an account last proved a name.
+    pub(crate) fn proven_by(account: &AccountId, name: &San) -> Vec<u8> {
+        [&b"proven by/"[..], &account_bytes(account)[..], name.to_string().as_bytes()].concat()
     }
 
     pub(crate) fn chain_root(id: &CertId) -> Vec<u8> {

@@ -78,7 +78,7 @@ impl Server {
     }
 
     /// After `stop`, only a request that has begun is answered.
-    fn answer_until(
+    pub fn answer_until(
         self,
         connection: Box<dyn Connection>,
         stop: BoxFuture<'static, ()>,

@@ -6,8 +6,8 @@
 
 mod accounts;
 mod answer;
+mod authorizations;
 mod certificates;
-mod downloads;
 mod nonces;
 mod orders;
 mod problems;
@@ -25,16 +25,17 @@ use axum::http::header::{CONTENT_TYPE, HOST, STRICT_TRANSPORT_SECURITY};
 use axum::http::{HeaderMap, HeaderValue, Method, Uri};
 use axum::middleware::map_response;
 use axum::response::Response;
-use axum::routing::{get_service, post_service};
-use certus_acme::document::Urls;
+use axum::routing::post_service;
+use certus_acme::document::{Urls, orders};
+use certus_acme::payload::deactivates;
 use certus_acme::seal::SealKey;
 use certus_acme::{Problem, ProblemKind, Sender, SignedRequest};
+use certus_ca::store::{StoreError, View};
 use certus_ca::{AccountId, ServiceAccount, ServiceToken};
-use certus_pki::host_port;
+use certus_pki::{UnixTime, host_port};
 use parking_lot::Mutex;
 
 use self::answer::Answer;
-use self::downloads::Downloads;
 use self::nonces::NonceStore;
 use self::problems::{of_state, unavailable};
 use self::validation::{SystemNetwork, Validator};
@@ -61,7 +62,6 @@ pub(crate) struct AcmeServer {
     services: Arc<ServiceIssuance>,
     validator: Validator,
     nonces: NonceStore,
-    downloads: Downloads,
     rate: RateLimit,
     /// With the number of compromises before it.
     seal_key: Mutex<Option<(usize, Arc<SealKey>)>>,
@@ -86,7 +86,6 @@ impl AcmeServer {
         AcmeServer {
             nonces: NonceStore::new(managers.state.replica.status().member, options.refused_nonces),
             validator: Validator::new(Arc::new(network)),
-            downloads: Downloads::default(),
             rate: RateLimit::new(),
             seal_key: Mutex::default(),
             directory: OnceLock::new(),
@@ -125,7 +124,7 @@ impl AcmeServer {
     async fn answer(
         self: &Arc<Self>,
         urls: &Urls,
-        path: &str,
+        uri: &Uri,
         headers: &HeaderMap,
         body: Result<Bytes, BytesRejection>,
     ) -> Result<Answer, Problem> {
@@ -139,7 +138,8 @@ impl AcmeServer {
             return Err(Problem::malformed(detail).with_status(415));
         }
         let request = SignedRequest::read(&body)?;
-        let resource = path.strip_prefix("/acme/").unwrap_or_default();
+        let resource =
+            uri.path_and_query().and_then(|path| path.as_str().strip_prefix("/acme/")).unwrap_or_default();
         if request.url != urls.of(resource) {
             let detail = format!(
                 "the request was signed for {}, and came to {}: a proxy in front must pass on the Host header",
@@ -154,7 +154,7 @@ impl AcmeServer {
                 None
             }
             Sender::Account(url) => {
-                let client = self.client(urls, url).await?;
+                let client = self.client(urls, url, &request).await?;
                 request.check(&client.account.public_key)?;
                 Some(client)
             }
@@ -162,9 +162,14 @@ impl AcmeServer {
         // After the signature: only its sender may use up a nonce.
         self.use_nonce(request.nonce.as_deref()).await?;
         match (resource.split_once('/').unwrap_or((resource, "")), client) {
-            (("new-account", ""), None) => self.new_account(urls, &request).await,
+            (("new-account", ""), _) => self.new_account(urls, &request).await,
             (("revoke", ""), client) => self.revoke(urls, client.as_ref(), &request).await,
             (_, None) => Err(Problem::malformed("this request must be signed by an account, with `kid`")),
+            // POST-as-GET of what needs no account (RFC 8555 §6.3).
+            (("directory", ""), _) if request.only_reads() => Ok(Answer::json(urls.directory(&PROFILES))),
+            (("new-nonce", ""), _) if request.only_reads() => Ok(Answer::empty(204)),
+            (("renewal-info", name), _) if request.only_reads() => self.renewal_window(name),
+            (("orders", id), Some(client)) if id == client.id.to_string() => Ok(Answer::json(orders())),
             (("account", id), Some(client)) => self.account(urls, client, id, &request).await,
             (("key-change", ""), Some(client)) => self.change_key(urls, &client, &request).await,
             (("new-order", ""), Some(client)) => self.new_order(urls, &client, &request).await,
@@ -182,13 +187,45 @@ impl AcmeServer {
     }
 
     /// The client with this account URL.
-    async fn client(&self, urls: &Urls, url: &str) -> Result<Client, Problem> {
+    async fn client(&self, urls: &Urls, url: &str, request: &SignedRequest) -> Result<Client, Problem> {
         let unknown =
             || Problem::new(ProblemKind::AccountDoesNotExist, format!("{} is no account here", shown(url)));
         let id: AccountId = urls.account_id(url).and_then(|id| id.parse().ok()).ok_or_else(unknown)?;
-        let read = self.state().plan(|view| certus_ca::open_service_account(view, &id)).await;
-        let (account, token) = read.map_err(|error| of_state(urls, &error))?;
-        Ok(Client { id, account, token })
+        match self.state().plan(|view| certus_ca::open_service_account(view, &id)).await {
+            Ok((account, token)) => Ok(Client { id, account, token }),
+            Err(error) => {
+                // certbot registers with a new token only after it has deactivated its account.
+                let gives_up =
+                    request.url == url && request.payload().is_ok_and(|payload| deactivates(&payload));
+                self.revoked_client(&id).filter(|_| gives_up).ok_or_else(|| of_state(urls, &error))
+            }
+        }
+    }
+
+    /// The client whose token was revoked, unless its account was deactivated before.
+    fn revoked_client(&self, id: &AccountId) -> Option<Client> {
+        let read = self.state().read(|view| {
+            Ok(certus_ca::service_account(view, id)?.zip(certus_ca::service_token(view, &id.token)?))
+        });
+        let (account, token) = read.ok()??;
+        let is_revoked = token.revoked_at.is_some() && account.deactivated_at.is_none();
+        is_revoked.then_some(Client { id: *id, account, token })
+    }
+
+    /// Reads the state, and once more if the result may be outdated: another manager may have changed it just now.
+    async fn read_newest<T>(
+        &self,
+        read: impl Fn(&dyn View, UnixTime) -> Result<T, StoreError>,
+        may_change: impl Fn(&T) -> bool,
+    ) -> Result<T, Problem> {
+        let state = self.state();
+        let read = || state.read(|view| read(view, state.now())).map_err(|error| unavailable(&error));
+        let found = read()?;
+        if may_change(&found) && !state.replica.leads() && state.catch_up().await {
+            read()
+        } else {
+            Ok(found)
+        }
     }
 }
 
@@ -203,16 +240,23 @@ fn not_found() -> Problem {
 
 /// Everything that ACME clients call.
 pub(crate) fn router(server: Arc<AcmeServer>) -> Router {
+    let signed = post_service(signed.with_state(server.clone())).fallback(wrong_method);
     Router::new()
-        .route("/acme/directory", get_service(directory.with_state(server.clone())))
-        .route("/acme/new-nonce", get_service(new_nonce.with_state(server.clone())))
-        .route("/acme/renewal-info/{name}", get_service(renewal_info.with_state(server.clone())))
-        .route("/acme/{*resource}", post_service(signed.with_state(server)))
+        .route("/acme/directory", signed.clone().get_service(directory.with_state(server.clone())))
+        .route("/acme/new-nonce", signed.clone().get_service(new_nonce.with_state(server.clone())))
+        .route("/acme/renewal-info/{name}", signed.clone().get_service(renewal_info.with_state(server)))
+        .route("/acme/{*resource}", signed)
         .layer(DefaultBodyLimit::max(REQUEST_BYTES_MAX))
         .layer(map_response(with_security_headers))
 }
 
-/// Browsers that were here once never use plain HTTP for this host again.
+/// RFC 8555 §6.3.
+async fn wrong_method() -> Response {
+    let problem = Problem::malformed("this URL needs a signed POST request").with_status(405);
+    Answer::from(problem).into_response()
+}
+
+/// Adds the HSTS header.
 async fn with_security_headers(mut response: Response) -> Response {
     let value = HeaderValue::from_static("max-age=31536000");
     response.headers_mut().insert(STRICT_TRANSPORT_SECURITY, value);
@@ -281,7 +325,7 @@ async fn signed(
 ) -> Response {
     let answer = match server.check_rate(client).and_then(|()| urls_of(&headers)) {
         Ok(urls) => {
-            let answer = server.answer(&urls, uri.path(), &headers, body).await;
+            let answer = server.answer(&urls, &uri, &headers, body).await;
             answer.unwrap_or_else(Answer::from).linked(&urls.of("directory"), "index")
         }
         Err(problem) => Answer::from(problem),

@@ -18,6 +18,7 @@ use certus_pki::defaults::{PUBLIC_CONNECTION_LIFETIME, PUBLIC_CONNECTIONS_MAX, P
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{HostPort, San};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use crate::issuing::port_certificate::PortCertificate;
@@ -28,6 +29,8 @@ pub(crate) use start::start;
 const TLS_HANDSHAKE: u8 = 0x16;
 /// The largest request header. An order's URL has up to 3 KiB.
 const HEADER_BYTES_MAX: usize = 16 << 10;
+/// The time for the last request of a connection whose life is over. A challenge is checked within it.
+const LAST_REQUEST_WITHIN: Duration = Duration::from_secs(60);
 
 /// How a manager serves programs that are no nodes. What is not given stays as at its last start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -111,11 +114,9 @@ impl Acceptor for PublicPort {
     fn serve(&self, tcp: TcpStream, from: SocketAddr, slot: ConnectionSlot) {
         let (secure, plain) = (self.secure.clone(), self.plain.clone());
         let (certificate, stopping) = (self.certificate.clone(), self.stopping.clone());
-        let life = Duration::from_secs(PUBLIC_CONNECTION_LIFETIME.secs().into());
         certus_node::task::spawn(async move {
-            let answered = answer(tcp, from, &certificate, secure, plain);
             tokio::select! {
-                _ = tokio::time::timeout(life, answered) => {}
+                () = answer(tcp, from, &certificate, secure, plain) => {}
                 () = slot.evicted() => {}
                 () = stopping.cancelled() => {}
             }
@@ -132,24 +133,62 @@ async fn answer(
     secure: Router,
     plain: Router,
 ) {
+    let ends_at = Instant::now() + Duration::from_secs(PUBLIC_CONNECTION_LIFETIME.secs().into());
     let _ = tcp.set_nodelay(true);
-    let mut first = [0];
-    if !matches!(tcp.peek(&mut first).await, Ok(1)) {
-        return;
-    }
-    if first[0] != TLS_HANDSHAKE {
-        return serve_http(Box::new(tcp), from, plain).await;
-    }
-    let Some(acceptor) = certificate.acceptor().await else { return };
-    if let Ok(tls) = acceptor.accept(tcp).await {
-        serve_http(Box::new(tls), from, secure).await;
+    let opened = async {
+        let mut first = [0];
+        tcp.peek(&mut first).await.ok().filter(|bytes| *bytes == 1)?;
+        if first[0] != TLS_HANDSHAKE {
+            return Some((Box::new(tcp) as Box<dyn http1::Connection>, plain));
+        }
+        let tls = certificate.acceptor().await?.accept(tcp).await.ok()?;
+        Some((Box::new(tls), secure))
+    };
+    if let Ok(Some((connection, router))) = timeout_at(ends_at, opened).await {
+        serve_http(connection, from, router, ends_at).await;
     }
 }
 
-async fn serve_http(connection: Box<dyn http1::Connection>, from: SocketAddr, router: Router) {
+/// Answers requests until `ends_at`, and then the one that has begun.
+async fn serve_http(
+    connection: Box<dyn http1::Connection>,
+    from: SocketAddr,
+    router: Router,
+    ends_at: Instant,
+) {
     let mut server = http1::Server::new(router);
     server.extensions.insert(ClientAddress(from));
     // Old shell clients look for `Location` and `Replay-Nonce` in this spelling.
     server.options.title_case_headers(true).max_buf_size(HEADER_BYTES_MAX);
-    server.answer(connection).await;
+    let answered = server.answer_until(connection, Box::pin(sleep_until(ends_at)));
+    let _ = timeout_at(ends_at + LAST_REQUEST_WITHIN, answered).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::routing::post;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    /// Sends `request` on a connection that lives for a second. Returns the answer, and when the connection was closed.
+    async fn exchange(request: &str) -> (String, u64) {
+        let slow = async |_body: String| tokio::time::sleep(Duration::from_secs(20)).await;
+        let ((mut client, server), began) = (duplex(4096), Instant::now());
+        let (from, router) = ("192.0.2.1:1".parse().unwrap(), Router::new().route("/", post(slow)));
+        tokio::spawn(serve_http(Box::new(server), from, router, began + Duration::from_secs(1)));
+        client.write_all(request.as_bytes()).await.unwrap();
+        let mut answer = String::new();
+        client.read_to_string(&mut answer).await.unwrap();
+        (answer, began.elapsed().as_secs())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn i6_a_connection_ends_between_requests_or_after_a_bound() {
+        let (answer, closed) = exchange("POST / HTTP/1.1\r\ncontent-length: 1\r\n\r\na").await;
+        assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("Connection: close"), "{answer}");
+        assert_eq!(closed, 20);
+        assert_eq!(exchange("").await, (String::new(), 1));
+        assert_eq!(exchange("POST / HTTP/1.1\r\ncontent-length: 2\r\n\r\na").await, (String::new(), 61));
+    }
 }

@@ -54,18 +54,20 @@ fn names_that_do_not_fit_are_refused_with_both_numbers() {
     let detail = order((0..101).map(|number| format!("n{number}")).collect()).unwrap_err().detail;
     assert!(detail.contains("100") && detail.contains("101"), "{detail}");
     assert!(order(Vec::new()).is_err() && order(vec!["a b".to_owned()]).is_err());
+    assert!(order(vec!["xn--bcher-kva.internal".to_owned()]).is_ok());
+    assert!(order(vec!["xn--a.internal".to_owned()]).unwrap_err().detail.contains("IDNA"));
 }
 
 #[test]
 fn a_certificate_request_has_exactly_the_names_of_the_order() {
-    let (key, account) = (key(), key());
+    let key = key();
     let payload = |subject: &Subject, names: &[&str], key: &PrivateKey| {
         let names = Names::new(names.iter().map(|name| name.parse().unwrap())).unwrap();
         let csr = Csr::make_for(key, subject, &names).unwrap();
         object(json!({ "csr": Base64UrlUnpadded::encode_string(&csr) }))
     };
     let ordered = names(&["a.internal", "10.0.0.7"]);
-    let read = |payload| csr_key(&payload, &ordered, account.public_key());
+    let read = |payload| csr(&payload, &ordered).map(|(key, _)| key);
     let none = Subject::empty();
     let common = Subject::common_name("a.internal").unwrap();
     assert_eq!(read(payload(&none, &["a.internal", "10.0.0.7"], &key)).as_ref(), Ok(key.public_key()));
@@ -76,8 +78,47 @@ fn a_certificate_request_has_exactly_the_names_of_the_order() {
     assert!(excess.detail.contains("b.internal"), "{excess:?}");
     let identity = ["a.internal", "10.0.0.7", "spiffe://prod/manager/m1"];
     assert!(read(payload(&none, &identity, &key)).is_err());
-    assert!(read(payload(&none, &["a.internal", "10.0.0.7"], &account)).is_err());
     assert!(read(object(json!({ "csr": "AAAA" }))).is_err());
+
+    let all = ["10.0.0.7", "a.internal", "b.internal"];
+    let first =
+        |subject: &Subject| csr(&payload(subject, &all, &key), &names(&all)).unwrap().1[0].to_string();
+    let common = |name| Subject::common_name(name).unwrap();
+    assert_eq!(
+        [none, common("b.internal"), common("10.0.0.7")].each_ref().map(first),
+        ["a.internal", "b.internal", "a.internal"]
+    );
+}
+
+#[test]
+fn dates_that_cannot_be_met_are_refused_and_skew_is_not() {
+    let longest = Lifetime::from_days(90);
+    let end = |field: &str, secs: i64| {
+        let at = UnixTime::from_secs(NOW.secs() + secs).to_string();
+        let payload = json!({ "identifiers": [{ "type": "dns", "value": "web.internal" }], field: at });
+        let end = NewOrder::read(&object(payload), NOW).and_then(|order| order.end(NOW, longest));
+        end.ok().map(|end| end.map(|end| end.secs_since(NOW)))
+    };
+    assert_eq!(
+        [-86_400, -300, 5, 3_600].map(|secs| end("notBefore", secs).is_some()),
+        [false, true, true, false]
+    );
+    let most = i64::from(longest.secs());
+    let ends = [-1, 3_600, most + 5, most + 3_600].map(|secs| end("notAfter", secs));
+    assert_eq!(ends, [None, Some(Some(3_600)), Some(Some(most)), None]);
+}
+
+#[test]
+fn a_contact_is_one_mailto_address() {
+    let refusal =
+        |contact: &str| contacts(&object(json!({ "contact": [contact] }))).err().map(|why| why.kind);
+    assert_eq!(refusal("mailto:ops@example.com"), None);
+    assert_eq!(refusal("tel:+12025550100"), Some(ProblemKind::UnsupportedContact));
+    for invalid in
+        ["mailto:", "ops@example.com", "mailto:a@example.com,b@example.com", "mailto:a@example.com?cc=b"]
+    {
+        assert_eq!(refusal(invalid), Some(ProblemKind::InvalidContact), "{invalid}");
+    }
 }
 
 fn key() -> PrivateKey {
@@ -117,7 +158,12 @@ fn documents_have_what_clients_need() {
         assert!(challenge.as_object().unwrap().values().all(Value::is_string), "{challenge}");
         assert_eq!(challenge["token"].as_str().unwrap(), token(&seal, &parts[0]));
     }
-    let proven = authorization(&urls, &seal, &parts[0], &AuthorizationState::Valid { until: NOW });
+    let proven = authorization(
+        &urls,
+        &seal,
+        &parts[0],
+        &AuthorizationState::Valid { challenge: None, at: NOW, until: NOW },
+    );
     assert_eq!((proven["challenges"].as_array().unwrap().len(), &proven["status"]), (1, &json!("valid")));
     assert_eq!(urls.account_id(&urls.account("a-1")), Some("a-1"));
     assert_eq!(urls.account_id("https://elsewhere:7444/acme/account/a-1"), None);

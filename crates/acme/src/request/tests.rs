@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use base64ct::{Base64UrlUnpadded, Encoding};
-use certus_pki::{PrivateKey, Signer};
+use certus_pki::{KeyType, PrivateKey, Signer};
 use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
@@ -65,7 +65,7 @@ proptest! {
         inserted in prop::collection::vec(any::<u8>(), 0..3),
     ) {
         static BODY: LazyLock<Vec<u8>> = LazyLock::new(|| {
-            let header = json!({ "alg": "RS256", "kid": ACCOUNT, "nonce": "a nonce", "url": URL });
+            let header = json!({ "alg": "RS256", "kid": ACCOUNT, "nonce": "a-nonce", "url": URL });
             signed(&header).to_string().into_bytes()
         });
         let original = read(&BODY);
@@ -87,9 +87,11 @@ proptest! {
         jwk in field(&[(None, true), (Some(json!({})), false), (Some("RSA".into()), false)]),
         url in field(&[(Some(URL.into()), true), (Some(json!([URL])), false), (None, false)]),
         crit in field(&[(None, true), (Some(json!(["b64"])), false)]),
+        nonce in field(&[(None, true), (Some("a-b_c".into()), true), (Some("a=".into()), false), (Some(1.into()), false)]),
+        b64 in field(&[(None, true), (Some(false.into()), false)]),
         unprotected in field(&[(None, true), (Some(json!({ "kid": ACCOUNT })), false)]),
     ) {
-        let fields = [("alg", &alg), ("kid", &kid), ("jwk", &jwk), ("url", &url), ("crit", &crit)];
+        let fields = [("alg", &alg), ("kid", &kid), ("jwk", &jwk), ("url", &url), ("crit", &crit), ("nonce", &nonce), ("b64", &b64)];
         let header = fields.iter().filter_map(|(name, (value, _))| Some(((*name).to_owned(), value.clone()?)));
         let mut jws = unsigned(&Value::Object(header.collect()));
         if let (Some(header), _) = &unprotected {

@@ -2,7 +2,9 @@
 
 use certus_pki::{CertId, Feature, Lifetime, PublicKey, Reason, San, Sha256, SpiffeId, TokenId, UnixTime};
 
-use crate::record::{AccountId, OrderId, ServiceHolder, ServiceProfile};
+use crate::record::{
+    AccountId, AuthorizationId, AuthorizationOutcome, OrderId, ServiceHolder, ServiceProfile,
+};
 
 /// One change about services. All of them need the feature
 /// [`Services`](certus_pki::Feature::Services).
@@ -50,6 +52,16 @@ pub enum ServiceCommand {
         /// The manager that has checked it.
         by: SpiffeId,
     },
+    /// Records the outcome of an authorization, and with it whether the account controls the name. With the feature
+    /// `life-cycle` this replaces [`RecordProof`](Self::RecordProof).
+    RecordAuthorization {
+        /// The authorization.
+        id: AuthorizationId,
+        /// The outcome.
+        outcome: AuthorizationOutcome,
+        /// The manager that has checked the request.
+        by: SpiffeId,
+    },
     /// Records the certificate of a service.
     Issue {
         /// The request.
@@ -88,6 +100,7 @@ impl ServiceCommand {
             ServiceCommand::Issue { request, .. } if matches!(request.holder, ServiceHolder::Pod { .. }) => {
                 Feature::PodCertificates
             }
+            ServiceCommand::RecordAuthorization { .. } => Feature::LifeCycle,
             _ => Feature::Services,
         }
     }
@@ -100,6 +113,7 @@ impl ServiceCommand {
             | ServiceCommand::CreateAccount { by, .. }
             | ServiceCommand::ChangeAccount { by, .. }
             | ServiceCommand::RecordProof { by, .. }
+            | ServiceCommand::RecordAuthorization { by, .. }
             | ServiceCommand::Issue { by, .. }
             | ServiceCommand::RequestRenewal { by, .. }
             | ServiceCommand::Revoke { by, .. } => by,
@@ -148,6 +162,19 @@ pub enum ProofOutcome {
         /// The reason, for the owner of the account.
         why: String,
     },
+}
+
+impl ProofOutcome {
+    /// What an authorization's outcome at `at` means for the proof of its name. A deactivation ends the proof.
+    pub fn of(outcome: &AuthorizationOutcome, at: UnixTime) -> ProofOutcome {
+        match outcome {
+            AuthorizationOutcome::Proven { until, .. } => ProofOutcome::Proven { until: *until },
+            AuthorizationOutcome::Failed { why, .. } => ProofOutcome::Failed { why: why.clone() },
+            AuthorizationOutcome::Deactivated => {
+                ProofOutcome::Proven { until: at.minus(Lifetime::from_secs(1)) }
+            }
+        }
+    }
 }
 
 /// The request for a service's certificate.

@@ -2,32 +2,28 @@
 //!
 //! Managers check the requests of clients before they propose a command, and name themselves as its sender.
 
+mod proofs;
 pub(super) mod series;
 
-use certus_pki::defaults::{FAILED_PROOFS_MAX, TOKEN_TTL_MAX, TOKEN_USES_MAX};
+use certus_pki::defaults::{TOKEN_TTL_MAX, TOKEN_USES_MAX};
 use certus_pki::renewal::overdue_at;
-use certus_pki::{
-    CertId, Certificate, Issuer, Lifetime, PublicKey, Reason, San, Sha256, SpiffeId, TokenId, UnixTime,
-};
+use certus_pki::{CertId, Certificate, Issuer, PublicKey, Reason, San, Sha256, SpiffeId, TokenId, UnixTime};
 
 use super::admit::{is_issuer, parse_certificate};
 use super::{ChangeSet, withdraw};
 use crate::command::{
-    AccountChange, CreateServiceToken, ProofOutcome, Reply, ServiceCommand, ServiceReply, ServiceRequest,
+    AccountChange, CreateServiceToken, Reply, ServiceCommand, ServiceReply, ServiceRequest,
 };
-use crate::limits::{CONTACT_BYTES_MAX, CONTACTS_MAX, PLAN_TOLERANCE, PROOF_ERROR_BYTES_MAX};
+use crate::limits::{CONTACT_BYTES_MAX, CONTACTS_MAX, PLAN_TOLERANCE};
 use crate::plan::{self, Abort, PlannedService, charge, existing_account, open_account};
 use crate::read;
 use crate::record::{
-    AccountId, ChainRoot, Event, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent,
-    ServiceHolder, ServiceIssuer, ServiceToken,
+    AccountId, ChainRoot, Event, ServiceAccount, ServiceCert, ServiceEvent, ServiceHolder, ServiceIssuer,
+    ServiceToken,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
 use crate::store::{StoreError, Table};
 use crate::tables::key;
-
-/// Older failures are forgotten: the owner has read them, or has given up.
-const FAILURES_KEPT: Lifetime = Lifetime::from_hours(1);
 
 pub(super) fn carry_out(draft: &mut ChangeSet<'_>, command: &ServiceCommand) -> Result<Reply, Abort> {
     let reply = match command {
@@ -38,7 +34,10 @@ pub(super) fn carry_out(draft: &mut ChangeSet<'_>, command: &ServiceCommand) -> 
         }
         ServiceCommand::ChangeAccount { account, change, by } => change_account(draft, account, change, by)?,
         ServiceCommand::RecordProof { account, order, name, outcome, by } => {
-            record_proof(draft, account, *order, name, outcome, by)?
+            proofs::record_proof(draft, account, *order, name, outcome, by)?
+        }
+        ServiceCommand::RecordAuthorization { id, outcome, by } => {
+            proofs::record_authorization(draft, id, outcome, by)?
         }
         ServiceCommand::Issue { request, planned_at, der, by } => {
             issue(draft, request, *planned_at, der, by)?
@@ -68,6 +67,7 @@ pub(super) fn refused(command: &ServiceCommand) -> Event {
         ServiceCommand::RecordProof { account, name, .. } => {
             ServiceEvent::NameChecked { account: *account, name: name.clone(), proven: false }
         }
+        ServiceCommand::RecordAuthorization { id, outcome, .. } => proofs::decided(id, outcome),
         ServiceCommand::Issue { request, .. } => issued(request, None),
         ServiceCommand::RequestRenewal { cert, .. } => ServiceEvent::RenewalRequested { cert: *cert },
         ServiceCommand::Revoke { cert, reason, account, .. } => {
@@ -154,7 +154,9 @@ fn add_issuer(draft: &mut ChangeSet<'_>, der: &[u8], by: &SpiffeId) -> Result<Se
     let missing = || StoreError { table: Table::Roots, what: "no root signs".to_owned() };
     let root = read::signing_root(draft.view)?.ok_or_else(missing)?;
     is_issuer(&issuer, &parse_certificate("root", &root.der)?)?;
-    if !Issuer::from_der(der).is_ok_and(|issuer| issuer.is_for_services()) {
+    // Earlier versions accept only a critical constraint.
+    let is_known = |issuer: &Issuer| draft.has_life_cycle() || issuer.has_critical_name_constraints();
+    if !Issuer::from_der(der).is_ok_and(|issuer| issuer.is_for_services() && is_known(&issuer)) {
         return Err(Refusal::mismatch("issuer", "one that may sign no URI", "another").into());
     }
     let key_hash = issuer.key_hash();
@@ -305,46 +307,6 @@ fn check_contacts(contacts: &[String]) -> Result<(), Refusal> {
     }
 }
 
-fn record_proof(
-    draft: &mut ChangeSet<'_>,
-    account: &AccountId,
-    order: OrderId,
-    name: &San,
-    outcome: &ProofOutcome,
-    by: &SpiffeId,
-) -> Result<ServiceReply, Abort> {
-    draft.require_manager(by)?;
-    let (record, token) = open_account(draft.view, account)?;
-    if !token.permits(name) {
-        let (name, permitted) = (name.clone(), token.names);
-        return Err(ServiceRefusal::NameNotPermitted { name, permitted }.into());
-    }
-    let record = charge(record, draft.at)?;
-    let known = read::name_proof(draft.view, account, name)?;
-    let none =
-        || NameProof { account: *account, name: name.clone(), valid_until: None, failures: Vec::new() };
-    let mut proof = known.unwrap_or_else(none);
-    let since = draft.at.minus(FAILURES_KEPT);
-    proof.failures.retain(|failure| failure.at >= since);
-    match outcome {
-        ProofOutcome::Proven { until } => proof.valid_until = Some(*until),
-        ProofOutcome::Failed { why } => {
-            if why.len() > PROOF_ERROR_BYTES_MAX {
-                let allowed = format!("at most {PROOF_ERROR_BYTES_MAX} bytes");
-                return Err(Refusal::out_of_bounds("reason of a failure", allowed, why.len()).into());
-            }
-            let excess = (proof.failures.len() + 1).saturating_sub(FAILED_PROOFS_MAX);
-            proof.failures.drain(..excess);
-            proof.failures.push(FailedProof { order, at: draft.at, why: why.clone() });
-        }
-    }
-    draft.put(Table::Meta, key::service_account(account), &record);
-    draft.put(Table::Meta, key::service_proof(account, name), &proof);
-    let proven = matches!(outcome, ProofOutcome::Proven { .. });
-    audit(draft, by, ServiceEvent::NameChecked { account: *account, name: name.clone(), proven });
-    Ok(ServiceReply::ProofRecorded)
-}
-
 fn issue(
     draft: &mut ChangeSet<'_>,
     request: &ServiceRequest,
@@ -442,6 +404,9 @@ fn mark_replaced(draft: &mut ChangeSet<'_>, request: &ServiceRequest, by: CertId
         replaced.extend(last.filter(is_same_set));
     }
     let named = request.replaces.map(|id| read::service_cert(draft.view, &id)).transpose()?.flatten();
+    if let Some(named) = named.as_ref().filter(|_| draft.has_life_cycle()) {
+        draft.put(Table::Meta, key::service_successor(&named.cert), &by);
+    }
     replaced.extend(named);
     for record in replaced.into_iter().filter(|record| record.holder.is_same(&request.holder)) {
         let record = ServiceCert { replaced_by: Some(by), ..record };

@@ -5,8 +5,8 @@ use crate::command::{
     AccountChange, CreateServiceToken, ProofOutcome, ServiceCommand, ServiceReply, ServiceRequest,
 };
 use crate::record::{
-    AccountId, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent, ServiceHolder,
-    ServiceIssuer, ServiceProfile, ServiceToken,
+    AccountId, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId, ServiceAccount,
+    ServiceCert, ServiceEvent, ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
 };
 use crate::refusal::ServiceRefusal;
 
@@ -19,6 +19,7 @@ persist_enum!(ServiceCommand, "command about services" {
     6 = Issue { request, planned_at, der, by };
     7 = RequestRenewal { cert, by };
     8 = Revoke { cert, reason, account, by };
+    9 = RecordAuthorization { id, outcome, by };
 });
 
 persist_struct! {
@@ -29,6 +30,7 @@ persist_struct! {
     ServiceAccount { id, public_key, contacts, created_at, deactivated_at, day_from, day_count }
     NameProof { account, name, valid_until, failures }
     FailedProof { order, at, why }
+    AuthorizationId { account, order, expires_at, name }
     ServiceIssuer { manager, key_hash, der, not_after, active, added_at }
     ServiceCert {
         cert, holder, names, der, issued_at, not_after, key_hash, renew_by, renewal_requested_at, replaced_by,
@@ -38,6 +40,11 @@ persist_struct! {
 
 persist_enum!(AccountChange, "change of an account" { 1 = Key(key); 2 = Contacts(contacts); 3 = Deactivate; });
 persist_enum!(ProofOutcome, "outcome of a proof" { 1 = Proven { until }; 2 = Failed { why }; });
+persist_enum!(AuthorizationOutcome, "outcome of an authorization" {
+    1 = Proven { challenge, until };
+    2 = Failed { challenge, problem, why };
+    3 = Deactivated;
+});
 persist_enum!(ServiceProfile, "profile" { 1 = Server; 2 = Mutual; 3 = Short; });
 persist_enum!(ServiceHolder, "holder" {
     1 = Account { account, order };
@@ -79,6 +86,7 @@ persist_enum!(ServiceEvent, "event about services" {
     7 = CertIssued { holder, name, cert };
     8 = RenewalRequested { cert };
     9 = CertRevoked { cert, account, reason };
+    10 = AuthorizationDecided { account, name, outcome };
 });
 
 impl Persist for OrderId {
@@ -98,4 +106,6 @@ documents! {
     NameProof = 0x43;
     ServiceIssuer = 0x44;
     ServiceCert = 0x45;
+    AuthorizationId = 0x46;
+    AuthorizationOutcome = 0x47;
 }

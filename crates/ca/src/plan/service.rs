@@ -97,13 +97,11 @@ pub(crate) fn service(
     if read::is_revoked_service_key(view, &key_hash)? {
         return Err(ServiceRefusal::KeyRevoked.into());
     }
-    let leaf_lifetime = terms.leaf_lifetime.unwrap_or(cluster.settings.leaf_lifetime);
-    let (usage, lifetime) = match request.profile {
-        ServiceProfile::Server => (Usage::SERVER, leaf_lifetime),
-        ServiceProfile::Mutual => (Usage::ANY, leaf_lifetime),
-        ServiceProfile::Short => (Usage::SERVER, leaf_lifetime.min(SERVICE_LIFETIME_SHORT)),
+    let usage = match request.profile {
+        ServiceProfile::Server | ServiceProfile::Short => Usage::SERVER,
+        ServiceProfile::Mutual => Usage::ANY,
     };
-    let mut validity = Validity::starting(planned_at, lifetime);
+    let mut validity = Validity::starting(planned_at, service_lifetime(cluster, &terms, request.profile));
     if matches!(request.holder, ServiceHolder::Pod { .. }) {
         validity.not_before = planned_at.minus(POD_BACKDATE);
     }
@@ -117,10 +115,28 @@ pub(crate) fn service(
     }
     let names = request.names.iter().cloned().map(AltName::from);
     let names = Names::new(names).map_err(|many| Refusal::out_of_bounds("number of names", "100", many))?;
-    // Some programs show only the common name. Not every name fits into one.
-    let subject = request.names.first().map(|name| Subject::common_name(&name.to_string()));
-    let subject = subject.and_then(Result::ok).unwrap_or_else(Subject::empty);
+    let subject = subject(cluster, &request.names);
     Ok(PlannedService::New { plan: CertPlan::new(subject, names, usage, validity), account })
+}
+
+/// The longest lifetime of a service's certificate.
+pub fn service_lifetime(cluster: &ClusterState, terms: &Terms, profile: ServiceProfile) -> Lifetime {
+    let leaf_lifetime = terms.leaf_lifetime.unwrap_or(cluster.settings.leaf_lifetime);
+    match profile {
+        ServiceProfile::Server | ServiceProfile::Mutual => leaf_lifetime,
+        ServiceProfile::Short => leaf_lifetime.min(SERVICE_LIFETIME_SHORT),
+    }
+}
+
+/// The first DNS name that fits into a common name, because some programs show only that. certbot reads every common
+/// name as a DNS name, so an address is none. Earlier versions take the first name of either kind.
+fn subject(cluster: &ClusterState, names: &[San]) -> Subject {
+    let common_name = |name: &San| Subject::common_name(&name.to_string()).ok();
+    let subject = match cluster.life_cycle {
+        Some(_) => names.iter().filter(|name| matches!(name, San::Dns(_))).find_map(common_name),
+        None => names.first().and_then(common_name),
+    };
+    subject.unwrap_or_else(Subject::empty)
 }
 
 /// Reads an ACME account and its token. Refuses one that has ended or is suspended.

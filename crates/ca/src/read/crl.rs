@@ -1,10 +1,10 @@
 //! What the revocation lists of the cluster's CAs must contain.
 
 use certus_pki::cert::CertificateError;
-use certus_pki::{CertId, Certificate, Reason, Revocation, RevokedCert, Sha256, SpiffeId, UnixTime};
+use certus_pki::{CertId, Certificate, Reason, Revocation, RevokedCert, Root, Sha256, SpiffeId, UnixTime};
 
 use super::issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, further_certs};
-use super::{cluster, revocations_from, root_rotation, roots, trusted_roots};
+use super::{cluster, revocations_from, root_rotation, roots, signing_root, trusted_roots};
 use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::record::{ChainRoot, RootRecord};
 use crate::store::{StoreError, Table, View};
@@ -82,6 +82,30 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
         });
     }
     Ok(cas)
+}
+
+/// An issuer as the newest root signed it, and the cross-certificates from there to former roots. Programs with an old
+/// root accept this chain, and none finds an issuer twice.
+pub fn issuer_chain(view: &dyn View, issuer_der: &[u8]) -> Result<Vec<Vec<u8>>, StoreError> {
+    let Some(rotation) = root_rotation(view)? else { return Ok(vec![issuer_der.to_vec()]) };
+    let has_signed = |root: &RootRecord, ca: &Certificate| {
+        ca.authority_key_id.as_deref() == Some(&root.key_hash.as_bytes()[..20])
+    };
+    let on_record = parse(Table::Issuers, issuer_der)?;
+    // A rotation signs the issuers for nodes again, and leaves their records as they are.
+    let signing = signing_root(view)?.filter(|root| !has_signed(root, &on_record));
+    let signed_again = signing.and_then(|root| {
+        let mut intermediates = rotation.trusted.intermediates.iter();
+        intermediates.find(|ca| ca.public_key == on_record.public_key && has_signed(&root, ca))
+    });
+    let issuer = signed_again.unwrap_or(&on_record);
+    let mut chain = vec![issuer.der.clone()];
+    // A former or undone root counts too: the one that signs now may be offline.
+    let root = roots(view)?.into_iter().find(|root| has_signed(root, issuer));
+    if let Some(root) = root.and_then(|root| Root::from_der(&root.der).ok()) {
+        chain.extend(rotation.trusted.crosses_above(&root).into_iter().map(|cross| cross.der.clone()));
+    }
+    Ok(chain)
 }
 
 /// The roots that were replaced or undone by plan, and have not expired at `at`.

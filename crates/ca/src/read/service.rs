@@ -7,7 +7,8 @@ use certus_pki::{CertId, San, Serial, SerialPart, Sha256, TokenId, UnixTime};
 use super::list::{Cursor, Page, page_of_meta};
 use crate::limits::{CHUNK, PAGE_MAX, ROWS_AT_ONCE, ROWS_READ_MAX};
 use crate::record::{
-    AccountId, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceIssuer, ServiceToken,
+    AccountId, AuthorizationId, AuthorizationOutcome, NameProof, OrderId, ServiceAccount, ServiceCert,
+    ServiceIssuer, ServiceToken,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -51,6 +52,31 @@ pub fn service_accounts(
 /// What is known of an account's control over a name.
 pub fn name_proof(view: &dyn View, account: &AccountId, name: &San) -> Result<Option<NameProof>, StoreError> {
     get(view, Table::Meta, &key::service_proof(account, name))
+}
+
+/// The outcome of an authorization. It is forgotten once the order has expired and a proof would count no more.
+pub fn authorization(
+    view: &dyn View,
+    id: &AuthorizationId,
+) -> Result<Option<AuthorizationOutcome>, StoreError> {
+    get(view, Table::Meta, &key::authorization(id))
+}
+
+/// The authorization in which an account last proved a name.
+pub fn proven_by(
+    view: &dyn View,
+    account: &AccountId,
+    name: &San,
+) -> Result<Option<AuthorizationId>, StoreError> {
+    get(view, Table::Meta, &key::proven_by(account, name))
+}
+
+/// The certificate whose order named this one in `replaces` (RFC 9773 §5).
+pub fn service_successor(view: &dyn View, id: &CertId) -> Result<Option<ServiceCert>, StoreError> {
+    match get::<CertId>(view, Table::Meta, &key::service_successor(id))? {
+        Some(successor) => service_cert(view, &successor),
+        None => Ok(None),
+    }
 }
 
 /// The issuers of all managers for services, also former ones, by key.

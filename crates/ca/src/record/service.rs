@@ -7,6 +7,8 @@ use std::str::FromStr;
 
 use certus_pki::{CertId, PublicKey, Reason, San, Sha256, SpiffeId, TokenId, UnixTime};
 
+use super::AuthorizationOutcome;
+
 /// The id of an ACME account: the token that admitted it, and its number among the accounts of that token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccountId {
@@ -288,6 +290,15 @@ pub enum ServiceEvent {
         name: San,
         /// Whether it succeeded.
         proven: bool,
+    },
+    /// An authorization got its outcome. With the feature `life-cycle` this replaces [`NameChecked`](Self::NameChecked).
+    AuthorizationDecided {
+        /// The account.
+        account: AccountId,
+        /// The name.
+        name: San,
+        /// The outcome.
+        outcome: AuthorizationOutcome,
     },
     /// A certificate was issued.
     CertIssued {

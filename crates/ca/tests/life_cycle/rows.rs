@@ -117,7 +117,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
             | ServiceCommand::AddIssuer { .. }
             | ServiceCommand::CreateAccount { .. }
             | ServiceCommand::Issue { .. } => Place::Routine,
-            ServiceCommand::RecordProof { .. } => NO_RIGHTS,
+            ServiceCommand::RecordProof { .. } | ServiceCommand::RecordAuthorization { .. } => NO_RIGHTS,
             ServiceCommand::ChangeAccount { .. }
             | ServiceCommand::RequestRenewal { .. }
             | ServiceCommand::Revoke { .. } => PART,

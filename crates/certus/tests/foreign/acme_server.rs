@@ -3,8 +3,11 @@
 
 mod cert_manager;
 mod dns;
+mod mbedtls;
+mod mod_md;
 mod network;
 mod one_name;
+mod strict;
 
 use std::path::Path;
 use std::process::Command;
@@ -206,6 +209,29 @@ fn certbot_gets_renews_and_revokes_a_certificate() {
     stage.renews(&format!("{trusted} certbot renew {own} --force-renewal --no-random-sleep-on-renew"));
     let revoke = format!("revoke {own} --no-delete-after-revoke --cert-name {}", stage.name);
     stage.revokes(&format!("{trusted} certbot {revoke}"));
+}
+
+#[test]
+fn certbot_registers_again_after_its_token_was_revoked() {
+    let Some(stage) = Stage::new(&["certbot", "openssl"]) else { return };
+    let own = "-n --config-dir certbot --work-dir certbot --logs-dir certbot";
+    let with_new_token = || {
+        let (lines, created) = stage.lines_for("certbot");
+        (lines.replace("certbot certonly", &format!("certbot certonly {own} --force-renewal")), created)
+    };
+    let (first, created) = with_new_token();
+    stage.run(&first);
+    let text = |name: &str| created[name].as_str().unwrap();
+    stage.world.run(&["token", "revoke", text("id")]).ok();
+    let (second, _) = with_new_token();
+    assert_ne!(stage.shell(&second).code, 0);
+    // certbot 2.1 prints no problem with Python 3.11.
+    stage.run("grep 'certbot unregister' certbot/letsencrypt.log");
+    stage.run(&format!(
+        "REQUESTS_CA_BUNDLE=prod-roots.pem certbot unregister {own} --server {}",
+        text("directory")
+    ));
+    stage.renews(&second);
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod harness;
 mod judge;
 
 mod acme_server;
+mod apache;
 mod direct;
 mod go;
 mod haproxy;

@@ -2,6 +2,7 @@
 
 mod away;
 mod java;
+mod ocsp;
 mod postgresql;
 
 use base64ct::{Base64, Encoding};

@@ -91,7 +91,7 @@ fn sslyze_finds_only_the_private_root_of_the_acme_server() {
     world.run(&["token", "create", "--service", "--san", "web.internal"]).ok();
     let (found, against, said) = sslyze(&world, "", public);
     assert!(said.contains("Checking results against Mozilla"), "{said}");
-    let private_root = "certificate_path_validation: Certificate path validation failed for CN=127.0.0.1.";
+    let private_root = "certificate_path_validation: Certificate path validation failed for CN=localhost.";
     assert_eq!(against, [private_root], "{said}");
     check(&found, "ECDSA", &said);
     assert_eq!(manager.end(), 0);

@@ -19,7 +19,8 @@ fn write_chains(world: &World) {
     let root = Issuer::self_signed(&CaPlan::root(&cluster, validity), serial(1), &root_key).unwrap();
     let subject = Subject::of_ca("prod services m1", &issuer_key.public_key().hash()).unwrap();
     let public_key = issuer_key.public_key();
-    let issuer = root.sign_service_issuer(&subject, public_key, validity, serial(2), &root_key).unwrap();
+    let issuer =
+        root.sign_noncritical_service_issuer(&subject, public_key, validity, serial(2), &root_key).unwrap();
 
     let names = Names::new([AltName::dns("web.internal").unwrap()]).unwrap();
     let plan = CertPlan::new(Subject::common_name("web.internal").unwrap(), names, Usage::SERVER, validity);

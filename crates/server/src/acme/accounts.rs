@@ -1,7 +1,7 @@
 //! Accounts of ACME clients (RFC 8555 §7.3). A token admits each of them, and says which names it may have.
 
 use certus_acme::document::{Urls, account};
-use certus_acme::payload::{NewAccount, contacts};
+use certus_acme::payload::{NewAccount, contacts, deactivates, only_existing};
 use certus_acme::{Problem, ProblemKind, Sender, SignedRequest};
 use certus_ca::{
     AccountChange, AccountId, Refusal, ServiceAccount, ServiceCommand, ServiceRefusal, ServiceReply,
@@ -9,7 +9,7 @@ use certus_ca::{
 use certus_pki::{PublicKey, TokenId};
 
 use super::answer::Answer;
-use super::problems::{of_state, unavailable};
+use super::problems::{of_refusal, of_state, unavailable};
 use super::{AcmeServer, Client, not_found};
 use crate::state::replicated_state::StateError;
 
@@ -19,14 +19,24 @@ impl AcmeServer {
         let Sender::Key(key) = &request.sender else {
             return Err(Problem::malformed("a new account is requested with its key, `jwk`"));
         };
-        let asked = NewAccount::read(&request.payload()?)?;
-        if let Some(known) = self.account_with(urls, key).await? {
-            return Ok(document(urls, &known, "valid"));
+        let payload = request.payload()?;
+        let only_existing = only_existing(&payload);
+        if let Some(known) = self.account_with(key).await? {
+            let opened = self.state().plan(|view| certus_ca::open_service_account(view, &known.id)).await;
+            match (opened, self.revoked_client(&known.id)) {
+                (Ok(_), _) => return Ok(document(urls, &known, "valid")),
+                (Err(_), Some(_)) if only_existing => return Ok(document(urls, &known, "revoked")),
+                // A new token gives the key a new account.
+                (Err(_), Some(_)) => {}
+                (Err(error), None) => return Err(of_state(urls, &error)),
+            }
         }
-        if asked.only_existing {
+        if only_existing {
             let detail = "there is no account with this key";
             return Err(Problem::new(ProblemKind::AccountDoesNotExist, detail));
         }
+        // After the lookup: the fields do not matter for an account that exists (RFC 8555 §7.3.1).
+        let asked = NewAccount::read(&payload)?;
         let binding = asked.binding.ok_or_else(|| {
             let detail = "a new account needs an external account binding: its key id and HMAC key come from \
                           `certus token create --service --san NAME`";
@@ -46,28 +56,25 @@ impl AcmeServer {
         let ServiceReply::Account { account: id, created } = reply else {
             return Err(unavailable(&StateError::Mismatched { request: "request for an account" }));
         };
-        let answer = Answer::json(account("valid", &asked.contacts));
-        Ok(answer.with_status(if created { 201 } else { 200 }).located(urls.account(&id.to_string())))
+        let id = id.to_string();
+        let mut document = account(urls, &id, "valid", &asked.contacts);
+        document["externalAccountBinding"] = binding.json;
+        Ok(Answer::json(document).with_status(if created { 201 } else { 200 }).located(urls.account(&id)))
     }
 
-    /// The account with this key, unless it has ended. Asks the other managers before it says that there is none.
-    async fn account_with(&self, urls: &Urls, key: &PublicKey) -> Result<Option<ServiceAccount>, Problem> {
+    /// The last account with this key, also after it has ended. Asks the other managers before it says that there is none.
+    async fn account_with(&self, key: &PublicKey) -> Result<Option<ServiceAccount>, Problem> {
         let key_hash = key.hash();
         let found = self.state().plan(|view| {
+            let id = certus_ca::service_account_by_key(view, &key_hash)?;
+            let account = id.map(|id| certus_ca::service_account(view, &id)).transpose()?.flatten();
             let none = AccountId { token: TokenId::from_bytes([0; 6]), number: 0 };
-            match certus_ca::service_account_by_key(view, &key_hash)? {
-                Some(id) => certus_ca::open_service_account(view, &id),
-                None => Ok(Err(Refusal::from(ServiceRefusal::UnknownAccount { account: none }))),
-            }
+            Ok(account.ok_or(Refusal::from(ServiceRefusal::UnknownAccount { account: none })))
         });
         match found.await {
-            Ok((account, _)) => Ok(Some(account)),
-            // A client that is told that it has no account would discard its key.
-            Err(error @ StateError::Refused(Refusal::Service(ServiceRefusal::AccountSuspended { .. }))) => {
-                Err(of_state(urls, &error))
-            }
+            Ok(account) => Ok(Some(account)),
             Err(StateError::Refused(_)) => Ok(None),
-            Err(error) => Err(of_state(urls, &error)),
+            Err(error) => Err(unavailable(&error)),
         }
     }
 
@@ -86,19 +93,18 @@ impl AcmeServer {
             return Ok(document(urls, &client.account, "valid"));
         }
         let payload = request.payload()?;
-        let is_end = payload.get("status").is_some_and(|status| status == "deactivated");
-        let contacts = contacts(&payload)?;
-        let change = match (is_end, &contacts) {
-            (true, _) => AccountChange::Deactivate,
-            (false, Some(contacts)) if *contacts != client.account.contacts => {
-                AccountChange::Contacts(contacts.clone())
+        if deactivates(&payload) {
+            // The revocation of its token has ended it already.
+            if client.token.revoked_at.is_none() {
+                self.change(urls, &client, AccountChange::Deactivate).await?;
             }
-            (false, _) => return Ok(document(urls, &client.account, "valid")),
-        };
-        self.change(urls, &client, change).await?;
-        let account =
-            ServiceAccount { contacts: contacts.unwrap_or(client.account.contacts), ..client.account };
-        Ok(document(urls, &account, if is_end { "deactivated" } else { "valid" }))
+            return Ok(document(urls, &client.account, "deactivated"));
+        }
+        let contacts = contacts(&payload)?.unwrap_or_else(|| client.account.contacts.clone());
+        if contacts != client.account.contacts {
+            self.change(urls, &client, AccountChange::Contacts(contacts.clone())).await?;
+        }
+        Ok(document(urls, &ServiceAccount { contacts, ..client.account }, "valid"))
     }
 
     /// Replaces the key of an account.
@@ -110,6 +116,9 @@ impl AcmeServer {
     ) -> Result<Answer, Problem> {
         let url = urls.account(&client.id.to_string());
         let key = request.new_key(&url, &client.account.public_key)?;
+        if let Some(known) = self.account_with(&key).await? {
+            return Err(of_refusal(urls, &ServiceRefusal::KeyInUse { account: known.id }.into()));
+        }
         self.change(urls, client, AccountChange::Key(key)).await?;
         Ok(document(urls, &client.account, "valid"))
     }
@@ -123,5 +132,6 @@ impl AcmeServer {
 }
 
 fn document(urls: &Urls, known: &ServiceAccount, status: &str) -> Answer {
-    Answer::json(account(status, &known.contacts)).located(urls.account(&known.id.to_string()))
+    let id = known.id.to_string();
+    Answer::json(account(urls, &id, status, &known.contacts)).located(urls.account(&id))
 }

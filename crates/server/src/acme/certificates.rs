@@ -44,28 +44,23 @@ impl AcmeServer {
         if is_short {
             chain.truncate(SHORT_CHAIN_CERTS);
         }
-        self.downloads.note(cert.cert);
         let answer = Answer::pem(chain.iter().map(|der| pem::encode(pem::CERTIFICATE, der)).collect());
         let other = if is_short { own_url } else { own_url + SHORT_CHAIN };
         Ok(if has_two { answer.linked(&other, "alternate") } else { answer })
     }
 
-    fn find(&self, name: &CertName) -> Result<Option<ServiceCert>, Problem> {
-        let found = self.state().read(|view| find(view, name));
-        found.map_err(|error| unavailable(&error))
-    }
-
     /// The certificate, also if another manager has recorded it just now.
     async fn find_newest(&self, name: &CertName) -> Result<Option<ServiceCert>, Problem> {
-        let found = self.find(name)?;
-        let is_newest = found.is_some() || self.state().replica.leads() || !self.state().catch_up().await;
-        if is_newest { Ok(found) } else { self.find(name) }
+        self.read_newest(|view, _| find(view, name), Option::is_none).await
     }
 
     /// When to renew the certificate. That time is over if its standing gives a reason to renew now.
     pub(super) fn renewal_window(&self, name: &str) -> Result<Answer, Problem> {
-        let name = CertName::read(name).ok_or_else(not_found)?;
-        let cert = self.find(&name)?.ok_or_else(not_found)?;
+        let malformed =
+            || Problem::malformed("expected the key identifier and the serial in base64url, with a dot");
+        let name = CertName::read(name).ok_or_else(malformed)?;
+        let cert = self.state().read(|view| find(view, &name)).map_err(|error| unavailable(&error))?;
+        let cert = cert.ok_or_else(not_found)?;
         let now = self.state().now();
         let usual = RenewalWindow::around(cert.renew_by, cert.issued_at, cert.not_after);
         let since = cert.renewal_requested_at.or(cert.revoked.map(|(at, _)| at)).unwrap_or(now);
@@ -93,8 +88,9 @@ impl AcmeServer {
         let cert = cert.ok_or_else(|| {
             Problem::malformed("`replaces` names no certificate of this account with one of these names")
         })?;
-        // A client that has lost its state repeats the order. It is stuck if that is refused.
-        if cert.replaced_by.is_some_and(|by| self.downloads.contain(&by)) {
+        let successor =
+            self.read_newest(|view, _| certus_ca::service_successor(view, &cert.cert), Option::is_none);
+        if successor.await?.is_some_and(|successor| successor.revoked.is_none()) {
             let detail = "the certificate was already replaced by another order";
             return Err(Problem::new(ProblemKind::AlreadyReplaced, detail));
         }

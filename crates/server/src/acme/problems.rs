@@ -48,7 +48,12 @@ pub(super) fn of_refusal(urls: &Urls, refusal: &Refusal) -> Problem {
     match service {
         ServiceRefusal::UnknownAccount { .. } => problem(ProblemKind::AccountDoesNotExist),
         // RFC 8555 §7.3.6.
-        ServiceRefusal::AccountEnded { .. } => problem(ProblemKind::Unauthorized).with_status(401),
+        ServiceRefusal::AccountEnded { .. } => {
+            let detail = format!(
+                "{refusal}. Remove it from the client (`certbot unregister`, or delete its files), and register with a new token"
+            );
+            Problem::new(ProblemKind::Unauthorized, detail).with_status(401)
+        }
         ServiceRefusal::KeyInUse { account } => {
             let location = Some(urls.account(&account.to_string()));
             Problem { location, ..problem(ProblemKind::Malformed).with_status(409) }

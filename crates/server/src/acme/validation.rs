@@ -21,6 +21,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use self::address_guard::forbidden;
+use self::danger::ServerKey;
 pub(crate) use self::network::SystemNetwork;
 use self::network::{BoxedIo, Network};
 
@@ -86,12 +87,31 @@ impl Validator {
         Err(Problem::new(ProblemKind::IncorrectResponse, detail))
     }
 
+    /// Apache's mod_md with two key types has the answer for one of them, and its usual certificate for the other. So
+    /// each type is asked for by itself after a wrong answer.
     async fn check_certificate(&self, name: &San, key_authorization: &str) -> Result<(), Problem> {
+        let first = self.check_certificate_with(ServerKey::Any, name, key_authorization).await;
+        if first.as_ref().is_err_and(|problem| problem.kind == ProblemKind::IncorrectResponse) {
+            for key in [ServerKey::Rsa, ServerKey::NotRsa] {
+                if self.check_certificate_with(key, name, key_authorization).await.is_ok() {
+                    return Ok(());
+                }
+            }
+        }
+        first
+    }
+
+    async fn check_certificate_with(
+        &self,
+        key: ServerKey,
+        name: &San,
+        key_authorization: &str,
+    ) -> Result<(), Problem> {
         let (io, address) = self.connect(name, HTTPS_PORT).await?;
         let failed = |why: &dyn std::fmt::Display| {
             Problem::new(ProblemKind::Tls, format!("no answer for acme-tls/1 at {address}: {why}"))
         };
-        let certificate = danger::acme_certificate(io, name).await.map_err(|error| failed(&error))?;
+        let certificate = danger::acme_certificate(io, name, key).await.map_err(|error| failed(&error))?;
         check_acme_challenge(&certificate, name, key_authorization)
             .map_err(|why| Problem::new(ProblemKind::IncorrectResponse, format!("{address}: {why}")))
     }

@@ -3,7 +3,7 @@
 mod life_cycle;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{AuditRecord, Event, LifeCycleEvent, ServiceEvent, ServiceHolder};
+use certus_ca::{AuditRecord, AuthorizationOutcome, Event, LifeCycleEvent, ServiceEvent, ServiceHolder};
 use certus_pki::{CertId, Directive, Grant, SpiffeId, UnixTime};
 use certus_wire::v1;
 use tonic::Status;
@@ -194,6 +194,18 @@ fn describe_service(event: &ServiceEvent) -> (&'static str, Vec<(&'static str, S
         ServiceEvent::NameChecked { account: who, name: checked, proven } => {
             let facts = vec![account(who), name(checked)];
             (if *proven { "name_proven" } else { "name_not_proven" }, facts)
+        }
+        ServiceEvent::AuthorizationDecided { account: who, name: checked, outcome } => {
+            let (event, facts) = match outcome.clone() {
+                AuthorizationOutcome::Proven { challenge, .. } => {
+                    ("name_proven", vec![("challenge", challenge)])
+                }
+                AuthorizationOutcome::Failed { challenge, why, .. } => {
+                    ("name_not_proven", vec![("challenge", challenge), ("why", why)])
+                }
+                AuthorizationOutcome::Deactivated => ("authorization_deactivated", Vec::new()),
+            };
+            (event, [vec![account(who), name(checked)], facts].concat())
         }
         ServiceEvent::CertIssued { holder, name: first, cert } => {
             let mut facts = match holder {

@@ -2,6 +2,7 @@
 //!
 //! The tables are walked after a change of trust, and never for the request of a stranger.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use certus_ca::store::{StoreError, View};
@@ -20,6 +21,8 @@ const FRESH_SECS: u64 = 15;
 pub(super) struct Catalogue {
     pub(super) cas: Vec<ListingCa>,
     pub(super) responder_keys: ResponderKeys,
+    /// For each issuer's key, what leads from its OCSP responder to the roots.
+    pub(super) chains: HashMap<Sha256, Vec<Vec<u8>>>,
     source: Source,
     read_at: UnixTime,
 }
@@ -95,7 +98,13 @@ impl RevocationLists {
         let cas = state.scan(|view| certus_ca::listing_cas(view, now)).map_err(MaintenanceError::State)?;
         let responder_keys =
             ResponderKeys::derive(&self.dir, &source.cluster).map_err(MaintenanceError::Keys)?;
-        let catalogue = Arc::new(Catalogue { cas, responder_keys, source, read_at: now });
+        let chains = state.read(|view| {
+            let chain =
+                |ca: &ListingCa| Ok((ca.key_hash, certus_ca::issuer_chain(view, &ca.certificate.der)?));
+            cas.iter().filter(|ca| !ca.is_root).map(chain).collect()
+        });
+        let chains = chains.map_err(MaintenanceError::State)?;
+        let catalogue = Arc::new(Catalogue { cas, responder_keys, chains, source, read_at: now });
         *self.catalogue.last.write() = Some(catalogue.clone());
         if last.is_none_or(|last| last.cas != catalogue.cas) {
             self.changes.send_modify(|count| *count += 1);

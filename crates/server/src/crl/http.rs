@@ -1,23 +1,25 @@
-//! Revocation lists and CA certificates over plain HTTP, as RFC 5280 8 recommends: they are signed.
+//! Revocation lists and CA certificates over plain HTTP, as RFC 5280 8 recommends: they are signed. HTTPS has the same
+//! paths, because HSTS sends clients there that have seen the ACME directory.
 //!
 //! `/crl/all.pem` has every list, and `/crl/ID.crl` one of them; `/ca/ID.crt` is the certificate of a CA. `ID` is the
 //! hash of the CA's public key, or its first 20 bytes, as in the URLs of certificates. `/ocsp` answers whether a
 //! certificate was revoked (RFC 6960 appendix A). `/` names all paths.
 
 use std::sync::Arc;
+use std::time::{Duration, SystemTime};
 
 use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::handler::Handler;
-use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, IF_NONE_MATCH};
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE, ETAG, EXPIRES, IF_NONE_MATCH, LAST_MODIFIED};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get_service, post_service};
 use base64ct::{Base64, Encoding};
 use certus_ca::ListingCa;
-use certus_pki::Sha256;
 use certus_pki::ocsp::OCSP_REQUEST_BYTES_MAX;
+use certus_pki::{Sha256, UnixTime};
 
 use super::RevocationLists;
 use super::catalogue::Catalogue;
@@ -25,6 +27,8 @@ use crate::context::ManagerContext;
 
 /// How long caches may keep an answer: a revocation is to be known soon.
 const CACHED: &str = "max-age=60";
+/// The same for OCSP, whose answers may expire earlier.
+const OCSP_CACHED_SECS: i64 = 60;
 /// Key identifiers in certificates have 20 bytes.
 const KEY_ID_DIGITS: usize = 40;
 
@@ -43,6 +47,7 @@ type Context = State<Arc<ManagerContext>>;
 /// The paths of revocation lists and CA certificates.
 pub(crate) fn router(context: Arc<ManagerContext>) -> Router {
     let index = get_service(index.with_state(context.clone()));
+    let ask = post_service(ask.with_state(context.clone()));
     Router::new()
         .route("/", index.clone())
         .route("/ca", index.clone())
@@ -52,7 +57,8 @@ pub(crate) fn router(context: Arc<ManagerContext>) -> Router {
         .route("/crl/all.pem", get_service(all.with_state(context.clone())))
         .route("/crl/{name}", get_service(one.with_state(context.clone())))
         .route("/ca/{name}", get_service(certificate.with_state(context.clone())))
-        .route("/ocsp", post_service(ask.with_state(context.clone())))
+        .route("/ocsp", ask.clone())
+        .route("/ocsp/", ask)
         .route("/ocsp/{*request}", get_service(ask_by_path.with_state(context)))
         .layer(DefaultBodyLimit::max(OCSP_REQUEST_BYTES_MAX))
 }
@@ -126,15 +132,31 @@ async fn certificate(State(context): Context, Path(name): Path<String>, headers:
     answer(&headers, &tag, "application/pkix-cert", ca.certificate.der.clone().into())
 }
 
-async fn ask(State(context): Context, body: Bytes) -> Response {
-    let status = context.revocation_lists.status(&body, &context.contact).await;
-    ([(CONTENT_TYPE, "application/ocsp-response")], status).into_response()
+/// Answers an OCSP request, with the headers of RFC 5019 6.2.
+async fn ask(State(context): Context, request: Bytes) -> Response {
+    let kind = [(CONTENT_TYPE, "application/ocsp-response")];
+    let status = match context.revocation_lists.status(&request, &context.contact).await {
+        Ok(status) => status,
+        Err(failure) => return (kind, [(CACHE_CONTROL, "no-store")], failure.to_der()).into_response(),
+    };
+    let max_age = (status.next_update.secs_since(status.produced_at) - 1).clamp(0, OCSP_CACHED_SECS);
+    let headers = [
+        (LAST_MODIFIED, http_date(status.this_update)),
+        (EXPIRES, http_date(status.next_update)),
+        (ETAG, format!("\"{}\"", Sha256::of(&status.der))),
+        (CACHE_CONTROL, format!("max-age={max_age}, public, no-transform, must-revalidate")),
+    ];
+    (kind, headers, status.der).into_response()
 }
 
-async fn ask_by_path(State(context): Context, Path(request): Path<String>) -> Response {
-    let request = Base64::decode_vec(&request).unwrap_or_default();
-    let status = context.revocation_lists.status(&request, &context.contact).await;
-    ([(CONTENT_TYPE, "application/ocsp-response"), (CACHE_CONTROL, CACHED)], status).into_response()
+/// Clients append a slash to a URL that ends with one, and some proxies decode `+` to a space.
+async fn ask_by_path(context: Context, Path(request): Path<String>) -> Response {
+    let request = Base64::decode_vec(&request.trim_start_matches('/').replace(' ', "+"));
+    ask(context, request.unwrap_or_default().into()).await
+}
+
+fn http_date(at: UnixTime) -> String {
+    httpdate::fmt_http_date(SystemTime::UNIX_EPOCH + Duration::from_secs(at.secs().unsigned_abs()))
 }
 
 /// Finds the CA of a file name.

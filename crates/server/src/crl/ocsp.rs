@@ -21,23 +21,36 @@ const ANSWER_LIFETIME: Lifetime = Lifetime::from_minutes(10);
 /// The certificate of a new issuer's responder arrives within this.
 const CERTIFIED_WITHIN: Duration = Duration::from_secs(1);
 
+/// A signed answer, and the times in it.
+pub(super) struct SignedStatus {
+    pub(super) der: Vec<u8>,
+    pub(super) produced_at: UnixTime,
+    pub(super) this_update: UnixTime,
+    pub(super) next_update: UnixTime,
+}
+
 impl RevocationLists {
     /// Answers an OCSP request.
-    pub(super) async fn status(&self, request: &[u8], contact: &Contact) -> Vec<u8> {
-        let Ok(request) = OcspRequest::from_der(request) else {
-            return OcspFailure::MalformedRequest.to_der();
-        };
-        match self.signed_status(&request, contact).await {
-            Ok(answer) => answer,
-            Err(Unanswered::Failure(failure)) => failure.to_der(),
-            Err(Unanswered::Error(why)) => {
+    pub(super) async fn status(
+        &self,
+        request: &[u8],
+        contact: &Contact,
+    ) -> Result<SignedStatus, OcspFailure> {
+        let request = OcspRequest::from_der(request).map_err(|_| OcspFailure::MalformedRequest)?;
+        self.signed_status(&request, contact).await.map_err(|unanswered| match unanswered {
+            Unanswered::Failure(failure) => failure,
+            Unanswered::Error(why) => {
                 tracing::warn!(code = %why.code, %why, "an OCSP request could not be answered");
-                OcspFailure::InternalError.to_der()
+                OcspFailure::InternalError
             }
-        }
+        })
     }
 
-    async fn signed_status(&self, request: &OcspRequest, contact: &Contact) -> Result<Vec<u8>, Unanswered> {
+    async fn signed_status(
+        &self,
+        request: &OcspRequest,
+        contact: &Contact,
+    ) -> Result<SignedStatus, Unanswered> {
         let mut catalogue = self.last_catalogue().map_err(|error| error.explain())?;
         if issuer_of(&catalogue, request).is_none() {
             // The issuer may be a moment old.
@@ -59,7 +72,11 @@ impl RevocationLists {
         let times =
             times(known_at, now).filter(|_| certificate.not_after > now).ok_or(OcspFailure::TryLater)?;
         let responder = OcspResponder { certificate: &certificate.der, key };
-        Ok(responder.answer(request, &statuses, times).map_err(|error| error.explain())?)
+        let chain = catalogue.chains.get(&issuer.key_hash).map_or(&[][..], Vec::as_slice);
+        let der = responder
+            .answer_with_chain(request, &statuses, times, now, chain)
+            .map_err(|error| error.explain())?;
+        Ok(SignedStatus { der, produced_at: now, this_update: times.0, next_update: times.1 })
     }
 
     /// Returns the responder's certificate, after a short wait if it is being signed or copied.

@@ -12,8 +12,8 @@ use certus_ca::{
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
-    CertId, CertPlan, Certificate, Feature, Issuer, KeyType, Lifetime, PrivateKey, PublicKey, PublicUrl,
-    Root, Sha256, Signer, Subject, TokenId, UnixTime, Validity, error_code,
+    CertId, CertPlan, Feature, Issuer, KeyType, Lifetime, PrivateKey, PublicKey, PublicUrl, Sha256, Signer,
+    Subject, TokenId, UnixTime, Validity, error_code,
 };
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -53,7 +53,7 @@ pub(crate) struct ServiceIssuance {
 /// What an issuer for services lacks.
 enum Need {
     NewKey,
-    /// Another certificate for this key, from another root or with another URL.
+    /// Another certificate for this key, from another root, with another URL, or one that mbedTLS reads.
     Signature(Arc<IssuingKey>),
 }
 
@@ -131,9 +131,10 @@ impl ServiceIssuance {
         let Some(current) = self.key.read().clone() else { return Ok(Some(Need::NewKey)) };
         // The record counts: the manager may have stopped after it wrote another certificate for the same key.
         let record = self.record_of(&current)?.filter(|record| record.active);
-        let Some(certificate) = record.and_then(|record| Certificate::from_der(&record.der).ok()) else {
+        let Some(issuer) = record.and_then(|record| Issuer::from_der(&record.der).ok()) else {
             return Ok(Some(Need::NewKey));
         };
+        let certificate = issuer.certificate();
         // It signs until it ends, also while the root is offline.
         if root.is_offline() && certificate.not_after > now.plus(cluster.settings.leaf_lifetime) {
             return Ok(None);
@@ -145,7 +146,8 @@ impl ServiceIssuance {
             return Ok(Some(Need::NewKey));
         }
         let is_current = certificate.authority_key_id.as_deref() == Some(&root.key_hash.as_bytes()[..20])
-            && PublicUrl::of(&certificate) == cluster.urls.current;
+            && PublicUrl::of(certificate) == cluster.urls.current
+            && issuer.has_critical_name_constraints() == needs_critical_constraint(cluster);
         Ok((!is_current).then_some(Need::Signature(current)))
     }
 
@@ -302,24 +304,14 @@ impl ServiceIssuance {
         }
     }
 
-    /// A certificate, its issuer as the newest root signed it, and what leads from there to former roots. Programs with
-    /// an old root accept it, and none finds an issuer twice.
+    /// A certificate, its issuer, and what leads from there to former roots.
     pub(crate) fn chain_of(&self, cert: &CertId, der: Vec<u8>) -> Result<Vec<Vec<u8>>, IssueError> {
-        let read = self.managers.state.read(|view| {
+        let above = self.managers.state.read(|view| {
             let issuer = certus_ca::service_issuer(view, &cert.issuer.as_bytes()[..20])?;
-            Ok((issuer, certus_ca::root_rotation(view)?, certus_ca::roots(view)?))
+            issuer.map(|issuer| certus_ca::issuer_chain(view, &issuer.der)).transpose()
         });
-        let (issuer, rotation, roots) = read?;
-        let issuer = issuer.ok_or(StateError::Mismatched { request: "certificate of a known issuer" })?;
-        let mut chain = vec![der, issuer.der];
-        let Some(rotation) = rotation else { return Ok(chain) };
-        // A former or undone root counts too: the one that signs now may be offline.
-        let signer = Certificate::from_der(&chain[1]).ok().and_then(|issuer| issuer.authority_key_id);
-        let root = roots.iter().find(|root| signer.as_deref() == Some(&root.key_hash.as_bytes()[..20]));
-        if let Some(root) = root.and_then(|root| Root::from_der(&root.der).ok()) {
-            chain.extend(rotation.trusted.crosses_above(&root).into_iter().map(|cross| cross.der.clone()));
-        }
-        Ok(chain)
+        let above = above?.ok_or(StateError::Mismatched { request: "certificate of a known issuer" })?;
+        Ok([vec![der], above].concat())
     }
 
     /// The secret that binds ACME accounts to a token. Every manager derives it, and none stores it.
@@ -367,8 +359,16 @@ fn sign(
 ) -> Result<Issuer, KeysError> {
     let signer = Issuer::from_der(&root.der).map_err(KeysError::Issuer)?;
     let signer = signer.published_at(cluster.urls.current.clone());
-    let issuer = signer.sign_service_issuer(subject, key, validity, fresh_serial()?, &root_key);
+    let issuer = match needs_critical_constraint(cluster) {
+        true => signer.sign_service_issuer(subject, key, validity, fresh_serial()?, &root_key),
+        false => signer.sign_noncritical_service_issuer(subject, key, validity, fresh_serial()?, &root_key),
+    };
     issuer.map_err(KeysError::Issuer)
+}
+
+/// mbedTLS cannot parse an issuer whose name constraint is critical, but managers of earlier versions refuse any other.
+fn needs_critical_constraint(cluster: &ClusterState) -> bool {
+    cluster.life_cycle.is_none()
 }
 
 /// The error of a manager without an issuer.
@@ -377,3 +377,6 @@ fn not_ready() -> Diagnostic {
     Diagnostic::new(error_code::UNAVAILABLE, message)
         .hint("certus cluster status shows whether the root's key is offline; then: certus cluster root bring-online FILE")
 }
+
+#[cfg(test)]
+mod tests;

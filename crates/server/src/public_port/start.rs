@@ -135,7 +135,8 @@ impl Port {
         let stopping = context.stopping.clone();
         // Signed content needs no TLS, and some clients cannot use it for this (RFC 5280 8).
         let plain = crl::http::router(context.clone());
-        let port = PublicPort { certificate, secure: acme::router(acme), plain, stopping };
+        let port =
+            PublicPort { certificate, secure: acme::router(acme).merge(plain.clone()), plain, stopping };
         spawn_in(tasks, serve(listener, port));
         info!(%address, "the port for ACME clients is open");
     }

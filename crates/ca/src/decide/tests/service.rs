@@ -1,5 +1,6 @@
 //! Services: tokens, ACME accounts, proofs of names, and certificates.
 
+mod authorizations;
 mod life_cycle;
 
 use certus_pki::{

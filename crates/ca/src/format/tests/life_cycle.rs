@@ -4,10 +4,10 @@ use certus_pki::{Grant, IssuerRef, KeyType, Lifetime, Reason, Revocation, Role};
 
 use super::examples::{AT, cert, commands, digest, sans, token_id};
 use super::rotation::{audit, checked};
-use crate::command::{Command, LifeCycleCommand, Reply};
+use crate::command::{Command, LifeCycleCommand, Reply, ServiceCommand};
 use crate::record::{
-    AccountId, ChainRoot, Compromise, Event, IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, Origin,
-    Selection, ServiceProfile, Since, Terms,
+    AccountId, AuthorizationId, AuthorizationOutcome, ChainRoot, Compromise, Event, IssuerCert, IssuerEnd,
+    LifeCycleEvent, LifeCycleState, OrderId, Origin, Selection, ServiceEvent, ServiceProfile, Since, Terms,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
 use crate::tests::{operator, settings};
@@ -89,6 +89,26 @@ fn events() -> Vec<LifeCycleEvent> {
     ]
 }
 
+fn authorizations() -> Vec<String> {
+    let (name, challenge) = (sans().remove(0), || "dns-01".to_owned());
+    let id =
+        AuthorizationId { account: account(), order: OrderId([7; 16]), expires_at: AT, name: name.clone() };
+    let failed =
+        AuthorizationOutcome::Failed { challenge: challenge(), problem: "dns".into(), why: "why".into() };
+    let command = ServiceCommand::RecordAuthorization { id: id.clone(), outcome: failed, by: operator() };
+    let event = ServiceEvent::AuthorizationDecided {
+        account: account(),
+        name,
+        outcome: AuthorizationOutcome::Deactivated,
+    };
+    vec![
+        checked("command", &Command::Service(command)),
+        checked("audit", &audit(Event::Service(event))),
+        checked("authorization", &id),
+        checked("outcome", &AuthorizationOutcome::Proven { challenge: challenge(), until: AT }),
+    ]
+}
+
 #[test]
 fn the_encodings_have_not_changed() {
     let commands =
@@ -116,6 +136,6 @@ fn the_encodings_have_not_changed() {
         checked("origin", &Origin { token: token_id(), replaces: cert() }),
         checked("chain-root", &ChainRoot { root_id: vec![1, 2] }),
     ];
-    let today: String = commands.chain(events).chain(rows).collect();
+    let today: String = commands.chain(events).chain(rows).chain(authorizations()).collect();
     assert!(today == GOLDEN, "life-cycle.hex would now be:\n{today}");
 }

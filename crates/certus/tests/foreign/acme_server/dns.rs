@@ -37,7 +37,7 @@ impl Stage {
     }
 
     /// A manager, and a name server whose records a client can set.
-    fn with_records(programs: &[&str]) -> Option<(Stage, Daemon)> {
+    pub(super) fn with_records(programs: &[&str]) -> Option<(Stage, Daemon)> {
         let mut stage = Stage::prepared(1, programs)?;
         let names = stage.name_server(&[stage.network.manager_address(1)]);
         stage.world.write("record.sh", RECORD);

@@ -17,10 +17,40 @@ use super::network::BoxedIo;
 /// The application protocol of a server that answers `tls-alpn-01` (RFC 8737 §6.2).
 const ALPN: &[u8] = b"acme-tls/1";
 
+/// The type of key that a server may answer with.
+#[derive(Clone, Copy)]
+pub(super) enum ServerKey {
+    Any,
+    Rsa,
+    NotRsa,
+}
+
+impl ServerKey {
+    fn signs_with(self, scheme: SignatureScheme) -> bool {
+        use SignatureScheme::{
+            RSA_PKCS1_SHA256, RSA_PKCS1_SHA384, RSA_PKCS1_SHA512, RSA_PSS_SHA256, RSA_PSS_SHA384,
+            RSA_PSS_SHA512,
+        };
+        let rsa = [
+            RSA_PKCS1_SHA256,
+            RSA_PKCS1_SHA384,
+            RSA_PKCS1_SHA512,
+            RSA_PSS_SHA256,
+            RSA_PSS_SHA384,
+            RSA_PSS_SHA512,
+        ];
+        match self {
+            ServerKey::Any => true,
+            ServerKey::Rsa => rsa.contains(&scheme),
+            ServerKey::NotRsa => !rsa.contains(&scheme),
+        }
+    }
+}
+
 /// Returns the certificate with which a server answers the challenge `tls-alpn-01` for `name`.
-pub(super) async fn acme_certificate(io: BoxedIo, name: &San) -> io::Result<Vec<u8>> {
+pub(super) async fn acme_certificate(io: BoxedIo, name: &San, key: ServerKey) -> io::Result<Vec<u8>> {
     let host = certus_tls::acme_server_name(name);
-    let stream = handshake(io, &host, vec![ALPN.to_vec()]).await?;
+    let stream = handshake(io, &host, vec![ALPN.to_vec()], key).await?;
     let connection = stream.get_ref().1;
     if connection.alpn_protocol() != Some(ALPN) {
         return Err(io::Error::new(io::ErrorKind::InvalidData, "the server speaks another protocol"));
@@ -32,12 +62,17 @@ pub(super) async fn acme_certificate(io: BoxedIo, name: &San) -> io::Result<Vec<
 
 /// Begins TLS with a web server that a redirect of `http-01` leads to.
 pub(super) async fn web_server(io: BoxedIo, host: &San) -> io::Result<TlsStream<BoxedIo>> {
-    handshake(io, &host.to_string(), vec![b"http/1.1".to_vec()]).await
+    handshake(io, &host.to_string(), vec![b"http/1.1".to_vec()], ServerKey::Any).await
 }
 
-async fn handshake(io: BoxedIo, host: &str, alpn: Vec<Vec<u8>>) -> io::Result<TlsStream<BoxedIo>> {
+async fn handshake(
+    io: BoxedIo,
+    host: &str,
+    alpn: Vec<Vec<u8>>,
+    key: ServerKey,
+) -> io::Result<TlsStream<BoxedIo>> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let verifier = Arc::new(AnyServer::new(&provider));
+    let verifier = Arc::new(AnyServer::new(&provider, key));
     let config = ClientConfig::builder_with_provider(provider);
     let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
     let config = config.dangerous().with_custom_certificate_verifier(verifier);
@@ -53,8 +88,10 @@ async fn handshake(io: BoxedIo, host: &str, alpn: Vec<Vec<u8>>) -> io::Result<Tl
 struct AnyServer(Vec<SignatureScheme>);
 
 impl AnyServer {
-    fn new(provider: &CryptoProvider) -> AnyServer {
-        AnyServer(provider.signature_verification_algorithms.supported_schemes())
+    fn new(provider: &CryptoProvider, key: ServerKey) -> AnyServer {
+        let mut schemes = provider.signature_verification_algorithms.supported_schemes();
+        schemes.retain(|scheme| key.signs_with(*scheme));
+        AnyServer(schemes)
     }
 }
 

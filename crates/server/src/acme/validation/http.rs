@@ -5,6 +5,7 @@ use axum::http::header::{HOST, LOCATION, USER_AGENT};
 use axum::http::{Request, Response, Uri};
 use certus_acme::challenge::http_path;
 use certus_acme::{Problem, ProblemKind};
+use certus_node::http1::resolve_location;
 use certus_pki::San;
 use hyper::body::Incoming;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -38,9 +39,7 @@ pub(super) async fn check(
         let status = response.status();
         if status.is_redirection() {
             let target = response.headers().get(LOCATION).and_then(|value| value.to_str().ok());
-            place = target.and_then(|target| place.redirected(target)).ok_or_else(|| {
-                incorrect(&place, "redirects to something else than port 80 or 443 of a web server")
-            })?;
+            place = place.redirected(target.unwrap_or_default()).map_err(|why| incorrect(&place, why))?;
             continue;
         }
         if !status.is_success() {
@@ -64,9 +63,12 @@ fn incorrect(place: &Place, what: &str) -> Problem {
 impl Place {
     /// The place for errors. Another path than that of challenges comes from a redirect, and could be secret.
     fn url(&self) -> String {
-        let scheme = if self.secure { "https" } else { "http" };
         let path = if self.path.starts_with(&http_path("")) { &self.path } else { "/…" };
-        format!("{scheme}://{}{path}", self.authority())
+        format!("{}://{}{path}", self.scheme(), self.authority())
+    }
+
+    fn scheme(&self) -> &'static str {
+        if self.secure { "https" } else { "http" }
     }
 
     fn authority(&self) -> String {
@@ -76,22 +78,20 @@ impl Place {
         }
     }
 
-    /// The place that a redirect leads to. `None` for other ports and schemes.
-    fn redirected(&self, target: &str) -> Option<Place> {
-        let uri: Uri = target.parse().ok()?;
-        let path = uri.path_and_query().map_or("/", |path| path.as_str()).to_owned();
-        let Some(authority) = uri.authority() else {
-            let host = self.host.clone();
-            return path.starts_with('/').then_some(Place { host, secure: self.secure, path });
+    /// The place that a redirect leads to, or why it is not followed.
+    fn redirected(&self, target: &str) -> Result<Place, &'static str> {
+        let base = format!("{}://{}{}", self.scheme(), self.authority(), self.path).parse::<Uri>().ok();
+        let uri = base.and_then(|base| resolve_location(&base, target)).filter(|_| !target.is_empty());
+        let uri = uri.ok_or("redirects without a valid URL")?;
+        let secure = match (uri.scheme_str(), uri.port_u16()) {
+            (Some("http"), None | Some(HTTP_PORT)) => false,
+            (Some("https"), None | Some(HTTPS_PORT)) => true,
+            _ => return Err("redirects to something else than HTTP at port 80 or HTTPS at port 443"),
         };
-        let secure = match uri.scheme_str()? {
-            "http" => false,
-            "https" => true,
-            _ => return None,
-        };
-        let port = authority.port_u16().unwrap_or(if secure { HTTPS_PORT } else { HTTP_PORT });
-        let is_usual = port == if secure { HTTPS_PORT } else { HTTP_PORT };
-        is_usual.then_some(Place { host: authority.host().parse().ok()?, secure, path })
+        let host = uri.host().unwrap_or_default();
+        let host =
+            host.strip_suffix('.').unwrap_or(host).parse().map_err(|_| "redirects to an invalid host")?;
+        Ok(Place { host, secure, path: uri.path_and_query().map_or("/", |path| path.as_str()).to_owned() })
     }
 }
 
@@ -120,4 +120,28 @@ async fn exchange(
         .header(USER_AGENT, "certus")
         .body(Bytes::new())?;
     Ok(certus_node::http1::send(Box::new(io), request).await?)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redirect_is_resolved_against_the_place() {
+        let place = Place { host: "web.internal".parse().unwrap(), secure: false, path: "/a/b/c".to_owned() };
+        let next = |target| {
+            let next = place.redirected(target)?;
+            Ok(format!("{}://{}{}", next.scheme(), next.authority(), next.path))
+        };
+        for (target, expected) in [
+            ("../../x", "http://web.internal/x"),
+            ("x?y", "http://web.internal/a/b/x?y"),
+            ("//other.internal/x", "http://other.internal/x"),
+            ("https://Other.internal.:443/x", "https://other.internal/x"),
+        ] {
+            assert_eq!(next(target), Ok(expected.to_owned()));
+        }
+        assert_eq!(next(""), Err("redirects without a valid URL"));
+        assert!(next("http://web.internal:443/").is_err() && next("ftp://web.internal/").is_err());
+    }
 }

@@ -57,8 +57,13 @@ impl Judge {
     pub(super) fn ocsp(&self, manager: &Manager, chain: &[Certificate]) -> String {
         self.write("leaf.pem", &chain[..1]);
         self.write("issuer.pem", &chain[1..]);
-        let files = "-CAfile roots.pem -verify_other issuer.pem -issuer issuer.pem -cert leaf.pem";
+        let files = "-CAfile roots.pem -issuer issuer.pem -cert leaf.pem -respout answer.der";
         let said = self.openssl(&format!("ocsp {files} -timeout 30 -url http://{}/ocsp", port_of(manager)));
+        if said.contains("Response verify OK") {
+            // As Apache does: with the roots, and the certificates in the answer.
+            let alone = self.openssl("ocsp -respin answer.der -CAfile roots.pem -no-CApath -no-CAstore");
+            assert!(alone.contains("Response verify OK"), "{alone}");
+        }
         let status = said.lines().find_map(|line| line.strip_prefix("leaf.pem: "));
         status.filter(|_| said.contains("Response verify OK")).unwrap_or(&said).to_owned()
     }

@@ -8,7 +8,7 @@ use crate::{
     CreateToken, Credential, LifeCycleCommand, Outcome, Permit, Subject, Target, Terms, permits, preview,
 };
 
-fn adopt(world: &mut World) {
+pub(super) fn adopt(world: &mut World) {
     let feature = certus_pki::Feature::LifeCycle.name().to_owned();
     world.apply(&Command::UseFeature { feature, members: Vec::new(), by: manager("m1") }).unwrap();
 }

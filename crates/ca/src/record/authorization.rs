@@ -1,0 +1,43 @@
+//! The persisted outcomes of ACME authorizations (RFC 8555 §7.1.6). They need the feature `life-cycle`.
+//!
+//! A pending authorization has no record: its URL contains it.
+
+use certus_pki::{San, UnixTime};
+
+use super::{AccountId, OrderId};
+
+/// An authorization: one name of an order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuthorizationId {
+    /// The account.
+    pub account: AccountId,
+    /// The order.
+    pub order: OrderId,
+    /// When the order expires.
+    pub expires_at: UnixTime,
+    /// The name.
+    pub name: San,
+}
+
+/// What ended the pending state of an authorization.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AuthorizationOutcome {
+    /// A challenge succeeded.
+    Proven {
+        /// Its type, such as `http-01`.
+        challenge: String,
+        /// Until when the proof counts.
+        until: UnixTime,
+    },
+    /// A challenge failed.
+    Failed {
+        /// Its type.
+        challenge: String,
+        /// The type of the ACME problem, such as `dns`.
+        problem: String,
+        /// The reason, for the owner of the account.
+        why: String,
+    },
+    /// The account gave it up.
+    Deactivated,
+}
