@@ -14,7 +14,7 @@ use certus_pki::{Bundle, Epoch, Root, error_code};
 use certus_tls::{Clock, Credentials, Publisher, Snapshot};
 use futures_util::future::BoxFuture;
 use http::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
-use http::{Method, Request, Response, Uri};
+use http::{HeaderValue, Method, Request, Response, Uri};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 
@@ -28,6 +28,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 const BODY_BYTES_MAX: usize = 1 << 20;
 /// Servers redirect to another path, to another host, or both. More steps are a loop.
 pub(crate) const REDIRECTS_MAX: usize = 5;
+/// Servers show it in their audit logs, and some refuse requests without one.
+const AGENT: &str = concat!("certus/", env!("CARGO_PKG_VERSION"));
 /// Longer URLs are cut off in errors.
 const URL_CHARS_MAX: usize = 200;
 
@@ -107,6 +109,7 @@ impl HttpsClient {
         let server = Server::of(&head.uri, self.allows_local_http)?;
         let connection = server.connect(&self.roots).await?;
         head.headers.insert(HOST, server.host_header);
+        head.headers.entry(USER_AGENT).or_insert(HeaderValue::from_static(AGENT));
         let path = head.uri.path_and_query().map_or("/", |path| path.as_str());
         head.uri = path.parse().map_err(|error| broken(&error))?;
         let request = Request::from_parts(head, body);

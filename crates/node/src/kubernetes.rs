@@ -18,7 +18,7 @@ use bytes::Bytes;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{HostPort, error_code};
 use certus_tls::Clock;
-use http::header::{AUTHORIZATION, CONTENT_TYPE, USER_AGENT};
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{HeaderValue, Method, Request, StatusCode};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -36,8 +36,6 @@ pub use watch::SecretWatch;
 const DETAIL_CHARS_MAX: usize = 500;
 /// Under this name the API server notes who set a key.
 const FIELD_MANAGER: &str = "certus";
-/// The audit log of the API server shows it.
-const AGENT: &str = concat!("certus/", env!("CARGO_PKG_VERSION"));
 const MERGE: &str = "application/merge-patch+json";
 /// JSON is valid YAML.
 const APPLY: &str = "application/apply-patch+yaml";
@@ -239,11 +237,7 @@ impl KubernetesClient {
             HeaderValue::from_str(&bearer).map_err(|_| invalid("the token of the service account"))?;
         bearer.set_sensitive(true);
         let url = format!("https://{}{path}", self.server);
-        let request = Request::builder()
-            .method(method)
-            .uri(url)
-            .header(AUTHORIZATION, bearer)
-            .header(USER_AGENT, AGENT);
+        let request = Request::builder().method(method).uri(url).header(AUTHORIZATION, bearer);
         let request = match body {
             Some((kind, body)) => request.header(CONTENT_TYPE, kind).body(Bytes::from(body.to_string())),
             None => request.body(Bytes::new()),
