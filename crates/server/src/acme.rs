@@ -42,7 +42,7 @@ use self::validation::{SystemNetwork, Validator};
 use crate::api::rate_limit::RateLimit;
 use crate::issuing::services::ServiceIssuance;
 use crate::managers::group::Managers;
-use crate::public_port::{ClientAddress, PublicPortOptions};
+use crate::public_port::{ClientAddress, PublicPortOptions, Resolver};
 use crate::state::replicated_state::ReplicatedState;
 
 /// The largest request. One with a hundred names and an RSA key has about 12 KiB.
@@ -82,7 +82,10 @@ impl AcmeServer {
         services: Arc<ServiceIssuance>,
         options: &PublicPortOptions,
     ) -> AcmeServer {
-        let network = SystemNetwork { managers: managers.clone(), resolver: options.resolver.clone() };
+        let network = SystemNetwork {
+            managers: managers.clone(),
+            resolver: options.resolver.as_ref().and_then(Resolver::address).cloned(),
+        };
         AcmeServer {
             nonces: NonceStore::new(managers.state.replica.status().member, options.refused_nonces),
             validator: Validator::new(Arc::new(network)),

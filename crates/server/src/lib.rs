@@ -45,7 +45,7 @@ pub use manager::pod_certificates::{PodCertificate, PodOrder};
 pub use manager::{Manager, ManagerOptions};
 pub use managers::join::{ClusterKeyStorage, JoinManagerError, JoinOptions, ManagerJoined, join};
 pub use managers::recover::RecoverError;
-pub use public_port::{PublicListen, PublicPortOptions};
+pub use public_port::{PublicListen, PublicPortOptions, Resolver};
 pub use startup::{has_manager, listen_address};
 pub use state::clock_check::ClockError;
 pub use state::replicated_state::{CaMachine, StateError};

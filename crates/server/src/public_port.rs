@@ -40,9 +40,36 @@ pub struct PublicPortOptions {
     /// Further names by which clients know the port, the most important one first.
     pub names: Vec<San>,
     /// The name server that is asked about the names of ACME clients; by default those of the system.
-    pub resolver: Option<HostPort>,
+    pub resolver: Option<Resolver>,
     /// How many of a hundred good nonces are refused, to test whether ACME clients repeat their requests. Not remembered.
     pub refused_nonces: u8,
+}
+
+/// Which name servers are asked about the names of ACME clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Resolver {
+    /// Those of this machine.
+    System,
+    /// This one.
+    At(HostPort),
+}
+
+impl Resolver {
+    pub(crate) fn address(&self) -> Option<&HostPort> {
+        match self {
+            Resolver::System => None,
+            Resolver::At(address) => Some(address),
+        }
+    }
+}
+
+impl std::str::FromStr for Resolver {
+    type Err = <HostPort as std::str::FromStr>::Err;
+
+    /// Reads `HOST:PORT` or `system`.
+    fn from_str(text: &str) -> Result<Resolver, Self::Err> {
+        if text == "system" { Ok(Resolver::System) } else { text.parse().map(Resolver::At) }
+    }
 }
 
 /// Where the port is opened.

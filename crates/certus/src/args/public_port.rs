@@ -1,7 +1,7 @@
 //! Options for a manager's port for programs that are no nodes.
 
-use certus_pki::{Diagnostic, HostPort, San, error_code};
-use certus_server::{PublicListen, PublicPortOptions};
+use certus_pki::{Diagnostic, San, error_code};
+use certus_server::{PublicListen, PublicPortOptions, Resolver};
 use clap::Args;
 
 /// The port of a manager for programs that are no nodes. A manager remembers the values.
@@ -15,9 +15,10 @@ pub(crate) struct PublicPort {
     /// the API]
     #[arg(long, value_name = "NAME|IP", value_delimiter = ',')]
     public_name: Vec<San>,
-    /// Managers only: name server that is asked about the names of ACME clients [default: those of this machine]
-    #[arg(long, value_name = "HOST:PORT")]
-    acme_resolver: Option<HostPort>,
+    /// Managers only: name server that is asked about the names of ACME clients, or `system` for those of this
+    /// machine [default: system]
+    #[arg(long, value_name = "HOST:PORT|system")]
+    acme_resolver: Option<Resolver>,
 }
 
 impl PublicPort {

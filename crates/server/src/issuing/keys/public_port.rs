@@ -3,7 +3,7 @@
 use certus_pki::San;
 
 use super::{KeysError, ManagerDir};
-use crate::public_port::PublicPortOptions;
+use crate::public_port::{PublicPortOptions, Resolver};
 
 /// Lines of a word and its value: `listen 0.0.0.0:7444`, `name acme.internal`, `resolver 10.0.0.53:53`.
 const PUBLIC: &str = "public-port";
@@ -14,7 +14,8 @@ impl ManagerDir {
         let mut text = String::new();
         text.extend(options.listen.map(|listen| format!("listen {listen}\n")));
         text.extend(options.names.iter().map(|name| format!("name {name}\n")));
-        text.extend(options.resolver.as_ref().map(|resolver| format!("resolver {resolver}\n")));
+        let resolver = options.resolver.as_ref().and_then(Resolver::address);
+        text.extend(resolver.map(|resolver| format!("resolver {resolver}\n")));
         self.put(PUBLIC, text.as_bytes())
     }
 
