@@ -167,15 +167,21 @@ impl Admission {
     /// # Errors
     /// The policy does not accept the subject of the token.
     pub fn for_bearer(&self, bearer: BearerCaller) -> Result<Admission, Rejection> {
-        self.for_token(Bearer { caller: bearer, key: None })
+        self.for_token(Bearer { caller: bearer, key: None, has_session: false })
     }
 
     /// The same, for a token that ends with its key: see [`Server::retain_bearers`](crate::Server::retain_bearers).
+    /// With `has_session`, conditions for agents are decided by [`for_agent`](Self::for_agent), which must follow.
     ///
     /// # Errors
     /// The policy does not accept the subject of the token.
-    pub fn for_bearer_of_key(&self, bearer: BearerCaller, key: Sha256) -> Result<Admission, Rejection> {
-        self.for_token(Bearer { caller: bearer, key: Some(key) })
+    pub fn for_bearer_of_key(
+        &self,
+        bearer: BearerCaller,
+        key: Sha256,
+        has_session: bool,
+    ) -> Result<Admission, Rejection> {
+        self.for_token(Bearer { caller: bearer, key: Some(key), has_session })
     }
 
     fn for_token(&self, bearer: Bearer) -> Result<Admission, Rejection> {

@@ -60,6 +60,8 @@ pub struct BearerCaller {
 pub(crate) struct Bearer {
     pub(crate) caller: BearerCaller,
     pub(crate) key: Option<Sha256>,
+    /// Whether an end-to-end session follows the token.
+    pub(crate) has_session: bool,
 }
 
 /// A live connection.
@@ -126,12 +128,13 @@ impl Connection {
             policy_exempt: new.policy_exempt,
             plaintext: new.plaintext,
             without_tls: new.plaintext_until.is_some(),
-            // A session that follows a token gets a connection of its own.
-            agent: Mutex::new(if new.plaintext || new.bearer.is_some() {
-                AgentProof::Absent
-            } else {
-                AgentProof::Awaited
-            }),
+            agent: Mutex::new(
+                if new.plaintext || new.bearer.as_ref().is_some_and(|bearer| !bearer.has_session) {
+                    AgentProof::Absent
+                } else {
+                    AgentProof::Awaited
+                },
+            ),
             bearer: new.bearer,
             has_bare_stream: AtomicBool::new(false),
             inner_sessions: AtomicUsize::new(0),

@@ -78,7 +78,7 @@ impl Allow {
             Allow::Agent(id) => match caller.agent {
                 AgentProof::Awaited => Outcome::Awaited,
                 // The agent may have left out its session.
-                AgentProof::Absent if caller.peer.is_some() => Outcome::Unknown,
+                AgentProof::Absent if caller.peer.is_some() || caller.bearer.is_some() => Outcome::Unknown,
                 AgentProof::Absent => Outcome::No,
                 AgentProof::Is(came) => of(came == *id),
             },

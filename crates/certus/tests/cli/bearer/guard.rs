@@ -1,6 +1,7 @@
 //! A listener with `bearer` is closed to callers without a token, and to keys that were withdrawn.
 
 use std::fs;
+use std::net::TcpListener;
 
 use rustix::process::Signal;
 
@@ -90,6 +91,55 @@ fn an_agent_needs_a_token_unless_allow_names_it() {
         if transport == "ws" && test_requirements::has_program("curl") {
             assert_eq!(status(&world, there, ""), "401");
         }
+        assert_eq!((server.end(), caller.end()), (0, 0));
+    }
+}
+
+#[test]
+fn a_rule_can_need_an_agent_and_its_token() {
+    let (world, service) = (world(), service());
+    token(&world, "reports.jwt", &["--subject", "reports", "--audience", "db"]);
+    let [server_id, caller_id] = ["server", "caller"].map(|dir| {
+        let (agent, id) = start(&world, dir, None);
+        assert_eq!(agent.end(), 0);
+        id
+    });
+    for transport in ["h2", "ws"] {
+        for (allow, expected) in [
+            (format!("{{all: ['jwt:reports', 'agent:{caller_id}']}}"), [true, false]),
+            (format!("{{not: ['jwt:mallory', 'agent:{server_id}']}}"), [true, false]),
+            (format!("{{not: ['jwt:mallory', 'agent:{caller_id}']}}"), [false, false]),
+        ] {
+            let (there, [in_session, bare]) = (port(), [port(), port()]);
+            world.write("server.yaml", &listener(transport, there, service).replace("jwt:reports", &allow));
+            let first = peer(transport, there, in_session).replace("by-name", &format!("'{server_id}'"));
+            world
+                .write("caller.yaml", &(first + peer(transport, there, bare).trim_start_matches("peers:\n")));
+            let [(server, _), (caller, _)] =
+                ["server", "caller"].map(|dir| start(&world, dir, Some(&format!("{dir}.yaml"))));
+            assert_eq!([in_session, bare].map(is_reached), expected, "{transport} {allow}: {}", server.log());
+            assert_eq!((server.end(), caller.end()), (0, 0));
+        }
+    }
+}
+
+#[test]
+fn a_new_allow_does_not_open_the_former_service() {
+    let world = world();
+    token(&world, "reports.jwt", &["--subject", "guest", "--audience", "db"]);
+    for transport in ["h2", "quic"] {
+        let former = TcpListener::bind("127.0.0.1:0").unwrap();
+        former.set_nonblocking(true).unwrap();
+        let (there, here) = (port(), port());
+        world.write("server.yaml", &listener(transport, there, former.local_addr().unwrap().port()));
+        world.write("caller.yaml", &peer(transport, there, here));
+        let [(server, _), (caller, _)] =
+            ["server", "caller"].map(|dir| start(&world, dir, Some(&format!("{dir}.yaml"))));
+        assert!(!is_reached(here));
+        world.write("server.yaml", &listener(transport, there, service()).replace("jwt:reports", "'jwt:*'"));
+        server.signal(Signal::HUP);
+        until("the new service is reached", || is_reached(here), || server.log() + &caller.log());
+        assert!(former.accept().is_err(), "{transport}");
         assert_eq!((server.end(), caller.end()), (0, 0));
     }
 }

@@ -53,7 +53,7 @@ pub(crate) async fn serve(
                 server.graceful_shutdown();
                 continue;
             }
-            () = shutdown.closing.cancelled(), if !finishing => {
+            _ = shutdown.closing.run_until_cancelled(inbound.service_changed.cancelled()), if !finishing => {
                 finishing = true;
                 server.graceful_shutdown();
                 continue;

@@ -4,10 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{AcceptPolicy, Allow, Lifetime, UnixTime, error_code};
+use certus_pki::{Allow, Lifetime, UnixTime, error_code};
 use certus_tls::{Admission, ClientCertificate, Credentials, Server, ServerOptions};
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
+use tokio_util::sync::CancellationToken;
 
 use crate::acme::AcmeChallenge;
 use crate::audit::ConnectionDetails;
@@ -37,6 +38,8 @@ pub(crate) struct Inbound {
     pub(crate) permissive: Option<Arc<PermissiveListener>>,
     /// Checks bearer tokens, if the listener accepts them.
     tokens: Tokens,
+    /// Cancelled when a reload gives the listener another service. Shared connections must then be opened anew.
+    pub(crate) service_changed: CancellationToken,
     break_log: BreakLog,
 }
 
@@ -53,8 +56,15 @@ impl Replaceable for Inbound {
         }
         let requires_certificates = !next.spec.plaintext && next.spec.tls.mtls != Mtls::Off;
         let unknown = if requires_certificates { self.server.require_certificates().len() } else { 0 };
-        let refused = self.server.set_accept(accept_policy(&next.spec)).len();
-        let withdrawn = self.tokens.set(next.tokens.check(), &self.server);
+        let (mut allow, mut check) = (allow_of(&next.spec), next.tokens.check());
+        if next.spec.forward != self.spec.forward {
+            // These connections still lead to the former service, which the new rules must not open to anybody.
+            self.service_changed.cancel();
+            allow = Allow::All(vec![allow_of(&self.spec), allow]);
+            check = check.filter(|_| next.spec.bearer == self.spec.bearer);
+        }
+        let refused = self.server.set_accept(next.spec.tls.accept_policy(allow)).len();
+        let withdrawn = self.tokens.set(check, &self.server);
         unknown + refused + withdrawn + self.server.set_plaintext_until(until).len()
     }
 
@@ -83,12 +93,21 @@ impl Inbound {
         let permissive = context.clear.watch(&spec);
         let tokens = Tokens::default();
         tokens.set(bearer, &server);
-        Inbound { server, spec, context, handshakes, permissive, tokens, break_log: BreakLog::default() }
+        Inbound {
+            server,
+            spec,
+            context,
+            handshakes,
+            permissive,
+            tokens,
+            service_changed: CancellationToken::new(),
+            break_log: BreakLog::default(),
+        }
     }
 
     /// Returns the TLS server that authenticates the clients of a listener.
     pub(crate) fn server(spec: &ListenerSpec, credentials: Credentials) -> Server {
-        let mut options = ServerOptions::new(accept_policy(spec));
+        let mut options = ServerOptions::new(spec.tls.accept_policy(allow_of(spec)));
         options.name = spec.name.as_str().into();
         options.client_certificate = match spec.tls.mtls {
             _ if spec.plaintext => ClientCertificate::NotAsked,
@@ -137,7 +156,7 @@ impl Inbound {
             let why = Diagnostic::new(error_code::BEARER_REJECTED, "the client showed no bearer token");
             return Err(why.hint("Authorization: Bearer TOKEN; for a certus peer, `bearer_file: FILE`"));
         }
-        self.tokens.admit(token, admission, &self.server).await
+        self.tokens.admit(token, is_e2e, admission, &self.server).await
     }
 
     /// Returns the limit for the head of a request, which may carry a token.
@@ -350,10 +369,10 @@ fn plaintext_until(spec: &ListenerSpec, server: &Server) -> UnixTime {
     }
 }
 
-/// Returns the policy of a listener.
-fn accept_policy(spec: &ListenerSpec) -> AcceptPolicy {
+/// Returns the conditions that a listener applies.
+fn allow_of(spec: &ListenerSpec) -> Allow {
     let in_session = spec.e2e == E2e::Auto && (spec.plaintext || spec.tls.mtls == Mtls::Off);
-    let allow = if in_session && spec.allow.is_nobody() {
+    if in_session && spec.allow.is_nobody() {
         // `not: any` refuses a client only after it has authenticated. The reason can be sent only inside the
         // session.
         Allow::Not(Box::new(Allow::Anyone))
@@ -361,6 +380,5 @@ fn accept_policy(spec: &ListenerSpec) -> AcceptPolicy {
         spec.allow.requiring_tokens()
     } else {
         spec.allow.clone()
-    };
-    spec.tls.accept_policy(allow)
+    }
 }

@@ -245,6 +245,7 @@ async fn serve_streams(
             }
             () = draining.cancelled(), if !finishing => { finishing = true; continue }
             () = shutdown.closing.cancelled(), if !finishing => { finishing = true; continue }
+            () = inbound.service_changed.cancelled(), if !finishing => { finishing = true; continue }
             opened = quic.connection().accept_bi() => opened,
             () = all_closed(&streams), if finishing => {
                 let drained = VarInt::from_u64(DRAINED + accepted).unwrap_or(DONE);

@@ -71,13 +71,15 @@ impl Tokens {
     pub(crate) async fn admit(
         &self,
         token: Option<&str>,
+        is_e2e: bool,
         admission: &Admission,
         server: &Server,
     ) -> Result<Admission, Diagnostic> {
         let Some((check, token)) = self.check().zip(token) else { return Ok(admission.clone()) };
         let (claims, key) = check.check(token, server.now()).await?;
         let caller = BearerCaller { subject: claims.subject.into(), expires_at: claims.expires_at };
-        let admission = admission.for_bearer_of_key(caller, key).map_err(|rejection| rejection.explain())?;
+        let admission =
+            admission.for_bearer_of_key(caller, key, is_e2e).map_err(|rejection| rejection.explain())?;
         // A change from here on finds the stream in the registry. One since the check is enforced now.
         let keys = self.check().map(|check| check.key_ids()).unwrap_or_default();
         if !keys.contains(&key) {

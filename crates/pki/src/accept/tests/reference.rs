@@ -73,7 +73,8 @@ fn single(condition: &Allow, person: &Person) -> (bool, Option<bool>) {
         ("jwt", pattern) => (person.subject.is_some(), Some(is_like(pattern, person.subject.unwrap_or("")))),
         _ => (
             person.agent.is_some() && (has_certificate || person.subject.is_some()),
-            (person.agent.is_some() || !has_certificate).then_some(person.agent == Some(1)),
+            (person.agent.is_some() || !has_certificate && person.subject.is_none())
+                .then_some(person.agent == Some(1)),
         ),
     }
 }
