@@ -170,6 +170,13 @@ impl CtWatch {
                 if position.first_since.take().is_some() {
                     keep(&position)?;
                     tracing::info!(name, foreign, "Certificate Transparency is watched from now on");
+                    if foreign > 0 {
+                        tracing::warn!(
+                            name,
+                            foreign,
+                            "others got certificates before the first search; the log lists them"
+                        );
+                    }
                 }
                 break;
             };

@@ -44,6 +44,15 @@ pub enum AuditLog {
     Syslog,
 }
 
+impl std::fmt::Display for AuditLog {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            AuditLog::File(path) => path.display().fmt(f),
+            AuditLog::Syslog => f.write_str("syslog"),
+        }
+    }
+}
+
 impl FromStr for AuditLog {
     type Err = std::convert::Infallible;
 
@@ -88,7 +97,7 @@ impl Export {
             let pause = match sent {
                 Ok(()) => {
                     if std::mem::take(&mut is_failing) {
-                        info!(log = ?self.log, "audit records are sent on again");
+                        info!(log = %self.log, "audit records are sent on again");
                     }
                     if self.last == before { INTERVAL } else { Duration::ZERO }
                 }
@@ -102,7 +111,7 @@ impl Export {
                         let is_stalled = error.kind() == io::ErrorKind::WouldBlock;
                         let error =
                             if is_stalled { "the reader takes no more".into() } else { error.to_string() };
-                        warn!(log = ?self.log, %error, "audit records cannot be sent on; trying again");
+                        warn!(log = %self.log, %error, "audit records cannot be sent on; trying again");
                     }
                     INTERVAL
                 }

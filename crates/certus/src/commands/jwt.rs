@@ -105,7 +105,11 @@ async fn verify(context: &Context, verify: &JwtVerify) -> Result<Exit, Diagnosti
     };
     let is_expired = claims.expires_at <= format::now();
     context.terminal.report(&report, || {
-        let ended = if is_expired { " (expired; a minute is tolerated for clocks that differ)" } else { "" };
+        let ended = if is_expired {
+            " (expired: listeners refuse it; a minute is tolerated here for clocks that differ)"
+        } else {
+            ""
+        };
         format!("valid  {} until {}{ended}, from {}", report.subject, report.expires_at, report.issuer)
     });
     Ok(Exit::Done)

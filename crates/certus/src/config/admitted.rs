@@ -36,9 +36,14 @@ fn can_match(allow: &Allow, listener: &ListenerSpec) -> bool {
         Allow::Id(_) | Allow::Name(_) | Allow::Key(_) => asks_for_certificates(listener),
         Allow::Any(ones) => ones.iter().any(|one| can_match(one, listener)),
         Allow::All(ones) => ones.iter().all(|one| can_match(one, listener)),
-        Allow::Not(one) => !one.is_anyone() && !kinds(one, listener).is_empty(),
+        Allow::Not(one) => !excludes_all(one) && !kinds(one, listener).is_empty(),
         _ => true,
     }
+}
+
+/// Whether `not` of this condition is false for every caller of its kind.
+pub(super) fn excludes_all(negated: &Allow) -> bool {
+    negated.is_anyone() || negated.is_nobody() || matches!(negated, Allow::Bearer(subject) if subject == "*")
 }
 
 fn describe(allow: &Allow, listener: &ListenerSpec) -> String {
@@ -60,8 +65,12 @@ fn describe(allow: &Allow, listener: &ListenerSpec) -> String {
         Allow::Bearer(subject) if subject == "*" => format!("{}, for any subject", with_token(listener)),
         Allow::Bearer(subject) => format!("{}, for the subject {subject}", with_token(listener)),
         Allow::Any(ones) => joined(ones, " or "),
-        Allow::All(ones) => joined(ones, " that are also "),
-        Allow::Not(one) => format!("{}, except {one}", kinds(one, listener).join(" or ")),
+        Allow::All(ones) => joined(ones, "; but only if they are also "),
+        Allow::Not(one) => {
+            let together =
+                if matches!(&**one, Allow::All(ones) if ones.len() > 1) { " together" } else { "" };
+            format!("{}, except {one}{together}", kinds(one, listener).join(" or "))
+        }
         one => format!("callers with a certificate for {one}"),
     }
 }
@@ -82,7 +91,7 @@ fn kinds(negated: &Allow, listener: &ListenerSpec) -> Vec<String> {
             Allow::Name(pattern) if pattern.kind() == "uri" => with_certificate("a URI in their certificate"),
             Allow::Name(_) | Allow::Key(_) | Allow::Plaintext => with_certificate("any trusted certificate"),
             Allow::Agent(_) if listener.bearer.is_some() => {
-                Some(format!("agents among {}", with_token(listener)))
+                Some(format!("{} and an end-to-end session", with_token(listener)))
             }
             Allow::Agent(_) => with_certificate("any trusted certificate and an end-to-end session"),
             Allow::Bearer(_) => Some(with_token(listener)),

@@ -4,7 +4,7 @@ use certus_node::{E2e, ListenerSpec, Mtls, PeerId, TlsSpec, Transport};
 use certus_pki::{Allow, UnixTime};
 
 use super::Config;
-use super::admitted::{admitted, asks_for_certificates, effective, unmatchable};
+use super::admitted::{admitted, asks_for_certificates, effective, excludes_all, unmatchable};
 
 /// Returns one sentence for each warning.
 pub(crate) fn warnings(config: &Config, now: UnixTime) -> Vec<String> {
@@ -60,7 +60,10 @@ fn listener_warnings(listener: &ListenerSpec, now: UnixTime, warnings: &mut Vec<
 /// Warns of conditions that admit fewer callers than they seem to, and says what to write instead.
 fn allow_warnings(listener: &ListenerSpec, warnings: &mut Vec<String>) {
     let (name, allow) = (&listener.name, effective(listener));
-    if listener.bearer.is_some() && listener.allow.conditions().contains(&&Allow::Anyone) {
+    if listener.bearer.is_some()
+        && listener.forward.is_some()
+        && listener.allow.conditions().contains(&&Allow::Anyone)
+    {
         warnings.push(format!(
             "listener {name}: with `bearer`, `any` means every valid token. Write jwt:* for that, and agent:ID for each \
              agent that needs no token"
@@ -70,7 +73,7 @@ fn allow_warnings(listener: &ListenerSpec, warnings: &mut Vec<String>) {
     let key = if listener.plaintext { "plaintext: true" } else { "mtls: false" };
     for one in unmatchable(&allow, listener) {
         let why = match one {
-            Allow::Not(one) if one.is_anyone() || one.is_nobody() => "matches no caller".to_owned(),
+            Allow::Not(one) if excludes_all(one) => "matches no caller".to_owned(),
             Allow::Not(_) => format!(
                 "matches no caller, because with {key} anybody can make a new key. Write agent:ID for each agent that \
                  may call, or set mtls: true"

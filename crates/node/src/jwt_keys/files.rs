@@ -14,6 +14,9 @@ use crate::sources::{Readers, SourceError, read_text};
 /// All of them are read every few seconds.
 const FILES_MAX: usize = 1000;
 
+/// Editors, package managers and people leave such copies, which must not keep a removed key in force.
+const BACKUP_ENDINGS: [&str; 7] = ["~", ".bak", ".orig", ".save", ".disabled", ".dpkg-old", ".rpmsave"];
+
 pub(super) struct KeyFiles {
     path: PathBuf,
     are_secrets: bool,
@@ -99,6 +102,13 @@ impl KeyFiles {
             }
             _ => return Err(Unusable::Gone),
         }
+        let is_backup = |ending: &&str| path.as_os_str().as_encoded_bytes().ends_with(ending.as_bytes());
+        if path != self.path && BACKUP_ENDINGS.iter().any(is_backup) {
+            let why = Diagnostic::new(error_code::CONFIGURATION, "the file has the name of a backup");
+            return Err(Unusable::NoKeys(
+                why.fact("file", path.display()).hint("rename it if its keys are in use"),
+            ));
+        }
         let readers = if self.are_secrets { Readers::Private } else { Readers::All };
         let text = read_text(path, readers).map_err(|error| match error {
             SourceError::Io { .. } => Unusable::Unreadable(error.explain()),
@@ -152,6 +162,7 @@ mod tests {
         assert_eq!(after("a.json", None), (1, true, 2));
         assert_eq!(after("b.json", Some(b"{\"keys\": []}")), (0, true, 2));
         assert_eq!(after("a.json", Some(set().as_bytes())), (1, false, 2));
+        assert_eq!(after("a.json~", Some(set().as_bytes())), (1, false, 3));
         fs::remove_dir_all(dir.path()).unwrap();
         assert!(files.read().keys.keys().is_empty() && files.read_first().is_err());
     }

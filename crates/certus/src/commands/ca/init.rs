@@ -93,7 +93,7 @@ pub(crate) async fn run(context: &Context, init: CaInit) -> Result<Exit, Diagnos
         outdated,
         next,
     };
-    context.terminal.report(&report, || report_text(&report, &init));
+    context.terminal.report_document(&report, || report_text(&report, &init));
     Ok(Exit::Done)
 }
 
