@@ -76,6 +76,8 @@ struct Sources {
     refused: Family<SourceLabel, Counter>,
     failing: Family<SourceLabel, Gauge>,
     watching: Family<SourceLabel, Gauge>,
+    /// The sources that were reported last.
+    names: parking_lot::Mutex<Vec<String>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -438,6 +440,19 @@ impl Metrics {
     /// Sets whether the link to a peer is open.
     pub fn linked(&self, peer: &str, up: bool) {
         self.0.links.get_or_create(&NameLabel { name: peer.to_owned() }).set(i64::from(up));
+    }
+
+    /// Removes the gauges of sources that are no longer in use, so that their alerts end.
+    pub(crate) fn retain_sources(&self, names: Vec<String>) {
+        let all = &self.0.sources;
+        let mut last = all.names.lock();
+        for source in last.drain(..).filter(|name| !names.contains(name)) {
+            let label = SourceLabel { source };
+            for family in [&all.read_at, &all.not_after, &all.not_before, &all.failing, &all.watching] {
+                family.remove(&label);
+            }
+        }
+        *last = names;
     }
 
     /// Sets the status of one source of certificates or roots.

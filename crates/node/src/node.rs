@@ -415,9 +415,9 @@ impl Node {
             metrics: Arc::new(exported),
             refresh: Arc::new(move || {
                 metrics.live(registry.live());
-                for (name, status) in credential_store.statuses() {
-                    metrics.source(&name, &status);
-                }
+                let statuses = credential_store.statuses();
+                statuses.iter().for_each(|(name, status)| metrics.source(name, status));
+                metrics.retain_sources(statuses.into_iter().map(|(name, _)| name).collect());
                 metrics.ready(reasons(&shown, shown_state.as_ref()).is_empty());
             }),
         }

@@ -26,6 +26,12 @@ const REVOKED: &str = "revoked";
 /// Listeners with the same specification may have a keeper each, and share a directory.
 static WRITING: Mutex<()> = Mutex::new(());
 
+/// Returns false only if no revocation is stored beside these credentials.
+pub(crate) fn has_revocations(credentials: &Path) -> bool {
+    !read(&credentials.with_file_name(REVOKED))
+        .is_ok_and(|text| text.is_none_or(|text| text.trim_ascii().is_empty()))
+}
+
 #[derive(Clone)]
 pub(super) struct Store {
     dir: PathBuf,

@@ -180,7 +180,8 @@ impl LastGood {
     /// Combines this certificate with the roots that the new configuration names in `ca`. None if it has expired.
     ///
     /// If Vault is to provide the roots, only a certificate of the same CA can stand in, with its roots. Otherwise callers
-    /// would be verified by roots that the configuration does not name.
+    /// would be verified by roots that the configuration does not name. Nor can it if that CA has revoked certificates,
+    /// which the stand-in's roots would admit.
     pub(crate) async fn stand_in(self, ca: Option<&Pem>, clock: &Clock) -> Option<StandIn> {
         let material = self.material.as_ref().map(|material| material.borrow().clone());
         let mut spec = MaterialSpec::default();
@@ -191,8 +192,8 @@ impl LastGood {
             spec.key = Some(Pem::Text(pair.key().to_pem().ok()?));
         }
         spec.ca = match (ca, &self.origin) {
-            (Some(Pem::Vault(vault)), Origin::Vault { authority: earlier, .. })
-                if *earlier == authority(vault) =>
+            (Some(Pem::Vault(vault)), Origin::Vault { authority: earlier, file })
+                if *earlier == authority(vault) && !crate::vault::has_revocations(file) =>
             {
                 let roots = material.iter().flat_map(|material| material.roots());
                 let roots: String =
