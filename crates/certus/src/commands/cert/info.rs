@@ -117,11 +117,19 @@ fn own(context: &Context, info: &Info) -> Result<Exit, Diagnostic> {
 fn show_all(context: &Context, certificates: &[Certificate], info: &Info) {
     let now = format::now();
     let details: Vec<Details> = certificates.iter().filter_map(|cert| cert.details().ok()).collect();
-    let entry = |cert| Entry { certificate: CertificateData::of_details(cert, info.text), issued: None };
+    let entry = |cert| Entry {
+        certificate: CertificateData::of_details(cert, has_text_field(context, info)),
+        issued: None,
+    };
     let report = Report { certificates: details.iter().map(entry).collect() };
     let text =
         || details.iter().map(|cert| certificate_text(cert, info, now)).collect::<Vec<_>>().join("\n\n");
     context.terminal.report(&report, text);
+}
+
+/// Only JSON output has the field `text`: the terminal would escape the line breaks of such a value.
+fn has_text_field(context: &Context, info: &Info) -> bool {
+    info.text && context.terminal.json()
 }
 
 fn certificate_text(certificate: &Details, info: &Info, now: UnixTime) -> String {
@@ -148,7 +156,10 @@ async fn issued(context: &Context, name: &str, info: &Info) -> Result<Exit, Diag
         }
         text.push(format!("{}\n{about}", certificate_text(&certificate, info, now)));
         let issued = Some(IssuedData::of_service(service, now));
-        entries.push(Entry { certificate: CertificateData::of_details(&certificate, info.text), issued });
+        entries.push(Entry {
+            certificate: CertificateData::of_details(&certificate, has_text_field(context, info)),
+            issued,
+        });
     }
     for cert in &certs {
         if cert.der.is_empty() {
@@ -157,7 +168,10 @@ async fn issued(context: &Context, name: &str, info: &Info) -> Result<Exit, Diag
         let certificate = Details::read(&cert.der).map_err(|error| error.explain())?;
         text.push(format!("{}\n{}", certificate_text(&certificate, info, now), record(cert, now)));
         let issued = Some(IssuedData::of(cert, now));
-        entries.push(Entry { certificate: CertificateData::of_details(&certificate, info.text), issued });
+        entries.push(Entry {
+            certificate: CertificateData::of_details(&certificate, has_text_field(context, info)),
+            issued,
+        });
     }
     context.terminal.report(&Report { certificates: entries }, || text.join("\n\n"));
     Ok(Exit::Done)

@@ -217,8 +217,10 @@ pub(crate) struct Served {
     data_dir: PathBuf,
     ownership: Ownership,
     /// None before the first configuration is in force.
-    users: Arc<Mutex<Option<Vec<(User, InForce)>>>>,
+    users: Arc<Mutex<Option<Users>>>,
 }
+
+type Users = Vec<(User, InForce)>;
 
 impl Served {
     pub(crate) fn new(data_dir: &Path, ownership: Ownership) -> Served {

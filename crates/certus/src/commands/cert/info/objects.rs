@@ -247,7 +247,9 @@ fn show(context: &Context, objects: &[Object], info: &Info, server: Option<(Stri
         match object {
             Object::Certificate(details) => {
                 parts.push(if info.text { details.text() } else { format::certificate(details, now) });
-                report.certificates.push(CertificateData::of_details(details, info.text));
+                report
+                    .certificates
+                    .push(CertificateData::of_details(details, super::has_text_field(context, info)));
             }
             Object::Request(details) => {
                 parts.push(info::report_text(details));
