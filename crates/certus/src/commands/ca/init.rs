@@ -93,7 +93,10 @@ pub(crate) async fn run(context: &Context, init: CaInit) -> Result<Exit, Diagnos
         outdated,
         next,
     };
-    context.terminal.report_document(&report, || report_text(&report, &init));
+    let text = report_text(&report, &init);
+    // A step may have several lines, and the terminal would escape the line breaks of such a value.
+    let next = if context.terminal.json() { report.next } else { Vec::new() };
+    context.terminal.report(&Report { next, ..report }, || text);
     Ok(Exit::Done)
 }
 
