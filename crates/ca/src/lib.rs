@@ -52,7 +52,7 @@ pub use read::{
     issuers, last_backup, last_certs, latest_cert, listing_cas, live_certs, manager, managers, node, nodes,
     outdated_tokens, policy, public_url, recovery_window, restored_copy, revision, revocation, root,
     root_rotation, roots, roots_changed_since, signing_root, state_hash, successor, token, tokens,
-    tokens_before_revocation,
+    tokens_before_revocation, webhook,
 };
 pub use read::{
     ServiceCertFilter, authorization, find_service_certs, is_revoked_service_key, name_proof, proven_by,
@@ -68,6 +68,8 @@ pub use record::{
     AdoptedCa, AdoptedCert, AuditRecord, CertRecord, ClusterState, DueNode, Event, IssueReason, IssuerRecord,
     ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
 };
-pub use record::{Compromise, LifeCycleEvent, LifeCycleState, RuleId, Selection, Terms, WorkloadRule};
+pub use record::{
+    Compromise, LifeCycleEvent, LifeCycleState, RuleId, Selection, Terms, Webhook, WorkloadRule,
+};
 pub use record::{IpRange, TokenName, TokenNameError, TokenOptions};
 pub use refusal::{Refusal, RenewalDenied, ServiceRefusal};

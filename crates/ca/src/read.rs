@@ -52,13 +52,13 @@ use crate::limits::CHUNK;
 use crate::record::meta::{ClusterConstants, Counters, FeaturesInUse};
 use crate::record::{
     AuditRecord, CertRecord, ClusterState, Compromise, IssuerRecord, ManagerRecord, NodeRecord, NodeState,
-    Policy, PublicUrls, RootRecord, RootRotation, Since, TokenRecord,
+    Policy, PublicUrls, RootRecord, RootRotation, Since, TokenRecord, Webhook,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
     META_CONSTANTS, META_COUNTERS, META_FEATURES, META_LAST_BACKUP, META_LIFE_CYCLE, META_POLICY,
-    META_PUBLIC_URLS, META_RESUMED, META_REVOCATION, META_ROOT_ROTATION, decode, get, get_required, key,
-    walk, walk_meta,
+    META_PUBLIC_URLS, META_RESUMED, META_REVOCATION, META_ROOT_ROTATION, META_WEBHOOK, decode, get,
+    get_required, key, walk, walk_meta,
 };
 
 /// Returns the cluster; `None` before it is initialised.
@@ -107,6 +107,11 @@ pub fn features(view: &dyn View) -> Result<Vec<String>, StoreError> {
 /// Returns the time of the last backup, if one is on record.
 pub fn last_backup(view: &dyn View) -> Result<Option<UnixTime>, StoreError> {
     Ok(get::<Since>(view, Table::Meta, META_LAST_BACKUP)?.map(|since| since.at))
+}
+
+/// Returns the webhook for alarms, if one is set.
+pub fn webhook(view: &dyn View) -> Result<Option<Webhook>, StoreError> {
+    get(view, Table::Meta, META_WEBHOOK)
 }
 
 /// Returns the cluster's policy.

@@ -19,7 +19,7 @@ mod workload;
 
 pub use authorization::{AuthorizationId, AuthorizationOutcome};
 pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since};
-pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, Selection, Terms};
+pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, Selection, Terms, Webhook};
 pub use service::{
     AccountId, AccountIdError, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent,
     ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,

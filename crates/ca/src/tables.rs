@@ -28,6 +28,8 @@ pub(crate) const META_FORGOTTEN: &[u8] = b"forgotten/";
 
 /// The time at which the last backup was made.
 pub(crate) const META_LAST_BACKUP: &[u8] = b"last backup";
+/// The webhook for alarms.
+pub(crate) const META_WEBHOOK: &[u8] = b"webhook";
 /// Followed by the key of a distrusted issuer whose certificate was lost with a restore.
 pub(crate) const META_UNRECORDED_DISTRUSTED: &[u8] = b"unrecorded distrusted/";
 

@@ -7,6 +7,7 @@ mod bundle;
 mod convert;
 pub mod rpc;
 pub mod status;
+pub mod traffic;
 
 pub use bundle::{bundle_from_wire, bundle_to_wire, credentials_from_wire, kept_from_wire, kept_to_wire};
 pub use convert::{
@@ -124,6 +125,10 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/AllowWorkload",
     "/certus.v1.Cluster/ForbidWorkload",
     "/certus.v1.Cluster/ListWorkloads",
+    "/certus.v1.Cluster/ListFlows",
+    "/certus.v1.Cluster/GetReport",
+    "/certus.v1.Cluster/Outlook",
+    "/certus.v1.Cluster/SetWebhook",
     "/certus.v1.Quorum/Replicate",
     "/certus.v1.Quorum/Snapshot",
     "/certus.v1.Quorum/Propose",
@@ -137,6 +142,9 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Quorum/Waiting",
     "/certus.v1.Quorum/Redeem",
     "/certus.v1.Quorum/RestoredHere",
+    "/certus.v1.Quorum/FlowsHere",
+    "/certus.v1.Quorum/ReportHere",
+    "/certus.v1.Quorum/Outbox",
 ];
 
 #[cfg(test)]

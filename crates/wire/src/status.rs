@@ -6,6 +6,7 @@ use prost::Message;
 use tonic::Status;
 
 use crate::v1;
+use certus_pki::escape::is_unprintable;
 
 /// Creates a status with a diagnostic.
 pub fn to_status(explanation: &Diagnostic) -> Status {
@@ -28,22 +29,34 @@ pub fn explanation_to_wire(explanation: &Diagnostic) -> v1::Explanation {
 /// Shortens the texts of a failure, so that [`FAILURES_AT_ONCE`](crate::FAILURES_AT_ONCE) of them fit into a
 /// report, and replaces control characters: the output of a command may be among them.
 pub fn bound_failure(failure: &mut v1::ProgramFailure) {
+    failure.node = String::new();
+    bound_text(&mut failure.name);
+    failure.why.iter_mut().for_each(bound_explanation);
+}
+
+/// Shortens the texts of an explanation that a node has made.
+pub(crate) fn bound_explanation(why: &mut v1::Explanation) {
     const FACTS_MAX: usize = 6;
     const LABEL_BYTES_MAX: usize = 32;
-    const TEXT_BYTES_MAX: usize = 300;
-    let bound = |text: &mut String, bytes_max: usize| {
-        *text = text.replace(certus_pki::escape::is_unprintable, " ");
-        text.truncate((0..=bytes_max).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0));
-    };
-    failure.node = String::new();
-    bound(&mut failure.name, TEXT_BYTES_MAX);
-    let Some(why) = &mut failure.why else { return };
     why.facts.truncate(FACTS_MAX);
     for fact in &mut why.facts {
-        bound(&mut fact.label, LABEL_BYTES_MAX);
-        bound(&mut fact.value, TEXT_BYTES_MAX);
+        bound_to(&mut fact.label, LABEL_BYTES_MAX);
+        bound_text(&mut fact.value);
     }
-    why.hint.iter_mut().chain([&mut why.message]).for_each(|text| bound(text, TEXT_BYTES_MAX));
+    why.hint.iter_mut().chain([&mut why.message]).for_each(bound_text);
+}
+
+/// Shortens a text of a node, and replaces its control characters.
+pub(crate) fn bound_text(text: &mut String) {
+    const TEXT_BYTES_MAX: usize = 300;
+    bound_to(text, TEXT_BYTES_MAX);
+}
+
+fn bound_to(text: &mut String, bytes_max: usize) {
+    if text.contains(is_unprintable) {
+        *text = text.replace(is_unprintable, " ");
+    }
+    text.truncate((0..=bytes_max).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0));
 }
 
 /// Converts a message to a diagnostic; `None` if it has no code.

@@ -418,6 +418,9 @@ pub struct WatchReport {
     /// Once the manager has stated the feature `other-programs`, and after each change.
     #[prost(message, optional, tag = "7")]
     pub dependents: ::core::option::Option<Dependents>,
+    /// Once the manager has stated the feature `reports`, and after a change, at most every ten seconds.
+    #[prost(message, optional, tag = "8")]
+    pub traffic: ::core::option::Option<Traffic>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchUpdate {
@@ -561,6 +564,9 @@ pub struct ClusterStatus {
     pub programs_failing: u64,
     #[prost(message, repeated, tag = "103")]
     pub program_failures: ::prost::alloc::vec::Vec<ProgramFailure>,
+    /// Missing if no webhook is set.
+    #[prost(message, optional, tag = "104")]
+    pub webhook: ::core::option::Option<WebhookStatus>,
 }
 /// The settings that operators can change while the cluster runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1270,6 +1276,12 @@ pub struct NodeDetail {
     /// Its record as a manager, if it is one.
     #[prost(message, optional, tag = "9")]
     pub manager: ::core::option::Option<Manager>,
+    /// The lifetime of its next certificate; zero from an older manager.
+    #[prost(uint32, tag = "10")]
+    pub lifetime_secs: u32,
+    /// True if the terms of its token set that lifetime, and not the cluster's settings.
+    #[prost(bool, tag = "11")]
+    pub lifetime_by_token: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeList {
@@ -1610,6 +1622,9 @@ pub mod preview_request {
 pub struct PreviewReply {
     #[prost(message, repeated, tag = "1")]
     pub effects: ::prost::alloc::vec::Vec<Effect>,
+    /// For a revocation: the live connections that it would end.
+    #[prost(message, optional, tag = "2")]
+    pub connections: ::core::option::Option<FlowList>,
 }
 /// Several holders.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2144,6 +2159,328 @@ pub struct Heard {
     #[prost(uint64, optional, tag = "3")]
     pub behind: ::core::option::Option<u64>,
 }
+/// A node's summary of its connections. All of it is that node's word.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Traffic {
+    #[prost(message, repeated, tag = "1")]
+    pub links: ::prost::alloc::vec::Vec<Link>,
+    #[prost(message, repeated, tag = "2")]
+    pub endpoints: ::prost::alloc::vec::Vec<Endpoint>,
+    /// When the node began to count.
+    #[prost(int64, tag = "3")]
+    pub since: i64,
+    /// True if the node's configuration turns reports off. Everything else is empty then.
+    #[prost(bool, tag = "4")]
+    pub off: bool,
+    /// True if links or endpoints were left out.
+    #[prost(bool, tag = "5")]
+    pub incomplete: bool,
+}
+/// The connections of one listener or peer entry with one other party.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Link {
+    /// True for a peer entry, false for a listener.
+    #[prost(bool, tag = "1")]
+    pub dialed: bool,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// An identity, a name, an address, the network of callers without an identity, or `others` for the sums of
+    /// the links that have no place in the report.
+    #[prost(string, tag = "3")]
+    pub peer: ::prost::alloc::string::String,
+    /// Open connections. One of HTTP/2 or QUIC carries many streams.
+    #[prost(uint32, tag = "4")]
+    pub live: u32,
+    /// The connections and streams that were proxied, and the time of the last one.
+    #[prost(uint64, tag = "5")]
+    pub accepted: u64,
+    #[prost(int64, tag = "6")]
+    pub last_at: i64,
+    /// One for each error code, the newest first.
+    #[prost(message, repeated, tag = "7")]
+    pub failures: ::prost::alloc::vec::Vec<Failure>,
+    /// True if the last attempt failed.
+    #[prost(bool, tag = "8")]
+    pub failing: bool,
+    /// The peer's certificates in the open connections.
+    #[prost(message, repeated, tag = "9")]
+    pub certs: ::prost::alloc::vec::Vec<LiveCert>,
+}
+/// Connections that were refused, failed or were cut with one error code.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Failure {
+    /// The last one.
+    #[prost(message, optional, tag = "1")]
+    pub why: ::core::option::Option<Explanation>,
+    #[prost(uint64, tag = "2")]
+    pub count: u64,
+    #[prost(int64, tag = "3")]
+    pub last_at: i64,
+    /// The remote address of the last one.
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LiveCert {
+    /// The last eight bytes of the serial.
+    #[prost(fixed64, tag = "1")]
+    pub serial_end: u64,
+    #[prost(uint32, tag = "2")]
+    pub live: u32,
+}
+/// A listener or a peer entry.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Endpoint {
+    /// True for a peer entry, false for a listener.
+    #[prost(bool, tag = "1")]
+    pub dialed: bool,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub transport: ::prost::alloc::string::String,
+    /// Where the listener listens, or what the peer entry dials.
+    #[prost(string, tag = "4")]
+    pub address: ::prost::alloc::string::String,
+    /// The party that a peer entry expects.
+    #[prost(string, tag = "5")]
+    pub peer: ::prost::alloc::string::String,
+    /// The callers that a listener accepts; missing if they are too many for a report.
+    #[prost(message, optional, tag = "6")]
+    pub allow: ::core::option::Option<Condition>,
+    #[prost(string, repeated, tag = "7")]
+    pub required_sans: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The accepted key types, as in `key_types`; empty for all.
+    #[prost(string, repeated, tag = "8")]
+    pub key_types: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True unless both sides show the cluster's certificates and verify them by the cluster's roots.
+    #[prost(bool, tag = "9")]
+    pub other_trust: bool,
+}
+/// A condition of `allow`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Condition {
+    /// `any`, `all` or `not` if it has parts. Otherwise one entry, as in a configuration.
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub parts: ::prost::alloc::vec::Vec<Condition>,
+    /// True if it combines its parts, even if there are none.
+    #[prost(bool, tag = "3")]
+    pub combines: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeReport {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// Missing if no manager has a report of the node.
+    #[prost(message, optional, tag = "2")]
+    pub traffic: ::core::option::Option<Traffic>,
+    /// When a manager received it.
+    #[prost(int64, tag = "3")]
+    pub at: i64,
+    /// When the node's stream to that manager ended; missing while it is open.
+    #[prost(int64, optional, tag = "4")]
+    pub left_at: ::core::option::Option<i64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListFlowsRequest {
+    /// Only the flows of this party: an id, role/id, a whole name, or a service such as `web-*`.
+    #[prost(string, tag = "1")]
+    pub party: ::prost::alloc::string::String,
+    /// Combines the nodes whose ids differ only in a trailing number or in the suffix of a pod, except for `party`.
+    #[prost(bool, tag = "2")]
+    pub by_service: bool,
+    /// Only flows with failures.
+    #[prost(bool, tag = "3")]
+    pub failed: bool,
+    /// The last flow of the previous page; empty for the first page.
+    #[prost(string, tag = "4")]
+    pub after_caller: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub after_server: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "6")]
+    pub limit: u32,
+    /// Only the open connections of these nodes, and those with these certificates (see LiveCert).
+    #[prost(string, repeated, tag = "7")]
+    pub ending_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(fixed64, repeated, tag = "8")]
+    pub ending_serials: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FlowList {
+    /// By caller, then by server.
+    #[prost(message, repeated, tag = "1")]
+    pub flows: ::prost::alloc::vec::Vec<Flow>,
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+    /// The callers and servers of these flows.
+    #[prost(message, repeated, tag = "3")]
+    pub parties: ::prost::alloc::vec::Vec<Party>,
+    /// The numbers of connected nodes that report, and that do not.
+    #[prost(uint64, tag = "4")]
+    pub reporting: u64,
+    #[prost(uint64, tag = "5")]
+    pub silent: u64,
+    /// The managers whose nodes are missing, because they are away or of an older version.
+    #[prost(string, repeated, tag = "6")]
+    pub managers_missing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The manager that responds.
+    #[prost(string, tag = "7")]
+    pub manager: ::prost::alloc::string::String,
+}
+/// The connections from one party to another.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Flow {
+    #[prost(string, tag = "1")]
+    pub caller: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub server: ::prost::alloc::string::String,
+    /// What each of them reports; missing if it reports nothing of this flow.
+    #[prost(message, optional, tag = "3")]
+    pub by_caller: ::core::option::Option<FlowEnd>,
+    #[prost(message, optional, tag = "4")]
+    pub by_server: ::core::option::Option<FlowEnd>,
+}
+/// The sums of the links of one end.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FlowEnd {
+    /// The first names of its listeners or peer entries.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "2")]
+    pub live: u64,
+    #[prost(uint64, tag = "3")]
+    pub accepted: u64,
+    #[prost(int64, tag = "4")]
+    pub last_at: i64,
+    #[prost(uint64, tag = "5")]
+    pub failures: u64,
+    /// True if the last attempt of any link failed.
+    #[prost(bool, tag = "6")]
+    pub failing: bool,
+    #[prost(message, optional, tag = "7")]
+    pub last_failure: ::core::option::Option<Failure>,
+    /// The node that reports that failure.
+    #[prost(string, tag = "8")]
+    pub failure_by: ::prost::alloc::string::String,
+}
+/// A node, a service, or another caller or server.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Party {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The number of its nodes that report.
+    #[prost(uint64, tag = "2")]
+    pub reporting: u64,
+    /// Its only member, as far as the flows show; empty if it has several.
+    #[prost(string, tag = "3")]
+    pub only: ::prost::alloc::string::String,
+    /// True if that member is a revoked node.
+    #[prost(bool, tag = "4")]
+    pub revoked: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OutlookRequest {
+    /// The ends of the periods, ascending; at most 64. One more period follows the last.
+    #[prost(int64, repeated, tag = "1")]
+    pub ends: ::prost::alloc::vec::Vec<i64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OutlookReply {
+    #[prost(message, repeated, tag = "1")]
+    pub kinds: ::prost::alloc::vec::Vec<Expiries>,
+}
+/// The current certificates or the open tokens of one kind.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Expiries {
+    /// node, operator, service, program, manual, adopted, token, issuer or root.
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    /// One for each period.
+    #[prost(uint64, repeated, tag = "2")]
+    pub counts: ::prost::alloc::vec::Vec<u64>,
+    /// The one that expires first.
+    #[prost(string, tag = "3")]
+    pub first: ::prost::alloc::string::String,
+    #[prost(int64, tag = "4")]
+    pub first_at: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetWebhookRequest {
+    /// Empty to remove the webhook.
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    /// The key that signs the messages, `whsec_` and base64; empty for a new one.
+    #[prost(string, tag = "2")]
+    pub secret: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetWebhookReply {
+    /// The new key, if the request had none. No call returns it again.
+    #[prost(string, tag = "1")]
+    pub secret: ::prost::alloc::string::String,
+    /// Why the first message was not delivered.
+    #[prost(message, optional, tag = "2")]
+    pub fault: ::core::option::Option<Explanation>,
+}
+/// The state of the webhook, without its URL.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WebhookStatus {
+    #[prost(int64, tag = "1")]
+    pub set_at: i64,
+    #[prost(string, tag = "2")]
+    pub by: ::prost::alloc::string::String,
+    /// When an alarm was last delivered; zero if none was.
+    #[prost(int64, tag = "3")]
+    pub delivered_at: i64,
+    /// Why the last delivery failed, and since when deliveries fail.
+    #[prost(message, optional, tag = "4")]
+    pub fault: ::core::option::Option<Explanation>,
+    #[prost(int64, tag = "5")]
+    pub failing_since: i64,
+    /// The number of messages that wait.
+    #[prost(uint32, tag = "6")]
+    pub waiting: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OutboxRequest {}
+/// The alarms that the webhook was told of, and the messages that wait for it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WebhookOutbox {
+    /// A version vector: the number of changes by each manager.
+    #[prost(map = "string, uint64", tag = "1")]
+    pub changes: ::std::collections::HashMap<::prost::alloc::string::String, u64>,
+    /// When the webhook was set, and the SHA-256 of its sealed URL.
+    #[prost(int64, tag = "2")]
+    pub set_at: i64,
+    #[prost(bytes = "vec", tag = "3")]
+    pub webhook: ::prost::alloc::vec::Vec<u8>,
+    #[prost(message, repeated, tag = "4")]
+    pub active: ::prost::alloc::vec::Vec<ActiveAlarm>,
+    #[prost(message, repeated, tag = "5")]
+    pub waiting: ::prost::alloc::vec::Vec<Notification>,
+    #[prost(int64, tag = "6")]
+    pub delivered_at: i64,
+    #[prost(message, optional, tag = "7")]
+    pub fault: ::core::option::Option<Explanation>,
+    #[prost(int64, tag = "8")]
+    pub failing_since: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ActiveAlarm {
+    #[prost(string, tag = "1")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "2")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Notification {
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    /// JSON.
+    #[prost(string, tag = "2")]
+    pub body: ::prost::alloc::string::String,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum CertOrder {
@@ -2665,6 +3002,34 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::WorkloadList> {
             self.0.unary("/certus.v1.Cluster/ListWorkloads", request.into_request())
         }
+        /// Who talks to whom, from the reports of the nodes at all managers.
+        pub fn list_flows(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListFlowsRequest>,
+        ) -> rpc::Reply<'_, super::FlowList> {
+            self.0.unary("/certus.v1.Cluster/ListFlows", request.into_request())
+        }
+        /// The last report of one node.
+        pub fn get_report(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetNodeRequest>,
+        ) -> rpc::Reply<'_, super::NodeReport> {
+            self.0.unary("/certus.v1.Cluster/GetReport", request.into_request())
+        }
+        /// Counts what expires in each of several periods.
+        pub fn outlook(
+            &mut self,
+            request: impl tonic::IntoRequest<super::OutlookRequest>,
+        ) -> rpc::Reply<'_, super::OutlookReply> {
+            self.0.unary("/certus.v1.Cluster/Outlook", request.into_request())
+        }
+        /// Sets or removes the webhook that gets the cluster's alarms.
+        pub fn set_webhook(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetWebhookRequest>,
+        ) -> rpc::Reply<'_, super::SetWebhookReply> {
+            self.0.unary("/certus.v1.Cluster/SetWebhook", request.into_request())
+        }
     }
 }
 pub mod cluster_server {
@@ -2831,6 +3196,26 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::ListWorkloadsRequest>,
         ) -> Result<tonic::Response<super::WorkloadList>, tonic::Status>;
+        /// Who talks to whom, from the reports of the nodes at all managers.
+        async fn list_flows(
+            &self,
+            request: tonic::Request<super::ListFlowsRequest>,
+        ) -> Result<tonic::Response<super::FlowList>, tonic::Status>;
+        /// The last report of one node.
+        async fn get_report(
+            &self,
+            request: tonic::Request<super::GetNodeRequest>,
+        ) -> Result<tonic::Response<super::NodeReport>, tonic::Status>;
+        /// Counts what expires in each of several periods.
+        async fn outlook(
+            &self,
+            request: tonic::Request<super::OutlookRequest>,
+        ) -> Result<tonic::Response<super::OutlookReply>, tonic::Status>;
+        /// Sets or removes the webhook that gets the cluster's alarms.
+        async fn set_webhook(
+            &self,
+            request: tonic::Request<super::SetWebhookRequest>,
+        ) -> Result<tonic::Response<super::SetWebhookReply>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct ClusterServer {
@@ -3002,6 +3387,18 @@ pub mod cluster_server {
                         |service, request| service.list_workloads(request),
                     )
                 }
+                "/certus.v1.Cluster/ListFlows" => {
+                    call.unary(service, |service, request| service.list_flows(request))
+                }
+                "/certus.v1.Cluster/GetReport" => {
+                    call.unary(service, |service, request| service.get_report(request))
+                }
+                "/certus.v1.Cluster/Outlook" => {
+                    call.unary(service, |service, request| service.outlook(request))
+                }
+                "/certus.v1.Cluster/SetWebhook" => {
+                    call.unary(service, |service, request| service.set_webhook(request))
+                }
                 _ => call.unimplemented(),
             }
         }
@@ -3129,6 +3526,27 @@ pub mod quorum_client {
         ) -> rpc::Reply<'_, super::Restored> {
             self.0.unary("/certus.v1.Quorum/RestoredHere", request.into_request())
         }
+        /// Like Cluster.ListFlows, for this manager only.
+        pub fn flows_here(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListFlowsRequest>,
+        ) -> rpc::Reply<'_, super::FlowList> {
+            self.0.unary("/certus.v1.Quorum/FlowsHere", request.into_request())
+        }
+        /// Like Cluster.GetReport, for this manager only. The name is a whole identity.
+        pub fn report_here(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetNodeRequest>,
+        ) -> rpc::Reply<'_, super::NodeReport> {
+            self.0.unary("/certus.v1.Quorum/ReportHere", request.into_request())
+        }
+        /// What this manager knows of the webhook's messages.
+        pub fn outbox(
+            &mut self,
+            request: impl tonic::IntoRequest<super::OutboxRequest>,
+        ) -> rpc::Reply<'_, super::WebhookOutbox> {
+            self.0.unary("/certus.v1.Quorum/Outbox", request.into_request())
+        }
     }
 }
 pub mod quorum_server {
@@ -3207,6 +3625,21 @@ pub mod quorum_server {
             &self,
             request: tonic::Request<super::RestoredRequest>,
         ) -> Result<tonic::Response<super::Restored>, tonic::Status>;
+        /// Like Cluster.ListFlows, for this manager only.
+        async fn flows_here(
+            &self,
+            request: tonic::Request<super::ListFlowsRequest>,
+        ) -> Result<tonic::Response<super::FlowList>, tonic::Status>;
+        /// Like Cluster.GetReport, for this manager only. The name is a whole identity.
+        async fn report_here(
+            &self,
+            request: tonic::Request<super::GetNodeRequest>,
+        ) -> Result<tonic::Response<super::NodeReport>, tonic::Status>;
+        /// What this manager knows of the webhook's messages.
+        async fn outbox(
+            &self,
+            request: tonic::Request<super::OutboxRequest>,
+        ) -> Result<tonic::Response<super::WebhookOutbox>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct QuorumServer {
@@ -3290,6 +3723,15 @@ pub mod quorum_server {
                         service,
                         |service, request| service.restored_here(request),
                     )
+                }
+                "/certus.v1.Quorum/FlowsHere" => {
+                    call.unary(service, |service, request| service.flows_here(request))
+                }
+                "/certus.v1.Quorum/ReportHere" => {
+                    call.unary(service, |service, request| service.report_here(request))
+                }
+                "/certus.v1.Quorum/Outbox" => {
+                    call.unary(service, |service, request| service.outbox(request))
                 }
                 _ => call.unimplemented(),
             }

@@ -174,6 +174,13 @@ pub enum LifeCycleCommand {
         /// The requesting identity.
         by: SpiffeId,
     },
+    /// Sets the webhook that gets the cluster's alarms.
+    SetWebhook {
+        /// Its URL and signing key, sealed with the cluster key. `None` removes the webhook.
+        sealed: Option<Vec<u8>>,
+        /// An admin.
+        by: SpiffeId,
+    },
 }
 
 impl LifeCycleCommand {
@@ -183,6 +190,7 @@ impl LifeCycleCommand {
             // Only the manager that proposes it remains, so the command itself enables the feature.
             LifeCycleCommand::BeginGeneration(_) => None,
             LifeCycleCommand::SetTermsAndRanges { .. } => Some(Feature::OtherPrograms),
+            LifeCycleCommand::SetWebhook { .. } => Some(Feature::Reports),
             _ => Some(Feature::LifeCycle),
         }
     }
@@ -209,6 +217,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::RecordBackup { by }
             | LifeCycleCommand::RecordRefusal { by, .. }
             | LifeCycleCommand::RefuseApproval { by, .. }
+            | LifeCycleCommand::SetWebhook { by, .. }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }

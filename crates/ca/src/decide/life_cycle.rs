@@ -70,6 +70,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
             change_set.put(Table::Meta, META_LAST_BACKUP.to_vec(), &Since { at: change_set.at });
         }
         LifeCycleCommand::RecordRefusal { .. } => refused = Some(error_code::PERMISSION_DENIED),
+        LifeCycleCommand::SetWebhook { sealed, .. } => terms::set_webhook(change_set, sealed.as_deref(), by)?,
         LifeCycleCommand::RefuseApproval { .. } => {}
         LifeCycleCommand::FinishSoon { signing, .. } => root_rotation::finish_soon(change_set, signing)?,
     }
@@ -120,6 +121,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
             revocations: revocations.iter().map(|revocation| revocation.cert.serial).collect(),
             issuers: distrusted.iter().map(|issuer| issuer.key_hash).collect(),
         },
+        Command::SetWebhook { sealed, .. } => LifeCycleEvent::WebhookChanged { is_set: sealed.is_some() },
         Command::RecordBackup { .. } => LifeCycleEvent::BackupMade,
         Command::RecordRefusal { call, why, .. } => LifeCycleEvent::CallRefused { call, why },
         Command::RefuseApproval { node, key, .. } => LifeCycleEvent::ApprovalRefused { node, key },

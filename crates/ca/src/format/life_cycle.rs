@@ -6,7 +6,7 @@ use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist
 use crate::command::{BeginGeneration, LifeCycleCommand};
 use crate::record::{
     ChainRoot, Compromise, IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, Origin, Selection, Since,
-    Terms,
+    Terms, Webhook,
 };
 
 persist_enum!(LifeCycleCommand, "command of the life cycle" {
@@ -24,6 +24,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     12 = RenewAll { selection, by };
     13 = FinishSoon { signing, by };
     14 = SetTermsAndRanges { token, terms, names, ranges, by };
+    15 = SetWebhook { sealed, by };
     20 = RecordRefusal { call, why, by };
     21 = RefuseApproval { node, key, by };
     30 = RecordChain { chain, grant, by };
@@ -43,6 +44,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     8 = AllAskedToRenew { selection };
     9 = FinishRequested { root };
     10 = TermsAndRangesChanged { token, terms, names, ranges };
+    11 = WebhookChanged { is_set };
     20 = CallRefused { call, why };
     21 = ApprovalRefused { node, key };
     22 = TokenCreated { token, role, id, grant, uses, replace, names };
@@ -64,6 +66,7 @@ persist_struct! {
     Since { at }
     Origin { token, replaces }
     ChainRoot { root_id }
+    Webhook { sealed, set_at, by }
 }
 
 impl Persist for KeyType {
@@ -99,5 +102,6 @@ documents! {
     Since = 0x55;
     Origin = 0x56;
     ChainRoot = 0x57;
+    Webhook = 0x58;
     IssuerRef = 0x60;
 }

@@ -12,6 +12,7 @@ mod programs;
 mod roots;
 mod rotation;
 mod services;
+mod webhook;
 
 use certus_pki::{Delta, Lifetime, San, Sha256, UnixTime, error_code};
 use proptest::prelude::*;

@@ -255,6 +255,22 @@ pub enum LifeCycleEvent {
         /// The root that signs.
         root: Sha256,
     },
+    /// The webhook was set or removed.
+    WebhookChanged {
+        /// False if it was removed.
+        is_set: bool,
+    },
+}
+
+/// The webhook that gets the cluster's alarms.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Webhook {
+    /// Its URL and signing key, sealed with the cluster key.
+    pub sealed: Vec<u8>,
+    /// The time at which it was set.
+    pub set_at: UnixTime,
+    /// The admin who set it.
+    pub by: SpiffeId,
 }
 
 /// The value of a row that has a time only.

@@ -72,6 +72,11 @@ const TABLE: &[(&str, Repeat)] = &[
     // A repeated call would report that there is no rule.
     ("/certus.v1.Cluster/ForbidWorkload", Repeat::Never),
     ("/certus.v1.Cluster/ListWorkloads", Repeat::Freely),
+    ("/certus.v1.Cluster/ListFlows", Repeat::Freely),
+    ("/certus.v1.Cluster/GetReport", Repeat::Freely),
+    ("/certus.v1.Cluster/Outlook", Repeat::Freely),
+    // The second secret replaces the first, which nobody has received.
+    ("/certus.v1.Cluster/SetWebhook", Repeat::Freely),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),
@@ -86,6 +91,9 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Quorum/Waiting", Repeat::Never),
     ("/certus.v1.Quorum/Redeem", Repeat::Never),
     ("/certus.v1.Quorum/RestoredHere", Repeat::Never),
+    ("/certus.v1.Quorum/FlowsHere", Repeat::Never),
+    ("/certus.v1.Quorum/ReportHere", Repeat::Never),
+    ("/certus.v1.Quorum/Outbox", Repeat::Never),
 ];
 
 /// Returns what to do if `call` gets no answer.

@@ -57,6 +57,14 @@ pub const BACKOFF_MAX: Lifetime = Lifetime::from_minutes(10);
 pub const HEARTBEAT: Lifetime = Lifetime::from_secs(10);
 /// A watch stream without messages for this long is closed.
 pub const SILENCE_MAX: Lifetime = Lifetime::from_secs(30);
+/// The shortest time between two reports of a node's connections.
+pub const REPORT_INTERVAL: Lifetime = Lifetime::from_secs(10);
+/// The most rows in such a report.
+pub const REPORT_ROWS_MAX: usize = 200;
+/// The port of `certus dashboard` on loopback.
+pub const DASHBOARD_PORT: u16 = 7446;
+/// The time after which `certus dashboard` ends.
+pub const DASHBOARD_LIFETIME: Lifetime = Lifetime::from_hours(12);
 /// Revocations that were not refreshed for this long are stale. That raises an alarm; with `closed`, peers
 /// are rejected too.
 pub const REVOCATION_STALE_AFTER: Lifetime = Lifetime::from_hours(1);
@@ -232,6 +240,10 @@ table! {
     "first wait after a failed renewal", BACKOFF_FIRST, "fixed", "most failures are a restart of the manager";
     "longest wait between attempts", BACKOFF_MAX, "fixed", "a node finds a returned manager within minutes";
     "heartbeat of the watch stream", HEARTBEAT, "fixed", "three fit into the silence that closes it";
+    "time between reports of connections", REPORT_INTERVAL, "fixed; `report_connections: false` turns them off", "10,000 busy nodes send 1,000 reports a second at most";
+    "rows in a report of connections", REPORT_ROWS_MAX, "fixed", "the report fits into one request; the rest is one row of sums";
+    "port of the dashboard", DASHBOARD_PORT, "`dashboard --port`", "another one is used if it is taken";
+    "lifetime of the dashboard", DASHBOARD_LIFETIME, "fixed", "a forgotten one acts with its operator's identity";
     "silence that closes a watch stream", SILENCE_MAX, "fixed", "a blocked stream is noticed in half a minute";
     "revocations stale after", REVOCATION_STALE_AFTER, "`revocation_stale_after`", "alarm while no manager is reachable; with `on_revocation_stale: closed`, all peers are rejected then";
     "shortest time to stale revocations", REVOCATION_STALE_AFTER_MIN, "fixed", "two heartbeats: with less, a running manager would seem absent";

@@ -248,6 +248,10 @@ codes! {
     NOT_RUNNING = 3313;
     /// The advertised address of a manager does not resolve.
     UNRESOLVED = 3314;
+    /// The webhook does not take the cluster's alarms.
+    WEBHOOK = 3315;
+    /// A request waits for approval, or no recent backup is on record.
+    ACTION_DUE = 3316;
 
     /// There is already data at the place for new data.
     ALREADY_EXISTS = 4101;

@@ -37,6 +37,8 @@ pub enum Feature {
     LifeCycle,
     /// Workers request certificates for the programs and workloads on their machines, and operators for any program.
     OtherPrograms,
+    /// Nodes report their connections to managers, and the log records a webhook for alarms.
+    Reports,
 }
 
 impl Feature {
@@ -54,6 +56,7 @@ impl Feature {
         Feature::PodCertificates,
         Feature::LifeCycle,
         Feature::OtherPrograms,
+        Feature::Reports,
     ];
 
     /// Returns the name.
@@ -71,6 +74,7 @@ impl Feature {
             Feature::PodCertificates => "pod-certificates",
             Feature::LifeCycle => "life-cycle",
             Feature::OtherPrograms => "other-programs",
+            Feature::Reports => "reports",
         }
     }
 }

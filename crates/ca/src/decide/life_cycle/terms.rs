@@ -8,10 +8,10 @@ use crate::decide::ChangeSet;
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, AnyToken};
 use crate::record::meta::ClusterConstants;
-use crate::record::{IpRange, ServiceToken, Terms, TokenOptions, TokenRecord};
+use crate::record::{IpRange, ServiceToken, Terms, TokenOptions, TokenRecord, Webhook};
 use crate::refusal::Refusal;
 use crate::store::Table;
-use crate::tables::{META_CONSTANTS, META_TERMS, decode, key, walk_meta};
+use crate::tables::{META_CONSTANTS, META_TERMS, META_WEBHOOK, decode, key, walk_meta};
 
 /// Replaces the terms and the names of a token. Without `ranges`, the token keeps its IP ranges.
 pub(super) fn set_terms(
@@ -141,6 +141,23 @@ fn check_lifetime(what: &str, leaf_lifetime: Lifetime, issuer_lifetime: Lifetime
     }
     if leaf_lifetime.secs() > issuer_lifetime.secs() / ISSUER_OVER_LEAF {
         return Err(Refusal::IssuerTooShort { issuer_lifetime, leaf_lifetime });
+    }
+    Ok(())
+}
+
+/// Sets or removes the webhook for alarms.
+pub(super) fn set_webhook(
+    change_set: &mut ChangeSet<'_>,
+    sealed: Option<&[u8]>,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(change_set.view, by, Grant::Admin)?;
+    match sealed {
+        Some(sealed) => {
+            let webhook = Webhook { sealed: sealed.to_vec(), set_at: change_set.at, by: by.clone() };
+            change_set.put(Table::Meta, META_WEBHOOK.to_vec(), &webhook);
+        }
+        None => change_set.delete(Table::Meta, META_WEBHOOK.to_vec()),
     }
     Ok(())
 }

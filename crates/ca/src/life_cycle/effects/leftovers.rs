@@ -57,6 +57,9 @@ impl Comparison<'_> {
                     settings.insert("--recover-within and --forget-after", record.at)
                 }
                 Event::PublicUrlChanged { .. } => settings.insert("--url", record.at),
+                Event::LifeCycle(LifeCycleEvent::WebhookChanged { .. }) => {
+                    settings.insert("--notify-file", record.at)
+                }
                 _ => None,
             };
         })?;

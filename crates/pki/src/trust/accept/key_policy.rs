@@ -58,6 +58,14 @@ impl KeyPolicy {
         }
     }
 
+    /// Returns the names from which [`KeyPolicy::from_names`] makes this policy.
+    pub fn names(&self) -> Vec<String> {
+        let elliptic = [(self.ecdsa, "ecdsa"), (self.ed25519, "ed25519")];
+        let elliptic = elliptic.into_iter().filter(|(is_accepted, _)| *is_accepted);
+        let rsa = self.rsa_bits_min.map(|bits| format!("rsa{bits}"));
+        elliptic.map(|(_, name)| name.to_owned()).chain(rsa).collect()
+    }
+
     /// Checks that a key type is accepted.
     ///
     /// # Errors
