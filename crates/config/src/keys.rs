@@ -129,6 +129,9 @@ sections! {
         /// worker: the effect of stale revocations: `open` only raises an alarm, `closed` also refuses all
         /// peers of the cluster; also `--on-revocation-stale`
         on_revocation_stale: Option<Text> = "`open`", || one_of(&ON_STALE);
+        /// worker: whether it reports its listeners, peers, connections and failures to the managers, for
+        /// `certus cluster connections` and the dashboard
+        report_connections: Option<Text> = "`true`", flag;
         /// agent: its name and directory
         agent: Option<Spanned<RawAgent>> = "", || section("agent");
         /// TLS settings of all listeners and peers; their own keys replace these

@@ -82,6 +82,8 @@ pub struct Config {
     pub token_file: Option<PathBuf>,
     /// When a worker's revocations count as stale, and whether it then fails open or closed.
     pub staleness: ConfiguredStaleness,
+    /// True if a worker reports its connections to the managers.
+    pub report_connections: bool,
     /// The name in an agent's own certificate.
     pub agent_name: Option<NodeId>,
     /// The top-level `tls` section.
@@ -243,6 +245,7 @@ impl Reader<'_> {
             managers,
             token_file: raw.token_file.as_ref().map(|file| self.path_of(file)).transpose()?,
             staleness: self.staleness(raw)?,
+            report_connections: self.flag("report_connections", raw.report_connections.as_ref(), true)?,
             agent_name: self.optional("id", agent_name)?,
             watch_ct: raw.watch_ct.as_ref().map(|raw| self.watch_ct(raw)).transpose()?,
             publish: raw.publish.as_ref().map(|raw| self.publish(raw)).transpose()?,
@@ -341,6 +344,7 @@ impl RawConfig {
             ("token_file", self.token_file.as_ref()),
             ("revocation_stale_after", self.revocation_stale_after.as_ref()),
             ("on_revocation_stale", self.on_revocation_stale.as_ref()),
+            ("report_connections", self.report_connections.as_ref()),
             ("publish", self.publish.as_ref().and_then(|publish| publish.crl.as_ref())),
             ("certificates", self.certificates.iter().flatten().next().map(|entry| &entry.dir)),
         ];

@@ -24,6 +24,7 @@ pub fn show(config: &Config, data_dir: &Path) -> Doc {
         token_file: None,
         revocation_stale_after: None,
         on_revocation_stale: None,
+        report_connections: None,
         agent: None,
         tls: Some(tls::shown(&config.tls, true, None, (config.lists.of_file.as_ref(), false))),
         watch_ct: config.watch_ct.as_ref().map(watch_ct::shown),
@@ -51,6 +52,7 @@ pub fn show(config: &Config, data_dir: &Path) -> Doc {
             token_file: config.token_file.as_ref().map(|file| Doc::text(file.display())),
             revocation_stale_after: Some(Doc::text(config.staleness.0.after)),
             on_revocation_stale: Some(Doc::text(word_for(&ON_STALE, &config.staleness.0.then))),
+            report_connections: Some(Doc::Flag(config.report_connections)),
             ..shared
         },
     };

@@ -81,6 +81,8 @@ struct Member {
     dependents: Option<Dependents>,
     /// The entries of `certificates`.
     certificates: watch::Sender<Vec<ProgramSpec>>,
+    /// True if the node reports its connections; `None` until that is decided.
+    is_reporting: watch::Sender<Option<bool>>,
     // The credentials stay in force as long as the publisher lives.
     _publisher: Arc<Publisher>,
 }
@@ -122,10 +124,13 @@ impl Node {
         succession: Succession,
         crls: Crls,
     ) -> Result<Node, StartError> {
-        Node::start_with_programs(options, succession, crls, Programs::default()).await
+        let node = Node::start_with_programs(options, succession, crls, Programs::default()).await?;
+        node.set_reporting(true);
+        Ok(node)
     }
 
-    /// Starts like [`Node::start_with_crls`], and keeps files for other programs.
+    /// Starts like [`Node::start_with_crls`], and keeps files for other programs. The node reports no
+    /// connections before [`Node::set_reporting`].
     #[doc(hidden)]
     #[boxed]
     pub async fn start_with_programs(
@@ -148,7 +153,9 @@ impl Node {
         let (events, inbox) = mpsc::channel(EVENTS_QUEUED_MAX);
         let (state, seen) =
             watch::channel(State { awaited: programs::awaited(&programs), ..State::default() });
+        let (is_reporting, reporting) = watch::channel(None);
         let member = Member {
+            is_reporting,
             events: events.clone(),
             state: seen,
             dependents: None,
@@ -218,6 +225,10 @@ impl Node {
             watch_lost: None,
         };
         tasks.spawn(task.run(inbox));
+        let (publishing, traffic) = watch::channel(None);
+        let publishing =
+            proxy::traffic::publish(Arc::downgrade(&node.proxy), reporting, publishing, credentials.now());
+        tasks.spawn(watch_stop.clone().run_until_cancelled_owned(publishing));
         let trusted = credentials.clone();
         tasks.spawn(watch_managers(
             api,
@@ -225,7 +236,7 @@ impl Node {
             events.clone(),
             reports,
             clocks,
-            Reported { installation, dependents },
+            Reported { installation, dependents, traffic },
             watch_stop,
         ));
         tasks.spawn(async move {

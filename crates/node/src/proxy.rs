@@ -23,6 +23,7 @@ pub(crate) mod reload;
 pub(crate) mod replaceable;
 pub(crate) mod shadow;
 pub(crate) mod tokens;
+pub(crate) mod traffic;
 pub(crate) mod validate;
 
 pub use certus_transport::proxy_protocol;

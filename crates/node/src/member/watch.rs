@@ -49,6 +49,8 @@ pub(crate) struct Reported {
     /// See `WatchReport.installation` in the protocol.
     pub(crate) installation: Vec<u8>,
     pub(crate) dependents: Dependents,
+    /// The newest report of the node's connections.
+    pub(crate) traffic: watch::Receiver<Option<v1::Traffic>>,
 }
 
 /// Watches until the credential task ends or `stop` is cancelled.
@@ -145,7 +147,7 @@ async fn watch_once(
     events: &mpsc::Sender<CredentialEvent>,
     enforced: &mut watch::Receiver<Enforced>,
     clocks: &mut ClockCheck,
-    Reported { installation, dependents }: &Reported,
+    Reported { installation, dependents, traffic }: &Reported,
     attempts: &mut Attempts,
 ) -> StreamEnd {
     let (reports, outgoing) = mpsc::channel(REPORTS_QUEUED_MAX);
@@ -195,6 +197,9 @@ async fn watch_once(
         dependent_changes.mark_changed();
     }
     dependents.connected();
+    let mut knows_reports = false;
+    let mut traffic = traffic.clone();
+    traffic.mark_changed();
     let mut holder_checks = tokio::time::interval(HOLDER_CHECK_INTERVAL);
     holder_checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -218,6 +223,14 @@ async fn watch_once(
                     return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
                 }
             }
+            Ok(()) = traffic.changed(), if knows_reports => {
+                let traffic = traffic.borrow_and_update().clone();
+                if traffic.is_some()
+                    && reports.send(v1::WatchReport { traffic, ..report(reported.epoch, 0) }).await.is_err()
+                {
+                    return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
+                }
+            }
             update = stream.next_within(duration(defaults::SILENCE_MAX)) => {
                 let event = match update {
                     Some(Ok(Some(update))) => {
@@ -232,6 +245,7 @@ async fn watch_once(
                         if knows_holders.is_none() {
                             let features = Features::of_names(&update.understands);
                             knows_dependents = features.contains(Feature::OtherPrograms);
+                            knows_reports = features.contains(Feature::Reports);
                             let knows = features.contains(Feature::Holders);
                             knows_holders = Some(knows);
                             let event = WatchEvent::KnowsHolders(knows);

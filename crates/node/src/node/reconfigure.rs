@@ -51,6 +51,14 @@ impl super::Node {
         Ok(done)
     }
 
+    /// Sets whether the node reports its listeners, peer entries, connections and failures to the managers, as it does
+    /// by default. No effect for an agent.
+    pub fn set_reporting(&self, is_on: bool) {
+        if let Some(member) = &self.member {
+            member.is_reporting.send_replace(Some(is_on));
+        }
+    }
+
     /// Sets the parser for configuration texts, with which the admin socket reports what a candidate
     /// configuration would do to live connections. Only the first call has an effect.
     pub fn reads_by(&self, reader: ConfigParser) {

@@ -22,6 +22,7 @@ use crate::proxy::plaintext_clients::PlaintextClients;
 use crate::proxy::tokens::SharedKeys;
 use crate::report::audit::{self, AuditKind, ConnectionDetails};
 use crate::report::failures::Failures;
+use crate::report::links::Links;
 
 /// The ALPN protocol of a stream without an end-to-end session.
 pub(crate) const ALPN: &[u8] = b"certus/1";
@@ -51,6 +52,8 @@ pub struct ProxyContext {
     pub(crate) bearer_keys: SharedKeys,
     /// The revocation lists of the listeners and peers.
     pub(crate) crls: Arc<Crls>,
+    /// The counts for the reports to the managers.
+    pub(crate) links: Arc<Links>,
 }
 
 impl ProxyContext {
@@ -71,6 +74,7 @@ impl ProxyContext {
             inherited,
             bearer_keys: SharedKeys::default(),
             crls: Arc::default(),
+            links: Arc::default(),
         }
     }
 
@@ -94,15 +98,31 @@ impl ProxyContext {
         );
     }
 
+    /// Records a connection that was refused or has failed.
+    pub(crate) fn report_failure(&self, details: ConnectionDetails<'_>, why: Diagnostic) {
+        let ConnectionDetails { side, name, transport, remote, peer } = details;
+        self.links.failed(side, name, peer, remote, &why, self.wallet.own().now());
+        self.failures.record(side, name, transport, remote, peer, why);
+    }
+
     /// Reports that a connection was cut, if it was. Further calls report nothing.
     pub(crate) fn report_cut(&self, details: ConnectionDetails<'_>, admission: &Admission) {
         if let Some(cut) = admission.take_cut() {
             let peer = admission.peer_name();
-            self.failures.trail().report(
-                AuditKind::Cut,
-                ConnectionDetails { peer: &peer, ..details },
-                cut.explain(),
-            );
+            let why = cut.explain();
+            // A connection that ends because of a rotation is no failure.
+            if AuditKind::of(why.code).is_some() {
+                let party = if details.peer.is_empty() { &peer } else { details.peer };
+                self.links.failed(
+                    details.side,
+                    details.name,
+                    party,
+                    details.remote,
+                    &why,
+                    self.wallet.own().now(),
+                );
+            }
+            self.failures.trail().report(AuditKind::Cut, ConnectionDetails { peer: &peer, ..details }, why);
         }
     }
 

@@ -1,5 +1,5 @@
 //! The metrics of tasks whose failure stops no connection: `publish`, the certificates of other programs,
-//! audit files, and the CT watch.
+//! audit files, the webhook, and the CT watch.
 //!
 //! Every series exists before the first failure, because Prometheus sees no increase in a new series.
 
@@ -23,6 +23,8 @@ pub enum SideTask {
     AuditFile,
     /// A manager's `--audit-log`.
     AuditLog,
+    /// The delivery of alarms to the webhook.
+    Webhook,
 }
 
 impl SideTask {
@@ -31,6 +33,7 @@ impl SideTask {
             SideTask::Publish => "publish",
             SideTask::AuditFile => "audit_file",
             SideTask::AuditLog => "audit_log",
+            SideTask::Webhook => "webhook",
         };
         TaskLabel { task }
     }
@@ -54,7 +57,7 @@ pub(super) struct SideTasks {
 
 impl SideTasks {
     pub(super) fn register(&self, registry: &mut Registry) {
-        for task in [SideTask::Publish, SideTask::AuditFile, SideTask::AuditLog] {
+        for task in [SideTask::Publish, SideTask::AuditFile, SideTask::AuditLog, SideTask::Webhook] {
             let _ = self.failing.get_or_create(&task.label());
         }
         registry.register(

@@ -11,6 +11,7 @@ use certus_pki::{Lifetime, error_code};
 use certus_runtime::clock::jitter;
 use certus_runtime::metrics::Side;
 use certus_runtime::net::listen::ConnectionSlot;
+use certus_tls::Admission;
 use certus_transport::postgres;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
@@ -29,6 +30,7 @@ use crate::proxy::stream::errors::{explain_tunnel_error, no_response};
 use crate::proxy::stream::link;
 use crate::proxy::stream::socket::Reset;
 use crate::proxy::stream::transport_stream::TransportStream;
+use crate::report::audit::ConnectionDetails;
 use crate::spec::Transport;
 
 /// The backoff for a broken link. Most links break because the peer restarts; a peer that is back is linked
@@ -68,11 +70,30 @@ impl Outbound {
     }
 
     fn failed(&self, why: Diagnostic) {
+        let peer = self.dialer.spec.id.to_string();
+        self.dialer.context.report_failure(ConnectionDetails { peer: &peer, ..self.dialer.details() }, why);
+    }
+
+    /// Records the failure of a connection that was counted as accepted.
+    fn failed_late(&self, why: Diagnostic) {
         let spec = &self.dialer.spec;
-        let name = &spec.name;
-        let transport = spec.transport.as_str();
-        let peer = spec.id.to_string();
-        self.dialer.context.failures.record(Side::Client, name, transport, &spec.address, &peer, why);
+        self.dialer.context.links.retract(&spec.name, &spec.id.to_string(), &spec.address);
+        self.failed(why);
+    }
+
+    fn count_accepted(&self) {
+        let Dialer { spec, context, .. } = &self.dialer;
+        let now = context.wallet.own().now();
+        context.links.accepted(Side::Client, &spec.name, &spec.id.to_string(), &spec.address, now);
+    }
+
+    fn report_cut(&self, admission: &Admission) {
+        if admission.cut().is_some() {
+            let peer = self.dialer.spec.id.to_string();
+            self.dialer
+                .context
+                .report_cut(ConnectionDetails { peer: &peer, ..self.dialer.details() }, admission);
+        }
     }
 
     /// Keeps a link to the peer open until the shutdown, for peers without a local port.
@@ -90,9 +111,10 @@ impl Outbound {
                 Ok((tunnel, admission)) => {
                     tracing::info!(name, peer = %self.dialer.spec.id, "linked to a peer");
                     self.dialer.context.metrics.linked(name, true);
+                    self.count_accepted();
                     let broken = link::hold(tunnel, &admission, &shutdown).await;
                     self.dialer.context.metrics.linked(name, false);
-                    self.dialer.context.report_cut(self.dialer.details(), &admission);
+                    self.report_cut(&admission);
                     if let Some(why) = broken {
                         self.log_break(why, admission.cut().is_some());
                     }
@@ -127,7 +149,7 @@ impl Outbound {
         if why.code == error_code::PEER_REJECTED_US {
             // In TLS 1.3 the handshake ends before the peer has verified our certificate.
             self.dialer.context.metrics.late_refusal();
-            return self.failed(why);
+            return self.failed_late(why);
         }
         let spec = &self.dialer.spec;
         let broken = BrokenConnection { name: &spec.name, peer: &spec.id.to_string(), from: None, why: &why };
@@ -144,10 +166,10 @@ impl Outbound {
                 probed = Box::pin(self.dialer.probe_transport(why.clone())) => probed,
             };
             if probed.code == error_code::TRANSPORT_DIFFERS {
-                return self.failed(probed);
+                return self.failed_late(probed);
             }
         }
-        self.failed(no_response(&why));
+        self.failed_late(no_response(&why));
     }
 }
 
@@ -242,6 +264,7 @@ impl ConnectionHandler for Outbound {
                 }
             }
         }
+        self.count_accepted();
         let times = self.dialer.spec.times;
         let close_notify = self.dialer.spec.tls.close_notify;
         let relaying =
@@ -250,7 +273,7 @@ impl ConnectionHandler for Outbound {
         let to_service = bytes.to_service;
         let to_client = bytes.to_client;
         self.dialer.context.metrics.proxied(Side::Client, ended.is_ok(), to_service, to_client);
-        self.dialer.context.report_cut(self.dialer.details(), &admission);
+        self.report_cut(&admission);
         match ended {
             Ok(how) => tracing::debug!(name, %from, %peer, to_service, to_client, how, "a connection ended"),
             Err(why) => {

@@ -145,9 +145,11 @@ impl Inbound {
 
     /// Records a failure.
     pub(crate) fn failed(&self, from: SocketAddr, peer: &str, why: Diagnostic) {
-        let name = &self.spec.name;
-        let transport = self.spec.transport.as_str();
-        self.context.failures.record(Side::Server, name, transport, &from.to_string(), peer, why);
+        self.context.report_failure(ConnectionDetails { peer, ..self.details(&from.to_string()) }, why);
+    }
+
+    fn count_accepted(&self, peer: &str) {
+        self.context.links.accepted(Side::Server, &self.spec.name, peer, "", self.server.now());
     }
 
     /// Returns the admission of a stream whose request showed `token`. Refuses one that needs a token and has
@@ -304,6 +306,7 @@ impl Inbound {
     ) {
         let name = self.spec.name.as_str();
         let peer = admission.peer_name();
+        self.count_accepted(&peer);
         let from = addresses.from;
         let close_notify = self.spec.tls.close_notify;
         let (bytes, ended) =
@@ -367,6 +370,7 @@ impl Inbound {
         shutdown: &ShutdownSignal,
     ) {
         tracing::info!(name = self.spec.name, peer, "a peer is linked");
+        self.count_accepted(peer);
         if let Some(why) = link::hold(tunnel, admission, shutdown).await {
             tracing::info!(name = self.spec.name, peer, code = %why.code, %why, "a link broke");
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use certus_pki::{Bundle, Rejection, UnixTime};
+use certus_pki::{Bundle, CertId, Purpose, Rejection, UnixTime};
 
 use super::{Registry, Scope, untrusted};
 use crate::connections::connection::{Connection, EndpointId};
@@ -20,6 +20,17 @@ impl Registry {
         let inner = self.inner.lock();
         let listed = inner.connections.values().filter(|connection| connection.is_listed());
         listed.map(|connection| connection.info()).collect()
+    }
+
+    /// Calls `each` for every live connection: with its listener or dialer, the peer's side, the peer's name in
+    /// records, and the peer's certificate.
+    #[doc(hidden)]
+    pub fn each_live(&self, mut each: impl FnMut(&str, Purpose, String, Option<CertId>)) {
+        let all: Vec<Arc<Connection>> = self.inner.lock().connections.values().cloned().collect();
+        for connection in all.iter().filter(|connection| connection.is_listed()) {
+            let cert = connection.newest_peer().map(|(peer, _)| peer.cert);
+            each(&connection.name, connection.purpose, connection.peer_name(), cert);
+        }
     }
 
     /// Returns true if a live connection uses the credentials of `scope`.
