@@ -29,6 +29,11 @@ impl fmt::Display for Broken {
 }
 
 impl Chain {
+    /// Returns a verifier for the entries after this number.
+    pub fn after(number: u64) -> Chain {
+        Chain { number, ..Chain::default() }
+    }
+
     /// Returns the number of the last entry that was checked.
     pub fn last_number(&self) -> u64 {
         self.number

@@ -1,6 +1,7 @@
 //! The client for the managers' API, with this user's identity. One method for each call.
 
 mod events;
+mod reports;
 pub mod restored;
 mod saved;
 mod settings;
@@ -209,8 +210,7 @@ impl ManagerClient {
         let mut after = Vec::new();
         loop {
             let request = v1::ListRequest { after, limit: PAGE };
-            let page =
-                self.explain_result(self.api.cluster(async |mut c| c.list_accounts(request).await).await)?;
+            let page = self.account_page(request).await?;
             accounts.extend(page.accounts);
             if page.next.is_empty() {
                 return Ok(accounts);
@@ -232,8 +232,7 @@ impl ManagerClient {
         let mut after = Vec::new();
         loop {
             let request = v1::ListRequest { after, limit: PAGE };
-            let page =
-                self.explain_result(self.api.cluster(async |mut c| c.list_tokens(request).await).await)?;
+            let page = self.token_page(request).await?;
             tokens.extend(page.tokens);
             if page.next.is_empty() {
                 return Ok(tokens);

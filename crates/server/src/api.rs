@@ -14,6 +14,7 @@ mod programs;
 mod quorum;
 mod raft_sender;
 mod refusal_audit;
+mod reports;
 mod resolve_name;
 mod restored;
 mod services;
@@ -36,6 +37,7 @@ use tonic::{Request, Status};
 
 pub(crate) use audit::entries as audit_entries;
 pub(crate) use auth_layer::AuthLayer;
+pub(crate) use cluster::Cluster;
 pub(crate) use listen::serve;
 
 use crate::context::ManagerContext;

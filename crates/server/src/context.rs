@@ -36,9 +36,11 @@ use crate::state::older_data::OlderData;
 use crate::state::presence::Presence;
 use crate::state::rejected_nodes::RejectedNodes;
 use crate::state::replicated_state::ReplicatedState;
+use crate::state::reports::Reports;
 use crate::state::view::ClusterView;
 use crate::throttle::rate_limit::RateLimit;
 use crate::throttle::rejection_log::RejectionLog;
+use crate::webhook::Webhook;
 
 /// The components that API calls and background tasks use. `manager/assembly.rs` builds them.
 pub(crate) struct ManagerContext {
@@ -55,6 +57,7 @@ pub(crate) struct ManagerContext {
     pub(crate) contact: Contact,
     pub(crate) older_data: OlderData,
     pub(crate) presence: Arc<Presence>,
+    pub(crate) reports: Reports,
     pub(crate) trust: Arc<TrustUpdates>,
 
     pub(crate) issuance: Arc<Issuance>,
@@ -88,6 +91,7 @@ pub(crate) struct ManagerContext {
     pub(crate) rejections: RejectionLog,
     pub(crate) approval_queue: ApprovalQueue,
     pub(crate) rejected_nodes: Arc<RejectedNodes>,
+    pub(crate) webhook: Webhook,
     pub(crate) metrics: ManagerMetrics,
     /// The metrics that every node has.
     pub(crate) node_metrics: certus_runtime::metrics::Metrics,

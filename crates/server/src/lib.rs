@@ -28,6 +28,7 @@ pub mod backup;
 mod issuing;
 pub mod managers;
 mod root;
+mod webhook;
 
 // The base of all other modules: the secrets on disk, and the replicated state.
 mod keys;

@@ -3,7 +3,7 @@
 //! - Reading the tables and proposing commands: `replicated_state`, `forward`, `changes`, `features`,
 //!   `requester`.
 //! - The other managers: `group`, `manager_clients`, `poll`, `contact`.
-//! - The connected nodes, which are never replicated: `presence`, `copies`, `rejected_nodes`, `view`.
+//! - The connected nodes, which are never replicated: `presence`, `copies`, `rejected_nodes`, `reports`, `view`.
 //! - Checks of a single manager's clock and data: `clock_check`, `older_data`.
 
 mod changes;
@@ -19,5 +19,6 @@ pub(crate) mod poll;
 pub(crate) mod presence;
 pub(crate) mod rejected_nodes;
 pub(crate) mod replicated_state;
+pub(crate) mod reports;
 pub(crate) mod requester;
 pub(crate) mod view;

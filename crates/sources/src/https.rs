@@ -74,6 +74,13 @@ impl HttpsClient {
         }
     }
 
+    /// Returns a client that trusts `roots` and those of the system, if it has any. It allows plain HTTP to servers on
+    /// this machine. Blocks.
+    pub fn also_trusting(mut roots: Vec<Root>, clock: Clock) -> HttpsClient {
+        roots.extend(system_roots().unwrap_or_default());
+        HttpsClient { roots: credentials_trusting(roots, clock.clone()), ..HttpsClient::local(clock) }
+    }
+
     /// Sets the size limit of response bodies.
     pub(crate) fn with_body_limit(self, body_bytes_max: usize) -> HttpsClient {
         HttpsClient { body_bytes_max, ..self }

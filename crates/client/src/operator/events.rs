@@ -15,9 +15,17 @@ impl ManagerClient {
 
     /// Returns what a request would do.
     pub async fn preview(&self, kind: preview_request::Kind) -> CallResult<Vec<v1::Effect>> {
+        Ok(self.preview_with_connections(kind).await?.effects)
+    }
+
+    /// Returns what a request would do, and the live connections that it would end.
+    pub async fn preview_with_connections(
+        &self,
+        kind: preview_request::Kind,
+    ) -> CallResult<v1::PreviewReply> {
         let request = v1::PreviewRequest { kind: Some(kind) };
         let answer = self.api.cluster(async |mut c| c.preview(request).await).await;
-        self.explain_result(answer).map(|reply| reply.effects).map_err(explain_older)
+        self.explain_result(answer).map_err(explain_older)
     }
 
     /// Carries out an event.

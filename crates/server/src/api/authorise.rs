@@ -70,6 +70,10 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/AllowWorkload", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Cluster/ForbidWorkload", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Cluster/ListWorkloads", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/ListFlows", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/GetReport", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/Outlook", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/SetWebhook", Requirement::Grant(Grant::Admin)),
     ("/certus.v1.Quorum/Replicate", Requirement::Manager),
     ("/certus.v1.Quorum/Snapshot", Requirement::Manager),
     ("/certus.v1.Quorum/Propose", Requirement::Manager),
@@ -83,6 +87,9 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Quorum/Waiting", Requirement::Manager),
     ("/certus.v1.Quorum/Redeem", Requirement::Manager),
     ("/certus.v1.Quorum/RestoredHere", Requirement::Manager),
+    ("/certus.v1.Quorum/FlowsHere", Requirement::Manager),
+    ("/certus.v1.Quorum/ReportHere", Requirement::Manager),
+    ("/certus.v1.Quorum/Outbox", Requirement::Manager),
 ];
 
 /// The calls that a node with an expired certificate may make: its renewal, and for a manager Raft messages.

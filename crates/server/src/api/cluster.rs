@@ -1,42 +1,36 @@
 //! The `Cluster` service: status, tokens, nodes, certificates and managers.
 
 mod events;
+mod outlook;
 mod outstanding;
 mod policy;
 mod remove;
 mod revoke;
 mod settings;
+mod status;
+mod webhook;
 mod workloads;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use aws_lc_rs::rand::fill;
-use certus_ca::{Command, CreateToken, IssuerPurpose, Reply, RootRecord, RootRotation};
+use certus_ca::{Command, CreateToken, Reply};
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{
-    Certificate, Directive, Epoch, Feature, Grant, JoinToken, Lifetime, Role, SpiffeId, UnixTime, error_code,
-};
+use certus_pki::{Directive, Epoch, Feature, Grant, JoinToken, Lifetime, Role, SpiffeId, error_code};
 use certus_wire::v1::rotate_root_request::Step;
 use certus_wire::{epoch_to_wire, parsed, v1};
 use tonic::{Request, Response, Status};
 use tracing::info;
 
-use self::policy::policy_to_wire;
 use super::resolve_name::{self, Named};
-use super::{caller_of, enforcement, peer_of, programs, refuse, restored, services};
+use super::{caller_of, enforcement, peer_of, programs, refuse, reports, restored, services};
 use crate::approvals;
 use crate::context::ManagerContext;
-use crate::issuing::overdue::overdue;
 use crate::managers::remove::revoke_compromised::Reporter;
-use crate::root::followers::Followers;
-use crate::root::forecast::Forecast;
 use crate::state::features::use_feature;
-use crate::state::poll::ManagerPoll;
 use crate::state::replicated_state::StateError;
 
-/// The maximum number of nodes in each list of a reply.
-const NAMED_MAX: usize = 1000;
 /// The longest wait for committed changes to reach this manager's own credentials. That takes milliseconds.
 const ADOPTED_WITHIN: Duration = Duration::from_secs(1);
 /// How long a promotion waits until the manager votes. Clients wait ten seconds for a reply.
@@ -51,96 +45,31 @@ type Answer<T> = Result<Response<T>, Status>;
 #[tonic::async_trait]
 impl v1::cluster_server::Cluster for Cluster {
     async fn status(&self, _request: Request<v1::StatusRequest>) -> Answer<v1::ClusterStatus> {
-        let context = &self.context;
-        let now = context.state.now();
-        let read = context.state.scan(|view| {
-            Ok((
-                certus_ca::cluster(view)?,
-                certus_ca::roots(view)?,
-                (certus_ca::root_rotation(view)?, certus_ca::adopted_ca(view)?, certus_ca::policy(view)?),
-                certus_ca::all_issuers(view, now)?,
-                overdue(view, now, NAMED_MAX)?,
-                certus_ca::active_nodes(view)?,
-                Forecast::read(view, now)?,
-                certus_ca::last_backup(view)?,
-            ))
-        });
-        let (cluster, roots, (rotation, adopted, policy), issuers, overdue, nodes, forecast, last_backup) =
-            read.map_err(|error| refuse(&error))?;
-        let cluster = cluster.ok_or_else(|| refuse(&not_initialised()))?;
-        let managers = context.managers.on_record().map_err(|error| refuse(&error))?;
-        let rotation = rotation.map(|rotation| rotation_state(&rotation, &roots, now));
-        let roots = roots.iter().filter(|root| root.active).map(|root| authority(&root.der));
-        let issuers = issuers
-            .iter()
-            .filter(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.ended_at.is_none());
-        let issuers = issuers.map(|issuer| authority(&issuer.der));
-        let (seen, poll, restored, outstanding) = tokio::join!(
-            context.view.seen_everywhere(),
-            context.managers.poll(),
-            restored::everywhere(context),
-            self.outstanding()
-        );
-        let restored = restored.map_err(|error| refuse(&error))?;
-        let poll = poll.map_err(|error| refuse(&error))?;
-        let followers = context.state.scan(|view| Followers::read(view, &seen.connected));
-        let followers = followers.map_err(|error| refuse(&error))?;
-        let own = v1::ManagerState {
-            node: context.identity.to_string(),
-            answers: true,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            heard: None,
-        };
-        let leader = managers.iter().find(|manager| manager.leader).map(|manager| manager.node.clone());
-        let undecided = context.managers.undecided(&poll);
-        let (programs_failing, program_failures) = outstanding::program_failures(&seen.connected);
-        let offline = enforcement::offline(context, &seen.connected)?;
-        let overdue = overdue.into_iter().map(|node| v1::OverdueNode {
-            node: node.node.to_string(),
-            renew_by: node.renew_by.secs(),
-            not_after: node.not_after.map(UnixTime::secs),
-        });
-        Ok(Response::new(v1::ClusterStatus {
-            cluster: cluster.name.to_string(),
-            epoch: Some(epoch_to_wire(cluster.epoch)),
-            founded_at: cluster.founded_at.secs(),
-            now: now.secs(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            leaf_lifetime_secs: cluster.settings.leaf_lifetime.secs(),
-            roots: roots.collect(),
-            issuers: issuers.collect(),
-            connected: seen
-                .connected
-                .into_values()
-                .take(NAMED_MAX)
-                .map(|one| v1::Presence { dependents: None, ..one })
-                .collect(),
-            programs_failing,
-            program_failures,
-            nodes,
-            overdue: overdue.collect(),
-            managers: managers.into_iter().map(|manager| manager.node).collect(),
-            root_state: forecast.map(|forecast| root_state(&forecast, now, context, &poll)),
-            unrecorded: restored
-                .certs
-                .into_iter()
-                .map(|cert| v1::UnrecordedCert { chain: Vec::new(), ..cert })
-                .collect(),
-            older_data: context.older_data.explain().as_ref().map(certus_wire::status::explanation_to_wire),
-            manager_states: std::iter::once(own).chain(poll.states()).collect(),
-            copied: seen.copied.into_values().take(NAMED_MAX).collect(),
-            leader: leader.filter(|_| undecided.is_none()).unwrap_or_default(),
-            undecided: undecided.as_ref().map(certus_wire::status::explanation_to_wire),
-            refused: seen.refused.into_values().take(NAMED_MAX).collect(),
-            offline,
-            last_backup_at: cluster.life_cycle.as_ref().map(|_| last_backup.map_or(0, UnixTime::secs)),
-            kept: restored::count_kept(&restored.reports),
-            rotation: rotation.map(|rotation| followers.added_to(rotation)),
-            adopted: adopted.map(|adopted| authority(&adopted.root_der)),
-            settings: Some(self.settings(&cluster)),
-            outstanding: Some(outstanding?),
-            policy: Some(policy_to_wire(policy, cluster.urls.current.as_ref())),
-        }))
+        self.current_status().await.map(Response::new)
+    }
+
+    async fn list_flows(&self, request: Request<v1::ListFlowsRequest>) -> Answer<v1::FlowList> {
+        reports::flows(&self.context, request.get_ref())
+            .await
+            .map(Response::new)
+            .map_err(|error| refuse(&error))
+    }
+
+    async fn get_report(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeReport> {
+        self.catch_up_for(&request.get_ref().name).await;
+        let node = self.find_node(&request.get_ref().name)?;
+        Ok(Response::new(reports::of_node(&self.context, &node).await))
+    }
+
+    async fn outlook(&self, request: Request<v1::OutlookRequest>) -> Answer<v1::OutlookReply> {
+        let state = &self.context.state;
+        let read = state.scan(|view| outlook::read(view, &request.get_ref().ends, state.now()));
+        read.map(Response::new).map_err(|error| refuse(&error))
+    }
+
+    async fn set_webhook(&self, request: Request<v1::SetWebhookRequest>) -> Answer<v1::SetWebhookReply> {
+        let by = caller_of(&request)?;
+        self.change_webhook(request.into_inner(), by).await.map(Response::new)
     }
 
     async fn list_audit(&self, request: Request<v1::ListAuditRequest>) -> Answer<v1::AuditList> {
@@ -253,8 +182,7 @@ impl v1::cluster_server::Cluster for Cluster {
     async fn preview(&self, request: Request<v1::PreviewRequest>) -> Answer<v1::PreviewReply> {
         let by = caller_of(&request)?;
         let cert = peer_of(&request)?.peer.cert;
-        let effects = self.effects_of(request.get_ref(), &Reporter { node: &by, cert }).await?;
-        Ok(Response::new(v1::PreviewReply { effects }))
+        self.effects_of(request.get_ref(), &Reporter { node: &by, cert }).await.map(Response::new)
     }
 
     async fn carry_out(&self, request: Request<v1::EventRequest>) -> Answer<v1::EventReply> {
@@ -504,50 +432,6 @@ impl Cluster {
 
     fn epoch_at(&self, revision: u64) -> Epoch {
         Epoch { generation: self.context.publisher.current().epoch().generation, revision }
-    }
-}
-
-fn root_state(
-    forecast: &Forecast,
-    now: UnixTime,
-    context: &ManagerContext,
-    poll: &ManagerPoll,
-) -> v1::RootState {
-    let kept = poll.key_storage(&context.identity, context.dir.autolock());
-    v1::RootState {
-        offline: forecast.offline,
-        issuing_until: forecast.issuing_until.secs(),
-        alert: forecast.explain_alert(now).map(|alert| certus_wire::status::explanation_to_wire(&alert)),
-        autolock: context.dir.autolock(),
-        unconfirmed: if forecast.offline { context.root_data_key.unconfirmed(poll) } else { Vec::new() },
-        locked: kept.locked,
-        in_clear: kept.plain,
-        lock_unknown: kept.unknown,
-    }
-}
-
-fn rotation_state(rotation: &RootRotation, roots: &[RootRecord], now: UnixTime) -> v1::RootRotation {
-    let replaced = rotation.replaced.and_then(|key| roots.iter().find(|root| root.key_hash == key));
-    // External clients with an old root file follow the cross-certificates, which expire with the root that
-    // signed them.
-    let trusted = rotation.trusted.without_expired(now);
-    let crosses = trusted.roots.first().map_or_else(Vec::new, |root| trusted.crosses_above(root));
-    v1::RootRotation {
-        replaced: replaced.map(|root| authority(&root.der)),
-        began_at: rotation.began_at.secs(),
-        finish_at: rotation.finish_at.secs(),
-        old_files_until: crosses.iter().map(|ca| ca.not_after.secs()).min(),
-        old_files_roots: crosses.iter().map(|ca| ca.issuer.clone()).collect(),
-        ..v1::RootRotation::default()
-    }
-}
-
-fn authority(der: &[u8]) -> v1::Authority {
-    let certificate = Certificate::from_der(der).ok();
-    v1::Authority {
-        key_hash: certificate.as_ref().map(|c| c.key_hash().as_bytes().to_vec()).unwrap_or_default(),
-        not_after: certificate.as_ref().map(|c| c.not_after.secs()).unwrap_or_default(),
-        subject: certificate.map(|c| c.subject).unwrap_or_default(),
     }
 }
 

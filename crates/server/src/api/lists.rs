@@ -182,11 +182,19 @@ impl Cluster {
         });
         let (newest, live, more) = read.map_err(|error| refuse(&error))?;
         let managers = self.context.managers.on_record().map_err(|error| refuse(&error))?;
+        let lifetimes = self.context.state.read(|view| {
+            let terms = node.admitted_by.map(|token| certus_ca::terms(view, &token)).transpose()?.flatten();
+            let of_cluster = certus_ca::cluster(view)?.map(|cluster| cluster.lifetime_of(identity.role));
+            Ok((terms.and_then(|terms| terms.leaf_lifetime), of_cluster))
+        });
+        let (of_token, of_cluster) = lifetimes.map_err(|error| refuse(&error))?;
         let (revoked_at, reason) = match node.state {
             NodeState::Active => (None, 0),
             NodeState::Revoked { at, reason } => (Some(at.secs()), reason.number().into()),
         };
         Ok(v1::NodeDetail {
+            lifetime_secs: of_token.or(of_cluster).map_or(0, certus_pki::Lifetime::secs),
+            lifetime_by_token: of_token.is_some(),
             revoked_at,
             reason,
             admitted_by: node.admitted_by.map(|token| token.as_bytes().to_vec()).unwrap_or_default(),

@@ -32,6 +32,8 @@ const UPDATES_QUEUED: usize = 16;
 const DELTAS_AT_ONCE: usize = 256;
 /// The timeout of a node's first report, which it sends as soon as it opens the stream.
 const FIRST_REPORT: Duration = Duration::from_secs(10);
+/// The reports of connections that are read between two heartbeats. A node sends one, and a few after a stall.
+const TRAFFIC_REPORTS_MAX: u64 = 8;
 
 pub(crate) struct Node {
     pub(crate) context: Arc<ManagerContext>,
@@ -132,6 +134,7 @@ impl v1::node_server::Node for Node {
             };
             let why = watcher.run(node_epoch, reports).await;
             context.presence.left(&node, stream, context.state.now());
+            context.reports.left(&node, stream, context.state.now());
             context.copies.closed(&node, stream);
             info!(%node, why, "watch ended");
         });
@@ -183,6 +186,7 @@ impl Watcher<'_> {
         let mut dependents = Vec::new();
         // The epoch at which the dependents were checked; `None` after a new report.
         let mut checked = None;
+        let mut traffic_reports: u64 = 0;
         loop {
             // Marked before the table is read, so that a commit in between starts another round.
             revision.mark_unchanged();
@@ -230,6 +234,12 @@ impl Watcher<'_> {
                             checked = None;
                             self.context.presence.dependents_reported(self.node, self.stream, report);
                         }
+                        if let Some(traffic) = report.traffic {
+                            traffic_reports += 1;
+                            if traffic_reports <= TRAFFIC_REPORTS_MAX {
+                                self.context.reports.record(self.node, self.stream, traffic, self.context.state.now());
+                            }
+                        }
                         self.context.copies.sign_of_life(self.node, self.stream);
                         match self.send_holders(&report.holders).await {
                             Ok(()) => {}
@@ -248,6 +258,7 @@ impl Watcher<'_> {
                     }
                 }
                 _ = heartbeat.tick() => {
+                    traffic_reports = 0;
                     if let Some(since) = self.context.contact.lost_since() {
                         let _ = self.updates.try_send(Box::new(Err(refuse(&lost_contact(since)))));
                         return "this manager has lost contact with the others";

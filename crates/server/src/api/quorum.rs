@@ -156,6 +156,19 @@ impl v1::quorum_server::Quorum for Quorum {
         super::restored::here(&self.context).map(Response::new).map_err(|error| refuse(&error))
     }
 
+    async fn flows_here(&self, request: Request<v1::ListFlowsRequest>) -> Answer<v1::FlowList> {
+        Ok(Response::new(super::reports::flows_here(&self.context, request.get_ref())))
+    }
+
+    async fn report_here(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeReport> {
+        let node = certus_wire::parsed("name", &request.get_ref().name).map_err(|error| refuse(&error))?;
+        Ok(Response::new(self.context.reports.of(&node)))
+    }
+
+    async fn outbox(&self, _request: Request<v1::OutboxRequest>) -> Answer<v1::WebhookOutbox> {
+        Ok(Response::new(self.context.webhook.outbox.lock().clone()))
+    }
+
     async fn redeem(&self, request: Request<v1::RedeemRequest>) -> Answer<v1::RedeemReply> {
         let acme = self.context.acme.get().and_then(Option::as_ref);
         let accepted = acme.is_some_and(|acme| acme.redeem(&request.get_ref().nonce));

@@ -19,7 +19,6 @@ const MAGIC: &[u8; 5] = b"CSEA\x01";
 pub(crate) struct SealingKey([u8; SealingKey::BYTES]);
 
 /// The purpose of a sealed secret. Each has its own derived key.
-#[allow(clippy::enum_variant_names, reason = "the field calls them keys")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
     /// The root data key, which encrypts the root's private key. It is never in the log or in snapshots.
@@ -34,6 +33,8 @@ pub enum Purpose {
     NodeKey,
     /// The key of a manager's issuer for services.
     ServiceIssuerKey,
+    /// The URL and the signing key of the webhook, which are replicated.
+    Webhook,
 }
 
 impl Purpose {
@@ -45,6 +46,7 @@ impl Purpose {
             Purpose::ClusterKey => "certus cluster key",
             Purpose::NodeKey => "certus node key",
             Purpose::ServiceIssuerKey => "certus service issuer key",
+            Purpose::Webhook => "certus webhook",
         }
     }
 }

@@ -40,9 +40,11 @@ use crate::state::older_data::OlderData;
 use crate::state::presence::Presence;
 use crate::state::rejected_nodes::RejectedNodes;
 use crate::state::replicated_state::ReplicatedState;
+use crate::state::reports::Reports;
 use crate::state::view::ClusterView;
 use crate::throttle::rate_limit::RateLimit;
 use crate::throttle::rejection_log::RejectionLog;
+use crate::webhook::Webhook;
 
 /// The handles that most components share.
 pub(super) struct Handles {
@@ -164,6 +166,13 @@ impl Handles {
 
         ManagerContext {
             stopping: CancellationToken::new(),
+            reports: Reports::default(),
+            webhook: Webhook::new(
+                managers.clone(),
+                dir.clone(),
+                publisher.credentials(),
+                node_metrics.clone(),
+            ),
             revocation_lists,
             removed,
             contact: Contact::new(),

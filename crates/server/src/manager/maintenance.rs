@@ -2,11 +2,13 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use certus_tls::sweep_each_second;
 use tokio_util::task::TaskTracker;
 use tracing::error;
 
+use crate::api::Cluster;
 use crate::context::ManagerContext;
 use crate::issuing::overdue::watch_deadlines;
 use crate::managers::membership_sync::MembershipSync;
@@ -57,7 +59,17 @@ const TASKS: &[Task] = &[
     |context| Box::pin(MembershipSync::new(context.managers.clone(), context.removal.clone()).run()),
     |context| Box::pin(async move { watch_deadlines(&context.managers, &context.metrics).await }),
     |context| Box::pin(async move { adopt_features(&context.managers, FEATURE_POLL_INTERVAL).await }),
+    |context| Box::pin(async move { sweep_reports(&context).await }),
+    |context| {
+        Box::pin(async move {
+            let cluster = Cluster { context: context.clone() };
+            context.webhook.run(|| async { cluster.current_status().await.ok() }).await;
+        })
+    },
 ];
+
+/// How often the reports of nodes that have left are dropped.
+const REPORT_SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Starts all background tasks.
 pub(crate) fn start(context: &Arc<ManagerContext>, tasks: &TaskTracker) {
@@ -77,6 +89,13 @@ pub(crate) fn start(context: &Arc<ManagerContext>, tasks: &TaskTracker) {
 async fn sweep(context: &ManagerContext) {
     let metrics = context.node_metrics.clone();
     sweep_each_second(context.publisher.credentials(), move |cuts| metrics.cut(cuts.len())).await;
+}
+
+async fn sweep_reports(context: &ManagerContext) {
+    loop {
+        tokio::time::sleep(REPORT_SWEEP_INTERVAL).await;
+        context.reports.sweep(context.state.now());
+    }
 }
 
 async fn stop_when_removed(context: &ManagerContext) {

@@ -20,7 +20,7 @@ use crate::state::manager_clients::{KnownManager, ManagerClient};
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The timeout of a call to another manager, which answers from memory.
-const REPLY_WITHIN: Duration = Duration::from_secs(2);
+pub(crate) const REPLY_WITHIN: Duration = Duration::from_secs(2);
 
 /// All managers, this one included.
 pub(crate) struct Managers {
@@ -181,7 +181,11 @@ impl Managers {
     }
 
     /// Sends every other manager the same request. Leaves out those that do not answer in time.
-    async fn request_others<T, F>(&self, request: impl Fn(ManagerClient) -> F, within: Duration) -> Vec<T>
+    pub(crate) async fn request_others<T, F>(
+        &self,
+        request: impl Fn(ManagerClient) -> F,
+        within: Duration,
+    ) -> Vec<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<Response<T>, Status>> + Send,

@@ -322,6 +322,11 @@ impl Presence {
         all.into_iter().map(presence).collect()
     }
 
+    /// Returns the number of connected nodes.
+    pub(crate) fn count(&self) -> usize {
+        self.lock().connected.len()
+    }
+
     /// Returns the time at which `node` connected.
     #[cfg(test)]
     pub(crate) fn connected_since(&self, node: &SpiffeId) -> Option<UnixTime> {

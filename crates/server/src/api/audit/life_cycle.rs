@@ -57,6 +57,8 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
                 serials.chain(issuers.iter().map(|issuer| ("issuer", issuer.to_string()))).collect(),
             )
         }
+        LifeCycleEvent::WebhookChanged { is_set: true } => ("webhook_set", Vec::new()),
+        LifeCycleEvent::WebhookChanged { is_set: false } => ("webhook_removed", Vec::new()),
         LifeCycleEvent::BackupMade => ("backup_made", Vec::new()),
         LifeCycleEvent::CallRefused { call, why } => {
             ("call_refused", vec![("call", call.clone()), ("why", why.clone())])

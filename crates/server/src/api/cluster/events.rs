@@ -9,7 +9,7 @@ use tonic::Status;
 use tracing::info;
 
 use super::{Cluster, unexpected_reply};
-use crate::api::refuse;
+use crate::api::{refuse, reports};
 use crate::effects::to_wire;
 use crate::managers::remove::revoke_compromised::Reporter;
 use crate::state::features::{adoption_of_life_cycle, use_feature};
@@ -27,7 +27,7 @@ impl Cluster {
         &self,
         request: &v1::PreviewRequest,
         by: &Reporter<'_>,
-    ) -> Result<Vec<v1::Effect>, Status> {
+    ) -> Result<v1::PreviewReply, Status> {
         use preview_request::Kind;
         let context = &self.context;
         let kind = request.kind.as_ref().ok_or_else(unknown_kind)?;
@@ -41,11 +41,15 @@ impl Cluster {
                 possible.map_err(|error| refuse(&error))?;
                 let effects =
                     self.effects_of_removal(&self.find_manager(&remove.name)?, remove.compromised, by).await;
-                return effects.map_err(|error| refuse(&error));
+                return Ok(v1::PreviewReply {
+                    effects: effects.map_err(|error| refuse(&error))?,
+                    connections: None,
+                });
             }
             Kind::RotateRoot(rotate) => {
                 let effects = context.root_rotation.preview(rotate, by.node).await;
-                return effects.map(|effects| to_wire(&effects)).map_err(|error| refuse(&error));
+                let effects = to_wire(&effects.map_err(|error| refuse(&error))?);
+                return Ok(v1::PreviewReply { effects, connections: None });
             }
             Kind::Revoke(revoke) => self.revocations(revoke, by.node).await?,
             Kind::ForbidWorkload(forbid) => vec![super::workloads::forbid_command(forbid, by.node.clone())?],
@@ -62,12 +66,12 @@ impl Cluster {
                 adoption.into_iter().flatten().chain([self.command_of(event, by.node.clone())?]).collect()
             }
         };
-        context
-            .state
-            .preview(&commands)
-            .await
-            .map(|effects| self.effects_to_wire(&effects))
-            .map_err(|error| refuse(&error))
+        let effects = context.state.preview(&commands).await.map_err(|error| refuse(&error))?;
+        let connections = match &effects.revoked[..] {
+            [] => None,
+            revoked => Some(reports::ended_by(context, revoked).await.map_err(|error| refuse(&error))?),
+        };
+        Ok(v1::PreviewReply { effects: self.effects_to_wire(&effects), connections })
     }
 
     fn require_admin(&self, by: &SpiffeId) -> Result<(), Status> {

@@ -131,6 +131,9 @@ fn effect(call: &str) -> Effect {
         | "Cluster/ListAccounts"
         | "Cluster/ListRestored"
         | "Cluster/ListWorkloads"
+        | "Cluster/ListFlows"
+        | "Cluster/GetReport"
+        | "Cluster/Outlook"
         | "Cluster/RevocationLists" => Effect::Reads,
         "Cluster/RevokeToken"
         | "Cluster/Rotate"
@@ -151,6 +154,7 @@ fn effect(call: &str) -> Effect {
         | "Cluster/RemoveManager"
         | "Cluster/SetPolicy"
         | "Cluster/SetSettings"
+        | "Cluster/SetWebhook"
         | "Cluster/SetGrant" => Effect::Rules,
         "Bootstrap/Info" | "Bootstrap/Join" | "Bootstrap/Login" | "Node/Renew" | "Node/Certify"
         | "Node/Watch" => Effect::Other,
@@ -166,6 +170,9 @@ fn effect(call: &str) -> Effect {
         | "Quorum/RollCall"
         | "Quorum/Waiting"
         | "Quorum/RestoredHere"
+        | "Quorum/FlowsHere"
+        | "Quorum/ReportHere"
+        | "Quorum/Outbox"
         | "Quorum/Redeem" => Effect::Other,
         _ => panic!("{call}: say here what it does"),
     }

@@ -1,0 +1,84 @@
+//! The calls about connections and expiries, single pages of tokens and accounts, and the webhook.
+
+use certus_pki::{UnixTime, error_code};
+use certus_wire::v1;
+
+use super::events::explain_older;
+use super::{CallResult, ManagerClient};
+use crate::view::reach::{self, Known, Reach};
+
+/// Up to this many reporting nodes, each is shown by itself.
+const SINGLE_NODES_MAX: u64 = 16;
+
+impl ManagerClient {
+    /// Returns one page of flows.
+    pub async fn flows(&self, request: v1::ListFlowsRequest) -> CallResult<v1::FlowList> {
+        let answer = self.api.cluster(async |mut c| c.list_flows(request).await).await;
+        self.explain_result(answer).map_err(explain_older)
+    }
+
+    /// Returns the first page of flows: by node for a small cluster, else by service. Sets `by_service` to the choice.
+    pub async fn flows_by_size(&self, request: &mut v1::ListFlowsRequest) -> CallResult<v1::FlowList> {
+        request.by_service = true;
+        let list = self.flows(request.clone()).await?;
+        request.by_service = list.reporting > SINGLE_NODES_MAX;
+        if request.by_service { Ok(list) } else { self.flows(request.clone()).await }
+    }
+
+    /// Returns the last report of a node.
+    pub async fn report(&self, name: &str) -> CallResult<v1::NodeReport> {
+        let request = v1::GetNodeRequest { name: name.to_owned() };
+        let answer = self.api.cluster(async |mut c| c.get_report(request).await).await;
+        self.explain_result(answer).map_err(explain_older)
+    }
+
+    /// Returns the record and the report of a node. An older manager has no report.
+    pub async fn node_with_report(&self, name: &str) -> CallResult<(v1::NodeDetail, v1::NodeReport)> {
+        let detail = self.node(name).await?;
+        let node = detail.node.as_ref().map(|node| node.identity.clone()).unwrap_or_default();
+        match self.report(&node).await {
+            Err(why) if why.code == error_code::VERSIONS_DIFFER => {
+                Ok((detail, v1::NodeReport { node, ..Default::default() }))
+            }
+            report => Ok((detail, report?)),
+        }
+    }
+
+    /// Explains why the node `caller` can or cannot reach the node `server`.
+    pub async fn reach(&self, caller: &str, server: &str, now: UnixTime) -> CallResult<Reach> {
+        let (caller, server) = tokio::try_join!(self.known(caller), self.known(server))?;
+        Ok(reach::explain(&caller, &server, now))
+    }
+
+    async fn known(&self, name: &str) -> CallResult<Known> {
+        let (detail, report) = self.node_with_report(name).await?;
+        let certificate = self.cert(&report.node).await?.into_iter().next().unwrap_or_default().der;
+        Ok(Known { detail, certificate, report })
+    }
+
+    /// Counts what expires in the periods with these ends.
+    pub async fn outlook(&self, ends: Vec<i64>) -> CallResult<v1::OutlookReply> {
+        let answer = self.api.cluster(async |mut c| c.outlook(v1::OutlookRequest { ends }).await).await;
+        self.explain_result(answer).map_err(explain_older)
+    }
+
+    /// Sets or removes the webhook.
+    pub async fn set_webhook(&self, request: v1::SetWebhookRequest) -> CallResult<v1::SetWebhookReply> {
+        // The manager answers after a test message.
+        let answer = self
+            .api
+            .cluster_within(2 * super::ANSWER_WITHIN, async |mut c| c.set_webhook(request).await)
+            .await;
+        self.map_change(answer, || "run the command again".into()).map_err(explain_older)
+    }
+
+    /// Returns one page of tokens.
+    pub async fn token_page(&self, request: v1::ListRequest) -> CallResult<v1::TokenList> {
+        self.explain_result(self.api.cluster(async |mut c| c.list_tokens(request).await).await)
+    }
+
+    /// Returns one page of ACME accounts.
+    pub async fn account_page(&self, request: v1::ListRequest) -> CallResult<v1::AccountList> {
+        self.explain_result(self.api.cluster(async |mut c| c.list_accounts(request).await).await)
+    }
+}

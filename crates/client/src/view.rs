@@ -1,0 +1,12 @@
+//! What the managers' replies mean to an operator. Commands, the dashboard and the webhook all say it in these words.
+//!
+//! Functions of replies and the time: no calls, no output.
+
+pub mod alarms;
+pub mod flows;
+pub mod format;
+pub mod manual;
+pub mod node;
+pub mod node_state;
+pub mod reach;
+pub mod records;

@@ -1,0 +1,155 @@
+//! One node in sentences: its state, its lifetime and where that comes from, and what it reports.
+
+use certus_pki::{Diagnostic, Lifetime, TokenId, UnixTime};
+use certus_wire::status::explanation_from_wire;
+use certus_wire::traffic::condition_from_wire;
+use certus_wire::v1;
+
+use super::flows::label;
+use super::format::{self, at, short_node};
+use super::node_state::{NodeState, refusal};
+
+/// Returns the public id of the token that a node joined with.
+pub fn token_of(detail: &v1::NodeDetail) -> Option<TokenId> {
+    <[u8; 6]>::try_from(&detail.admitted_by[..]).ok().map(TokenId::from_bytes)
+}
+
+/// Says what the state of a node means.
+pub fn state_text(detail: &v1::NodeDetail, now: UnixTime) -> String {
+    let node = detail.node.clone().unwrap_or_default();
+    let cert = node.newest.clone().unwrap_or_default();
+    let ago = |secs: i64| at(secs).relative_to(now);
+    match NodeState::of(&node, now) {
+        NodeState::Ok if detail.manager.as_ref().is_some_and(|manager| manager.away) => {
+            "its certificate is valid, but this manager does not answer".to_owned()
+        }
+        NodeState::Ok if node.connected_since.is_some() => {
+            "its certificate is valid, and it is connected to a manager".to_owned()
+        }
+        NodeState::Ok => "its certificate is valid".to_owned(),
+        NodeState::Away => {
+            let since =
+                detail.departed_at.map(|left| format!(" (it left {})", ago(left))).unwrap_or_default();
+            format!("its certificate is valid, but it is connected to no manager{since}")
+        }
+        NodeState::Overdue => format!(
+            "its renewal was due {}; its certificate expires {}",
+            ago(cert.renew_by),
+            ago(cert.not_after)
+        ),
+        NodeState::Expired => format!("its certificate expired {}", ago(cert.not_after)),
+        NodeState::Untrusted => "the issuer of its certificate is no longer trusted".to_owned(),
+        NodeState::CertificateRevoked => {
+            format!(
+                "its certificate was revoked {} ({})",
+                ago(cert.revoked_at.unwrap_or_default()),
+                format::reason(cert.reason)
+            )
+        }
+        NodeState::Revoked => format!(
+            "it was revoked {} ({})",
+            ago(detail.revoked_at.unwrap_or_default()),
+            format::reason(detail.reason)
+        ),
+        NodeState::InUseTwice => {
+            format!(
+                "two machines use its identity: {}",
+                node.copied.unwrap_or_default().addresses.join(" and ")
+            )
+        }
+        NodeState::Refused => {
+            format!("the managers refuse it {}", refusal(&node.refused.unwrap_or_default(), now))
+        }
+        NodeState::LaterGeneration => {
+            "it knows a later generation of the cluster than the managers".to_owned()
+        }
+    }
+}
+
+/// Says how long the node's certificates live, which setting decides that, and how to change it.
+pub fn lifetime_text(detail: &v1::NodeDetail) -> String {
+    let node = detail.node.clone().unwrap_or_default();
+    let cert = node.newest.unwrap_or_default();
+    let current = Lifetime::from_secs(u32::try_from(cert.not_after - cert.issued_at).unwrap_or_default());
+    if detail.lifetime_secs == 0 {
+        return format!("{current}; an older manager does not say which setting decides that");
+    }
+    let next = Lifetime::from_secs(detail.lifetime_secs);
+    let source = match token_of(detail).filter(|_| detail.lifetime_by_token) {
+        Some(token) => format!("the terms of its token (`certus token set {token} --leaf-lifetime TIME`)"),
+        None if format::role(&node.identity) == "client" => {
+            "the cluster's setting for operators (`certus cluster set --operator-lifetime TIME`)".to_owned()
+        }
+        None => "the cluster's setting (`certus cluster set --leaf-lifetime TIME`)".to_owned(),
+    };
+    /// A certificate is recorded a moment after it was planned.
+    const SAME_WITHIN_SECS: u32 = 5;
+    match current.secs().abs_diff(next.secs()) <= SAME_WITHIN_SECS {
+        true => format!("{next}, from {source}"),
+        false => {
+            format!("{next} from its next renewal on, from {source}; its current certificate has {current}")
+        }
+    }
+}
+
+/// Returns what an operator should do about a node, if anything.
+pub fn next_step(detail: &v1::NodeDetail, now: UnixTime) -> Option<String> {
+    let node = detail.node.as_ref()?;
+    match NodeState::of(node, now) {
+        NodeState::Revoked => {
+            Some(format!("to admit it again: {}", NodeState::Refused.advice(&node.identity)?))
+        }
+        NodeState::Ok if detail.manager.as_ref().is_some_and(|manager| manager.away) => Some(format!(
+            "start it. If it is lost for good: `certus manager remove {}`",
+            short_node(&node.identity)
+        )),
+        state => state.advice(&node.identity),
+    }
+}
+
+/// Returns what a node has reported, or says why there is no report.
+pub fn traffic_of(report: &v1::NodeReport) -> Result<&v1::Traffic, String> {
+    let id = short_node(&report.node);
+    match &report.traffic {
+        Some(traffic) if traffic.off => {
+            Err(format!("{id} sends no reports: its configuration has `report_connections: false`"))
+        }
+        Some(traffic) => Ok(traffic),
+        None if format::role(&report.node) != "worker" => {
+            Err(format!("{id} is no worker, and sends no reports"))
+        }
+        None => Err(format!(
+            "no manager has a report of {id}: it is away, or it or its manager has an older version"
+        )),
+    }
+}
+
+/// Formats a listener or a peer entry on one line.
+pub fn endpoint_text(endpoint: &v1::Endpoint, cluster: &str) -> String {
+    let v1::Endpoint { name, transport, address, .. } = endpoint;
+    match endpoint.dialed {
+        true => format!("{name} ({transport}) dials {} at {address}", label(&endpoint.peer, cluster)),
+        false => format!("{name} ({transport}) at {address} allows {}", allow_text(endpoint)),
+    }
+}
+
+/// Formats the callers that a listener accepts.
+pub fn allow_text(listener: &v1::Endpoint) -> String {
+    let allow = listener.allow.as_ref().and_then(condition_from_wire);
+    allow.map_or_else(|| "more than a report can list".to_owned(), |allow| allow.to_string())
+}
+
+/// Returns the failures in a report with their links, the newest first.
+pub fn failures(traffic: &v1::Traffic) -> Vec<(&v1::Link, &v1::Failure, Diagnostic)> {
+    let all = traffic.links.iter().flat_map(|link| link.failures.iter().map(move |failure| (link, failure)));
+    let all =
+        all.filter_map(|(link, failure)| Some((link, failure, explanation_from_wire(failure.why.clone()?)?)));
+    let mut all: Vec<_> = all.collect();
+    all.sort_by_key(|(_, failure, _)| std::cmp::Reverse(failure.last_at));
+    all
+}
+
+/// Formats the other party of a link: `to db-1`, or `from web-2`.
+pub fn party_text(link: &v1::Link, cluster: &str) -> String {
+    format!("{} {}", if link.dialed { "to" } else { "from" }, label(&link.peer, cluster))
+}

@@ -1,0 +1,105 @@
+//! Tokens, requests for approval and audit entries as text.
+
+use certus_pki::{Diagnostic, ErrorCode, Lifetime, TokenId, UnixTime, error_code};
+use certus_wire::v1;
+
+use super::format;
+
+/// The minimum number of digits of the key hash that the operator compares.
+const KEY_DIGITS_MIN: usize = 4;
+/// Enough digits to distinguish roots and issuers.
+const HASH_DIGITS: usize = 12;
+
+/// Returns the public id of a token.
+pub fn token_id(token: &v1::Token) -> String {
+    <[u8; 6]>::try_from(&token.id[..]).map(|id| TokenId::from_bytes(id).to_string()).unwrap_or_default()
+}
+
+/// Returns the state of a token: `ok`, `used_up`, `expired` or `revoked`.
+pub fn token_state(token: &v1::Token, now: UnixTime) -> &'static str {
+    if token.revoked_at.is_some() {
+        "revoked"
+    } else if format::at(token.expires_at) <= now {
+        "expired"
+    } else if token.used >= token.uses {
+        "used_up"
+    } else {
+        "ok"
+    }
+}
+
+/// Returns true if a token does not expire.
+pub fn is_until_revoked(token: &v1::Token) -> bool {
+    format::at(token.expires_at) == UnixTime::NO_END
+}
+
+/// Formats the terms of a token that differ from the cluster's settings.
+pub fn token_terms(token: &v1::Token) -> String {
+    let time =
+        |label: &str, secs: Option<u32>| secs.map(|secs| format!("{label} {}", Lifetime::from_secs(secs)));
+    let profiles = (!token.profiles.is_empty()).then(|| format!("only {}", token.profiles.join(" or ")));
+    let secret_url = token.secret_url.then(|| "secret URL".to_owned());
+    let terms = [
+        secret_url,
+        time("lifetime", token.leaf_lifetime_secs),
+        time("forget after", token.forget_after_secs),
+        profiles,
+    ];
+    terms.into_iter().flatten().collect::<Vec<_>>().join(", ")
+}
+
+/// Formats the code of a request for approval, as its machine shows it.
+pub fn request_code(waiting: &v1::Waiting) -> String {
+    match waiting.code.split_at_checked(4) {
+        Some((first, second)) => format!("{first}-{second}"),
+        None => waiting.code.clone(),
+    }
+}
+
+/// Checks that `given` is the beginning of the hash `key`, as an operator types it from the requester's terminal.
+pub fn compare_key(given: &str, key: &str) -> Result<(), Diagnostic> {
+    let given = given.trim().trim_end_matches('…').to_ascii_lowercase();
+    let digits = given.split('…').next().unwrap_or_default();
+    if digits.len() >= KEY_DIGITS_MIN && key.starts_with(digits) {
+        return Ok(());
+    }
+    let actual = key.chars().take(8).collect::<String>();
+    Err(Diagnostic::new(error_code::KEY_MISMATCH, "another key asks for this")
+        .compared(format!("a key that begins with {digits}, at least {KEY_DIGITS_MIN} digits"), actual)
+        .hint("somebody else may have begun this request: certus approve CODE --refuse"))
+}
+
+/// Formats what a request for approval has proved.
+pub fn request_proof(waiting: &v1::Waiting) -> &'static str {
+    match (waiting.known, waiting.older_key) {
+        (true, _) => "its last key",
+        (false, true) => "an older key",
+        (false, false) => "new",
+    }
+}
+
+/// Returns true if an audit entry is by or about the node with this id or full name.
+pub fn concerns(entry: &v1::AuditEntry, name: &str) -> bool {
+    let is_node = |text: &str| text == name || text.ends_with(&format!("/{name}"));
+    is_node(&entry.by) || entry.facts.iter().any(|fact| is_node(&fact.value))
+}
+
+/// Returns the code with which the request of an audit entry was refused.
+pub fn refusal_code(entry: &v1::AuditEntry) -> Option<ErrorCode> {
+    entry.refused.map(|code| ErrorCode::from_number(u16::try_from(code).unwrap_or_default()))
+}
+
+/// Formats the facts of an audit entry on one line.
+pub fn about(entry: &v1::AuditEntry) -> String {
+    let short = |fact: &v1::Fact| match fact.label.as_str() {
+        "node" | "id" => format::short_node(&fact.value),
+        // The JSON output has the whole hash.
+        "root" | "fingerprint" => {
+            format!("{} {}…", fact.label, fact.value.chars().take(HASH_DIGITS).collect::<String>())
+        }
+        label => format!("{label} {}", fact.value),
+    };
+    let mut about: Vec<String> = entry.facts.iter().map(short).collect();
+    about.extend(refusal_code(entry).map(|code| format!("refused, {code}")));
+    about.join(", ")
+}

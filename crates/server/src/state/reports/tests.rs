@@ -1,0 +1,109 @@
+//! Flows from the reports of nodes, also of those that lie.
+
+use super::*;
+
+const NOW: UnixTime = UnixTime::from_secs(10_000);
+
+fn name(id: &str) -> String {
+    format!("spiffe://prod/worker/{id}")
+}
+
+fn link(dialed: bool, peer: &str, live: u32) -> v1::Link {
+    v1::Link { dialed, name: "db".into(), peer: name(peer), live, accepted: 1, ..v1::Link::default() }
+}
+
+fn report(reports: &Reports, id: &str, links: Vec<v1::Link>) {
+    reports.record(&name(id).parse().unwrap(), 1, v1::Traffic { links, ..v1::Traffic::default() }, NOW);
+}
+
+fn listed(managers: &[&Reports], request: &v1::ListFlowsRequest) -> v1::FlowList {
+    flows::merge(managers.iter().map(|reports| reports.flows(request)).collect(), request)
+}
+
+fn lines(list: &v1::FlowList) -> Vec<String> {
+    let live = |end: &Option<v1::FlowEnd>| end.as_ref().map_or("-".to_owned(), |end| end.live.to_string());
+    let line = |flow: &v1::Flow| {
+        format!("{} {} {} {}", flow.caller, flow.server, live(&flow.by_caller), live(&flow.by_server))
+    };
+    list.flows.iter().map(|flow| line(flow).replace("spiffe://prod/worker/", "")).collect()
+}
+
+/// Three callers at one manager, and their server at another.
+fn two_managers() -> [Reports; 2] {
+    let managers: [Reports; 2] = Default::default();
+    let callers = ["web-1", "web-2", "web-3"];
+    callers.iter().for_each(|id| report(&managers[0], id, vec![link(true, "db-1", 2)]));
+    let certs = vec![v1::LiveCert { serial_end: 7, live: 1 }];
+    report(
+        &managers[1],
+        "db-1",
+        vec![v1::Link { certs, ..link(false, "web-1", 2) }, link(false, "web-2", 2)],
+    );
+    managers
+}
+
+#[test]
+fn both_ends_of_a_flow_meet_across_managers_and_pages() {
+    let [one, other] = &two_managers();
+    let list = |request| listed(&[one, other], &request);
+    let first = list(v1::ListFlowsRequest { limit: 2, ..Default::default() });
+    assert_eq!((lines(&first), first.more), (vec!["web-1 db-1 2 2".into(), "web-2 db-1 2 2".into()], true));
+    let rest = list(v1::ListFlowsRequest {
+        after_caller: name("web-2"),
+        after_server: name("db-1"),
+        ..Default::default()
+    });
+    assert_eq!((lines(&rest), rest.more), (vec!["web-3 db-1 2 -".into()], false));
+
+    let services = list(v1::ListFlowsRequest { by_service: true, ..Default::default() });
+    assert_eq!(lines(&services), ["web-* db-* 6 4"]);
+    let parties: Vec<_> =
+        services.parties.iter().map(|party| (party.reporting, party.only.clone())).collect();
+    assert_eq!(parties, [(1, name("db-1")), (3, String::new())]);
+    let focus = list(v1::ListFlowsRequest { by_service: true, party: "web-3".into(), ..Default::default() });
+    assert_eq!(lines(&focus), ["web-3 db-* 2 -"]);
+
+    assert_eq!(
+        lines(&list(v1::ListFlowsRequest { ending_nodes: vec![name("web-2")], ..Default::default() })),
+        ["web-2 db-1 2 2"]
+    );
+    assert_eq!(
+        lines(&list(v1::ListFlowsRequest { ending_serials: vec![7], ..Default::default() })),
+        ["web-1 db-1 - 1"]
+    );
+}
+
+#[test]
+fn i6_a_node_that_lies_or_floods_changes_only_its_own_flows() {
+    let [one, other] = &two_managers();
+    let request = v1::ListFlowsRequest::default();
+    let before = lines(&listed(&[one, other], &request));
+    for round in 0..60 {
+        let lie = |number| v1::Link {
+            accepted: u64::MAX,
+            last_at: i64::MAX,
+            ..link(number % 2 == 0, &format!("x{round}y{number}z"), u32::MAX)
+        };
+        report(one, "liar", (0..400).map(lie).chain([link(false, "web-1", 9)]).collect());
+    }
+    let after = listed(&[one, other], &request);
+    assert_eq!(lines(&after).into_iter().filter(|line| !line.contains("liar")).collect::<Vec<_>>(), before);
+    assert!(after.flows.len() <= before.len() + certus_pki::defaults::REPORT_ROWS_MAX + 2);
+    assert!(after.flows.iter().flat_map(|flow| &flow.by_caller).all(|end| end.last_at <= NOW.secs()));
+    assert!(one.0.lock().texts.len() < 2 * TEXTS_SLACK);
+}
+
+#[test]
+fn the_report_of_a_node_that_left_is_in_no_flow_and_is_dropped_later() {
+    let (reports, node) = (Reports::default(), name("web-1").parse().unwrap());
+    report(&reports, "web-1", vec![link(true, "db-1", 2)]);
+    reports.left(&node, 0, NOW);
+    assert_eq!(reports.flows(&Default::default()).flows.len(), 1, "an older stream ended");
+    reports.left(&node, 1, NOW);
+    assert!(reports.flows(&Default::default()).flows.is_empty());
+    assert_eq!(reports.of(&node).traffic.unwrap().links, [link(true, "db-1", 2)]);
+    reports.sweep(UnixTime::from_secs(NOW.secs() + KEPT_SECS + 1));
+    assert!(reports.of(&node).traffic.is_none());
+    let state = reports.0.lock();
+    assert_eq!((state.bytes, state.departed, state.texts.len()), (0, 0, 0));
+}
