@@ -35,7 +35,15 @@ impl Node {
         secret: Vec<u8>,
         number: usize,
     ) -> Result<Node, Failure> {
-        let id = format!("n{number}");
+        Node::join_as(cluster, channel, secret, format!("n{number}")).await
+    }
+
+    pub(crate) async fn join_as(
+        cluster: &Cluster,
+        channel: Channel,
+        secret: Vec<u8>,
+        id: String,
+    ) -> Result<Node, Failure> {
         let key = PrivateKey::generate(KeyType::P256)?;
         let csr = Csr::make(&key, &id)?;
         let request = v1::JoinRequest { secret, role: "worker".to_owned(), id: id.clone(), csr };
@@ -69,6 +77,14 @@ impl Node {
         self,
         cluster: &Cluster,
     ) -> Result<tokio::task::JoinHandle<Result<(), Failure>>, Failure> {
+        Ok(self.watch_and_report(cluster).await?.0)
+    }
+
+    /// The same. Also returns the sender of its reports.
+    pub(crate) async fn watch_and_report(
+        self,
+        cluster: &Cluster,
+    ) -> Result<(tokio::task::JoinHandle<Result<(), Failure>>, mpsc::Sender<v1::WatchReport>), Failure> {
         let client = cluster::client_of(&self.publisher);
         let channel = cluster::dial(client, cluster.members[0].address).await?;
         let (reports, receiver) = mpsc::channel(4);
@@ -76,7 +92,8 @@ impl Node {
         reports.send(v1::WatchReport { enforced: self.epoch, understands, ..Default::default() }).await?;
         let mut client = NodeClient::new(channel);
         let mut updates = client.watch(ReceiverStream::new(receiver)).await?.into_inner();
-        Ok(tokio::spawn(async move {
+        let sender = reports.clone();
+        let watching = tokio::spawn(async move {
             // Kept, because the connection uses its credentials.
             let _publisher = self.publisher;
             while let Some(update) = updates.message().await? {
@@ -89,6 +106,7 @@ impl Node {
                 reports.send(v1::WatchReport { enforced, ..Default::default() }).await?;
             }
             Ok(())
-        }))
+        });
+        Ok((watching, sender))
     }
 }

@@ -9,9 +9,9 @@ mod cluster;
 mod completions;
 mod config;
 mod csr;
+mod dashboard;
 mod dev;
 mod doctor;
-mod init;
 mod jwt;
 mod key;
 mod kubernetes;
@@ -21,7 +21,6 @@ mod node;
 pub(crate) mod options;
 pub(crate) mod parsing;
 mod token;
-mod tree;
 mod trust;
 mod workload;
 
@@ -45,13 +44,17 @@ pub(crate) use cert::renew::Renew;
 pub(crate) use cert::{CertCommand, Info, List, Revoke, Rotate, Selection, SortOrder};
 pub(crate) use cluster::backup::{Backup, Recover, Restore};
 pub(crate) use cluster::operators::{Operators, OperatorsCommand, SetPolicy};
-pub(crate) use cluster::{Bundle, BundleForm, ClusterAudit, ClusterCommand, ClusterCrl, Init, Operator};
+pub(crate) use cluster::{
+    Bundle, BundleForm, ClusterAudit, ClusterCommand, ClusterConnections, ClusterCrl, FlowUnit, Init,
+    Operator,
+};
 pub(crate) use completions::{Completions, Man, Shell};
+pub(crate) use config::init::InitAgent;
 pub(crate) use config::{CheckConfig, ConfigCommand, Document};
 pub(crate) use csr::{CsrCommand, CsrInfo, CsrNew};
+pub(crate) use dashboard::Dashboard;
 pub(crate) use dev::Dev;
-pub(crate) use doctor::Doctor;
-pub(crate) use init::InitAgent;
+pub(crate) use doctor::{Doctor, Explanation};
 pub(crate) use jwt::{JwtCommand, JwtCreate, JwtKeysArgs, JwtVerify};
 pub(crate) use key::{ChangePassphrase, KeyCommand, KeyInspect, KeyNew};
 pub(crate) use kubernetes::{KubernetesCommand, KubernetesManager, KubernetesPublish};
@@ -59,7 +62,7 @@ pub(crate) use login::{Approve, Login};
 pub(crate) use manager::{Join, ManagerCommand, Remove};
 pub(crate) use node::deliver::Deliver;
 pub(crate) use node::{
-    Audit, ListNodes, LocalNode, MTLS_REQUIRED, NodeCommand, NodeRole, RemoveNode, Shadow, Start,
+    Audit, Failures, ListNodes, LocalNode, MTLS_REQUIRED, NodeCommand, NodeRole, RemoveNode, Shadow, Start,
 };
 pub(crate) use options::files::CaSelection;
 pub(crate) use options::keys::{
@@ -67,8 +70,8 @@ pub(crate) use options::keys::{
     Unlock, UnlockKeyArgs,
 };
 pub(crate) use options::server::{ServerArgs, Starttls};
+pub(crate) use parsing::tree::{commands_and_aliases, commands_to_complete};
 pub(crate) use token::{Create, OrDefault, SetToken, TokenCommand, TokenRole, TokenTerms};
-pub(crate) use tree::{commands_and_aliases, commands_to_complete};
 pub(crate) use trust::{TrustArgs, TrustCommand, TrustStoreName};
 pub(crate) use workload::{AllowWorkload, ForbidWorkload, WorkloadCommand};
 
@@ -191,6 +194,10 @@ pub(crate) enum Command {
     Init(Box<InitAgent>),
     /// Check this machine and its cluster, and suggest repairs
     Doctor(Doctor),
+    /// Explain an error code, the state of a node, or why one node can or cannot reach another
+    Explain(Explanation),
+    /// Show the cluster in a browser on this machine: what needs attention, and who talks to whom
+    Dashboard(Dashboard),
     /// Run a temporary cluster on this machine until ctrl-c
     Dev(Dev),
     /// Print a completion script for your shell

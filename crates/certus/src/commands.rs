@@ -8,14 +8,14 @@ pub(crate) mod cluster;
 mod completions;
 pub(crate) mod config;
 pub(crate) mod csr;
+mod dashboard;
 pub(crate) mod dev;
 mod doctor;
-mod init;
+mod explain;
 mod jwt;
 pub(crate) mod key;
 mod kubernetes;
 mod login;
-mod man;
 pub(crate) mod manager;
 pub(crate) mod node;
 pub(crate) mod token;
@@ -25,8 +25,8 @@ mod workload;
 use certus_pki::Diagnostic;
 
 use crate::args::{
-    CaCommand, CaSelection, CertCommand, Cli, ClusterCommand, Command, ConfigCommand, CsrCommand, KeyCommand,
-    KubernetesCommand, ManagerCommand, NodeCommand, TokenCommand,
+    CaCommand, CaSelection, CertCommand, Cli, ClusterCommand, Command, ConfigCommand, CsrCommand, Failures,
+    KeyCommand, KubernetesCommand, ManagerCommand, NodeCommand, TokenCommand,
 };
 use crate::output::log::{self, ProgramKind};
 use crate::output::terminal::{Exit, Terminal};
@@ -70,6 +70,9 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Cluster(ClusterCommand::Init(init)) => cluster::init::run(context, *init).await,
         Command::Cluster(ClusterCommand::Status) => cluster::status::run(context).await,
         Command::Cluster(ClusterCommand::Audit(audit)) => cluster::audit::run(context, audit).await,
+        Command::Cluster(ClusterCommand::Connections(options)) => {
+            cluster::connections::run(context, options).await
+        }
         Command::Login(login) => login::run(context, login).await,
         Command::Approve(approve) => approve::run(context, approve).await,
         Command::Cluster(ClusterCommand::Operators(operators)) => {
@@ -93,7 +96,12 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Node(NodeCommand::List(list)) => node::list::run(context, list).await,
         Command::Node(NodeCommand::Info { id }) => node::info::run(context, &id).await,
         Command::Node(NodeCommand::Remove(remove)) => node::remove::run(context, remove).await,
-        Command::Node(NodeCommand::Failures(node)) => node::connections::failures(context, node).await,
+        Command::Node(NodeCommand::Failures(Failures { id: Some(id), .. })) => {
+            node::failures::run(context, &id).await
+        }
+        Command::Node(NodeCommand::Failures(Failures { node, .. })) => {
+            node::connections::failures(context, node).await
+        }
         Command::Node(NodeCommand::Audit(audit)) => node::audit::run(context, &audit),
         Command::Node(NodeCommand::Connections(node)) => node::connections::connections(context, node).await,
         Command::Node(NodeCommand::Strict(node)) => node::connections::strict(context, node).await,
@@ -148,11 +156,13 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Config(ConfigCommand::Info(document)) => config::info::run(context, &document),
         Command::Config(ConfigCommand::Schema) => Ok(config::schema::run(context)),
         Command::Deliver(deliver) => node::deliver::run(context, &deliver).await,
-        Command::Init(configure) => init::run(context, &configure),
+        Command::Init(configure) => config::init::run(context, &configure),
         Command::Doctor(options) => doctor::run(context, &options).await,
+        Command::Explain(explanation) => explain::run(context, &explanation).await,
+        Command::Dashboard(options) => dashboard::run(context, &options).await,
         Command::Dev(dev) => dev::run(context, dev).await,
         Command::Completions(completions) => completions::run(context, &completions),
-        Command::Man(man) => man::run(context, &man),
+        Command::Man(man) => completions::man::run(context, &man),
     }
 }
 

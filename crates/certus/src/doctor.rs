@@ -8,7 +8,6 @@ mod identity;
 mod machine;
 mod managers;
 mod operators;
-mod outstanding;
 mod process;
 mod store;
 mod targets;
@@ -16,7 +15,6 @@ mod targets;
 use certus_pki::Diagnostic;
 use serde::Serialize;
 
-pub(crate) use cluster::expiring_root;
 pub(crate) use targets::Targets;
 
 use crate::args::Doctor;

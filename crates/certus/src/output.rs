@@ -1,8 +1,8 @@
 //! The program's output: results, errors and the log.
 
 pub(crate) mod cursor;
+pub(crate) mod flows;
 pub(crate) mod format;
 pub(crate) mod log;
 pub(crate) mod manager_data;
-pub(crate) mod node_state;
 pub(crate) mod terminal;

@@ -27,6 +27,8 @@ Examples:
   certus cluster status
   certus cluster status --json")]
     Status,
+    /// Show who talks to whom, and who is refused
+    Connections(ClusterConnections),
     /// Show the audit log: who changed what, when, and from where
     Audit(ClusterAudit),
     /// Print the root certificates, for external clients
@@ -38,7 +40,7 @@ Examples:
     Operator(Operator),
     /// List, create or remove operators, or change what they may do
     Operators(Operators),
-    /// Show or change lifetimes, the key type, the policy for expired workers, and the address in certificates
+    /// Show or change lifetimes, the key type, the policy for expired workers, the address in certificates, and the webhook
     Set(SetPolicy),
     /// Protect a manager's keys with an unlock key that is needed after each restart
     #[command(subcommand, arg_required_else_help = true)]
@@ -52,6 +54,39 @@ Examples:
     Restore(Restore),
     /// Continue with one manager after most of them were lost
     Recover(Recover),
+}
+
+/// `certus cluster connections`.
+#[derive(Args)]
+#[command(
+    after_help = "Workers report their connections to the managers, at most every 10 s. A row that only one end
+reports is that node's word. Two numbers, as 2/3, are those of the caller and of the server.
+
+Examples:
+  certus cluster connections
+  certus cluster connections --node db-1
+      its callers, and the servers that it calls
+  certus cluster connections --node 'web-*' --by node
+  certus cluster connections --failed --json"
+)]
+pub(crate) struct ClusterConnections {
+    /// Only connections of this node, or of this service, as `web-*`
+    #[arg(long, value_name = "NODE")]
+    pub(crate) node: Option<String>,
+    /// Only parties with refused or failed connections
+    #[arg(long)]
+    pub(crate) failed: bool,
+    /// One row for each pair of nodes, or of services [default: service above 16 nodes]
+    #[arg(long, value_name = "UNIT")]
+    pub(crate) by: Option<FlowUnit>,
+}
+
+/// The parties of a row of connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum FlowUnit {
+    Node,
+    /// Nodes whose ids differ only in a trailing number or the suffix of a pod
+    Service,
 }
 
 /// `certus cluster audit`.

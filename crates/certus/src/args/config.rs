@@ -1,5 +1,7 @@
 //! `certus config …`.
 
+pub(super) mod init;
+
 use std::path::PathBuf;
 
 use certus_config::NodeKind;

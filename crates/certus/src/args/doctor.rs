@@ -1,4 +1,4 @@
-//! `certus doctor`.
+//! `certus doctor` and `certus explain`.
 
 use std::path::PathBuf;
 
@@ -50,4 +50,26 @@ mod tests {
         assert_eq!((size("512"), size("500M"), size("2G")), (Ok(512), Ok(500 << 20), Ok(2 << 30)));
         assert!(["", "G", "1X", "-1M", "99999999999T"].iter().all(|text| size(text).is_err()));
     }
+}
+
+/// `certus explain`.
+#[derive(Args)]
+#[command(
+    after_help = "Exits with 3 if the node needs attention, or if the first node cannot or may not reach the second.
+
+Examples:
+  certus explain CT-1108
+      the page of the manual; needs no cluster
+  certus explain web-1
+      its state, its lifetime and where that comes from, and what to do
+  certus explain web-2 db-1
+      why web-2 can or cannot reach db-1, with the condition of `allow` that decides"
+)]
+pub(crate) struct Explanation {
+    /// An error code, or a node: its id, or ROLE/ID
+    #[arg(value_name = "CODE|NODE")]
+    pub(crate) subject: String,
+    /// The node that the first one connects to
+    #[arg(value_name = "SERVER")]
+    pub(crate) server: Option<String>,
 }

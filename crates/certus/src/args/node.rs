@@ -35,11 +35,13 @@ pub(crate) enum NodeCommand {
     },
     /// Remove a node from the cluster and revoke all its certificates
     Remove(RemoveNode),
-    /// Show the last failed handshakes and streams of a node on this machine
+    /// Show the failed handshakes and streams of a node: of any by its id, or of the one on this machine
     #[command(after_help = "Examples:
+  certus node failures web-1
+      from its report to the managers: the last failure of each kind, and their number
   certus node failures --data-dir /var/lib/certus
   certus node failures --data-dir w1 --json")]
-    Failures(LocalNode),
+    Failures(Failures),
     /// Show the security events of a node on this machine: refused callers, cut connections and others
     #[command(after_help = "Reads DATA_DIR/audit.jsonl, with one JSON object a line; the node need not run.
 
@@ -162,6 +164,16 @@ pub(crate) struct LocalNode {
     /// The node's data directory [default: $CERTUS_HOME/worker, or $CERTUS_HOME/agent if only that exists]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
+}
+
+/// `certus node failures`.
+#[derive(Args)]
+pub(crate) struct Failures {
+    /// Node id, or ROLE/ID [default: the node on this machine]
+    #[arg(value_name = "NODE", conflicts_with = "data_dir")]
+    pub(crate) id: Option<String>,
+    #[command(flatten)]
+    pub(crate) node: LocalNode,
 }
 
 /// `certus node audit`.

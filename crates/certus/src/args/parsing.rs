@@ -4,3 +4,4 @@ pub(crate) mod absent;
 pub(crate) mod alias;
 pub(crate) mod guess;
 pub(crate) mod lenient;
+pub(super) mod tree;

@@ -2,6 +2,7 @@
 
 mod restored;
 
+use certus_client::view::records::{compare_key, request_code, request_proof};
 use certus_pki::{Diagnostic, Grant, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
@@ -40,9 +41,6 @@ struct Report {
     /// Until when the machine can use the approval.
     until: Option<String>,
 }
-
-/// The minimum number of digits of the key hash that the operator compares.
-const KEY_DIGITS_MIN: usize = 4;
 
 pub(crate) async fn run(context: &Context, approve: Approve) -> Result<Exit, Diagnostic> {
     if approve.restored {
@@ -104,7 +102,7 @@ pub(crate) async fn run(context: &Context, approve: Approve) -> Result<Exit, Dia
 
 fn entry(waiting: &v1::Waiting) -> Entry {
     Entry {
-        code: code(waiting),
+        code: request_code(waiting),
         role: waiting.role.clone(),
         id: waiting.id.clone(),
         machine: waiting.machine.clone(),
@@ -116,34 +114,23 @@ fn entry(waiting: &v1::Waiting) -> Entry {
     }
 }
 
-fn code(waiting: &v1::Waiting) -> String {
-    match waiting.code.split_at_checked(4) {
-        Some((first, second)) => format!("{first}-{second}"),
-        None => waiting.code.clone(),
-    }
-}
-
 fn list_text(waiting: &[v1::Waiting], now: UnixTime) -> String {
     let rows = waiting.iter().map(|one| {
         vec![
-            code(one),
+            request_code(one),
             one.role.clone(),
             one.id.clone(),
             format!("{} {}", one.machine, one.address),
             format::at(one.since).relative_to(now),
             format::short_hash(&one.key_hash),
-            match (one.known, one.older_key) {
-                (true, _) => "its last key".to_owned(),
-                (false, true) => "an older key".to_owned(),
-                (false, false) => "new".to_owned(),
-            },
+            request_proof(one).to_owned(),
         ]
     });
     let table = table(&["CODE", "ROLE", "ID", "MACHINE", "SINCE", "KEY", "PROOF"], rows);
     let copies = waiting
         .iter()
         .filter(|one| one.older_key)
-        .map(|one| format!("\nalert     {}: {} {}", code(one), one.id, AN_OLDER_KEY));
+        .map(|one| format!("\nalert     {}: {} {}", request_code(one), one.id, AN_OLDER_KEY));
     format!("{table}{}\n{}", copies.collect::<String>(), count(waiting.len() as u64, "request"))
 }
 
@@ -194,11 +181,11 @@ fn confirm(
         let Some(grant) = high.filter(|_| approve.key.is_none()) else { return Ok(()) };
         return Err(Diagnostic::new(error_code::USAGE, format!("the grant {grant} needs a look at the key"))
             .compared("--key with the beginning of the key that the other terminal shows", "none")
-            .hint(format!("certus approve {} --key HEX --yes, or --grant read", code(found))));
+            .hint(format!("certus approve {} --key HEX --yes, or --grant read", request_code(found))));
     }
     if !context.terminal.can_ask() {
         return Err(Diagnostic::new(error_code::USAGE, "no terminal to ask for confirmation")
-            .hint(format!("certus approve {} --yes", code(found))));
+            .hint(format!("certus approve {} --yes", request_code(found))));
     }
     let proof = match (found.known, found.older_key) {
         (true, _) => "it has the node's last key".to_owned(),
@@ -223,18 +210,6 @@ fn confirm(
         Ok(true) => Ok(()),
         _ => Err(not_confirmed()),
     }
-}
-
-fn compare_key(given: &str, key: &str) -> Result<(), Diagnostic> {
-    let given = given.trim().trim_end_matches('…').to_ascii_lowercase();
-    let digits = given.split('…').next().unwrap_or_default();
-    if digits.len() >= KEY_DIGITS_MIN && key.starts_with(digits) {
-        return Ok(());
-    }
-    let actual = key.chars().take(8).collect::<String>();
-    Err(Diagnostic::new(error_code::KEY_MISMATCH, "another key asks for this")
-        .compared(format!("a key that begins with {digits}, at least {KEY_DIGITS_MIN} digits"), actual)
-        .hint("somebody else may have begun this request: certus approve CODE --refuse"))
 }
 
 fn not_confirmed() -> Diagnostic {

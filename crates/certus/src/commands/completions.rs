@@ -1,5 +1,7 @@
 //! `certus completions`: prints a completion script for a shell.
 
+pub(super) mod man;
+
 use certus_pki::Diagnostic;
 use clap_complete::{Shell as Kind, generate};
 

@@ -2,4 +2,5 @@
 
 pub(crate) mod check;
 pub(crate) mod info;
+pub(crate) mod init;
 pub(crate) mod schema;

@@ -10,6 +10,7 @@ pub(crate) mod tour;
 
 use std::path::{Path, PathBuf};
 
+use certus_dashboard::{Dashboard, Options};
 use certus_pki::diagnostic::in_shell;
 use certus_pki::{Diagnostic, error_code};
 use serde::Serialize;
@@ -65,6 +66,8 @@ struct Report {
     service: String,
     listener: String,
     entrance: String,
+    /// The link to the dashboard, which works once.
+    dashboard: String,
 }
 
 pub(crate) async fn run(context: &Context, dev: Dev) -> Result<Exit, Diagnostic> {
@@ -80,7 +83,12 @@ pub(crate) async fn run(context: &Context, dev: Dev) -> Result<Exit, Diagnostic>
         return Ok(Exit::Done);
     };
     let cluster = cluster?;
-    let report = Report::of(&cluster);
+    let program =
+        format!("{} --home {}", in_shell(&program()), in_shell(&cluster.home.dir().display().to_string()));
+    let options = Options { may_write: true, ..super::dashboard::options(&cluster.home, program) };
+    let dashboard = Dashboard::bind(options).await?;
+    let report = Report::of(&cluster, dashboard.links()[0].to_string());
+    let dashboard = tokio::spawn(dashboard.serve());
     let is_persistent = matches!(work_dir, WorkDir::Persistent(_));
     context.terminal.report(&report, || report_text(&report, &cluster, is_persistent));
     let failure = tokio::select! {
@@ -88,6 +96,7 @@ pub(crate) async fn run(context: &Context, dev: Dev) -> Result<Exit, Diagnostic>
         failure = cluster.manager.failed() => Some(failure),
     };
     announce_end(context.terminal, is_persistent);
+    dashboard.abort();
     cluster.shut_down().await;
     drop(work_dir);
     failure.map_or(Ok(Exit::Done), Err)
@@ -105,8 +114,9 @@ fn announce_end(terminal: Terminal, is_persistent: bool) {
 }
 
 impl Report {
-    fn of(cluster: &DevCluster) -> Report {
+    fn of(cluster: &DevCluster, dashboard: String) -> Report {
         Report {
+            dashboard,
             cluster: cluster::CLUSTER.to_owned(),
             home: cluster.home.dir().display().to_string(),
             manager: cluster.manager.address().to_string(),
@@ -120,7 +130,7 @@ impl Report {
 }
 
 fn report_text(report: &Report, cluster: &DevCluster, is_persistent: bool) -> String {
-    let Report { home, manager, service, entrance, .. } = report;
+    let Report { home, manager, service, entrance, dashboard, .. } = report;
     let root = cluster.root.key_hash().short();
     let until = cluster.root.not_after().date();
     let lifetime =
@@ -140,6 +150,7 @@ fn report_text(report: &Report, cluster: &DevCluster, is_persistent: bool) -> St
 try    {curl:<wide$}   through mutual TLS
        {listing:<wide$}   what has been issued
        {revoking}
+see    {dashboard}
 {end}"
     )
 }

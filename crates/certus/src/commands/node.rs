@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod connections;
 pub(crate) mod deliver;
+pub(crate) mod failures;
 pub(crate) mod info;
 pub(crate) mod list;
 pub(crate) mod remove;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use certus_client::skew::{clock_skew, is_harmful, span};
-use certus_pki::{Diagnostic, ErrorCode, Lifetime, UnixTime, defaults, error_code};
+use certus_client::view::alarms::{self, Alarm, Kind, Severity};
+use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_runtime::clock::system_clock;
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
@@ -11,13 +12,27 @@ use certus_wire::v1;
 use super::managers::{ManagerReplies, ManagerReply};
 use super::process::Process;
 use super::{Check, Finding, failure, warning};
-use crate::output::node_state::NodeState;
 use crate::output::terminal::count;
 
 /// The lag, in log entries, above which a manager is reported. A busy log grows by this much in a few seconds.
 const BEHIND_ENTRIES: u64 = 1_000;
 /// Findings of one kind that are shown.
 pub(super) const NAMED_MAX: usize = 20;
+/// The alarms of the check `renewals`. Without a webhook that works, nobody may learn of the others.
+const RENEWALS: [Kind; 12] = [
+    Kind::Overdue,
+    Kind::Expired,
+    Kind::Refused,
+    Kind::ServicesOverdue,
+    Kind::AccountsSuspended,
+    Kind::RotationWaits,
+    Kind::DueByHand,
+    Kind::ProgramFails,
+    Kind::OlderData,
+    Kind::IssuerExpires,
+    Kind::RootExpires,
+    Kind::WebhookFails,
+];
 
 pub(super) fn clock(replies: &ManagerReplies) -> Check {
     let known: Vec<(&str, i64)> =
@@ -118,25 +133,28 @@ pub(super) fn status<'a>(
     }
 }
 
+/// Returns the cluster's alarms of these kinds.
+fn findings(status: &v1::ClusterStatus, kinds: &[Kind]) -> Vec<Finding> {
+    let all = alarms::of(status);
+    let of_kinds =
+        kinds.iter().flat_map(|kind| all.iter().filter(move |alarm| alarm.kind == *kind).take(NAMED_MAX));
+    let finding = |alarm: &Alarm| match alarm.severity {
+        Severity::Critical => failure(alarm.diagnostic.clone()),
+        Severity::Warning | Severity::Notice => warning(alarm.diagnostic.clone()),
+    };
+    of_kinds.map(finding).collect()
+}
+
 pub(super) fn renewals(replies: &ManagerReplies) -> Check {
     let status = match status("renewals", replies) {
         Ok(status) => status,
         Err(check) => return check,
     };
     let now = UnixTime::from_secs(status.now);
-    let mut findings = overdue(&status.overdue, now);
-    findings.extend(refused(&status.refused));
-    findings.extend(super::outstanding::findings(status));
-    findings.extend(status.older_data.clone().and_then(explanation_from_wire).map(failure));
+    let findings = findings(status, &RENEWALS);
     let last = |all: &[v1::Authority]| all.iter().map(|one| UnixTime::from_secs(one.not_after)).max();
-    let room = Lifetime::from_secs(status.leaf_lifetime_secs.saturating_mul(2));
     let issuer = last(&status.issuers);
     let root = last(&status.roots);
-    let expiring = issuer.and_then(|end| expiring_authority("the newest issuer", end, room, now));
-    let renewed =
-        "run `certus cluster status`. Managers renew issuers by themselves while the root's key is online";
-    findings.extend(expiring.map(|diagnostic| graded(diagnostic.hint(renewed), issuer, now)));
-    findings.extend(expiring_root(status).map(|diagnostic| graded(diagnostic, root, now)));
     let end = |end: Option<UnixTime>| end.map_or_else(|| "never".to_owned(), |end| end.relative_to(now));
     let seen = format!(
         "{}, {} overdue; the newest issuer expires {}, the root {}",
@@ -153,103 +171,11 @@ pub(super) fn copies(replies: &ManagerReplies) -> Check {
         Ok(status) => status,
         Err(check) => return check,
     };
-    let copied = status.copied.iter().map(|copied| {
-        let node = copied.node.rsplit('/').next().unwrap_or(&copied.node);
-        let diagnostic = Diagnostic::new(
-            error_code::COPIED_IDENTITY,
-            format!("two machines use the identity of {node} at the same time"),
-        )
-        .fact("identity", &copied.node)
-        .fact("from", copied.addresses.join(" and "))
-        .hint("stop the copy. To run both, give the copy its own id, token and data directory");
-        failure(diagnostic)
-    });
     let seen = match status.copied.len() {
         0 => "no identity is used by two machines".to_owned(),
         found => format!("{found} used by two machines"),
     };
-    Check::of("copies", seen, copied.take(NAMED_MAX).collect())
-}
-
-/// Returns a finding for nodes that are late but can still renew, and one for those whose certificate has
-/// expired.
-fn overdue(nodes: &[v1::OverdueNode], now: UnixTime) -> Vec<Finding> {
-    let has_expired =
-        |node: &&v1::OverdueNode| node.not_after.is_some_and(|end| UnixTime::from_secs(end) < now);
-    let (expired, late): (Vec<_>, Vec<_>) = nodes.iter().partition(has_expired);
-    let named =
-        |diagnostic: Diagnostic, nodes: &[&v1::OverdueNode], say: &dyn Fn(&v1::OverdueNode) -> String| {
-            nodes
-                .iter()
-                .take(NAMED_MAX)
-                .fold(diagnostic, |diagnostic, node| diagnostic.fact(&node.node, say(node)))
-        };
-    let mut findings = Vec::new();
-    if let Some(first) = late.first() {
-        let number = count(late.len() as u64, "node");
-        let message = format!("{number} did not renew in time, and their certificates will expire");
-        let due = |node: &v1::OverdueNode| {
-            format!("its renewal was due {}", UnixTime::from_secs(node.renew_by).relative_to(now))
-        };
-        let node = first.node.rsplit('/').next().unwrap_or(&first.node);
-        let diagnostic = named(Diagnostic::new(error_code::RENEWAL_OVERDUE, message), &late, &due);
-        findings.push(failure(
-            diagnostic.hint(format!("check the log of the node, and run `certus cert info {node}`")),
-        ));
-    }
-    if let Some(first) = expired.first() {
-        let number = count(expired.len() as u64, "node");
-        let message = format!("the certificates of {number} have expired");
-        let end = |node: &v1::OverdueNode| {
-            let end = UnixTime::from_secs(node.not_after.unwrap_or_default());
-            format!("its certificate expired {}", end.relative_to(now))
-        };
-        let back = NodeState::Expired.advice(&first.node).unwrap_or_default();
-        let diagnostic = named(Diagnostic::new(error_code::RENEWAL_OVERDUE, message), &expired, &end);
-        findings
-            .push(failure(diagnostic.hint(format!(
-                "{back}. If the nodes no longer exist, run `certus node remove --expired 1d`"
-            ))));
-    }
-    findings
-}
-
-/// Returns findings for nodes that connect with a certificate that the managers reject.
-fn refused(nodes: &[v1::RefusedNode]) -> impl Iterator<Item = Finding> {
-    nodes.iter().take(NAMED_MAX).map(|node| {
-        let id = node.node.rsplit('/').next().unwrap_or(&node.node);
-        let why = node.why.clone().and_then(explanation_from_wire);
-        let why =
-            why.unwrap_or_else(|| Diagnostic::new(error_code::REVOKED, "its certificate is not accepted"));
-        let diagnostic = Diagnostic::new(why.code, format!("the managers refuse node {id}: {}", why.message))
-            .fact("identity", &node.node)
-            .fact("calls from", &node.address);
-        let back = node
-            .node
-            .parse()
-            .map(|node| certus_client::readmission::readmission_hint(&node))
-            .unwrap_or_default();
-        failure(diagnostic.hint(back))
-    })
-}
-
-/// Returns a diagnostic if the cluster's root must be replaced soon.
-pub(crate) fn expiring_root(status: &v1::ClusterStatus) -> Option<Diagnostic> {
-    let end = status.roots.iter().map(|root| UnixTime::from_secs(root.not_after)).max()?;
-    let diagnostic =
-        expiring_authority("the root", end, defaults::ROOT_ENDS_SOON, UnixTime::from_secs(status.now))?;
-    Some(diagnostic.hint("replace it: certus cluster root rotate"))
-}
-
-fn expiring_authority(what: &str, end: UnixTime, room: Lifetime, now: UnixTime) -> Option<Diagnostic> {
-    let message = format!("{what} of the cluster expires {}", end.relative_to(now));
-    let diagnostic = Diagnostic::new(error_code::AUTHORITY_ENDS, message);
-    (end <= now.plus(room)).then(|| diagnostic.compared(format!("more than {room} left"), end))
-}
-
-/// An authority that has expired is a failure, and one that expires soon is a warning.
-fn graded(diagnostic: Diagnostic, end: Option<UnixTime>, now: UnixTime) -> Finding {
-    if end.is_some_and(|end| end <= now) { failure(diagnostic) } else { warning(diagnostic) }
+    Check::of("copies", seen, findings(status, &[Kind::Copied]))
 }
 
 pub(super) fn versions(replies: &ManagerReplies) -> Check {
@@ -380,13 +306,7 @@ pub(super) fn root(replies: &ManagerReplies, processes: &[Process]) -> Check {
     };
     let now = UnixTime::from_secs(status.now);
     let until = UnixTime::from_secs(state.issuing_until);
-    if let Some(alert) = &state.alert {
-        let number = u16::try_from(alert.code).unwrap_or_default();
-        let mut diagnostic = Diagnostic::new(ErrorCode::from_number(number), alert.message.clone());
-        diagnostic.facts = alert.facts.iter().map(|fact| (fact.label.clone(), fact.value.clone())).collect();
-        diagnostic.hint.clone_from(&alert.hint);
-        findings.push(if until <= now { failure(diagnostic) } else { warning(diagnostic) });
-    }
+    findings.extend(self::findings(status, &[Kind::RootNeeded]));
     let location = match state.offline {
         true => format!("offline; issuers are valid until {}", until.relative_to(now)),
         false => "in the cluster".to_owned(),

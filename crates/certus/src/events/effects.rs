@@ -8,7 +8,10 @@ use certus_wire::v1::preview_request::Kind;
 use serde::Serialize;
 
 use crate::context::Context;
-use crate::output::terminal::{Exit, thousands};
+use crate::output::flows::FlowData;
+use crate::output::format;
+use crate::output::terminal::{Exit, count, thousands};
+use certus_client::view::flows::{self, Row};
 
 /// The names that a line of text shows. JSON has more.
 const NAMES_SHOWN: usize = 5;
@@ -19,6 +22,9 @@ const NAMES_TO_CHECK: usize = 20;
 struct DryRun<'a> {
     dry_run: bool,
     effects: &'a [EffectReport],
+    /// The live connections that a revocation would end.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    connections: Option<Vec<FlowData>>,
 }
 
 /// Converts a manager's reply.
@@ -32,7 +38,41 @@ pub(crate) async fn dry_run(
     managers: &ManagerClient,
     request: Kind,
 ) -> Result<Exit, Diagnostic> {
-    Ok(report_dry_run(context, &of(&managers.preview(request).await?)))
+    let reply = managers.preview_with_connections(request).await?;
+    let effects = of(&reply.effects);
+    let Some(list) = reply.connections else { return Ok(report_dry_run(context, &effects)) };
+    let rows = flows::rows(&list, managers.cluster().as_str(), format::now());
+    let report = DryRun {
+        dry_run: true,
+        effects: &effects,
+        connections: Some(rows.iter().map(FlowData::of).collect()),
+    };
+    context.terminal.report(&report, || {
+        format!("dry run   nothing was changed{}{}", lines(&effects), cuts(&list, &rows))
+    });
+    Ok(Exit::Done)
+}
+
+/// Returns the lines with the live connections that would be cut. Each begins with a line break.
+fn cuts(list: &v1::FlowList, rows: &[Row<'_>]) -> String {
+    let total = rows.iter().fold(0, |sum: u64, row| sum.saturating_add(row.live()));
+    let at_least = if list.more { "at least " } else { "" };
+    let mut text =
+        format!("\ncuts      {at_least}{}, {}", count(total, "live connection"), flows::coverage(list));
+    for row in rows.iter().take(NAMES_TO_CHECK) {
+        let live = row.number(|end| end.live);
+        text += &format!(
+            "\n          {} → {} ({}): {live}; reported by {}",
+            row.caller.label,
+            row.server.label,
+            row.names(),
+            row.reported_by()
+        );
+    }
+    if rows.len() > NAMES_TO_CHECK {
+        text += &format!("\n          and {} more pairs; --json has them", rows.len() - NAMES_TO_CHECK);
+    }
+    text
 }
 
 /// Prints the effects of a command that was not carried out.
@@ -41,7 +81,7 @@ pub(crate) fn report_dry_run(context: &Context, effects: &[EffectReport]) -> Exi
         true => "dry run   nothing would change".to_owned(),
         false => format!("dry run   nothing was changed{}", lines(effects)),
     };
-    context.terminal.report(&DryRun { dry_run: true, effects }, text);
+    context.terminal.report(&DryRun { dry_run: true, effects, connections: None }, text);
     Exit::Done
 }
 

@@ -9,8 +9,8 @@ use serde::Serialize;
 
 use crate::context::Context;
 use crate::output::format;
-use crate::output::node_state::ahead;
 use crate::output::terminal::count;
+use certus_client::view::node_state::ahead;
 
 /// The longest wait of one call, shorter than the managers' limit.
 const WAIT_STEP: Duration = Duration::from_secs(5);

@@ -17,6 +17,7 @@ use certus_pki::{Diagnostic, ErrorCode, error_code, escape};
 use serde::Serialize;
 
 use crate::args::LogForm;
+pub(crate) use certus_client::view::format::{count, thousands};
 
 pub(crate) use list::Listing;
 pub(crate) use misplaced::{find_secrets, without_secrets};
@@ -301,25 +302,6 @@ pub(crate) fn table(headings: &[&str], rows: impl IntoIterator<Item = Vec<String
 /// Escapes the cells of a row, before their widths are measured.
 pub(crate) fn cells(row: &[String]) -> Vec<String> {
     row.iter().map(|cell| escape::line(cell).into_owned()).collect()
-}
-
-/// Formats a number with separators: `4,212`.
-pub(crate) fn thousands(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
-/// Formats a number with its noun: `1 node`, `2 nodes`.
-pub(crate) fn count(number: u64, one: &str) -> String {
-    let s = if number == 1 { "" } else { "s" };
-    format!("{} {one}{s}", thousands(number))
 }
 
 /// Returns whether a result could not be written.

@@ -121,7 +121,9 @@ const BANS: &[Ban] = &[
         words: &["Command::new"],
         instead: "`certus_os::child::command`, whose programs inherit none of Certus' secrets (I7)",
         // The `Command` of the command tree is clap's.
-        except: |file| ["crates/os/src/child.rs", "crates/certus/src/args/tree.rs"].contains(&&*file.path),
+        except: |file| {
+            ["crates/os/src/child.rs", "crates/certus/src/args/parsing/tree.rs"].contains(&&*file.path)
+        },
     },
     Ban {
         crates: &[],

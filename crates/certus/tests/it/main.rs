@@ -20,5 +20,6 @@ mod high_availability;
 mod interop;
 mod kubernetes;
 mod node;
+mod observing;
 mod vault;
 mod workloads;

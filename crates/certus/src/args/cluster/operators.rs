@@ -81,7 +81,9 @@ Examples:
   certus cluster set --recover-within 1h --forget-after 1d
       for machines that exist for hours: they leave the lists by themselves
   certus cluster set --url http://ca.internal:7444
-      certificates say where their revocation list is; --url '' ends that")]
+      certificates say where their revocation list is; --url '' ends that
+  certus cluster set --notify-file webhook.txt
+      the URL in this file gets each alarm when it begins and ends")]
 pub(crate) struct SetPolicy {
     /// Lifetime of the certificates of nodes and services, unless their token has another
     #[arg(long, value_name = "TIME")]
@@ -104,6 +106,12 @@ pub(crate) struct SetPolicy {
     /// Address of the managers for programs that check certificates, which new certificates contain
     #[arg(long, value_name = "http://HOST", value_parser = published_at)]
     pub(crate) url: Option<PublishedAt>,
+    /// File with the URL of a webhook for alarms, and optionally its signing secret; `-` reads standard input
+    #[arg(long, value_name = "FILE|-")]
+    pub(crate) notify_file: Option<std::path::PathBuf>,
+    /// Remove the webhook
+    #[arg(long, conflicts_with = "notify_file")]
+    pub(crate) no_notify: bool,
 }
 
 fn recover_within(text: &str) -> Result<Lifetime, certus_pki::time::LifetimeError> {

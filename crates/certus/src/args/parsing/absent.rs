@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use certus_pki::{Diagnostic, error_code};
 
 /// The first words of an unsupported command, and the hint.
-const COMMANDS: [(&[&str], &str); 23] = [
+const COMMANDS: [(&[&str], &str); 21] = [
     (&["join"], JOIN),
     (&["cluster", "join"], JOIN),
     (&["node", "join"], JOIN),
@@ -31,12 +31,7 @@ const COMMANDS: [(&[&str], &str); 23] = [
         "run `certus cert list --expiring 30d`, or `certus cert check` for files and servers",
     ),
     (&["version"], "run `certus --version`"),
-    (
-        &["explain"],
-        "run `certus cert info FILE|HOST:PORT` or `certus doctor`; for codes, see docs/troubleshooting.md",
-    ),
     (&["audit"], "run `certus cluster audit` or `certus node audit`"),
-    (&["dashboard"], "run `certus cluster status` or `certus node list`; deploy/grafana has a dashboard"),
     (
         &["cluster", "rotate"],
         "run `certus cert rotate --all` for all nodes, `certus cluster root rotate` for the root, or `certus ca rotate` for that of a CA in files",
@@ -74,7 +69,7 @@ mod tests {
 
     #[test]
     fn unsupported_commands_have_a_hint() {
-        for line in ["certus --json dashboard", "certus cluster rotate now"] {
+        for line in ["certus --json audit", "certus cluster rotate now"] {
             let diagnostic = diagnostic(line);
             assert!(
                 diagnostic.message.starts_with("there is no command") && diagnostic.hint.is_some(),

@@ -21,8 +21,8 @@ use crate::events::effects;
 use crate::events::enforcement::{EnforcementData, enforced, note_lists, serials, wait};
 use crate::files;
 use crate::output::format;
-use crate::output::node_state::NodeState;
 use crate::output::terminal::{Exit, count};
+use certus_client::view::node_state::NodeState;
 
 #[derive(Serialize)]
 struct Report<'a> {

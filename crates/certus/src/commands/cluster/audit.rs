@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use certus_client::audit_chain::Chain;
 use certus_client::operator::{ManagerClient, PAGE};
-use certus_pki::{Diagnostic, ErrorCode, UnixTime, error_code};
+use certus_client::view::records::{about, concerns, refusal_code};
+use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -32,9 +33,6 @@ struct Entry {
     facts: std::collections::BTreeMap<String, String>,
     refused: Option<String>,
 }
-
-/// Enough digits to distinguish roots and issuers.
-const HASH_DIGITS: usize = 12;
 
 const HEADINGS: &[&str] = &["NUMBER", "AT", "EVENT", "BY", "FROM", "ABOUT"];
 
@@ -134,12 +132,6 @@ async fn follow(
     }
 }
 
-/// Returns whether an entry is by or about the node with this id or full name.
-fn concerns(entry: &v1::AuditEntry, name: &str) -> bool {
-    let is_node = |text: &str| text == name || text.ends_with(&format!("/{name}"));
-    is_node(&entry.by) || entry.facts.iter().any(|fact| is_node(&fact.value))
-}
-
 fn data(entry: &v1::AuditEntry) -> Entry {
     Entry {
         number: entry.number,
@@ -148,25 +140,11 @@ fn data(entry: &v1::AuditEntry) -> Entry {
         by: (!entry.by.is_empty()).then(|| entry.by.clone()),
         from: (!entry.from.is_empty()).then(|| entry.from.clone()),
         facts: entry.facts.iter().map(|fact| (fact.label.clone(), fact.value.clone())).collect(),
-        refused: refused(entry).map(|code| code.to_string()),
+        refused: refusal_code(entry).map(|code| code.to_string()),
     }
 }
 
-fn refused(entry: &v1::AuditEntry) -> Option<ErrorCode> {
-    entry.refused.map(|code| ErrorCode::from_number(u16::try_from(code).unwrap_or_default()))
-}
-
 fn row(entry: &v1::AuditEntry) -> Vec<String> {
-    let short = |fact: &v1::Fact| match fact.label.as_str() {
-        "node" | "id" => format::short_node(&fact.value),
-        // The JSON output has the whole hash.
-        "root" | "fingerprint" => {
-            format!("{} {}…", fact.label, fact.value.chars().take(HASH_DIGITS).collect::<String>())
-        }
-        label => format!("{label} {}", fact.value),
-    };
-    let mut about: Vec<String> = entry.facts.iter().map(short).collect();
-    about.extend(refused(entry).map(|code| format!("refused, {code}")));
     let or_dash = |text: String| if text.is_empty() { "-".to_owned() } else { text };
     vec![
         entry.number.to_string(),
@@ -174,7 +152,7 @@ fn row(entry: &v1::AuditEntry) -> Vec<String> {
         entry.event.replace('_', " "),
         or_dash(format::short_node(&entry.by)),
         or_dash(entry.from.clone()),
-        about.join(", "),
+        about(entry),
     ]
 }
 

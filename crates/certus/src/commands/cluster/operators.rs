@@ -11,8 +11,8 @@ use crate::args::{Operators, OperatorsCommand};
 use crate::context::Context;
 use crate::events::effects;
 use crate::output::format;
-use crate::output::node_state::NodeState;
 use crate::output::terminal::{Exit, count, table};
+use certus_client::view::node_state::NodeState;
 
 #[derive(Serialize)]
 struct List {

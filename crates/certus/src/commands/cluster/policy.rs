@@ -1,5 +1,7 @@
-//! `certus cluster set`: lifetimes, the key type, the policy for expired workers, and the URL of the CRL distribution
-//! point.
+//! `certus cluster set`: lifetimes, the key type, the policy for expired workers, the URL of the CRL distribution
+//! point, and the webhook.
+
+pub(super) mod webhook;
 
 use certus_pki::{Diagnostic, Lifetime, error_code};
 use certus_wire::v1;
@@ -7,7 +9,9 @@ use serde::Serialize;
 
 use crate::args::{OrDefault, SetPolicy};
 use crate::context::Context;
+use crate::output::format;
 use crate::output::terminal::Exit;
+use webhook::WebhookData;
 
 #[derive(Serialize)]
 struct Report {
@@ -18,6 +22,11 @@ struct Report {
     url: Option<String>,
     /// The cluster's settings; `None` if an older manager answers.
     settings: Option<SettingsData>,
+    /// `None` if no webhook is set.
+    webhook: Option<WebhookData>,
+    /// The secret that signs the messages, if this command has made one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    webhook_secret: Option<String>,
 }
 
 /// The lifetimes of new certificates and the key type of new issuers, as data.
@@ -52,8 +61,10 @@ pub(super) fn settings_text(settings: &v1::Settings) -> [(&'static str, String);
 }
 
 pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagnostic> {
+    let notify = set.notify_file.as_deref().map(webhook::read).transpose()?;
+    let notify = notify.or(set.no_notify.then(v1::SetWebhookRequest::default));
     let managers = context.managers().await?;
-    let status = managers.status().await?;
+    let mut status = managers.status().await?;
     let mut policy = status.policy.unwrap_or_default();
     let mut settings = status.settings;
     let change = v1::SetSettingsRequest {
@@ -82,6 +93,12 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             return Err(why.hint("install this version on all managers"));
         }
     }
+    // Last, so that no error follows the secret, which is shown once.
+    let mut notified = v1::SetWebhookReply::default();
+    if let Some(request) = notify {
+        notified = managers.set_webhook(request).await?;
+        status.webhook = managers.status().await.ok().and_then(|status| status.webhook);
+    }
     let v1::Policy { recover_within_secs, forget_after_secs, public_url } = policy;
     let url = public_url.filter(|url| !url.is_empty());
     let report = Report {
@@ -89,6 +106,8 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         forget_after_secs,
         url,
         settings: settings.as_ref().map(SettingsData::of),
+        webhook: status.webhook.as_ref().map(WebhookData::of),
+        webhook_secret: Some(notified.secret).filter(|secret| !secret.is_empty()),
     };
     context.terminal.report(&report, || {
         let forget = match forget_after_secs {
@@ -109,9 +128,29 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             ("recover", recover),
             ("forget", forget),
             ("url", url),
+            (
+                "webhook",
+                status
+                    .webhook
+                    .as_ref()
+                    .map_or_else(|| webhook::NONE.to_owned(), |set| webhook::text(set, format::now())),
+            ),
         ]);
+        let secret = report
+            .webhook_secret
+            .iter()
+            .map(|secret| ("secret", format!("{secret}   signs the messages; shown once")));
+        let lines = lines.chain(secret);
         lines.map(|(label, value)| format!("{label:<9} {value}")).collect::<Vec<_>>().join("\n")
     });
+    let fault = notified.fault.and_then(certus_wire::status::explanation_from_wire);
+    match &fault {
+        Some(why) => context
+            .terminal
+            .warning(&why.clone().fact("state", "the webhook is set, but its test message failed")),
+        None if set.notify_file.is_some() => context.terminal.info("the webhook took a test message"),
+        None => {}
+    }
     if set.key_type.is_some() && status.root_state.is_some_and(|root| root.offline) {
         context.terminal.note(
             "the root's key is offline: issuers get this key type after `certus cluster root bring-online`",
@@ -123,5 +162,5 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             .terminal
             .info(&format!("certificates follow at their next renewal; to renew the nodes now: {renew}"));
     }
-    Ok(Exit::Done)
+    Ok(if fault.is_some() { Exit::Problems } else { Exit::Done })
 }

@@ -9,13 +9,14 @@ use certus_wire::v1;
 use serde::Serialize;
 
 use crate::commands::cluster::autolock::plaintext_managers;
+use crate::commands::cluster::policy::webhook::{self, WebhookData};
 use crate::commands::cluster::policy::{SettingsData, settings_text};
 use crate::context::{Context, login_url};
-use crate::doctor::expiring_root;
 use crate::events::enforcement::away;
 use crate::output::format;
-use crate::output::node_state::{NodeState, ahead, refusal};
 use crate::output::terminal::{Exit, count};
+use certus_client::view::alarms::expiring_root;
+use certus_client::view::node_state::{NodeState, ahead, refusal};
 use outstanding::OutstandingData;
 use programs::FailingPrograms;
 use rotation::RotationData;
@@ -81,6 +82,8 @@ struct Report {
     outstanding: Option<OutstandingData>,
     /// The programs and workloads for which workers report a failure.
     failing_programs: FailingPrograms,
+    /// `None` if no webhook is set.
+    webhook: Option<WebhookData>,
     /// The argument for `certus login` on other machines.
     login_url: Option<String>,
 }
@@ -278,6 +281,9 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         }
         None => {}
     }
+    if let Some(set) = &status.webhook {
+        line("webhook", webhook::text(set, now));
+    }
     if !status.unrecorded.is_empty() {
         let certs = count(status.unrecorded.len() as u64, "certificate");
         line(
@@ -439,6 +445,7 @@ impl Report {
             settings: status.settings.as_ref().map(SettingsData::of),
             outstanding: status.outstanding.as_ref().map(OutstandingData::of),
             failing_programs: FailingPrograms::of(status),
+            webhook: status.webhook.as_ref().map(WebhookData::of),
             login_url: None,
         }
     }

@@ -5,7 +5,7 @@ use certus_pki::{Csr, Diagnostic, Explain, Names, PrivateKey, Subject, pem};
 
 use crate::args::CsrNew;
 use crate::commands::ca::created::note_order;
-use crate::commands::init::key_in;
+use crate::commands::config::init::key_in;
 use crate::context::Context;
 use crate::files::output_file::{self, Ending};
 use crate::files::{self, PUBLIC, secret};

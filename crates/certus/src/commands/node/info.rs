@@ -1,6 +1,7 @@
 //! `certus node info`: shows all that is on record about a node.
 
-use certus_pki::{Diagnostic, TokenId, UnixTime};
+use certus_client::view::node::{endpoint_text, failures, token_of, traffic_of};
+use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -8,8 +9,8 @@ use crate::commands::node::list::NodeData;
 use crate::context::Context;
 use crate::output::format::{self, IssuedData, State};
 use crate::output::manager_data::ManagerData;
-use crate::output::node_state::{NodeState, refusal};
 use crate::output::terminal::{Exit, count, thousands};
+use certus_client::view::node_state::{NodeState, refusal};
 
 #[derive(Serialize)]
 struct Report {
@@ -29,29 +30,77 @@ struct Report {
     more: bool,
     /// Its record as a manager.
     manager: Option<ManagerData>,
+    /// The summary of its report; `None` if there is no report.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reported: Option<Reported>,
+}
+
+#[derive(Serialize)]
+struct Reported {
+    at: String,
+    listeners: Vec<String>,
+    peers: Vec<String>,
+    /// Its open connections; zero if it has left.
+    live: u64,
+    failures: u64,
+}
+
+impl Reported {
+    fn of(report: &v1::NodeReport, cluster: &str) -> Option<Reported> {
+        let traffic = traffic_of(report).ok()?;
+        let endpoints = |dialed| {
+            let all = traffic.endpoints.iter().filter(|endpoint| endpoint.dialed == dialed);
+            all.map(|endpoint| endpoint_text(endpoint, cluster)).collect()
+        };
+        Some(Reported {
+            at: format::rfc3339(report.at),
+            listeners: endpoints(false),
+            peers: endpoints(true),
+            live: traffic
+                .links
+                .iter()
+                .filter(|_| report.left_at.is_none())
+                .map(|link| u64::from(link.live))
+                .sum(),
+            failures: failures(traffic)
+                .iter()
+                .fold(0, |sum, (_, failure, _)| sum.saturating_add(failure.count)),
+        })
+    }
+
+    fn text(&self, id: &str) -> String {
+        let listeners = self.listeners.iter().map(|text| ("listener", text.clone()));
+        let peers = self.peers.iter().map(|text| ("peer", text.clone()));
+        let more = if self.failures > 0 { format!(": certus node failures {id}") } else { String::new() };
+        let sums =
+            format!("{}, {}{more}", count(self.live, "live connection"), count(self.failures, "failure"));
+        let sums = (self.live > 0 || self.failures > 0).then_some(("reports", sums));
+        listeners.chain(peers).chain(sums).map(|(label, value)| format!("\n  {label:<11}  {value}")).collect()
+    }
 }
 
 pub(crate) async fn run(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
-    let detail = context.managers().await?.node(name).await?;
+    let managers = context.managers().await?;
+    let (detail, reported) = managers.node_with_report(name).await?;
     let now = format::now();
     let node = detail.node.clone().unwrap_or_default();
     let report = Report {
         node: NodeData::of(&node, now),
         revoked_at: detail.revoked_at.map(format::rfc3339),
         reason: detail.revoked_at.map(|_| format::reason(detail.reason)),
-        admitted_by: token(&detail),
+        admitted_by: token_of(&detail).map(|token| token.to_string()),
         enforces_revision: detail.enforced.map(|epoch| epoch.revision),
         away_since: detail.departed_at.map(format::rfc3339),
         live: detail.live.iter().map(|cert| IssuedData::of(cert, now)).collect(),
         more: detail.more,
         manager: detail.manager.as_ref().map(crate::output::manager_data::data),
+        reported: Reported::of(&reported, managers.cluster().as_str()),
     };
-    context.terminal.report(&report, || report_text(&node, &detail, now));
+    context.terminal.report(&report, || {
+        let reported = report.reported.as_ref().map(|reported| reported.text(name)).unwrap_or_default();
+        report_text(&node, &detail, now) + &reported
+    });
     Ok(Exit::Done)
-}
-
-fn token(detail: &v1::NodeDetail) -> Option<String> {
-    <[u8; 6]>::try_from(&detail.admitted_by[..]).ok().map(|id| TokenId::from_bytes(id).to_string())
 }
 
 fn report_text(node: &v1::NodeRecord, detail: &v1::NodeDetail, now: UnixTime) -> String {
@@ -86,7 +135,7 @@ fn report_text(node: &v1::NodeRecord, detail: &v1::NodeDetail, now: UnixTime) ->
     if !node.sans.is_empty() {
         line("names", node.sans.join(", "));
     }
-    let with = token(detail).map_or_else(String::new, |token| format!(", with token {token}"));
+    let with = token_of(detail).map_or_else(String::new, |token| format!(", with token {token}"));
     line("joined", format!("{}{with}", format::at(node.admitted_at)));
     if let Some(manager) = &detail.manager {
         line("manager", manager_text(manager));

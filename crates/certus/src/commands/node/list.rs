@@ -9,8 +9,8 @@ use crate::args::ListNodes;
 use crate::context::Context;
 use crate::output::cursor::{Cursor, Kind};
 use crate::output::format::{self, IssuedData};
-use crate::output::node_state::NodeState;
 use crate::output::terminal::{Exit, Listing, count};
+use certus_client::view::node_state::NodeState;
 
 /// The last part of the document.
 #[derive(Serialize)]

@@ -174,6 +174,7 @@ async fn run_node(
     let Some(started) = signals.unless_stopped(starting).await else { return Ok(Exit::Done) };
     let node = started.map_err(|error| error.explain())?;
     node.set_workloads(&config.workloads);
+    node.set_reporting(config.report_connections);
     let of_candidates = flags.clone();
     node.reads_with_crls_by(move |text, path| of_candidates.read(text, path));
     if let Some(token) = &start.service_account_token {
@@ -219,9 +220,10 @@ async fn reload(node: &Node, own: &FixedSettings, start: &Start, flags: &ConfigO
         let certificates = config.certificates.clone();
         let workloads = config.workloads.clone();
         workloads.iter().try_for_each(WorkloadSpec::check)?;
-        flags.apply(config).map(|next| (next, workloads, certificates, left))
+        let is_reporting = config.report_connections;
+        flags.apply(config).map(|next| (next, workloads, certificates, is_reporting, left))
     });
-    let ((next, crls), workloads, certificates, left) = match next {
+    let ((next, crls), workloads, certificates, is_reporting, left) = match next {
         Ok(next) => next,
         Err(why) => {
             tracing::error!(code = %why.code, %why, hint = why.hint, "invalid configuration; keeping the old one");
@@ -239,6 +241,7 @@ async fn reload(node: &Node, own: &FixedSettings, start: &Start, flags: &ConfigO
         Ok(done) => {
             node.set_workloads(&workloads);
             node.set_certificates(certificates);
+            node.set_reporting(is_reporting);
             let certus_node::Reloaded { added, changed, removed, cut, own, .. } = done;
             tracing::info!(added, changed, removed, cut, own, "the configuration was reloaded");
         }

@@ -1,6 +1,7 @@
 //! `certus token list`: lists the tokens, without their secrets.
 
-use certus_pki::{Diagnostic, Lifetime, TokenId, UnixTime};
+use certus_client::view::records::{is_until_revoked, token_id, token_state, token_terms};
+use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -52,7 +53,7 @@ pub(crate) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
 fn report_text(tokens: &[v1::Token], now: UnixTime) -> String {
     let rows = tokens.iter().map(|token| {
         vec![
-            id(token),
+            token_id(token),
             token.role.clone(),
             token.node_id.clone().unwrap_or_else(|| "any".to_owned()),
             if is_until_revoked(token) {
@@ -61,9 +62,9 @@ fn report_text(tokens: &[v1::Token], now: UnixTime) -> String {
                 format::at(token.expires_at).relative_to(now)
             },
             format!("{} of {}", token.used, token.uses),
-            state(token, now).replace('_', " "),
+            token_state(token, now).replace('_', " "),
             format::short_node(&token.by),
-            Some(terms(token)).filter(|terms| !terms.is_empty()).unwrap_or_else(|| "-".to_owned()),
+            Some(token_terms(token)).filter(|terms| !terms.is_empty()).unwrap_or_else(|| "-".to_owned()),
             names(token),
         ]
     });
@@ -79,28 +80,9 @@ fn names(token: &v1::Token) -> String {
     }
 }
 
-fn is_until_revoked(token: &v1::Token) -> bool {
-    format::at(token.expires_at) == UnixTime::NO_END
-}
-
-/// Formats the terms that differ from the cluster's settings.
-pub(super) fn terms(token: &v1::Token) -> String {
-    let time =
-        |label: &str, secs: Option<u32>| secs.map(|secs| format!("{label} {}", Lifetime::from_secs(secs)));
-    let profiles = (!token.profiles.is_empty()).then(|| format!("only {}", token.profiles.join(" or ")));
-    let secret_url = token.secret_url.then(|| "secret URL".to_owned());
-    let terms = [
-        secret_url,
-        time("lifetime", token.leaf_lifetime_secs),
-        time("forget after", token.forget_after_secs),
-        profiles,
-    ];
-    terms.into_iter().flatten().collect::<Vec<_>>().join(", ")
-}
-
 pub(super) fn data(token: &v1::Token, now: UnixTime) -> TokenData {
     TokenData {
-        id: id(token),
+        id: token_id(token),
         role: token.role.clone(),
         node_id: token.node_id.clone(),
         names: token.sans.clone(),
@@ -110,28 +92,12 @@ pub(super) fn data(token: &v1::Token, now: UnixTime) -> TokenData {
         secret_url: token.secret_url,
         uses: token.uses,
         used: token.used,
-        state: state(token, now),
+        state: token_state(token, now),
         revoked_at: token.revoked_at.map(format::rfc3339),
         created_by: token.by.clone(),
         replace: token.replace,
         leaf_lifetime_secs: token.leaf_lifetime_secs,
         forget_after_secs: token.forget_after_secs,
         profiles: token.profiles.clone(),
-    }
-}
-
-fn id(token: &v1::Token) -> String {
-    <[u8; 6]>::try_from(&token.id[..]).map(|id| TokenId::from_bytes(id).to_string()).unwrap_or_default()
-}
-
-fn state(token: &v1::Token, now: UnixTime) -> &'static str {
-    if token.revoked_at.is_some() {
-        "revoked"
-    } else if format::at(token.expires_at) <= now {
-        "expired"
-    } else if token.used >= token.uses {
-        "used_up"
-    } else {
-        "ok"
     }
 }

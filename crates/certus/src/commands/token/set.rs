@@ -23,7 +23,7 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
         format!(
             "token     {id}\nnames     {}\nterms     {}\napplies   at the next renewal of each holder; to renew now: {}",
             or(token.sans.join(", "), "none"),
-            or(list::terms(&token), "those of the cluster"),
+            or(certus_client::view::records::token_terms(&token), "those of the cluster"),
             context.next_command(&format!("cert rotate --token {}", set.id)),
             id = set.id,
         )

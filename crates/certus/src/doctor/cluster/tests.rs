@@ -1,5 +1,7 @@
 //! Tests of the checks with constructed replies.
 
+use certus_pki::ErrorCode;
+
 use super::super::State;
 use super::*;
 

@@ -9,8 +9,8 @@ use serde::Serialize;
 use crate::args::RemoveNode;
 use crate::context::Context;
 use crate::output::format;
-use crate::output::node_state::NodeState;
 use crate::output::terminal::{Exit, Terminal, count};
+use certus_client::view::node_state::NodeState;
 
 #[derive(Serialize)]
 struct Report {

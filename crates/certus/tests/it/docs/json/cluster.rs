@@ -67,6 +67,19 @@ pub(super) fn nodes(book: &Book) {
     for heading in ["failures", "audit", "connections", "strict"] {
         ask(&format!("certus node {heading}"), &["node", heading, "--data-dir", "web-1"]);
     }
+    let is_reported = || json(&world, &["node", "info", "web-1"])["reported"]["failures"].as_u64() > Some(0);
+    until("the failure is reported", is_reported, || web_1.log());
+    ask("certus node failures", &["node", "failures", "web-1"]);
+    ask("certus cluster connections", &["cluster", "connections"]);
+    ask("certus manager remove --dry-run", &["cert", "revoke", "web-1", "--dry-run"]);
+    ask("certus explain", &["explain", "CT-1108"]);
+    ask("certus explain NODE", &["explain", "web-1"]);
+    book.holds("certus explain NODE NODE", &world.run(&["explain", "web-1", "web-2", "--json"]).json());
+    let dashboard = world.daemon(&["dashboard", "--port", "0", "--json"]);
+    until("the link is printed", || dashboard.out().ends_with("}\n"), || dashboard.log());
+    book.holds("certus dashboard", &serde_json::from_str(&dashboard.out()).unwrap());
+    world.write("webhook", &format!("http://127.0.0.1:{service}/"));
+    ask("certus cluster set", &["cluster", "set", "--notify-file", "webhook"]);
     world.run(&["cert", "ca", "--cn", "Another", "-o", "another"]).ok();
     ask("certus node shadow", &["node", "shadow", "--bundle", "another/ca.crt", "--data-dir", "web-1"]);
     world.write("none.yaml", "listeners: []\n");

@@ -18,7 +18,7 @@ struct Report {
     pages: Vec<String>,
 }
 
-pub(super) fn run(context: &Context, args: &Man) -> Result<Exit, Diagnostic> {
+pub(crate) fn run(context: &Context, args: &Man) -> Result<Exit, Diagnostic> {
     let mut tree = commands_and_aliases().disable_help_subcommand(true);
     tree.build();
     let Some(dir) = &args.output_dir else {

@@ -7,8 +7,8 @@ use certus_pki::Reason;
 use clap::builder::{PossibleValuesParser, Resettable, ValueParser};
 use clap::{Arg, Command, CommandFactory};
 
-use super::Cli;
-use super::parsing::alias::{ALIASES, Alias};
+use super::alias::{ALIASES, Alias};
+use crate::args::Cli;
 
 /// `certus --help`: the commands by task. A test checks that it names them all, and fits one screen.
 const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
@@ -33,7 +33,8 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
     (
         "Operate a cluster",
         &[
-            ("cluster", "Status, settings, root rotation, backups, audit log"),
+            ("dashboard", "See the cluster in a browser"),
+            ("cluster", "Status, connections, settings, root, backups, audit log"),
             ("node, manager", "List, add and remove nodes and managers"),
             ("token, workload", "Join tokens; on which workers SPIFFE workloads may run"),
             ("login, approve", "Get an operator's identity; approve such requests"),
@@ -51,7 +52,7 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
     (
         "Help",
         &[
-            ("doctor", "Check this machine and its cluster, and suggest repairs"),
+            ("doctor, explain", "Check this machine; explain an error, a node or a refusal"),
             ("completions, man", "Shell completions, manual pages"),
         ],
     ),
@@ -65,7 +66,7 @@ const GROUPS: [(&str, &str); 3] = [
 ];
 
 /// The commands that call managers or keep data in the user's directory. Only their help has `--manager` and `--home`.
-const OF_CLUSTERS: [&str; 14] = [
+const OF_CLUSTERS: [&str; 16] = [
     "cluster",
     "node",
     "manager",
@@ -76,6 +77,8 @@ const OF_CLUSTERS: [&str; 14] = [
     "approve",
     "acme",
     "doctor",
+    "explain",
+    "dashboard",
     "cert list",
     "cert info",
     "cert revoke",
@@ -150,7 +153,7 @@ fn values_to_complete(arg: &Arg) -> ValueParser {
 }
 
 fn overview() -> String {
-    let mut text = format!("{}\n\nUsage: certus COMMAND [--json] | --version\n", super::ABOUT);
+    let mut text = format!("{}\n\nUsage: certus COMMAND [--json] | --version\n", crate::args::ABOUT);
     for (task, commands) in OVERVIEW {
         let _ = write!(text, "\n{task}:");
         for (names, about) in commands {

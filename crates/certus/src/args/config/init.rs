@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-use super::options::files::LifetimeArgs;
+use crate::args::options::files::LifetimeArgs;
 
 /// `certus init`: writes the configuration of an agent.
 #[derive(Args)]

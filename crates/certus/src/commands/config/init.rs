@@ -15,7 +15,7 @@ use crate::output::format;
 use crate::output::terminal::Exit;
 use document::Plan;
 use paste::certificates_in;
-pub(super) use paste::key_in;
+pub(crate) use paste::key_in;
 use wizard::{Answer, own_name};
 
 /// The JSON output; its fields are stable.
@@ -28,7 +28,7 @@ struct Report {
     next: String,
 }
 
-pub(super) fn run(context: &Context, options: &InitAgent) -> Result<Exit, Diagnostic> {
+pub(crate) fn run(context: &Context, options: &InitAgent) -> Result<Exit, Diagnostic> {
     let now = format::now();
     let is_interactive = options.wizard || !has_answers(options);
     if is_interactive && !context.terminal.can_ask() {

@@ -1,0 +1,96 @@
+//! `certus cluster connections`: who talks to whom, from the reports of the nodes.
+
+use certus_client::view::flows::{self, FlowState, Row, coverage};
+use certus_pki::{Diagnostic, UnixTime, error_code};
+use certus_wire::v1;
+use serde::Serialize;
+
+use crate::args::{ClusterConnections, FlowUnit};
+use crate::context::Context;
+use crate::output::flows::FlowData;
+use crate::output::format;
+use crate::output::terminal::{Exit, Listing, count};
+
+const HEADINGS: &[&str] =
+    &["CALLER", "SERVER", "NAME", "STATE", "LIVE", "ACCEPTED", "FAILED", "WORD OF", "LAST FAILURE"];
+
+/// The last part of the document.
+#[derive(Serialize)]
+struct ListEnd {
+    by_service: bool,
+    /// The numbers of connected nodes that report, and that do not.
+    reporting: u64,
+    silent: u64,
+    /// The managers whose nodes are missing.
+    managers_missing: Vec<String>,
+}
+
+pub(crate) async fn run(context: &Context, options: ClusterConnections) -> Result<Exit, Diagnostic> {
+    let managers = context.managers().await?;
+    let cluster = managers.cluster().as_str();
+    let now = format::now();
+    let mut request = v1::ListFlowsRequest {
+        party: options.node.unwrap_or_default(),
+        failed: options.failed,
+        by_service: options.by == Some(FlowUnit::Service),
+        ..Default::default()
+    };
+    let mut list = match options.by {
+        Some(_) => managers.flows(request.clone()).await?,
+        None => managers.flows_by_size(&mut request).await?,
+    };
+    // A misspelt id must not look like a node without connections.
+    if list.flows.is_empty()
+        && request.party.parse::<certus_pki::NodeId>().is_ok()
+        && let Err(why) = managers.node(&request.party).await
+        && why.code == error_code::UNKNOWN_NODE
+    {
+        return Err(why);
+    }
+    let mut listing = Listing::new(context.terminal, "connections", HEADINGS);
+    let mut refused = None;
+    loop {
+        let rows = flows::rows(&list, cluster, now);
+        refused = refused.or_else(|| rows.iter().find_map(explaining));
+        let goes_on = listing.page(&rows, FlowData::of, |row| cells(row, now));
+        let Some(last) = list.flows.last().filter(|_| goes_on && list.more) else { break };
+        request.after_caller.clone_from(&last.caller);
+        request.after_server.clone_from(&last.server);
+        list = managers.flows(request.clone()).await?;
+    }
+    let shown = listing.shown();
+    let end = ListEnd {
+        by_service: request.by_service,
+        reporting: list.reporting,
+        silent: list.silent,
+        managers_missing: list.managers_missing.clone(),
+    };
+    listing.end(&end, || {
+        let why = refused.map(|words| format!("\nwhy: {}", context.next_command(&words))).unwrap_or_default();
+        format!("{}, {}{why}", count(shown, "row"), coverage(&list))
+    });
+    Ok(Exit::Done)
+}
+
+/// Returns the command that explains a refusal between two nodes.
+fn explaining(row: &Row<'_>) -> Option<String> {
+    let are_nodes = [&row.caller, &row.server].iter().all(|party| !format::role(&party.name).is_empty());
+    let has_failed = matches!(row.state, FlowState::Refused | FlowState::Failing);
+    (are_nodes && has_failed).then(|| format!("explain {} {}", row.caller.label, row.server.label))
+}
+
+fn cells(row: &Row<'_>, now: UnixTime) -> Vec<String> {
+    let failure =
+        row.failure.as_ref().map(|(why, at, by)| format!("{} {}, says {by}", why.code, at.relative_to(now)));
+    vec![
+        row.caller.text(),
+        row.server.text(),
+        row.names(),
+        row.state.as_str().to_owned(),
+        row.number(|end| end.live),
+        row.number(|end| end.accepted),
+        row.number(|end| end.failures),
+        row.reported_by(),
+        failure.unwrap_or_else(|| "-".to_owned()),
+    ]
+}

@@ -1,0 +1,134 @@
+//! The webhook gets signed alarms through failures of its own and of the managers, and its URL stays secret.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+
+use aws_lc_rs::hmac;
+use base64ct::{Base64, Encoding};
+use serde_json::Value;
+
+use crate::support::approvals::login_url;
+use crate::support::cluster::Group;
+use crate::support::harness::{World, until};
+
+const PATH: &str = "hooks/T0-very-secret";
+
+/// A message: the signed text, the signature, and the body.
+type Message = (String, String, Value);
+
+#[derive(Clone, Default)]
+struct Receiver {
+    messages: Arc<Mutex<Vec<Message>>>,
+    hangs: Arc<AtomicBool>,
+}
+
+impl Receiver {
+    /// Listens, sets the webhook, and returns its signing key too.
+    fn of(world: &World) -> (Receiver, hmac::Key) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/{PATH}\r\n", listener.local_addr().unwrap());
+        let receiver = Receiver::default();
+        let serving = receiver.clone();
+        std::thread::spawn(move || {
+            let mut hanging = Vec::new();
+            for stream in listener.incoming().map_while(Result::ok) {
+                if serving.hangs.load(Ordering::SeqCst) {
+                    hanging.push(stream)
+                } else {
+                    serving.take(&stream);
+                }
+            }
+        });
+        let set = world
+            .run_with(world.command(&["cluster", "set", "--notify-file", "-", "--json"]), &url)
+            .ok()
+            .json();
+        let key =
+            Base64::decode_vec(set["webhook_secret"].as_str().unwrap().trim_start_matches("whsec_")).unwrap();
+        (receiver, hmac::Key::new(hmac::HMAC_SHA256, &key))
+    }
+
+    fn take(&self, mut stream: &TcpStream) -> Option<()> {
+        let mut reader = BufReader::new(stream);
+        let head: Vec<String> =
+            reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+        let header = |name: &str| head.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
+        let body = std::io::read_to_string(reader.take(header("content-length")?.parse().ok()?)).ok()?;
+        let signed = format!("{}.{}.{body}", header("webhook-id")?, header("webhook-timestamp")?);
+        let message = (signed, header("webhook-signature")?.to_owned(), serde_json::from_str(&body).ok()?);
+        self.messages.lock().unwrap().push(message);
+        stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").ok()
+    }
+
+    #[track_caller]
+    fn wait_for(&self, event: &str, alarm: &str) -> Value {
+        let bodies =
+            || self.messages.lock().unwrap().iter().map(|(_, _, body)| body.clone()).collect::<Vec<_>>();
+        let find = || bodies().into_iter().find(|body| body["event"] == event && body["alarm"] == alarm);
+        until(&format!("{event} of {alarm}"), || find().is_some(), || format!("{:#?}", bodies()));
+        find().unwrap()
+    }
+}
+
+#[test]
+fn i7_a_webhook_that_hangs_holds_up_nothing_is_reported_and_is_never_shown() {
+    let world = World::new();
+    let manager = world.manager();
+    for bad in ["http://10.0.0.1/T0-very-secret", "https://a:T0-very-secret@host/", ""] {
+        world.run_with(world.command(&["cluster", "set", "--notify-file", "-"]), bad).failed(2, "CT-5101");
+    }
+    let (receiver, key) = Receiver::of(&world);
+    receiver.hangs.store(true, Ordering::SeqCst);
+    let _login = world.daemon(&["--home", "bob", "login", &login_url(&world), "--id", "bob"]);
+    let status = || world.run(&["cluster", "status", "--json"]).ok();
+    until(
+        "the fault is reported",
+        || status().json()["webhook"]["fault"]["code"] == "CT-3315",
+        || manager.log(),
+    );
+    world.run(&["approve", "bob", "--yes"]).ok();
+    let shown =
+        [status(), world.run(&["doctor"]), world.run(&["cluster", "set"]), world.run(&["cluster", "audit"])];
+    assert!(shown[1].stdout.contains("CT-3315") && shown[3].stdout.contains("webhook set"));
+
+    // The message that waits outlives a restart.
+    assert_eq!(manager.end(), 0);
+    receiver.hangs.store(false, Ordering::SeqCst);
+    let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
+    let begun = receiver.wait_for("begin", "approval_waits");
+    assert!(
+        begun["text"].as_str().unwrap().starts_with("Certus prod: notice: approval waits (client/bob)"),
+        "{begun}"
+    );
+    assert_eq!(receiver.wait_for("end", "approval_waits")["subjects"][0], "client/bob");
+    until("the fault has ended", || status().json()["webhook"]["fault"].is_null(), || manager.log());
+    for (signed, signature, _) in receiver.messages.lock().unwrap().iter() {
+        assert_eq!(
+            *signature,
+            format!("v1,{}", Base64::encode_string(hmac::sign(&key, signed.as_bytes()).as_ref()))
+        );
+    }
+
+    assert!(
+        !world.everything_said().contains("very-secret")
+            && shown.iter().all(|said| !said.stdout.contains("very-secret"))
+    );
+    let mut grep = std::process::Command::new("grep");
+    grep.args(["-r", "-l", "-a", "-D", "skip", "very-secret"]).arg(world.path("m1"));
+    assert_eq!(world.run_with(grep, "").code, 1, "the URL is in the manager's files");
+    assert!(world.run(&["cluster", "set", "--no-notify", "--json"]).ok().json()["webhook"].is_null());
+}
+
+#[test]
+fn a_cluster_without_a_quorum_raises_its_alarm_and_ends_it() {
+    let mut group = Group::of_three();
+    let (receiver, _) = Receiver::of(&group.world);
+    let left = group.follower();
+    let lost: Vec<&str> = ["m1", "m2", "m3"].into_iter().filter(|id| *id != left).collect();
+    lost.iter().for_each(|id| group.kill(id));
+    assert_eq!(receiver.wait_for("begin", "no_quorum")["manager"], left.as_str());
+    lost.iter().for_each(|id| group.start_with(id, &[]));
+    receiver.wait_for("end", "no_quorum");
+}

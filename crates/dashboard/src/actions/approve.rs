@@ -1,0 +1,96 @@
+//! Approves or refuses a request that waits.
+
+use certus_client::view::format::{at, full_hash, short_hash};
+use certus_client::view::records::{compare_key, request_code};
+use certus_pki::{Diagnostic, Grant, error_code};
+use certus_wire::v1;
+
+use super::{confirmation, done, dry_run, is_confirmed};
+use crate::page::{Block, Field, Message, Page, Tone};
+use crate::visit::{Visit, from_hex};
+
+const LIST: (&str, &str) = ("Waiting", "/waiting");
+
+pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagnostic> {
+    let waiting = visit.managers.waiting().await?;
+    let found = waiting.iter().find(|one| one.code == visit.get("name")).ok_or_else(|| {
+        Diagnostic::new(error_code::UNKNOWN_NODE, "this request does not wait any more")
+            .hint("a request ends after ten minutes, and the machine then shows another code")
+    })?;
+    let key = full_hash(&found.key_hash).map(|hash| hash.to_string()).unwrap_or_default();
+    let who = format!("{} {}", found.role, found.id);
+    let has_grant = approves && found.role == "client";
+    let command =
+        visit.command(if approves { "approve" } else { "approve --refuse" }, &[("", &request_code(found))]);
+    if !is_confirmed(visit) {
+        let mut form =
+            confirmation(visit, if approves { "Approve now" } else { "Refuse now" }, &["name"], LIST.1);
+        form.hidden.push(("key", key));
+        if has_grant {
+            let record = if found.known {
+                visit.managers.node(&format!("client/{}", found.id)).await?.node
+            } else {
+                None
+            };
+            let value = record.map(|record| record.grant).unwrap_or_default();
+            form.fields
+                .push(Field { value, ..Field::choice("grant", "It may", "read", &["operate", "admin"]) });
+            form.fields.push(Field::text(
+                "digits",
+                "For more than read: the key's first digits, from the other terminal",
+                "",
+            ));
+        }
+        let title = format!("{} {who}?", if approves { "Approve" } else { "Refuse" });
+        return Ok(Page {
+            title,
+            command,
+            blocks: vec![dry_run(vec![describe(visit, found, approves)]), Block::Form(form)],
+        });
+    }
+    let grant = has_grant
+        .then(|| visit.parsed::<Grant>("grant"))
+        .transpose()?
+        .map(|grant| grant.unwrap_or(Grant::Read));
+    if grant > Some(Grant::Read) {
+        compare_key(visit.get("digits"), &key)?;
+    }
+    let request = v1::ApproveRequest {
+        name: found.code.clone(),
+        grant: grant.map(|grant| grant.to_string()).unwrap_or_default(),
+        // The key of the dry run: the managers approve no other request with this code.
+        key_hash: from_hex(visit.get("key")).unwrap_or_default(),
+        refuse: !approves,
+    };
+    let reply = visit.managers.approve(request).await?;
+    let (title, badge) = if approves { ("Approved", "approved") } else { ("Refused", "refused") };
+    let may = grant.map(|grant| format!(" It may {grant}.")).unwrap_or_default();
+    let message = Message::new(badge, Tone::Good, &format!("`{}` is {badge}.{may}", reply.node));
+    Ok(done(format!("{title} {who}"), command, vec![message], LIST))
+}
+
+fn describe(visit: &Visit, found: &v1::Waiting, approves: bool) -> Message {
+    let outcome = if approves { "becomes" } else { "does not become" };
+    let text = format!(
+        "The machine with the key `{}` {outcome} {} `{}`.",
+        short_hash(&found.key_hash),
+        found.role,
+        found.id
+    );
+    let (tone, proof) = match (found.known, found.older_key) {
+        (true, _) => (Tone::Quiet, "It has the last key of that node."),
+        (false, true) => {
+            (Tone::Bad, "That node has a newer key since, so this machine is a copy of it or an old backup.")
+        }
+        (false, false) => {
+            (Tone::Quiet, "It has a new key. Approve only if the other terminal shows the same one.")
+        }
+    };
+    let since = at(found.since).relative_to(visit.now);
+    Message::new(if approves { "admits" } else { "refuses" }, tone, &text)
+        .detail(Some(format!(
+            "It calls itself {}, and asked from {}, {since}.",
+            found.machine, found.address
+        )))
+        .detail(Some(proof))
+}

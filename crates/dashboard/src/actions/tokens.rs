@@ -1,0 +1,105 @@
+//! Creates and revokes join tokens.
+
+use certus_client::view::format::{at, count};
+use certus_client::view::records::token_id;
+use certus_pki::{Diagnostic, Grant, Lifetime, NodeId, Role, San, TokenId, defaults, error_code};
+use certus_wire::v1;
+
+use super::{confirmation, done, dry_run, is_confirmed};
+use crate::page::{Block, Cell, Form, Message, Page, Table, Tone};
+use crate::pages::tokens::{HEADINGS, row};
+use crate::visit::{Visit, invalid};
+
+const LIST: (&str, &str) = ("Tokens", "/tokens");
+
+pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
+    let role = visit.parsed("role")?.unwrap_or(Role::Worker);
+    let id = visit.parsed::<NodeId>("node")?.map(|id| id.to_string());
+    let lifetime = visit.parsed::<Lifetime>("lifetime")?.unwrap_or(defaults::TOKEN_TTL);
+    let uses = visit.parsed::<std::num::NonZeroU32>("uses")?.map_or(defaults::TOKEN_USES, Into::into);
+    let grant = visit.parsed("grant")?.unwrap_or(Grant::Read);
+    let names = visit.get("names").split([',', ' ']).filter(|name| !name.is_empty());
+    let names = names.map(|name| {
+        name.parse::<San>().map(|name| name.to_string()).map_err(|error| invalid("names", &error))
+    });
+    let sans: Vec<String> = names.collect::<Result<_, _>>()?;
+    if role == Role::Manager && id.is_none() {
+        return Err(Diagnostic::new(error_code::USAGE, "a token for a manager needs the manager's id"));
+    }
+    if role != Role::Client && grant != Grant::Read {
+        return Err(Diagnostic::new(
+            error_code::USAGE,
+            format!("a grant is for clients, and this token would admit a {role}"),
+        ));
+    }
+    if lifetime > defaults::TOKEN_TTL_MAX {
+        return Err(invalid("lifetime", &format_args!("a token lives {} at most", defaults::TOKEN_TTL_MAX)));
+    }
+    let grant = if role == Role::Client { grant.to_string() } else { String::new() };
+    let whom =
+        id.as_ref().map_or_else(|| count(uses.into(), &role.to_string()), |id| format!("only {role} `{id}`"));
+    let role = role.to_string();
+    let mut options = vec![("--role", role.as_str()), ("--id", visit.get("node")), ("--grant", &grant)];
+    options.extend([("--lifetime", visit.get("lifetime")), ("--uses", visit.get("uses"))]);
+    options.extend(sans.iter().map(|name| ("--san", name.as_str())));
+    let command = visit.command("token create", &options);
+    if !is_confirmed(visit) {
+        let holder = match &id {
+            Some(id) => visit.managers.node(&format!("{role}/{id}")).await.ok(),
+            None => None,
+        };
+        let message = Message::new(
+            "admits",
+            Tone::Quiet,
+            &format!("The token admits {whom}, for {lifetime}."),
+        )
+        .detail((!sans.is_empty()).then(|| format!("Certificates get the names {}.", sans.join(", "))))
+        .detail((!grant.is_empty()).then(|| format!("It may {grant}.")))
+        .detail(
+            holder.map(
+                |_| "This id is on record already. For a new key, run the command above with `--replace`.",
+            ),
+        );
+        let kept = ["role", "node", "names", "lifetime", "uses", "grant"];
+        let blocks =
+            vec![dry_run(vec![message]), Block::Form(confirmation(visit, "Create now", &kept, LIST.1))];
+        return Ok(Page { title: "Create a token?".to_owned(), command, blocks });
+    }
+    let request =
+        v1::CreateTokenRequest { role, id, sans, ttl_secs: lifetime.secs(), uses, replace: false, grant };
+    let reply = visit.managers.create_token(request).await?;
+    let text =
+        format!("The token admits {whom}; it expires {}.", at(reply.expires_at).relative_to(visit.now));
+    let mut page =
+        done("Created a token".to_owned(), command, vec![Message::new("created", Tone::Good, &text)], LIST);
+    let secret = Cell::prose(format!("`{}`", reply.token));
+    page.blocks.push(Block::Facts("Copy it now: it is stored nowhere", vec![("Token", secret)]));
+    Ok(page)
+}
+
+pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
+    let id: TokenId = visit.parsed("name")?.ok_or_else(|| invalid("name", &"it is missing"))?;
+    let command = visit.command("token revoke", &[("", &id.to_string())]);
+    if is_confirmed(visit) {
+        visit.managers.revoke_token(id).await?;
+        let message = Message::new("revoked", Tone::Good, "The token admits nobody any more.");
+        return Ok(done(format!("Revoked token {id}"), command, vec![message], LIST));
+    }
+    let tokens = visit.managers.tokens().await?;
+    let token = tokens.iter().find(|token| token_id(token) == id.to_string());
+    let token =
+        token.ok_or_else(|| Diagnostic::new(error_code::UNKNOWN_TOKEN, format!("there is no token {id}")))?;
+    let text = match token.role.as_str() {
+        "service" => {
+            "The token admits nobody any more, and its ACME accounts end. Their certificates stay valid."
+        }
+        _ => "The token admits nobody any more. The nodes that it has admitted stay.",
+    };
+    let mut cells = row(visit, token);
+    cells.pop();
+    let table = Table { rows: vec![cells], ..Table::new("The token", &HEADINGS[..HEADINGS.len() - 1], "") };
+    let form = Form { tone: Tone::Bad, ..confirmation(visit, "Revoke now", &["name"], LIST.1) };
+    let blocks =
+        vec![dry_run(vec![Message::new("closed", Tone::Bad, text)]), Block::Table(table), Block::Form(form)];
+    Ok(Page { title: format!("Revoke token {id}?"), command, blocks })
+}

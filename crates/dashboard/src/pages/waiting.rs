@@ -1,0 +1,43 @@
+//! The requests that wait for approval.
+
+use certus_client::view::format::short_hash;
+use certus_client::view::records::{request_code, request_proof};
+use certus_pki::{Diagnostic, Grant};
+use certus_wire::v1;
+
+use crate::page::{Block, Cell, Field, Form, Page, Table, Tone};
+use crate::visit::Visit;
+
+const ROLES: [&str; 2] = ["worker", "client"];
+
+pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
+    let role = visit.choice("role", &ROLES)?;
+    let mut waiting = visit.managers.waiting().await?;
+    waiting.retain(|one| one.approved_by.is_empty() && ["", &one.role].contains(&role));
+    let row = |one: &v1::Waiting| {
+        let may = visit.may(if one.role == "worker" { Grant::Operate } else { Grant::Admin });
+        let buttons =
+            [Form::post("/approve", "Approve", &one.code), Form::post("/refuse", "Refuse", &one.code)];
+        vec![
+            Cell::mono(request_code(one)),
+            Cell::new(&one.role),
+            Cell::new(&one.id),
+            Cell::prose(&one.machine).below(&one.address),
+            Cell::time(one.since, visit.now),
+            Cell::mono(short_hash(&one.key_hash)),
+            Cell::badge(request_proof(one), if one.older_key { Tone::Bad } else { Tone::Quiet }),
+            Cell::buttons(buttons.into_iter().filter(|_| may).collect()),
+        ]
+    };
+    let headings = ["Code", "Role", "Id", "Machine", "Since", "Key", "Proof", ""];
+    let table = Table {
+        rows: waiting.iter().map(row).collect(),
+        note:
+            "The machine chooses its id and its name. Compare the key with the one that its terminal shows."
+                .to_owned(),
+        ..Table::new("", &headings, "Nobody waits. `certus login` on another machine appears here.")
+    };
+    let filter = visit.filter(vec![Field::choice("role", "Role", "all", &ROLES)]);
+    let blocks = vec![Block::Form(filter), Block::Table(visit.paged(table, None))];
+    Ok(Page { title: "Waiting for approval".to_owned(), command: visit.command("approve", &[]), blocks })
+}
