@@ -5,23 +5,22 @@ mod nodes;
 mod tokens;
 
 use certus_pki::{Diagnostic, Grant, error_code};
-use certus_wire::v1;
-use certus_wire::v1::preview_request::Kind;
 
 use crate::page::{Block, Cell, Form, Message, Page, Tone};
 use crate::visit::Visit;
 
 /// The field that the form of a dry run adds.
 const CONFIRMED: &str = "confirmed";
+/// The field that tells that form from all others, so that a reload repeats no change.
+const ONCE: &str = "form";
 
 /// Runs the action at the path of `visit`, if there is one.
 pub(crate) async fn run(visit: &Visit) -> Result<Option<Page>, Diagnostic> {
-    if !visit.may(Grant::Operate) {
-        // The managers decide, and say why not. The grant may have been raised since it was read.
-        let answer = visit.managers.preview(Kind::Revoke(v1::RevokeRequest::default())).await;
-        if let Some(why) = answer.err().filter(|why| why.code == error_code::PERMISSION_DENIED) {
-            return Err(why);
-        }
+    require(visit, Grant::Operate)?;
+    let once = visit.get(ONCE);
+    if !once.is_empty() && !visit.session.take_form(once) {
+        let why = Diagnostic::new(error_code::USAGE, "this form was sent already, and nothing more was done");
+        return Err(why.hint("begin again at the list"));
     }
     let page = match visit.path.as_str() {
         "/revoke" => nodes::revoke(visit).await,
@@ -32,7 +31,22 @@ pub(crate) async fn run(visit: &Visit) -> Result<Option<Page>, Diagnostic> {
         "/revoke-token" => tokens::revoke(visit).await,
         _ => return Ok(None),
     };
+    if page.as_ref().is_err_and(|why| [error_code::USAGE, error_code::KEY_MISMATCH].contains(&why.code)) {
+        visit.session.return_form(once);
+    }
     page.map(Some)
+}
+
+/// Refuses a dry run of a change that the managers would refuse. They alone decide the change itself.
+fn require(visit: &Visit, grant: Grant) -> Result<(), Diagnostic> {
+    if visit.may(grant) || is_confirmed(visit) {
+        return Ok(());
+    }
+    let why = Diagnostic::new(error_code::PERMISSION_DENIED, "your grant does not allow this");
+    let id = &visit.session.operator.id;
+    Err(why
+        .compared(grant, visit.grant)
+        .hint(format!("ask an admin: `certus cluster operators grant {id} {grant}`")))
 }
 
 fn is_confirmed(visit: &Visit) -> bool {
@@ -42,7 +56,7 @@ fn is_confirmed(visit: &Visit) -> bool {
 /// Returns the form of a dry run, with the parameters `kept` of the first form.
 fn confirmation(visit: &Visit, button: &'static str, kept: &[&'static str], cancel: &'static str) -> Form {
     let kept = kept.iter().map(|name| (*name, visit.get(name).to_owned()));
-    let hidden = kept.chain([(CONFIRMED, "yes".to_owned())]).collect();
+    let hidden = kept.chain([(CONFIRMED, "yes".to_owned()), (ONCE, visit.session.new_form())]).collect();
     Form { hidden, cancel, tone: Tone::Good, ..Form::post(&visit.path, button, "") }
 }
 

@@ -16,7 +16,13 @@ pub(crate) fn csv(table: &Table) -> String {
 pub(crate) fn json(table: &Table) -> String {
     let key = |heading: &str| heading.to_lowercase().replace(' ', "_");
     let row = |row: &Vec<Cell>| -> serde_json::Map<String, serde_json::Value> {
-        values(table, row).map(|(heading, value)| (key(heading), value.into())).collect()
+        let is_number = |heading| {
+            table.headings.iter().zip(row).any(|(one, cell)| *one == heading && cell.style == Style::Number)
+        };
+        let typed = |heading, value: String| {
+            value.parse::<u64>().ok().filter(|_| is_number(heading)).map_or_else(|| value.into(), Into::into)
+        };
+        values(table, row).map(|(heading, value)| (key(heading), typed(heading, value))).collect()
     };
     let rows: Vec<_> = table.rows.iter().map(row).collect();
     escape::json(&serde_json::json!({ "rows": rows, "more": table.is_cut }).to_string()).into_owned() + "\n"

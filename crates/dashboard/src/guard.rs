@@ -18,7 +18,7 @@ use certus_pki::{Diagnostic, error_code};
 use zeroize::Zeroizing;
 
 const ENTER: &str = "/enter";
-const NEW_LINK: &str = "For a new link, run `certus dashboard` again.";
+const NEW_LINK: &str = "For a new link, run `certus dashboard` again, with the same `--home` if it had one.";
 
 /// The headers of every response. With `Referrer-Policy: no-referrer`, browsers would send `Origin: null` with forms.
 const HEADERS: [(&str, &str); 6] = [

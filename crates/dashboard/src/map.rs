@@ -122,7 +122,7 @@ fn shape(party: &Party, x: i32, y: i32, focus: &str) -> Shape {
     let (kind, detail) = match party.reporting {
         _ if party.is_revoked => ("revoked", "revoked".to_owned()),
         0 => ("other", "sends no report".to_owned()),
-        1 => ("node", "1 node".to_owned()),
+        1 => ("node", "worker".to_owned()),
         nodes => ("service", count(nodes, "node")),
     };
     let mut label: String = party.label.chars().take(LABEL_CHARS_MAX).collect();

@@ -3,7 +3,7 @@
 mod audit;
 mod certs;
 pub(crate) mod connections;
-mod explain;
+pub(crate) mod explain;
 mod managers;
 mod nodes;
 mod overview;

@@ -58,14 +58,17 @@ async fn answer(State(session): State<Arc<Session>>, method: Method, uri: Uri, b
         .map(|(name, value)| (name.into_owned(), value.trim().to_owned()));
     let params: BTreeMap<String, String> = params.filter(|(_, value)| !value.is_empty()).collect();
     let format = params.get(FORMAT).filter(|_| !is_action).cloned();
-    let mut mode = "read-only";
+    let mut mode = if session.options.may_write { "" } else { "read-only" };
     let result = async {
         if is_action && !session.options.may_write {
             let why = Diagnostic::new(error_code::PERMISSION_DENIED, "this dashboard only reads");
             return Err(why.hint("for changes, run `certus dashboard --write`"));
         }
+        if let Some(code) = params.get("code").filter(|_| uri.path() == "/explain") {
+            return pages::explain::error_code(&session, code).map(Some);
+        }
         let (managers, grant) = session.client().await?;
-        mode = if grant > Grant::Read { "read and write" } else { mode };
+        mode = if grant > Grant::Read { "read and write" } else { "read-only" };
         let path = uri.path().to_owned();
         let visit = Visit { session: session.clone(), managers, grant, now: format::now(), path, params };
         if is_action { Box::pin(actions::run(&visit)).await } else { Box::pin(pages::show(&visit)).await }
@@ -123,7 +126,7 @@ fn failure(why: &Diagnostic) -> (StatusCode, Page) {
         | error_code::KEY_MISMATCH
         | error_code::ID_IN_USE
         | error_code::ALREADY_REVOKED => (StatusCode::BAD_REQUEST, "That did not work"),
-        _ => (StatusCode::BAD_GATEWAY, "No answer from the cluster"),
+        _ => (StatusCode::BAD_GATEWAY, "The cluster could not do that"),
     };
     let blocks = vec![Block::Messages("", vec![Message::of("error", Tone::Bad, why)])];
     (status, Page { title: title.to_owned(), blocks, ..Page::default() })

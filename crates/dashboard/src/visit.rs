@@ -112,7 +112,8 @@ impl Visit {
     where
         F: Future<Output = Result<(Vec<Vec<Cell>>, Vec<u8>), Diagnostic>>,
     {
-        let mut after = from_hex(self.get(AFTER)).ok_or_else(|| invalid(AFTER, &"it is no cursor"))?;
+        let mut after = from_hex(self.get(AFTER))
+            .ok_or_else(|| invalid(AFTER, &"it does not name a page of this list"))?;
         let (rows_max, calls_max) = self.limits();
         for number in 0..calls_max {
             let limit = if number == 0 { u32::try_from(rows_max).unwrap_or(PAGE).min(PAGE) } else { PAGE };

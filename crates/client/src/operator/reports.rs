@@ -34,7 +34,12 @@ impl ManagerClient {
 
     /// Returns the record and the report of a node. An older manager has no report.
     pub async fn node_with_report(&self, name: &str) -> CallResult<(v1::NodeDetail, v1::NodeReport)> {
-        let detail = self.node(name).await?;
+        let mut detail = self.node(name).await?;
+        // The record has the leader's view, and there may be no leader.
+        if let Some(manager) = &mut detail.manager {
+            let states = self.status().await?.manager_states;
+            manager.away |= states.iter().any(|state| state.node == manager.node && !state.answers);
+        }
         let node = detail.node.as_ref().map(|node| node.identity.clone()).unwrap_or_default();
         match self.report(&node).await {
             Err(why) if why.code == error_code::VERSIONS_DIFFER => {

@@ -13,6 +13,8 @@ use super::format::{at, count, short_node};
 use super::node::{next_step, state_text, traffic_of};
 use super::node_state::NodeState;
 
+const UNTESTED: &str = "no attempt is reported, so the network between them and the service are untested";
+
 /// All that the managers know of one node.
 #[derive(Clone, Debug, Default)]
 pub struct Known {
@@ -81,11 +83,19 @@ pub fn explain(caller: &Known, server: &Known, now: UnixTime) -> Reach {
     let mut steps = vec![pair.caller.standing("caller", now), pair.server.standing("server", now)];
     let standing = worst(&steps);
     let routes = pair.routes();
-    let verdict = standing.max(routes.iter().map(|route| worst(route)).min().unwrap_or(Verdict::Unknown));
     let is_partly = routes.iter().any(|route| worst(route) == Verdict::No);
+    let best = routes.iter().map(|route| worst(route)).min().unwrap_or(Verdict::Unknown);
+    // A route that was never tried answers the question, unless another one has failed.
+    let is_clear =
+        |route: &Vec<Step>| route.iter().all(|step| step.verdict == Verdict::Yes || step.text == UNTESTED);
+    let is_untested = best == Verdict::Unknown && !is_partly && routes.iter().any(is_clear);
+    let verdict = standing.max(if is_untested { Verdict::Yes } else { best });
     steps.extend(routes.into_iter().flatten());
     let (from, to) = (&pair.caller.id, &pair.server.id);
     let summary = match verdict {
+        Verdict::Yes if is_untested => {
+            format!("nothing in their configuration keeps {from} from reaching {to}")
+        }
         Verdict::Yes if is_partly => format!("{from} can reach {to}, but not by every route"),
         Verdict::Yes => format!("{from} can reach {to}"),
         Verdict::Unknown => format!("it is not known whether {from} can reach {to}"),
@@ -310,13 +320,13 @@ impl Pair<'_> {
         let caller = caller_of(peer, &names);
         let (is_allowed, reason) = decide(&allow, &caller);
         match is_allowed {
-            true => step("allow", Verdict::Yes, format!("`{name}` allows {from}: {reason}")),
+            true => step("allow", Verdict::Yes, format!("listener `{name}` allows {from}: {reason}")),
             false => {
                 // An end-to-end session or a bearer token may add to the certificate.
                 let may_follow = allow.judge(&Caller::verified(peer)) == certus_pki::Verdict::Awaited;
                 let verdict = if may_follow { Verdict::Unknown } else { Verdict::No };
                 let hint = format!(
-                    "let `allow` of `{name}` on {} accept `{}`, and reload",
+                    "on {}, add `{}` to `allow` of listener `{name}`, and reload",
                     self.server.id, self.caller.identity
                 );
                 Step {
@@ -324,7 +334,7 @@ impl Pair<'_> {
                     ..step(
                         "allow",
                         verdict,
-                        format!("`{name}` does not allow the certificate of {from}: {reason}"),
+                        format!("listener `{name}` does not allow the certificate of {from}: {reason}"),
                     )
                 }
             }
@@ -380,9 +390,7 @@ impl Pair<'_> {
                 reporter(link)
             ),
             None if so_far == Verdict::No => return None,
-            None => {
-                "no attempt is reported, so the network between them and the service are untested".to_owned()
-            }
+            None => return Some(step("attempts", Verdict::Unknown, UNTESTED.to_owned())),
         };
         Some(step("attempts", Verdict::Yes, text))
     }

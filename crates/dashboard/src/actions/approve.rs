@@ -34,7 +34,7 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
             };
             let value = record.map(|record| record.grant).unwrap_or_default();
             form.fields
-                .push(Field { value, ..Field::choice("grant", "It may", "read", &["operate", "admin"]) });
+                .push(Field { value, ..Field::choice("grant", "Grant", "read", &["operate", "admin"]) });
             form.fields.push(Field::text(
                 "digits",
                 "For more than read: the key's first digits, from the other terminal",
@@ -64,8 +64,12 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
     };
     let reply = visit.managers.approve(request).await?;
     let (title, badge) = if approves { ("Approved", "approved") } else { ("Refused", "refused") };
-    let may = grant.map(|grant| format!(" It may {grant}.")).unwrap_or_default();
+    let may = grant.map(|grant| format!(" Its grant is `{grant}`.")).unwrap_or_default();
     let message = Message::new(badge, Tone::Good, &format!("`{}` is {badge}.{may}", reply.node));
+    let command = match grant.filter(|grant| *grant > Grant::Read) {
+        Some(grant) => format!("{command} --grant {grant} --key {}", key.get(..8).unwrap_or_default()),
+        None => command,
+    };
     Ok(done(format!("{title} {who}"), command, vec![message], LIST))
 }
 
@@ -83,14 +87,15 @@ fn describe(visit: &Visit, found: &v1::Waiting, approves: bool) -> Message {
             (Tone::Bad, "That node has a newer key since, so this machine is a copy of it or an old backup.")
         }
         (false, false) => {
-            (Tone::Quiet, "It has a new key. Approve only if the other terminal shows the same one.")
+            (Tone::Quiet, "It has a new key. The terminal of the machine that asks shows the same one.")
         }
     };
     let since = at(found.since).relative_to(visit.now);
     Message::new(if approves { "admits" } else { "refuses" }, tone, &text)
         .detail(Some(format!(
             "It calls itself {}, and asked from {}, {since}.",
-            found.machine, found.address
+            found.machine.replace('`', "'"),
+            found.address
         )))
         .detail(Some(proof))
 }

@@ -26,7 +26,15 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
     let name = visit.get("name");
     let reason = visit.parsed("reason")?.unwrap_or(Reason::Unspecified);
     let request = v1::RevokeRequest { name: name.to_owned(), reason: reason.number().into() };
-    let preview = visit.managers.preview_with_connections(Kind::Revoke(request)).await?;
+    let preview = visit.managers.preview_with_connections(Kind::Revoke(request)).await.map_err(|why| {
+        match why.code {
+            error_code::VERSIONS_DIFFER => why.hint(format!(
+                "older managers have no dry run. Run `{}`",
+                visit.command("cert revoke --wait", &[("", name)])
+            )),
+            _ => why,
+        }
+    })?;
     let certs = visit.managers.cert(name).await.unwrap_or_default();
     let holder = certs.first().map(|cert| cert.node.as_str()).unwrap_or_default();
     let id = if holder.is_empty() { name.to_owned() } else { short_node(holder) };
@@ -48,7 +56,7 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
             is_grave
                 .then(|| Field { is_required: true, ..Field::text("typed", "Type its id to confirm", "") }),
         );
-        let mut messages = effects(&preview.effects);
+        let mut messages = effects(&preview.effects, false);
         messages.extend(is_own.then(|| {
             Message::new("you", Tone::Bad, "This is your own identity. The dashboard ends with it.")
         }));
@@ -98,18 +106,22 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
         Ok(enforcement) => messages.extend(enforced(&enforcement)),
         Err(why) => messages.push(Message::of("unknown", Tone::Warning, &why)),
     }
-    messages.extend(effects(&reply.effects));
+    messages.extend(effects(&reply.effects, true));
     let command = visit.command("cert revoke --wait", &[("", name), ("--reason", reason.as_str())]);
     Ok(done(format!("Revoked {what}"), command, messages, ("Map", "/map")))
 }
 
-fn effects(effects: &[v1::Effect]) -> Vec<Message> {
+fn effects(effects: &[v1::Effect], is_done: bool) -> Vec<Message> {
     let message = |effect: &v1::Effect| {
         let number = if effect.count > 0 { format!(" ({})", thousands(effect.count)) } else { String::new() };
-        let tone = if effect.outcome == "revoked" { Tone::Bad } else { Tone::Quiet };
-        Message::new(&effect.outcome.replace('_', " "), tone, &format!("{}{number}", effect.text))
-            .detail(Some(named(&effect.names)).filter(|names| !names.is_empty()))
-            .detail(effect.remedy.as_ref())
+        let tone = if effect.outcome == "revoked" && is_done { Tone::Bad } else { Tone::Quiet };
+        Message::new(
+            &if is_done { effect.outcome.replace('_', " ") } else { "would be".to_owned() },
+            tone,
+            &format!("{}{number}", effect.text),
+        )
+        .detail(Some(named(&effect.names)).filter(|names| !names.is_empty()))
+        .detail(effect.remedy.as_ref())
     };
     effects.iter().map(message).collect()
 }
@@ -120,7 +132,7 @@ fn enforced(reply: &v1::EnforcementReply) -> Vec<Message> {
     };
     let connected = count(reply.connected.into(), "connected node");
     let text = format!(
-        "{} of {connected} enforce it; {} cut.",
+        "Enforced at {} of {connected}. Cut: {}, counting those to managers.",
         reply.enforced,
         count(reply.cut.into(), "live connection")
     );

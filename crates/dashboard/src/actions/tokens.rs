@@ -5,7 +5,7 @@ use certus_client::view::records::token_id;
 use certus_pki::{Diagnostic, Grant, Lifetime, NodeId, Role, San, TokenId, defaults, error_code};
 use certus_wire::v1;
 
-use super::{confirmation, done, dry_run, is_confirmed};
+use super::{confirmation, done, dry_run, is_confirmed, require};
 use crate::page::{Block, Cell, Form, Message, Page, Table, Tone};
 use crate::pages::tokens::{HEADINGS, row};
 use crate::visit::{Visit, invalid};
@@ -16,7 +16,15 @@ pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
     let role = visit.parsed("role")?.unwrap_or(Role::Worker);
     let id = visit.parsed::<NodeId>("node")?.map(|id| id.to_string());
     let lifetime = visit.parsed::<Lifetime>("lifetime")?.unwrap_or(defaults::TOKEN_TTL);
-    let uses = visit.parsed::<std::num::NonZeroU32>("uses")?.map_or(defaults::TOKEN_USES, Into::into);
+    let uses = visit.parsed("uses")?.unwrap_or(defaults::TOKEN_USES);
+    match (uses, &id) {
+        (1, _) | (2..=defaults::TOKEN_USES_MAX, None) => {}
+        (_, Some(_)) => return Err(invalid("uses", &"a token for one id has one use")),
+        (_, None) => {
+            return Err(invalid("uses", &format_args!("expected 1 to {}", defaults::TOKEN_USES_MAX)));
+        }
+    }
+    require(visit, if role == Role::Worker { Grant::Operate } else { Grant::Admin })?;
     let grant = visit.parsed("grant")?.unwrap_or(Grant::Read);
     let names = visit.get("names").split([',', ' ']).filter(|name| !name.is_empty());
     let names = names.map(|name| {
@@ -51,13 +59,13 @@ pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
         let message = Message::new(
             "admits",
             Tone::Quiet,
-            &format!("The token admits {whom}, for {lifetime}."),
+            &format!("The token admits {whom}, and expires after {lifetime}."),
         )
         .detail((!sans.is_empty()).then(|| format!("Certificates get the names {}.", sans.join(", "))))
-        .detail((!grant.is_empty()).then(|| format!("It may {grant}.")))
+        .detail((!grant.is_empty()).then(|| format!("The client gets the grant `{grant}`.")))
         .detail(
             holder.map(
-                |_| "This id is on record already. For a new key, run the command above with `--replace`.",
+                |_| "This id is on record already, so this token admits no new key. For that, run the command above with `--replace`.",
             ),
         );
         let kept = ["role", "node", "names", "lifetime", "uses", "grant"];

@@ -69,7 +69,9 @@ pub(super) fn row(visit: &Visit, cert: &v1::Cert) -> Vec<Cell> {
     };
     let reason = cert.revoked_at.map(|_| format::reason(cert.reason)).unwrap_or_default();
     let serial = format::serial(cert).map(|serial| serial.to_string()).unwrap_or_default();
-    let may_revoke = visit.may(Grant::Operate) && !matches!(state, State::Revoked | State::Expired);
+    let may_revoke = visit.may(Grant::Operate)
+        && !matches!(state, State::Revoked | State::Expired)
+        && !(cert.newest && format::role(&cert.node) == "manager");
     let is_current = cert.newest && state != State::Revoked;
     vec![
         Cell::node(&cert.node, visit.cluster()),

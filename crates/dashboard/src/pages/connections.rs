@@ -59,8 +59,18 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
 
 /// Returns the table of some rows of `list`.
 pub(crate) fn table(visit: &Visit, list: &v1::FlowList, rows: &[Row<'_>]) -> Table {
-    let headings =
-        ["Caller", "Server", "State", "Live", "Accepted", "Failed", "Reported by", "Last failure", ""];
+    let headings = [
+        "Caller",
+        "Server",
+        "Listener",
+        "State",
+        "Live",
+        "Accepted",
+        "Failed",
+        "Reported by",
+        "Last failure",
+        "",
+    ];
     let row = |row: &Row<'_>| {
         let failure = row.failure.as_ref().map(|(why, at, by)| {
             Cell::code(why).below(format!("{}; {}, says {by}", why.message, at.relative_to(visit.now)))
@@ -77,7 +87,8 @@ pub(crate) fn table(visit: &Visit, list: &v1::FlowList, rows: &[Row<'_>]) -> Tab
             Cell::prose(row.reported_by()).tone(if row.is_confirmed() { Tone::Quiet } else { Tone::Plain });
         vec![
             party(visit, &row.caller),
-            party(visit, &row.server).below(row.names()),
+            party(visit, &row.server),
+            Cell::prose(row.names()).tone(Tone::Quiet),
             Cell::badge(row.state.as_str(), tone(row.state)),
             Cell::number(row.number(|end| end.live)),
             Cell::number(row.number(|end| end.accepted)),

@@ -5,48 +5,69 @@ use certus_client::view::reach::{Step, Verdict};
 use certus_pki::Diagnostic;
 
 use crate::page::{Block, Cell, Field, Form, Message, Page, Tone};
+use crate::session::Session;
 use crate::visit::{Visit, invalid};
 
 pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
-    let required = |field| Field { is_required: true, ..field };
-    let pair =
-        vec![required(Field::text("from", "Caller", "web-2")), required(Field::text("to", "Server", "db-1"))];
-    let pair =
-        Form { title: "Why can one node reach another, or not?", button: "Explain", ..visit.filter(pair) };
-    let code = vec![required(Field::text("code", "Error code", "CT-1108"))];
-    let code = Form { title: "What does an error mean?", button: "Look up", ..visit.filter(code) };
     let (from, to) = (visit.get("from"), visit.get("to"));
-    let (command, blocks) = if !visit.get("code").is_empty() {
-        (
-            visit.command("explain", &[("", visit.get("code"))]),
-            vec![entry(visit)?, Block::Form(code), Block::Form(pair)],
-        )
-    } else if from.is_empty() || to.is_empty() {
-        (visit.command("explain --help", &[]), vec![Block::Form(pair), Block::Form(code)])
+    let (command, blocks) = if from.is_empty() || to.is_empty() {
+        (visit.command("explain --help", &[]), vec![pair_form(from, to), code_form("")])
     } else {
         let reach = visit.managers.reach(from, to, visit.now).await?;
         let summary = Message::new(reach.verdict.as_str(), tone(reach.verdict), &reach.summary);
         let step = |step: &Step| {
             Message::new(step.verdict.as_str(), tone(step.verdict), &step.text).detail(step.hint.as_ref())
         };
-        let steps = Block::Messages("Step by step", reach.steps.iter().map(step).collect());
-        (
-            visit.command("explain", &[("", from), ("", to)]),
-            vec![Block::Form(pair), Block::Messages("Answer", vec![summary]), steps],
-        )
+        let mut blocks = vec![pair_form(from, to), Block::Messages("Answer", vec![summary])];
+        blocks.extend(reach.steps.chunk_by(|_, next| next.about != "peer").map(|steps| {
+            let title = if steps[0].about == "peer" { "Route" } else { "The two nodes" };
+            Block::Messages(title, steps.iter().map(step).collect())
+        }));
+        (visit.command("explain", &[("", from), ("", to)]), blocks)
     };
     Ok(Page { title: "Explain".to_owned(), command, blocks })
 }
 
-fn entry(visit: &Visit) -> Result<Block, Diagnostic> {
-    let code = manual::code_of(visit.get("code"));
-    let entry = code.and_then(|code| Some((code, manual::entry(visit.session.options.manual, code)?)));
+fn form(title: &'static str, button: &'static str, fields: Vec<(Field, &str)>) -> Block {
+    let fields = fields.into_iter().map(|(field, value)| Field {
+        is_required: true,
+        value: value.to_owned(),
+        ..field
+    });
+    Block::Form(Form {
+        title,
+        button,
+        action: "/explain".to_owned(),
+        fields: fields.collect(),
+        ..Form::default()
+    })
+}
+
+fn pair_form(from: &str, to: &str) -> Block {
+    let fields =
+        vec![(Field::text("from", "Caller", "web-2"), from), (Field::text("to", "Server", "db-1"), to)];
+    form("Why can one node reach another, or not?", "Explain", fields)
+}
+
+fn code_form(code: &str) -> Block {
+    form("What does an error mean?", "Look up", vec![(Field::text("code", "Error code", "CT-1108"), code)])
+}
+
+/// Returns the page of an error code. It needs no manager.
+pub(crate) fn error_code(session: &Session, code: &str) -> Result<Page, Diagnostic> {
+    let code = manual::code_of(code);
+    let entry = code.and_then(|code| Some((code, manual::entry(session.options.manual, code)?)));
     let (code, entry) = entry.ok_or_else(|| invalid("code", &"this version has no such error code"))?;
     let text = format!("\n{}", entry.text);
     let paragraphs = text.split("\n- ").filter(|text| !text.is_empty());
     let paragraphs =
         paragraphs.map(|text| Cell::prose(text.split_whitespace().collect::<Vec<_>>().join(" ")));
-    Ok(Block::Text(format!("{code}: {}", entry.title), paragraphs.collect()))
+    let text = Block::Text(format!("{code}: {}", entry.title), paragraphs.collect());
+    Ok(Page {
+        title: "Explain".to_owned(),
+        command: format!("certus explain {code}"),
+        blocks: vec![text, code_form(&code.to_string()), pair_form("", "")],
+    })
 }
 
 const fn tone(verdict: Verdict) -> Tone {

@@ -33,12 +33,13 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
         without_forgotten: true,
         ..Default::default()
     };
-    let headings = ["Node", "Role", "State", "Connected", "Renewal due", "Expires", "Joined", "Names"];
+    let headings = ["Node", "Role", "State", "Connected since", "Renewal due", "Expires", "Joined", "Names"];
+    let managers = &visit.managers.list().await?.managers;
     let table = visit.list(Table::new("", &headings, "No node matches."), |after, limit| {
         let request = v1::ListNodesRequest { after, limit, ..request.clone() };
         async move {
             let page = visit.managers.nodes(request).await?;
-            Ok((page.nodes.iter().map(|node| row(visit, node)).collect(), page.next))
+            Ok((page.nodes.iter().map(|node| row(visit, node, managers)).collect(), page.next))
         }
     });
     let filter = visit.filter(vec![
@@ -55,16 +56,26 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
     })
 }
 
-fn row(visit: &Visit, node: &v1::NodeRecord) -> Vec<Cell> {
+fn row(visit: &Visit, node: &v1::NodeRecord, managers: &[v1::Manager]) -> Vec<Cell> {
     let state = NodeState::of(node, visit.now);
     let cert = node.newest.clone().filter(|_| !node.revoked).unwrap_or_default();
     let role = format::role(&node.identity);
+    // Only a leader knows which managers answer.
+    let badge = match managers.iter().find(|manager| manager.node == node.identity && state == NodeState::Ok)
+    {
+        Some(manager) if manager.away => Cell::badge("away", Tone::Warning),
+        Some(_) if managers.iter().all(|manager| !manager.leader) => {
+            Cell::badge("no leader", Tone::Warning).link("/managers")
+        }
+        _ => Cell::badge(state.as_str(), tone(state)),
+    };
+    let renew_by = if cert.revoked_at.is_some() { 0 } else { cert.renew_by };
     vec![
         Cell::node(&node.identity, visit.cluster()),
-        Cell::new(if role == "client" { format!("client, may {}", node.grant) } else { role }),
-        Cell::badge(state.as_str(), tone(state)),
+        Cell::new(if role == "client" { format!("client ({})", node.grant) } else { role }),
+        badge,
         Cell::time(node.connected_since.unwrap_or_default(), visit.now),
-        Cell::time(cert.renew_by, visit.now),
+        Cell::time(renew_by, visit.now),
         Cell::time(cert.not_after, visit.now),
         Cell::time(node.admitted_at, visit.now),
         Cell::prose(node.sans.join(", ")),
@@ -92,10 +103,10 @@ pub(super) async fn one(visit: &Visit, name: &str) -> Result<Page, Diagnostic> {
         Message::new(badge, tone, &state_text(&detail, visit.now).replacen("its ", "Its ", 1)).detail(hint);
     message.links.push(Cell::new("Audit").link(address("/audit", &[("node", &name)])));
     if visit.may(Grant::Operate) && !node.revoked {
-        message.links.push(Cell::buttons(vec![
-            Form::post("/rotate", "Rotate", &name),
-            Form::post("/revoke", "Revoke", &name),
-        ]));
+        let rotate = (state != NodeState::CertificateRevoked).then(|| Form::post("/rotate", "Rotate", &name));
+        // A manager is revoked by its removal.
+        let revoke = detail.manager.is_none().then(|| Form::post("/revoke", "Revoke", &name));
+        message.links.push(Cell::buttons(rotate.into_iter().chain(revoke).collect()));
     }
     let mut blocks =
         vec![Block::Messages("", vec![message]), Block::Facts("Identity", facts(visit, &detail, &node))];
@@ -124,7 +135,7 @@ fn facts(visit: &Visit, detail: &v1::NodeDetail, node: &v1::NodeRecord) -> Vec<(
             ("Admitted by token", Cell::mono(&token).link(address("/tokens", &[("id", &token)])))
         }),
     );
-    facts.extend(node.connected_since.map(|since| ("Connected", Cell::time(since, visit.now))));
+    facts.extend(node.connected_since.map(|since| ("Connected since", Cell::time(since, visit.now))));
     facts.extend((!node.revoked).then(|| ("Lifetime", Cell::prose(lifetime_text(detail)))));
     facts
 }
@@ -163,7 +174,7 @@ fn reported(visit: &Visit, report: &v1::NodeReport) -> Vec<Block> {
             Cell::prose(&one.name),
             Cell::new(kind),
             Cell::prose(&one.transport),
-            Cell::prose(&one.address),
+            Cell::mono(&one.address),
             Cell::prose(rule),
         ]
     };

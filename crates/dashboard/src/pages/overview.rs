@@ -29,13 +29,13 @@ const PERIODS: [(&str, i64, &str); 11] = [
 
 /// The lanes: the kind in the protocol, its label, and its list.
 const LANES: [(&str, &str, &str); 9] = [
-    ("node", "Nodes", "/certs"),
+    ("node", "Workers, managers", "/certs"),
     ("service", "Services", "/certs?kind=services"),
     ("program", "Programs", "/certs?kind=services"),
     ("manual", "Renewed by hand", "/certs?kind=services"),
     ("adopted", "Adopted", "/certs?kind=adopted"),
     ("operator", "Operators", "/certs?role=client"),
-    ("token", "Tokens", "/tokens?state=open"),
+    ("token", "Tokens", "/tokens?state=ok"),
     ("issuer", "Issuers", "/managers"),
     ("root", "Roots", "/managers"),
 ];

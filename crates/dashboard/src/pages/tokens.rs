@@ -8,7 +8,7 @@ use crate::page::{Block, Cell, Field, Form, Page, Table, Tone};
 use crate::visit::Visit;
 
 pub(crate) const HEADINGS: [&str; 9] = ["Token", "Role", "Id", "State", "Used", "Expires", "By", "Names", ""];
-const TOKEN_STATES: [&str; 4] = ["open", "used up", "expired", "revoked"];
+const TOKEN_STATES: [&str; 4] = ["ok", "used up", "expired", "revoked"];
 const ROLES: [&str; 4] = ["worker", "manager", "client", "service"];
 const ACCOUNT_STATES: [&str; 3] = ["active", "suspended", "ended"];
 
@@ -45,14 +45,13 @@ fn creation(visit: &Visit) -> Form {
     ];
     if visit.may(Grant::Admin) {
         fields.insert(0, Field::choice("role", "For a", "worker", &["client", "manager"]));
-        fields.push(Field::choice("grant", "A client may", "read", &["operate", "admin"]));
+        fields.push(Field::choice("grant", "Grant of a client", "read", &["operate", "admin"]));
     }
     Form { title: "Create a join token", fields, ..Form::post("/create-token", "Preview", "") }
 }
 
 fn state_of(visit: &Visit, token: &v1::Token) -> &'static str {
     match token_state(token, visit.now) {
-        "ok" => "open",
         "used_up" => "used up",
         other => other,
     }
@@ -63,12 +62,12 @@ pub(crate) fn row(visit: &Visit, token: &v1::Token) -> Vec<Cell> {
     let id = token_id(token);
     // Revoking a token for services also ends its accounts.
     let may_revoke =
-        visit.may(Grant::Operate) && (state == "open" || (token.role == "service" && state != "revoked"));
+        visit.may(Grant::Operate) && (state == "ok" || (token.role == "service" && state != "revoked"));
     vec![
         Cell::mono(&id),
         Cell::new(&token.role),
         token.node_id.as_ref().map_or_else(|| Cell::new("any").tone(Tone::Quiet), Cell::new),
-        Cell::badge(state, if state == "open" { Tone::Good } else { Tone::Quiet }),
+        Cell::badge(state, if state == "ok" { Tone::Good } else { Tone::Quiet }),
         Cell::new(format!("{} of {}", token.used, token.uses)),
         if is_until_revoked(token) { Cell::new("never") } else { Cell::time(token.expires_at, visit.now) },
         Cell::node(&token.by, visit.cluster()),

@@ -22,7 +22,7 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
             Cell::mono(request_code(one)),
             Cell::new(&one.role),
             Cell::new(&one.id),
-            Cell::prose(&one.machine).below(&one.address),
+            Cell::prose(one.machine.replace('`', "'")).below(&one.address),
             Cell::time(one.since, visit.now),
             Cell::mono(short_hash(&one.key_hash)),
             Cell::badge(request_proof(one), if one.older_key { Tone::Bad } else { Tone::Quiet }),

@@ -139,7 +139,15 @@ pub(super) fn offline(context: &ManagerContext, connected: &Connected) -> Result
     loop {
         let page = context.state.scan(|view| certus_ca::nodes(view, &filter, after.as_ref(), PAGE));
         let page = page.map_err(|error| refuse(&error))?;
-        let away = page.items.into_iter().filter(|node| !connected.contains_key(&node.identity));
+        // One whose certificate is revoked cannot come back by itself, and its peers refuse it.
+        let is_shut_out = |node: &certus_ca::NodeRecord| {
+            let cert = context.state.read(|view| certus_ca::cert(view, &node.newest));
+            cert.is_ok_and(|cert| cert.is_some_and(|cert| cert.revoked.is_some()))
+        };
+        let away = page
+            .items
+            .into_iter()
+            .filter(|node| !connected.contains_key(&node.identity) && !is_shut_out(node));
         offline.extend(away.take(NAMED_MAX - offline.len()).map(|node| v1::Offline {
             since: context.presence.departed_at(&node.identity).map(UnixTime::secs),
             node: node.identity.to_string(),

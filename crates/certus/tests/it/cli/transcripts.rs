@@ -222,7 +222,7 @@ fn help_shows_the_commands_of_the_manual() {
 fn commands_that_do_not_exist_have_a_hint() {
     let world = World::new();
     for (words, instead) in
-        [(&["dashboard"][..], "certus cluster status"), (&["cluster", "rotate"], "certus cert rotate --all")]
+        [(&["audit"][..], "certus cluster audit"), (&["cluster", "rotate"], "certus cert rotate --all")]
     {
         let said = world.run(words).failed(2, "CT-5101").stderr;
         assert!(said.contains(instead), "{words:?}: {said}");

@@ -42,6 +42,12 @@ fn only_the_operators_browser_gets_a_page() {
     let tokens = || world.run(&["token", "list", "--json"]).ok().json()["tokens"].as_array().unwrap().len();
     assert_eq!(tokens(), 0);
     assert!(dashboard.post("/create-token", "confirmed=yes").1.contains("stored nowhere") && tokens() == 1);
+    // A reload sends the same form again.
+    let (_, dry_run) = dashboard.post("/create-token", "");
+    let form = dry_run.split("name=\"form\" value=\"").nth(1).unwrap().split('"').next().unwrap();
+    let send = || dashboard.post("/create-token", &format!("confirmed=yes&form={form}")).0;
+    assert_eq!((send(), send(), tokens()), (200, 400, 2));
+    assert_eq!(dashboard.post("/create-token", "node=x1&uses=5").0, 400);
 
     let (status, page) = dashboard.get("/");
     assert!(
