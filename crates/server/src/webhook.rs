@@ -32,7 +32,7 @@ use crate::state::replicated_state::StateError;
 use outbox::Observations;
 use target::Target;
 
-/// The time between two looks at the cluster. A status of 10,000 nodes takes a hundredth of it.
+/// The time between two looks at the cluster.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The most messages in one round: chat services take about one a second.
 const SENT_AT_ONCE: usize = 5;
@@ -100,7 +100,10 @@ impl Webhook {
     /// Sends a message that shows whether `target` works.
     pub(crate) async fn send_test(&self, target: &Target) -> Result<(), Diagnostic> {
         let now = self.managers.state.now();
-        target.send(&self.client(), &outbox::test_message(&self.managers.own, now), now).await
+        let mut message = outbox::test_message(&self.managers.own, now);
+        // Receivers drop a message whose id they know, and two tests in one second have the same text.
+        message.id += &Sha256::of(&target.reveal()).to_string()[..8];
+        target.send(&self.client(), &message, now).await
     }
 
     /// Runs until the manager stops. `status` returns the status of the cluster.

@@ -356,7 +356,7 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
                 "if that client is in other hands, end its token with all its accounts: certus token revoke ID",
             ),
         ),
-        (_, Outcome::Revoked) => ("revoked, of the holders above", None),
+        (_, Outcome::Revoked) => ("revoked", None),
         (_, Outcome::Suspended) => (
             "suspended: they get no certificates",
             Some(

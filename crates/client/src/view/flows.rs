@@ -180,7 +180,7 @@ impl<'a> Row<'a> {
         self.flow.by_caller.is_some() && self.flow.by_server.is_some()
     }
 
-    /// Returns whose word the row is.
+    /// Returns which ends report the row.
     pub fn reported_by(&self) -> String {
         match (&self.flow.by_caller, &self.flow.by_server) {
             (Some(_), Some(_)) => "both".to_owned(),

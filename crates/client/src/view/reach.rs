@@ -208,6 +208,14 @@ impl Pair<'_> {
         let entries = self.caller.endpoints(true).filter(|entry| entry.peer == self.server.identity);
         let mut entries: Vec<Option<&v1::Endpoint>> = entries.map(Some).collect();
         if entries.is_empty() {
+            let absent = self.entry_step(
+                None,
+                self.server.links_with(self.caller.identity, false).any(|link| link.accepted > 0),
+            );
+            // Without an entry, no listener matters.
+            if absent.verdict == Verdict::No && self.server.endpoints(false).count() > 1 {
+                return vec![vec![absent]];
+            }
             entries.push(None);
         }
         let mut routes = Vec::new();
@@ -263,9 +271,10 @@ impl Pair<'_> {
                 Verdict::Yes,
                 format!("peer `{name}` of {from} dials {address} over {transport}"),
             ),
-            (None, Err(why)) => {
-                step("peer", if has_arrived { Verdict::Yes } else { Verdict::Unknown }, why.clone())
+            (None, Err(_)) if has_arrived => {
+                step("peer", Verdict::Yes, format!("{from} sends no report, but has connected to {to}"))
             }
+            (None, Err(why)) => step("peer", Verdict::Unknown, why.clone()),
             (None, Ok(_)) if has_arrived => step(
                 "peer",
                 Verdict::Unknown,
@@ -305,6 +314,10 @@ impl Pair<'_> {
                 ),
                 ..step("listener", Verdict::Unknown, format!("{text}, and none is at port {}", port(entry)))
             },
+            Some(entry) if !has_arrived && is_bound_elsewhere(entry, listener) => Step {
+                hint: Some("correct one of the addresses, unless it is translated on the way".to_owned()),
+                ..step("listener", Verdict::Unknown, format!("{text}, and not at {}", entry.address))
+            },
             _ => step("listener", Verdict::Yes, text),
         }
     }
@@ -339,6 +352,11 @@ impl Pair<'_> {
                 }
             }
         }
+    }
+
+    /// Returns false if the connections in the last reports have ended since.
+    fn are_both_up(&self) -> bool {
+        [&self.caller, &self.server].iter().all(|side| side.standing("", self.now).verdict == Verdict::Yes)
     }
 
     /// Describes the last attempts. `so_far` is the verdict of the configuration, which may have changed since.
@@ -381,7 +399,7 @@ impl Pair<'_> {
             .filter(|link| link.accepted > 0 || link.live > 0)
             .max_by_key(|link| (!link.dialed, link.last_at));
         let text = match used.filter(|_| so_far != Verdict::No) {
-            Some(link) if link.live > 0 => {
+            Some(link) if link.live > 0 && self.are_both_up() => {
                 format!("{} open, says {}", count(link.live.into(), "connection"), reporter(link))
             }
             Some(link) => format!(
@@ -420,6 +438,11 @@ fn caller_of<'a>(peer: &'a Peer, names: &'a OtherNames) -> Caller<'a> {
 
 fn port(endpoint: &v1::Endpoint) -> &str {
     endpoint.address.rsplit(':').next().unwrap_or_default()
+}
+
+fn is_bound_elsewhere(entry: &v1::Endpoint, listener: &v1::Endpoint) -> bool {
+    let ip = |one: &v1::Endpoint| Some(one.address.parse::<std::net::SocketAddr>().ok()?.ip());
+    ip(entry).zip(ip(listener)).is_some_and(|(dialed, bound)| dialed != bound && !bound.is_unspecified())
 }
 
 /// Returns whether `allow` accepts `caller`, and the condition that decides it.

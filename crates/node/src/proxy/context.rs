@@ -101,7 +101,7 @@ impl ProxyContext {
     /// Records a connection that was refused or has failed.
     pub(crate) fn report_failure(&self, details: ConnectionDetails<'_>, why: Diagnostic) {
         let ConnectionDetails { side, name, transport, remote, peer } = details;
-        self.links.failed(side, name, peer, remote, &why, self.wallet.own().now());
+        self.links.failed(details, &why, false, self.wallet.own().now());
         self.failures.record(side, name, transport, remote, peer, why);
     }
 
@@ -114,11 +114,9 @@ impl ProxyContext {
             if AuditKind::of(why.code).is_some() {
                 let party = if details.peer.is_empty() { &peer } else { details.peer };
                 self.links.failed(
-                    details.side,
-                    details.name,
-                    party,
-                    details.remote,
+                    ConnectionDetails { peer: party, ..details },
                     &why,
+                    true,
                     self.wallet.own().now(),
                 );
             }

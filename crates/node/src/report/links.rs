@@ -14,6 +14,7 @@ use certus_wire::v1;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::report::audit::ConnectionDetails;
 use crate::spec::PeerId;
 
 /// The most links of callers without an identity, so that a scan cannot displace the others.
@@ -72,16 +73,15 @@ impl Links {
         }
     }
 
-    /// Counts a failure. `peer` is empty if the handshake did not end.
+    /// Counts a failed attempt, or a cut. The peer is empty if the handshake did not end.
     pub(crate) fn failed(
         &self,
-        side: Side,
-        name: &str,
-        peer: &str,
-        remote: &str,
+        details: ConnectionDetails<'_>,
         why: &Diagnostic,
+        is_cut: bool,
         now: UnixTime,
     ) {
+        let ConnectionDetails { side, name, peer, remote, .. } = details;
         if self.is_off.load(Ordering::Relaxed) {
             return;
         }
@@ -108,7 +108,8 @@ impl Links {
                 v1::Failure { why: Some(why), count, last_at: now.secs(), address: remote.to_owned() },
             );
             link.failures.truncate(CODES_MAX);
-            link.failing = true;
+            // A cut says nothing about the next attempt, which may have a newer certificate.
+            link.failing |= !is_cut;
         });
     }
 
@@ -182,7 +183,14 @@ mod tests {
         let why = Diagnostic::new(error_code::NO_CERTIFICATE, "none");
         for number in 0..1_000 {
             let from = format!("10.0.{}.{}:1", number / 4, number % 4);
-            links.failed(Side::Server, "web", "", &from, &why, now);
+            let details = ConnectionDetails {
+                side: Side::Server,
+                name: "web",
+                transport: "tcp",
+                peer: "",
+                remote: &from,
+            };
+            links.failed(details, &why, false, now);
         }
         let current = links.current(now);
         assert_eq!(current.len(), 1 + ANONYMOUS_MAX + 1);

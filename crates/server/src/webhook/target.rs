@@ -123,5 +123,6 @@ fn is_usable(url: &Uri) -> bool {
     let host = authority.host().trim_matches(['[', ']']);
     let is_loopback =
         host == "localhost" || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    url.scheme_str() == Some("https") || (url.scheme_str() == Some("http") && is_loopback)
+    let has_valid_port = authority.port_u16().is_some() || authority.as_str() == authority.host();
+    has_valid_port && (url.scheme_str() == Some("https") || (url.scheme_str() == Some("http") && is_loopback))
 }

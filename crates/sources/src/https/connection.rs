@@ -41,6 +41,10 @@ impl Server {
             Some("http") if allows_local_http && is_loopback(host) => (None, HTTP_PORT),
             _ => return Err(invalid()),
         };
+        // The `http` crate takes a port above 65535 for none.
+        if authority.port_u16().is_none() && authority.as_str().trim_end_matches(':') != host {
+            return Err(invalid());
+        }
         let host_header = HeaderValue::try_from(authority.as_str()).map_err(|_| invalid())?;
         Ok(Server { name, host: host.to_owned(), port: authority.port_u16().unwrap_or(port), host_header })
     }

@@ -82,6 +82,8 @@ pub(crate) struct Connection {
     /// The number of its streams that are registered as connections of their own, because an end-to-end
     /// session authenticated their sender.
     inner_sessions: AtomicUsize,
+    /// True if the connection is closed, although a pool may still have its admission.
+    pub(crate) is_closed: AtomicBool,
     pub(crate) epoch: Epoch,
     pub(crate) purpose: Purpose,
     pub(crate) endpoint: EndpointId,
@@ -137,6 +139,7 @@ impl Connection {
             ),
             bearer: new.bearer,
             has_bare_stream: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
             inner_sessions: AtomicUsize::new(0),
             epoch: new.epoch,
             purpose: new.purpose,
@@ -186,7 +189,9 @@ impl Connection {
     /// Returns true if listings and metrics include the connection. They omit it if all its streams are
     /// listed separately.
     pub(crate) fn is_listed(&self) -> bool {
-        self.inner_sessions.load(Ordering::Relaxed) == 0 || self.has_bare_stream.load(Ordering::Relaxed)
+        !self.is_closed.load(Ordering::Relaxed)
+            && (self.inner_sessions.load(Ordering::Relaxed) == 0
+                || self.has_bare_stream.load(Ordering::Relaxed))
     }
 
     pub(crate) fn add_inner_session(&self) {

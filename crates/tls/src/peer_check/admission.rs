@@ -127,6 +127,12 @@ impl Admission {
         self.connection().draining.cancel();
     }
 
+    /// Marks the connection as closed. It is no longer listed or counted, although clones of this admission remain.
+    pub fn close(&self) {
+        self.connection().is_closed.store(true, std::sync::atomic::Ordering::Relaxed);
+        self.end();
+    }
+
     /// Returns a token that is cancelled when the connection is cut.
     pub fn cancelled(&self) -> CancellationToken {
         self.connection().cancelled.clone()

@@ -12,7 +12,7 @@ use crate::output::format;
 use crate::output::terminal::{Exit, Listing, count};
 
 const HEADINGS: &[&str] =
-    &["CALLER", "SERVER", "NAME", "STATE", "LIVE", "ACCEPTED", "FAILED", "WORD OF", "LAST FAILURE"];
+    &["CALLER", "SERVER", "NAME", "STATE", "LIVE", "ACCEPTED", "FAILED", "REPORTED BY", "LAST FAILURE"];
 
 /// The last part of the document.
 #[derive(Serialize)]
@@ -46,6 +46,11 @@ pub(crate) async fn run(context: &Context, options: ClusterConnections) -> Resul
         && why.code == error_code::UNKNOWN_NODE
     {
         return Err(why);
+    }
+    if list.flows.is_empty() && request.party.contains('*') {
+        context.terminal.note(
+            "`--node` takes a service as `--by service` shows it, such as `web-*`, and no other pattern",
+        );
     }
     let mut listing = Listing::new(context.terminal, "connections", HEADINGS);
     let mut refused = None;

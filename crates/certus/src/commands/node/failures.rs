@@ -21,8 +21,12 @@ pub(crate) async fn run(context: &Context, name: &str) -> Result<Exit, Diagnosti
     let managers = context.managers().await?;
     let report = managers.report(name).await?;
     let traffic = traffic_of(&report).map_err(|why| {
-        Diagnostic::new(error_code::UNAVAILABLE, why)
-            .hint("on its machine: certus node failures --data-dir DIR")
+        Diagnostic::new(error_code::UNAVAILABLE, why).hint(match format::role(&report.node).as_str() {
+            "worker" => "on its machine: certus node failures --data-dir DIR",
+            _ => {
+                "only workers proxy connections; `certus cluster status` lists the nodes that managers refuse"
+            }
+        })
     })?;
     let all = failures(traffic);
     let data = Report {

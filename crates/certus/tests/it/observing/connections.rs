@@ -2,7 +2,7 @@
 
 use super::fixture::{Shop, worker};
 use crate::support::cluster::Group;
-use crate::support::harness::{answers, until};
+use crate::support::harness::{answers, is_reached, port, service, until};
 
 #[test]
 fn an_operator_sees_who_talks_why_one_is_refused_and_what_a_revocation_cuts() {
@@ -62,4 +62,20 @@ fn an_operator_sees_who_talks_why_one_is_refused_and_what_a_revocation_cuts() {
         || listed()["connections"][0]["state"] == "revoked",
         || shop.workers[0].log(),
     );
+}
+
+#[test]
+fn a_shared_connection_whose_server_has_ended_is_not_live() {
+    let group = Group::of_one(&[]);
+    let (listener, entrance, forward) = (port(), port(), service());
+    let way = format!("transport: h2, address: '127.0.0.1:{listener}'");
+    let db = format!("listeners: [{{{way}, forward: '127.0.0.1:{forward}', allow: 'spiffe://prod/*'}}]");
+    let web = format!("peers: [{{{way}, id: 'spiffe://prod/worker/db-1', listen: '127.0.0.1:{entrance}'}}]");
+    let (db, web) = (worker(&group, "db-1", &db, &[]), worker(&group, "web-1", &web, &[]));
+    until("web-1 reaches db-1", || is_reached(entrance), || web.log());
+    let rows = || group.world.run(&["cluster", "connections", "--json"]).ok().json();
+    let is_live = |live: u64| rows()["connections"][0]["by_caller"]["live"] == live;
+    until("the connection is reported", || is_live(1), || rows().to_string());
+    drop(db);
+    until("its end is reported", || is_live(0), || rows().to_string());
 }

@@ -50,7 +50,7 @@ impl H2Connection {
                 () = cut.cancelled() => {}
                 _ = driver => {}
             }
-            kept.end();
+            kept.close();
         })));
         Ok(H2Connection { client, request, token, admission, exporter, usage: Arc::default(), cause })
     }

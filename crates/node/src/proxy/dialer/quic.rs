@@ -60,7 +60,7 @@ impl DialedQuic {
                 () = unused.cancelled() => quic.close(DONE, b"no more streams"),
                 _ = quic.closed() => {}
             }
-            watched.admission().end();
+            watched.admission().close();
         });
         let streams_max = Arc::new(AtomicUsize::new(STREAMS_MAX as usize));
         DialedQuic { connection, e2e, token, usage: Arc::default(), streams_max, users }

@@ -11,7 +11,7 @@ use super::{Name, Report, Row};
 /// The most flows in a reply.
 const FLOWS_MAX: usize = 2_000;
 /// The most names of listeners or peer entries at one end of a flow.
-const NAMES_MAX: usize = 3;
+const NAMES_MAX: usize = 4;
 
 /// The sums at one end of a flow.
 #[derive(Default)]
@@ -182,8 +182,8 @@ fn add_numbers(sums: &mut v1::FlowEnd, more: &v1::FlowEnd) {
 }
 
 fn add_name(sums: &mut v1::FlowEnd, name: &str) {
-    if sums.names.len() < NAMES_MAX && !name.is_empty() && sums.names.iter().all(|known| known != name) {
-        sums.names.push(name.to_owned());
+    if sums.names.len() <= NAMES_MAX && !name.is_empty() && sums.names.iter().all(|known| known != name) {
+        sums.names.push(if sums.names.len() < NAMES_MAX { name } else { "…" }.to_owned());
         sums.names.sort();
     }
 }

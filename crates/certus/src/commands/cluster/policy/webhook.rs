@@ -47,7 +47,7 @@ pub(crate) fn text(webhook: &v1::WebhookStatus, now: UnixTime) -> String {
     let ago = |secs| format::at(secs).relative_to(now);
     let state = match webhook.fault.clone().and_then(explanation_from_wire) {
         Some(why) => format!(
-            "fails (first {}), with {} waiting: {why}",
+            "began to fail {}, with {} waiting: {why}",
             ago(webhook.failing_since),
             count(webhook.waiting.into(), "message")
         ),
@@ -67,10 +67,12 @@ pub(super) fn read(path: &Path) -> Result<v1::SetWebhookRequest, Diagnostic> {
     let text = files::read_text_file(path)?;
     match text.split_whitespace().collect::<Vec<_>>()[..] {
         [url] => Ok(v1::SetWebhookRequest { url: url.to_owned(), secret: String::new() }),
-        [url, secret] => Ok(v1::SetWebhookRequest { url: url.to_owned(), secret: secret.to_owned() }),
+        [url, secret] if text.trim().contains('\n') => {
+            Ok(v1::SetWebhookRequest { url: url.to_owned(), secret: secret.to_owned() })
+        }
         ref words => {
             Err(Diagnostic::new(error_code::USAGE, "the file must have a URL, and at most a signing secret")
-                .compared("one or two words", words.len())
+                .compared("one word on each of at most two lines", count(words.len() as u64, "word"))
                 .hint(format!("{hint}; `--no-notify` removes the webhook")))
         }
     }
