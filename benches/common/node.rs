@@ -58,7 +58,7 @@ impl Node {
     pub(crate) async fn renew(&mut self, cluster: &Cluster) -> Result<(), Failure> {
         let channel = cluster::dial(cluster::client_of(&self.publisher), cluster.members[0].address).await?;
         let key = PrivateKey::generate(KeyType::P256)?;
-        let request = v1::RenewRequest { csr: Csr::make(&key, &self.id)? };
+        let request = v1::RenewRequest { csr: Csr::make(&key, &self.id)?, ..Default::default() };
         let reply = NodeClient::new(channel).renew(request).await?.into_inner();
         let bundle = reply.bundle.as_ref().map(certus_wire::bundle_from_wire).transpose()?;
         let bundle = bundle.map_or_else(|| cluster.bundle.clone(), Arc::new);

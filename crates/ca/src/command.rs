@@ -16,7 +16,7 @@ use certus_pki::{
 use crate::record::{AdoptedCert, Policy};
 
 pub use crate::record::settings::Settings;
-pub use life_cycle::{BeginGeneration, LifeCycleCommand};
+pub use life_cycle::{BeginGeneration, LifeCycleCommand, RuleRequest};
 pub use service::{
     AccountChange, CreateServiceToken, ProofOutcome, ServiceCommand, ServiceReply, ServiceRequest,
 };

@@ -15,6 +15,7 @@ pub mod format;
 mod life_cycle;
 pub mod limits;
 mod list_plan;
+mod matching;
 mod plan;
 pub mod read;
 mod record;
@@ -27,7 +28,7 @@ mod tests;
 pub use command::{
     AccountChange, AdoptCa, BeginGeneration, Command, CreateServiceToken, CreateToken, Genesis,
     IssueDecision, Issued, JoinRequest, LifeCycleCommand, ProofOutcome, RegisterManager, RenewRequest, Reply,
-    RotateRoot, ServiceCommand, ServiceReply, ServiceRequest, Settings, Target, UnrecordedCert,
+    RotateRoot, RuleRequest, ServiceCommand, ServiceReply, ServiceRequest, Settings, Target, UnrecordedCert,
     check_settings,
 };
 pub use decide::{Decision, Write, apply, apply_from, decide};
@@ -36,9 +37,10 @@ pub use life_cycle::{
     Subject, dependents_to_renew, finish_waits_for, next_steps, outstanding, preview, standing,
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
+pub use matching::{Difference, Granted, check_rule, match_rule};
 pub use plan::{
-    ServiceDecision, check_chain, distrust_unknown, open_service_account, plan_join, plan_renew,
-    plan_service, plan_token, service_lifetime, unconfirmed,
+    ServiceDecision, check_chain, distrust_unknown, open_service_account, plan_by_rule, plan_join,
+    plan_renew, plan_service, plan_token, service_lifetime, unconfirmed,
 };
 pub use read::{
     AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit, all_issuers,
@@ -60,10 +62,12 @@ pub use read::{
     service_certs, service_issuer, service_issuers, service_successor, service_token, service_tokens,
     token_names, token_options,
 };
+pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
 pub use record::{
     AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId,
     ServiceAccount, ServiceCert, ServiceEvent, ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
 };
+pub use record::{Admission, AdmissionRule, Login, RuleRecord, TokenSubject};
 pub use record::{
     AdoptedCa, AdoptedCert, AuditRecord, CertRecord, ClusterState, DueNode, Event, IssueReason, IssuerRecord,
     ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
@@ -72,4 +76,4 @@ pub use record::{
     Compromise, LifeCycleEvent, LifeCycleState, RuleId, Selection, Terms, Webhook, WorkloadRule,
 };
 pub use record::{IpRange, TokenName, TokenNameError, TokenOptions};
-pub use refusal::{Refusal, RenewalDenied, ServiceRefusal};
+pub use refusal::{Refusal, RenewalDenied, RuleRefusal, ServiceRefusal};

@@ -96,3 +96,9 @@ pub const ENTRY_BYTES_MAX: usize = 256;
 
 /// The number of rules for workloads in a cluster. They are listed in one message.
 pub const WORKLOAD_RULES_MAX: usize = 10_000;
+
+/// The number of admission rules in a cluster. Each join reads them all.
+pub const ADMISSION_RULES_MAX: usize = 1_000;
+
+/// How long after its expiry a token of a rule is still taken, and remembered. More than the leeway of its verification.
+pub const TOKEN_REMEMBERED: Lifetime = Lifetime::from_secs(180);

@@ -3,6 +3,7 @@
 //! Called twice: by the manager that signs the certificate, and by every replica when it applies the log
 //! entry with the signed certificate.
 
+mod by_rule;
 mod grants;
 mod programs;
 mod restored;
@@ -14,10 +15,12 @@ use crate::command::{IssueDecision, JoinRequest, RenewRequest};
 use crate::limits::CERTS_PER_NODE_MAX;
 use crate::read;
 use crate::record::{CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord};
-use crate::refusal::{Refusal, RenewalDenied, ServiceRefusal};
+use crate::refusal::{Refusal, RenewalDenied, RuleRefusal, ServiceRefusal};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, get_required, key};
 
+pub use by_rule::plan_by_rule;
+pub(crate) use by_rule::{ByRule, Former, NewByRule, by_rule};
 pub use grants::plan_token;
 pub(crate) use grants::{check_not_last, require_grant};
 pub(crate) use restored::{VerifiedUnrecorded, recordable, unrecorded};
@@ -155,6 +158,21 @@ pub(crate) fn join(
 
 /// Decides on a renewal at `at`; its certificate is planned for `planned_at`.
 pub(crate) fn renew(
+    view: &dyn View,
+    cluster: &ClusterState,
+    at: UnixTime,
+    planned_at: UnixTime,
+    request: &RenewRequest,
+) -> Result<Renewal, Abort> {
+    let renewal = renew_with_proof(view, cluster, at, planned_at, request)?;
+    if matches!(renewal, Renewal::New(_)) && read::admission(view, &request.node)?.is_some() {
+        return Err(RuleRefusal::NeedsToken { node: request.node.clone() }.into());
+    }
+    Ok(renewal)
+}
+
+/// Decides on a renewal whose caller has shown the token that it may need.
+fn renew_with_proof(
     view: &dyn View,
     cluster: &ClusterState,
     at: UnixTime,
@@ -347,6 +365,12 @@ impl From<Refusal> for Abort {
 
 impl From<ServiceRefusal> for Abort {
     fn from(refusal: ServiceRefusal) -> Abort {
+        Refusal::from(refusal).into()
+    }
+}
+
+impl From<RuleRefusal> for Abort {
+    fn from(refusal: RuleRefusal) -> Abort {
         Refusal::from(refusal).into()
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Every function reads from one consistent [`View`].
 
+mod admission;
 mod adopted;
 mod credential;
 mod crl;
@@ -13,6 +14,7 @@ pub(crate) mod page;
 mod population;
 mod service;
 
+pub use admission::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
 pub use adopted::{adopted_ca, adopted_cert, adopted_certs, find_adopted_certs};
 pub use credential::{AnyToken, Credential, Permit, grant_to_admit, open_tokens, permits, terms};
 pub(crate) use credential::{grant_of, origin, suspended_accounts, suspended_since};

@@ -9,6 +9,7 @@ use certus_pki::{
 
 use crate::command::Settings;
 
+mod admission;
 mod authorization;
 mod life_cycle;
 pub(crate) mod meta;
@@ -17,6 +18,8 @@ pub(crate) mod settings;
 mod token_options;
 mod workload;
 
+pub(crate) use admission::UsedToken;
+pub use admission::{Admission, AdmissionRule, Login, RuleRecord, TokenSubject};
 pub use authorization::{AuthorizationId, AuthorizationOutcome};
 pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since};
 pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, Selection, Terms, Webhook};

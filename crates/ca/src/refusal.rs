@@ -9,8 +9,10 @@ use certus_pki::{
     TokenId, UnixTime, error_code,
 };
 
+mod rule;
 mod service;
 
+pub use rule::RuleRefusal;
 pub use service::ServiceRefusal;
 
 /// The reason why a command was refused. Exhaustive on purpose: refusals are sent between managers.
@@ -246,6 +248,9 @@ pub enum Refusal {
     /// A refusal of a command about a service.
     #[error(transparent)]
     Service(ServiceRefusal),
+    /// A refusal that concerns an admission rule.
+    #[error(transparent)]
+    Rule(RuleRefusal),
 }
 
 /// The reason why a renewal was refused.
@@ -361,6 +366,7 @@ impl Refusal {
             Refusal::RootOnline { .. } => error_code::ROOT_ONLINE,
             Refusal::RotationState { .. } => error_code::ROOT_ROTATION,
             Refusal::Service(refusal) => refusal.code(),
+            Refusal::Rule(refusal) => refusal.code(),
         }
     }
 }
@@ -454,6 +460,7 @@ impl Refusal {
             }
             Refusal::RootOnline { .. } => new.hint("certus cluster root take-offline FILE"),
             Refusal::Service(refusal) => refusal.explain(new),
+Refusal::Rule(refusal) => refusal.explain(new),
             Refusal::NotPermitted { by, .. } if by.role == Role::Client => {
                 new.hint(format!("ask an admin to do it, or for more: certus cluster operators grant {} GRANT", by.id))
             }

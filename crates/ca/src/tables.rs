@@ -68,6 +68,15 @@ pub(crate) const META_AUTHORIZATION: &[u8] = b"authorization/";
 /// Followed by the id of a rule for a workload.
 pub(crate) const META_WORKLOAD_RULE: &[u8] = b"workload rule/";
 
+/// Followed by the id of an admission rule.
+pub(crate) const META_ADMISSION_RULE: &[u8] = b"admission rule/";
+/// Followed by a node that a rule has admitted.
+pub(crate) const META_ADMISSION: &[u8] = b"admission/";
+/// Followed by the expiry of such a node's newest certificate, and the node. Revoked nodes that stay blocked have no row.
+pub(crate) const META_ADMITTED_UNTIL: &[u8] = b"admitted until/";
+/// Followed by the expiry and the hash of a token with which a node has joined by a rule.
+pub(crate) const META_USED_TOKEN: &[u8] = b"used token/";
+
 /// Reads and decodes the value of `key`.
 pub(crate) fn get<T: Document>(view: &dyn View, table: Table, key: &[u8]) -> Result<Option<T>, StoreError> {
     view.get(table, key)?.map(|bytes| decode(table, &bytes)).transpose()
@@ -253,6 +262,22 @@ pub(crate) mod key {
 
     pub(crate) fn revoked_pod(not_after: UnixTime, id: &SpiffeId) -> Vec<u8> {
         [META_REVOKED_POD, &due(not_after, id)].concat()
+    }
+
+    pub(crate) fn admission_rule(id: &Sha256) -> Vec<u8> {
+        [META_ADMISSION_RULE, id.as_bytes()].concat()
+    }
+
+    pub(crate) fn admission(id: &SpiffeId) -> Vec<u8> {
+        [META_ADMISSION, &node(id)].concat()
+    }
+
+    pub(crate) fn admitted_until(not_after: UnixTime, id: &SpiffeId) -> Vec<u8> {
+        [META_ADMITTED_UNTIL, &due(not_after, id)].concat()
+    }
+
+    pub(crate) fn used_token(expires_at: UnixTime, hash: &Sha256) -> Vec<u8> {
+        [META_USED_TOKEN, &time(expires_at), hash.as_bytes()].concat()
     }
 
     pub(crate) fn former_root(key_hash: &Sha256) -> Vec<u8> {

@@ -3,6 +3,7 @@
 //! Parsing only; `commands` runs them.
 
 mod acme;
+mod admit;
 mod ca;
 mod cert;
 mod cluster;
@@ -33,6 +34,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 pub(crate) use acme::{AcmeCommand, AcmeConfirm};
+pub(crate) use admit::{AddRule, AdmitCommand, RuleRole};
 pub(crate) use ca::import::CaImport;
 pub(crate) use ca::init_container::InitContainer;
 pub(crate) use ca::intermediate::{CompleteIssuer, RequestIssuer, SignIntermediate};
@@ -57,7 +59,7 @@ pub(crate) use dev::Dev;
 pub(crate) use doctor::{Doctor, Explanation};
 pub(crate) use jwt::{JwtCommand, JwtCreate, JwtKeysArgs, JwtVerify};
 pub(crate) use key::{ChangePassphrase, KeyCommand, KeyInspect, KeyNew};
-pub(crate) use kubernetes::{KubernetesCommand, KubernetesManager, KubernetesPublish};
+pub(crate) use kubernetes::{KubernetesCommand, KubernetesInject, KubernetesManager, KubernetesPublish};
 pub(crate) use login::{Approve, Login};
 pub(crate) use manager::{Join, ManagerCommand, Remove};
 pub(crate) use node::deliver::Deliver;
@@ -164,6 +166,9 @@ pub(crate) enum Command {
     /// Allow, forbid and list the workloads that get SPIFFE certificates from workers
     #[command(subcommand, arg_required_else_help = true)]
     Workload(WorkloadCommand),
+    /// Admit pods, CI jobs, cloud machines and people by the tokens of their issuers, without a secret
+    #[command(subcommand, arg_required_else_help = true)]
+    Admit(AdmitCommand),
     /// Issue, renew, inspect, verify, check, rotate and revoke certificates
     #[command(subcommand, arg_required_else_help = true)]
     Cert(CertCommand),

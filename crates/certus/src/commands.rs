@@ -1,6 +1,7 @@
 //! The commands, one module each, and the dispatch to them.
 
 mod acme;
+mod admit;
 mod approve;
 pub(crate) mod ca;
 pub(crate) mod cert;
@@ -15,7 +16,7 @@ mod explain;
 mod jwt;
 pub(crate) mod key;
 mod kubernetes;
-mod login;
+pub(crate) mod login;
 pub(crate) mod manager;
 pub(crate) mod node;
 pub(crate) mod token;
@@ -144,6 +145,8 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Csr(CsrCommand::Info(info)) => csr::info::run(context, info).await,
         Command::Acme(command) => acme::run(context, command).await,
         Command::Workload(command) => workload::run(context, command).await,
+        Command::Admit(command) => admit::run(context, command).await,
+        Command::Kubernetes(KubernetesCommand::Inject(inject)) => kubernetes::inject::run(context, inject),
         Command::Jwt(command) => jwt::run(context, command).await,
         Command::Kubernetes(KubernetesCommand::Manager(manager)) => {
             kubernetes::manager::run(context, *manager).await

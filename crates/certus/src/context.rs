@@ -100,6 +100,7 @@ impl Context {
         {
             Box::pin(self.log_in()).await?;
         }
+        Box::pin(crate::commands::login::renew_if_due(self, self.home()?)).await?;
         let managers = ManagerClient::of(self.home()?, &self.global.manager).await?;
         let _ = self.manager_client.set(managers.clone());
         Ok(managers)

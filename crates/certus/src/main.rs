@@ -12,6 +12,7 @@ mod files;
 mod input;
 mod join_token;
 mod local;
+mod oidc;
 mod output;
 mod probe;
 

@@ -12,6 +12,7 @@ mod error;
 mod failover;
 pub mod join;
 pub mod manager_channel;
+mod providers;
 mod retry_policy;
 
 use std::future::Future;
@@ -45,6 +46,7 @@ pub use failover::Failover;
 pub use join::{JoinError, Joined, is_manager_at, is_manager_of, join, join_any, join_as_pod};
 pub use join::{JoinFirstError, JoinParameters, KeySource, join_first, successor_root};
 pub use manager_channel::{ExpectedManager, channel_to_any_manager, manager_channel, never_sent};
+pub use providers::greet;
 
 /// The generated client for the calls of nodes.
 pub type NodeClient = v1::node_client::NodeClient<Failover>;
@@ -198,9 +200,12 @@ impl Api {
 
     /// Requests a certificate. The second value is the key of the issuer of the manager that answered.
     #[doc(hidden)]
-    pub async fn renew(&self, csr: Vec<u8>) -> Result<(v1::Credentials, Option<Sha256>), ApiError> {
+    pub async fn renew(
+        &self,
+        request: v1::RenewRequest,
+    ) -> Result<(v1::Credentials, Option<Sha256>), ApiError> {
         let failover = self.failover(duration(defaults::CALL_TIMEOUT));
-        let answer = within(&failover, node_client(failover.clone()).renew(v1::RenewRequest { csr })).await?;
+        let answer = within(&failover, node_client(failover.clone()).renew(request)).await?;
         Ok((answer, failover.call.connection().and_then(|connection| connection.issuer)))
     }
 

@@ -20,6 +20,22 @@ const CERTS: &str = "certs";
 /// The file with the known clusters.
 const CLUSTERS: &str = "clusters.json";
 
+/// The file that says how an admission rule has admitted this user.
+const RULE_LOGIN: &str = "login.json";
+
+/// A login by an admission rule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleLogin {
+    /// The identity that it gave.
+    pub identity: String,
+    /// The value of `--oidc`; `None` for a person.
+    pub source: Option<String>,
+    /// The value of `--oidc-audience`.
+    pub audience: Option<String>,
+    /// The value of `--rule`.
+    pub rule: Option<String>,
+}
+
 /// A user's Certus directory, `$CERTUS_HOME`.
 #[derive(Clone)]
 pub struct Home {
@@ -135,7 +151,24 @@ impl Home {
     /// Stores the operator's identity and the cluster.
     pub fn keep(&self, fresh: &NewCredentials<'_>, known: KnownCluster) -> Result<(), Diagnostic> {
         self.identity_dir().store(fresh).map_err(|error| error.explain())?;
+        let _ = std::fs::remove_file(self.dir.join(RULE_LOGIN));
         self.remember(known)
+    }
+
+    /// Returns how a rule has admitted this user as `identity`, if one has.
+    pub fn rule_login(&self, identity: &certus_pki::SpiffeId) -> Option<RuleLogin> {
+        let login: RuleLogin =
+            serde_json::from_slice(&std::fs::read(self.dir.join(RULE_LOGIN)).ok()?).ok()?;
+        (login.identity == identity.to_string()).then_some(login)
+    }
+
+    /// Stores how a rule has admitted this user.
+    pub fn keep_rule_login(&self, login: &RuleLogin) -> Result<(), Diagnostic> {
+        let path = self.dir.join(RULE_LOGIN);
+        let written = serde_json::to_vec(login)
+            .map_err(Into::into)
+            .and_then(|text| Replacement::of(&path).write(&text, SECRET_MODE));
+        written.map_err(|error| FileError::io("write", &path, error).explain())
     }
 
     /// Stores a cluster. Replaces an entry of the same name.

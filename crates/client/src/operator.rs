@@ -3,6 +3,7 @@
 mod events;
 mod reports;
 pub mod restored;
+mod rules;
 mod saved;
 mod settings;
 mod workloads;
@@ -49,7 +50,8 @@ impl ManagerClient {
     /// certificate first if it is due; otherwise no connection is made.
     pub async fn of(home: &Home, addresses: &[String]) -> CallResult<ManagerClient> {
         let stored = home.require_identity()?;
-        let due = is_renewal_due(&stored.leaf);
+        // A login by a rule renews only with a token, which this client does not have.
+        let due = is_renewal_due(&stored.leaf) && home.rule_login(&stored.identity).is_none();
         let ends = stored.leaf.not_after.relative_to(system_clock()());
         let managers = ManagerClient::under(home, addresses, stored)?;
         if !due {

@@ -125,6 +125,11 @@ impl KubernetesClient {
         &self.namespace
     }
 
+    /// Returns a client for the objects of another namespace.
+    pub(crate) fn in_namespace(&self, namespace: &str) -> KubernetesClient {
+        KubernetesClient { namespace: namespace.to_owned(), ..self.clone() }
+    }
+
     /// Reads a Secret.
     ///
     /// # Errors

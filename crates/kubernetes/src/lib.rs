@@ -4,10 +4,13 @@
 mod admission;
 pub mod api;
 pub mod bootstrap;
+pub mod inject;
 pub mod join_secret;
 mod pod_names;
 mod pod_signer;
+pub mod probes;
 pub mod publish;
+mod root_publisher;
 pub mod service_files;
 pub mod service_names;
 
@@ -26,6 +29,8 @@ pub struct ControllerOptions {
     pub join_secret: String,
     /// The Secret to which the first operator's token is written.
     pub operator_secret: Option<String>,
+    /// The ConfigMap that gets the pin and the roots, in each namespace whose pods are admitted.
+    pub roots_config_map: Option<String>,
     /// The signer name of the `podCertificate` volumes that are signed.
     pub pod_signer: Option<SignerName>,
     /// The service accounts whose pods get a `podCertificate`.
@@ -40,11 +45,15 @@ pub async fn run_controllers(
     manager: &Manager,
 ) -> Infallible {
     let admission = Admission::new(options, pod, client);
-    match PodSigner::new(options, client, manager) {
-        Some(signer) => tokio::select! {
-            never = admission.run(manager) => never,
-            never = signer.run() => never,
-        },
-        None => admission.run(manager).await,
+    let signer = async {
+        match PodSigner::new(options, client, manager) {
+            Some(signer) => signer.run().await,
+            None => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        never = admission.run(manager) => never,
+        never = signer => never,
+        never = root_publisher::run(options.roots_config_map.as_deref(), client, manager) => never,
     }
 }

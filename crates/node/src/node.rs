@@ -217,7 +217,7 @@ impl Node {
             renewing: false,
             waiters: Vec::new(),
             approval: None,
-            pod_token: None,
+            tokens: None,
             stale: contact == proxy::NEVER,
             manager_reports_holders: true,
             manager: WatchedManager::default(),

@@ -89,19 +89,42 @@ impl RunError {
 /// Runs a program. Kills it, with all that it started, after `limit` or if this future is dropped.
 pub async fn run(mut command: Command, limit: Duration) -> Result<(), RunError> {
     // One pipe for both outputs: scripts often print their errors on the standard output.
+    let (writer, said) = collect(OUTPUT_BYTES)?;
+    command.stdout(writer.try_clone()?).stderr(writer);
+    wait(command, limit, said).await
+}
+
+/// Runs a program as [`run`] does, and returns at most `bytes_max` of its standard output. No error has that output.
+pub async fn output(mut command: Command, limit: Duration, bytes_max: u64) -> Result<String, RunError> {
+    let ((stdout, output), (stderr, said)) = (collect(bytes_max)?, collect(OUTPUT_BYTES)?);
+    command.stdout(stdout).stderr(stderr);
+    wait(command, limit, said).await?;
+    let output = timeout(OUTPUT_WAIT, output).await.ok().and_then(Result::ok).unwrap_or_default();
+    Ok(String::from_utf8(output).unwrap_or_default())
+}
+
+/// Returns a pipe, and the first `bytes_max` of what is written to it.
+fn collect(bytes_max: u64) -> io::Result<(io::PipeWriter, oneshot::Receiver<Vec<u8>>)> {
     let (mut pipe, writer) = io::pipe()?;
-    command.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer).process_group(0);
-    let mut child = Running(command.spawn()?);
-    // The command holds the pipe's other end, which would stay open.
-    drop(command);
     let (sender, output) = oneshot::channel();
     // The program's own children may keep the pipe open, and the runtime would wait for a thread of its own.
     std::thread::Builder::new().name("child".to_owned()).spawn(move || {
         let mut text = Vec::new();
-        let _ = pipe.by_ref().take(OUTPUT_BYTES).read_to_end(&mut text);
+        let _ = pipe.by_ref().take(bytes_max).read_to_end(&mut text);
         let _ = sender.send(text);
         let _ = io::copy(&mut pipe, &mut io::sink());
     })?;
+    Ok((writer, output))
+}
+
+async fn wait(
+    mut command: Command,
+    limit: Duration,
+    output: oneshot::Receiver<Vec<u8>>,
+) -> Result<(), RunError> {
+    let mut child = Running(command.stdin(Stdio::null()).process_group(0).spawn()?);
+    // The command holds the pipe's other end, which would stay open.
+    drop(command);
     let begin = Instant::now();
     loop {
         match child.0.try_wait()? {

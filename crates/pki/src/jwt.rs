@@ -19,6 +19,7 @@
 //! ```
 
 mod algorithm;
+mod claims;
 mod flattened;
 mod jwk;
 mod jws;
@@ -37,6 +38,7 @@ use crate::key::SigningError;
 use crate::names::name::shown;
 use jws::Unverified;
 
+pub use claims::TokenClaims;
 pub use flattened::FlattenedJws;
 pub use jwk::{from_jwk, thumbprint};
 pub use jws::{JwtSigner, SECRET_BYTES_MIN};

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::acme::AcmeServer;
 use crate::crl::RevocationLists;
+use crate::issuing::admission::Admission;
 use crate::issuing::approval_queue::ApprovalQueue;
 use crate::issuing::issuance::Issuance;
 use crate::issuing::issuers::Issuers;
@@ -66,8 +67,8 @@ pub(crate) struct ManagerContext {
     pub(crate) unknown_certificates: UnknownCertificates,
     pub(crate) revocation_lists: Arc<RevocationLists>,
     pub(crate) services: Arc<ServiceIssuance>,
-    /// Unset if no Kubernetes pod may join by its service account.
-    pub(crate) service_accounts: OnceLock<ServiceAccounts>,
+    /// Admits nodes by the tokens of OpenID Connect issuers and of Kubernetes.
+    pub(crate) admission: Admission,
     /// Unset until the port for ACME clients is open; `None` if it stays closed.
     pub(crate) acme: OnceLock<Option<Arc<AcmeServer>>>,
     /// Why the port could not be opened yet.
@@ -98,13 +99,14 @@ pub(crate) struct ManagerContext {
 }
 
 impl ManagerContext {
-    /// Lets Kubernetes pods with these service accounts join. Called once, before the API is served.
+    /// Lets Kubernetes pods join. Called once, before the API is served.
     pub(crate) fn admit_pods(&self, accounts: Option<ServiceAccountOptions>) {
-        let new = |accounts| {
-            ServiceAccounts::new(accounts, self.state.clone(), self.view.clone(), self.identity.clone())
-        };
-        if let Some(accounts) = accounts.map(new) {
-            let _ = self.service_accounts.set(accounts);
+        if let Some(accounts) = accounts {
+            let _ = self.admission.pods.set(ServiceAccounts::new(
+                accounts,
+                &self.identity.cluster,
+                &self.state.clock,
+            ));
         }
     }
 }

@@ -4,9 +4,10 @@
 //! - This manager's issuers: `issuer_keeper`, with the schedules in `issuers` and `services`.
 //!   Their files are in `keys`.
 //! - This manager's own credentials: `init`, `own_certificate`, `port_certificate`, `trust_updates`.
-//! - Admission: `tokens`, `approval_queue`, `service_accounts`, `revocation`.
+//! - Admission: `tokens`, `approval_queue`, `admission`, `service_accounts`, `revocation`.
 //! - What a restore has lost: `unknown_certificates`, `kept_reports`.
 
+pub(crate) mod admission;
 pub(crate) mod approval_queue;
 pub(crate) mod error;
 pub(crate) mod holders;

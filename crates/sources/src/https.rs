@@ -81,6 +81,27 @@ impl HttpsClient {
         HttpsClient { roots: credentials_trusting(roots, clock.clone()), ..HttpsClient::local(clock) }
     }
 
+    /// Returns a client for the OpenID Connect issuer at `url`, with the roots in the PEM text `roots`, or else
+    /// those of the system. An `http://` issuer must be on this machine.
+    ///
+    /// # Errors
+    /// There is no root.
+    pub fn for_issuer(url: &str, roots: &str, clock: Clock) -> Result<HttpsClient, Diagnostic> {
+        if url.starts_with("http://") {
+            return Ok(HttpsClient::local(clock));
+        }
+        if roots.is_empty() {
+            return HttpsClient::new(None, clock);
+        }
+        let read =
+            read_texts(Texts { roots: Some(roots), ..Texts::default() }).map_err(|error| error.explain())?;
+        Ok(HttpsClient {
+            roots: credentials_trusting(read.roots().to_vec(), clock),
+            allows_local_http: false,
+            body_bytes_max: BODY_BYTES_MAX,
+        })
+    }
+
     /// Sets the size limit of response bodies.
     pub(crate) fn with_body_limit(self, body_bytes_max: usize) -> HttpsClient {
         HttpsClient { body_bytes_max, ..self }

@@ -47,6 +47,8 @@ pub mod ct_watch;
 pub mod https;
 mod local;
 #[cfg(feature = "remote")]
+pub mod oidc;
+#[cfg(feature = "remote")]
 pub mod vault;
 
 pub use certus_pki::OnOutdated;

@@ -53,6 +53,18 @@ impl std::fmt::Debug for v1::JoinRequest {
     }
 }
 
+macro_rules! debug_without_token {
+    ($($request:ident),*) => {$(
+        /// Omits the token (I7).
+        impl std::fmt::Debug for v1::$request {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.debug_struct(stringify!($request)).finish_non_exhaustive()
+            }
+        }
+    )*};
+}
+debug_without_token!(AdmitRequest, RenewRequest, TestRulesRequest);
+
 /// Omits the token (I7).
 impl std::fmt::Debug for v1::CreateTokenReply {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -31,6 +31,9 @@ pub struct InfoReply {
     /// The manager that responds: it may have several addresses.
     #[prost(string, tag = "4")]
     pub node: ::prost::alloc::string::String,
+    /// True if it has the calls Admit and ListProviders.
+    #[prost(bool, tag = "5")]
+    pub knows_rules: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -86,9 +89,15 @@ pub struct LoginReply {
     pub managers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
 pub struct RenewRequest {
     #[prost(bytes = "vec", tag = "1")]
     pub csr: ::prost::alloc::vec::Vec<u8>,
+    /// As in AdmitRequest, for a node that a rule has admitted.
+    #[prost(string, tag = "2")]
+    pub token: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub rule: ::prost::alloc::string::String,
 }
 /// A certificate with everything needed to use it.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -651,6 +660,9 @@ pub struct Outstanding {
     /// Rules for workloads that wait for a confirmation, as `NAME on PATTERN`.
     #[prost(message, optional, tag = "8")]
     pub suspended_rules: ::core::option::Option<Names>,
+    /// The admission rules that wait for a confirmation.
+    #[prost(message, optional, tag = "30")]
+    pub suspended_admission_rules: ::core::option::Option<Names>,
 }
 /// A number, and the first names.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1238,7 +1250,8 @@ pub struct ListNodesRequest {
     /// Omits the certificates themselves, but not their records.
     #[prost(bool, tag = "7")]
     pub without_der: bool,
-    /// Omits nodes that the managers removed by themselves: see Policy.
+    /// Omits nodes that the managers removed by themselves: see Policy. Without another filter than the role, also omits
+    /// the pods and the other workers of rules that are not connected.
     #[prost(bool, tag = "8")]
     pub without_forgotten: bool,
 }
@@ -1282,6 +1295,9 @@ pub struct NodeDetail {
     /// True if the terms of its token set that lifetime, and not the cluster's settings.
     #[prost(bool, tag = "11")]
     pub lifetime_by_token: bool,
+    /// Set if a rule has admitted it.
+    #[prost(message, optional, tag = "12")]
+    pub admission: ::core::option::Option<Admission>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeList {
@@ -1668,7 +1684,7 @@ pub struct ConfirmAccounts {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EventRequest {
-    #[prost(oneof = "event_request::Kind", tags = "1, 2, 3, 4, 20, 21, 22")]
+    #[prost(oneof = "event_request::Kind", tags = "1, 2, 3, 4, 5, 6, 20, 21, 22")]
     pub kind: ::core::option::Option<event_request::Kind>,
 }
 /// Nested message and enum types in `EventRequest`.
@@ -1686,6 +1702,12 @@ pub mod event_request {
         CompromisedOperator(::prost::alloc::string::String),
         #[prost(message, tag = "4")]
         Confirm(super::ConfirmAccounts),
+        /// Removes an admission rule.
+        #[prost(message, tag = "5")]
+        RemoveRule(super::RemoveRule),
+        /// Confirms the suspended admission rules that were not set at this time or later.
+        #[prost(int64, tag = "6")]
+        ConfirmRules(i64),
         /// Records the certificate of a worker or an operator that was issued after the restored backup was made.
         #[prost(message, tag = "20")]
         RecordChain(super::RecordChain),
@@ -2481,6 +2503,181 @@ pub struct Notification {
     #[prost(string, tag = "2")]
     pub body: ::prost::alloc::string::String,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct AdmitRequest {
+    /// A JWT.
+    #[prost(string, tag = "1")]
+    pub token: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+    /// The rule, if several may match.
+    #[prost(string, tag = "3")]
+    pub rule: ::prost::alloc::string::String,
+    #[prost(bytes = "vec", tag = "4")]
+    pub csr: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListProvidersRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ProviderList {
+    #[prost(message, repeated, tag = "1")]
+    pub providers: ::prost::alloc::vec::Vec<Provider>,
+}
+/// A client at an OpenID Connect provider.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Provider {
+    #[prost(string, tag = "1")]
+    pub issuer: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    /// Not confidential (RFC 8252 8.5).
+    #[prost(string, tag = "3")]
+    pub client_secret: ::prost::alloc::string::String,
+    /// Empty for the usual ones.
+    #[prost(string, repeated, tag = "4")]
+    pub scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The roots of the provider's server in PEM; empty for those of the system.
+    #[prost(string, tag = "5")]
+    pub roots: ::prost::alloc::string::String,
+    /// The rules with this client.
+    #[prost(string, repeated, tag = "6")]
+    pub rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A rule that admits nodes by the claims of their tokens.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AdmissionRule {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// A URL, or `kubernetes` for the pods of the managers' own Kubernetes.
+    #[prost(string, tag = "2")]
+    pub issuer: ::prost::alloc::string::String,
+    /// As in Provider.
+    #[prost(string, tag = "3")]
+    pub roots: ::prost::alloc::string::String,
+    /// A fixed JWK set.
+    #[prost(string, tag = "4")]
+    pub keys: ::prost::alloc::string::String,
+    /// Empty in a request for the default. For people, it is the client id.
+    #[prost(string, tag = "5")]
+    pub audience: ::prost::alloc::string::String,
+    /// True if people log in by this rule.
+    #[prost(bool, tag = "6")]
+    pub for_people: bool,
+    #[prost(string, tag = "7")]
+    pub client_secret: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "8")]
+    pub scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "9")]
+    pub claims: ::prost::alloc::vec::Vec<Claim>,
+    /// Zero in a request for the default.
+    #[prost(uint32, tag = "10")]
+    pub token_lifetime_max_secs: u32,
+    #[prost(string, tag = "11")]
+    pub role: ::prost::alloc::string::String,
+    #[prost(string, tag = "12")]
+    pub grant: ::prost::alloc::string::String,
+    /// Patterns, with claims in braces.
+    #[prost(string, tag = "13")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "14")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Zero in a request for the default.
+    #[prost(uint32, tag = "15")]
+    pub lifetime_secs: u32,
+    /// The rest is set in replies only. `by` is empty for a service account in the manager's options.
+    #[prost(string, tag = "20")]
+    pub by: ::prost::alloc::string::String,
+    #[prost(int64, tag = "21")]
+    pub set_at: i64,
+    #[prost(int64, optional, tag = "22")]
+    pub suspended_at: ::core::option::Option<i64>,
+    /// The nodes that have a valid certificate by this rule.
+    #[prost(message, optional, tag = "23")]
+    pub admitted: ::core::option::Option<Names>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Claim {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// May end in `*`.
+    #[prost(string, tag = "2")]
+    pub value: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SetRuleRequest {
+    #[prost(message, optional, tag = "1")]
+    pub rule: ::core::option::Option<AdmissionRule>,
+    #[prost(bool, tag = "2")]
+    pub replace: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRulesRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RuleList {
+    #[prost(message, repeated, tag = "1")]
+    pub rules: ::prost::alloc::vec::Vec<AdmissionRule>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveRule {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Also revokes the nodes that it has admitted.
+    #[prost(bool, tag = "2")]
+    pub revoke: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct TestRulesRequest {
+    #[prost(string, tag = "1")]
+    pub token: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RuleTest {
+    #[prost(message, repeated, tag = "1")]
+    pub rules: ::prost::alloc::vec::Vec<RuleVerdict>,
+    /// Why a join with this token would be refused, whatever the role.
+    #[prost(message, optional, tag = "2")]
+    pub refusal: ::core::option::Option<Explanation>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RuleVerdict {
+    #[prost(string, tag = "1")]
+    pub rule: ::prost::alloc::string::String,
+    /// Why the token does not verify with the rule's keys, or why the rule admits nobody.
+    #[prost(message, optional, tag = "2")]
+    pub fault: ::core::option::Option<Explanation>,
+    #[prost(message, repeated, tag = "3")]
+    pub differences: ::prost::alloc::vec::Vec<ClaimDifference>,
+    /// What the rule gives, if no claim differs.
+    #[prost(string, tag = "4")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "5")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimDifference {
+    #[prost(string, tag = "1")]
+    pub claim: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub expected: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub actual: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// The origin of a node that a rule has admitted.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Admission {
+    /// Empty for a service account in a manager's options.
+    #[prost(string, tag = "1")]
+    pub rule: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub issuer: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub subject: ::prost::alloc::string::String,
+    /// False if the rule was removed or suspended.
+    #[prost(bool, tag = "4")]
+    pub may_renew: bool,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum CertOrder {
@@ -2554,6 +2751,20 @@ pub mod bootstrap_client {
         ) -> rpc::Reply<'_, super::LoginReply> {
             self.0.unary("/certus.v1.Bootstrap/Login", request.into_request())
         }
+        /// Joins with the token of an OpenID Connect issuer or of Kubernetes. The rule that admits it gives the id.
+        pub fn admit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AdmitRequest>,
+        ) -> rpc::Reply<'_, super::Credentials> {
+            self.0.unary("/certus.v1.Bootstrap/Admit", request.into_request())
+        }
+        /// Lists the issuers at which people log in.
+        pub fn list_providers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListProvidersRequest>,
+        ) -> rpc::Reply<'_, super::ProviderList> {
+            self.0.unary("/certus.v1.Bootstrap/ListProviders", request.into_request())
+        }
     }
 }
 pub mod bootstrap_server {
@@ -2580,6 +2791,16 @@ pub mod bootstrap_server {
             &self,
             request: tonic::Request<super::LoginRequest>,
         ) -> Result<tonic::Response<super::LoginReply>, tonic::Status>;
+        /// Joins with the token of an OpenID Connect issuer or of Kubernetes. The rule that admits it gives the id.
+        async fn admit(
+            &self,
+            request: tonic::Request<super::AdmitRequest>,
+        ) -> Result<tonic::Response<super::Credentials>, tonic::Status>;
+        /// Lists the issuers at which people log in.
+        async fn list_providers(
+            &self,
+            request: tonic::Request<super::ListProvidersRequest>,
+        ) -> Result<tonic::Response<super::ProviderList>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct BootstrapServer {
@@ -2624,6 +2845,15 @@ pub mod bootstrap_server {
                 }
                 "/certus.v1.Bootstrap/Login" => {
                     call.unary(service, |service, request| service.login(request))
+                }
+                "/certus.v1.Bootstrap/Admit" => {
+                    call.unary(service, |service, request| service.admit(request))
+                }
+                "/certus.v1.Bootstrap/ListProviders" => {
+                    call.unary(
+                        service,
+                        |service, request| service.list_providers(request),
+                    )
                 }
                 _ => call.unimplemented(),
             }
@@ -3030,6 +3260,27 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::SetWebhookReply> {
             self.0.unary("/certus.v1.Cluster/SetWebhook", request.into_request())
         }
+        /// Adds or replaces an admission rule. CarryOut removes one.
+        pub fn set_rule(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetRuleRequest>,
+        ) -> rpc::Reply<'_, super::AdmissionRule> {
+            self.0.unary("/certus.v1.Cluster/SetRule", request.into_request())
+        }
+        /// Lists the admission rules.
+        pub fn list_rules(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRulesRequest>,
+        ) -> rpc::Reply<'_, super::RuleList> {
+            self.0.unary("/certus.v1.Cluster/ListRules", request.into_request())
+        }
+        /// Compares a token with the admission rules. Admits nobody.
+        pub fn test_rules(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TestRulesRequest>,
+        ) -> rpc::Reply<'_, super::RuleTest> {
+            self.0.unary("/certus.v1.Cluster/TestRules", request.into_request())
+        }
     }
 }
 pub mod cluster_server {
@@ -3216,6 +3467,21 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::SetWebhookRequest>,
         ) -> Result<tonic::Response<super::SetWebhookReply>, tonic::Status>;
+        /// Adds or replaces an admission rule. CarryOut removes one.
+        async fn set_rule(
+            &self,
+            request: tonic::Request<super::SetRuleRequest>,
+        ) -> Result<tonic::Response<super::AdmissionRule>, tonic::Status>;
+        /// Lists the admission rules.
+        async fn list_rules(
+            &self,
+            request: tonic::Request<super::ListRulesRequest>,
+        ) -> Result<tonic::Response<super::RuleList>, tonic::Status>;
+        /// Compares a token with the admission rules. Admits nobody.
+        async fn test_rules(
+            &self,
+            request: tonic::Request<super::TestRulesRequest>,
+        ) -> Result<tonic::Response<super::RuleTest>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct ClusterServer {
@@ -3398,6 +3664,15 @@ pub mod cluster_server {
                 }
                 "/certus.v1.Cluster/SetWebhook" => {
                     call.unary(service, |service, request| service.set_webhook(request))
+                }
+                "/certus.v1.Cluster/SetRule" => {
+                    call.unary(service, |service, request| service.set_rule(request))
+                }
+                "/certus.v1.Cluster/ListRules" => {
+                    call.unary(service, |service, request| service.list_rules(request))
+                }
+                "/certus.v1.Cluster/TestRules" => {
+                    call.unary(service, |service, request| service.test_rules(request))
                 }
                 _ => call.unimplemented(),
             }

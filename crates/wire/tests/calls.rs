@@ -42,7 +42,7 @@ impl Node for Echo {
 }
 
 fn renewal(bytes: usize) -> RenewRequest {
-    RenewRequest { csr: vec![7; bytes] }
+    RenewRequest { csr: vec![7; bytes], ..Default::default() }
 }
 
 #[tokio::test]

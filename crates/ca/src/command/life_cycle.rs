@@ -1,12 +1,12 @@
 //! Commands of the feature [`LifeCycle`](Feature::LifeCycle).
 
 use certus_pki::{
-    CertId, Feature, Grant, IssuerRef, KeyType, Lifetime, Reason, Revocation, San, Sha256, SpiffeId, TokenId,
-    UnixTime,
+    CertId, Feature, Grant, IssuerRef, KeyType, Lifetime, NodeId, PublicKey, Reason, Revocation, San, Sha256,
+    SpiffeId, TokenId, UnixTime,
 };
 
 use super::{Command, CreateToken, Settings};
-use crate::record::{AccountId, IpRange, Selection, Terms};
+use crate::record::{AccountId, AdmissionRule, IpRange, Selection, Terms, TokenSubject};
 
 /// An event in the life of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -181,6 +181,42 @@ pub enum LifeCycleCommand {
         /// An admin.
         by: SpiffeId,
     },
+    /// Adds an admission rule, or replaces the one with its name.
+    SetRule {
+        /// The rule.
+        rule: AdmissionRule,
+        /// True if it may replace a rule.
+        replace: bool,
+        /// An admin.
+        by: SpiffeId,
+    },
+    /// Removes an admission rule. The nodes that it has admitted renew no more.
+    RemoveRule {
+        /// The rule.
+        name: NodeId,
+        /// True if those nodes are revoked too.
+        revoke: bool,
+        /// An admin.
+        by: SpiffeId,
+    },
+    /// Lets suspended admission rules admit again.
+    ConfirmRules {
+        /// All rules that were not set at this time or later.
+        unchanged_since: UnixTime,
+        /// An admin.
+        by: SpiffeId,
+    },
+    /// Records the certificate of a node that a rule admits, at its join or at a renewal.
+    AdmitByRule {
+        /// The request, whose token the manager has verified.
+        request: RuleRequest,
+        /// The time for which the certificate was planned.
+        planned_at: UnixTime,
+        /// The certificate.
+        der: Vec<u8>,
+        /// That manager.
+        by: SpiffeId,
+    },
 }
 
 impl LifeCycleCommand {
@@ -191,6 +227,10 @@ impl LifeCycleCommand {
             LifeCycleCommand::BeginGeneration(_) => None,
             LifeCycleCommand::SetTermsAndRanges { .. } => Some(Feature::OtherPrograms),
             LifeCycleCommand::SetWebhook { .. } => Some(Feature::Reports),
+            LifeCycleCommand::SetRule { .. }
+            | LifeCycleCommand::RemoveRule { .. }
+            | LifeCycleCommand::ConfirmRules { .. }
+            | LifeCycleCommand::AdmitByRule { .. } => Some(Feature::AdmissionRules),
             _ => Some(Feature::LifeCycle),
         }
     }
@@ -218,9 +258,34 @@ impl LifeCycleCommand {
             | LifeCycleCommand::RecordRefusal { by, .. }
             | LifeCycleCommand::RefuseApproval { by, .. }
             | LifeCycleCommand::SetWebhook { by, .. }
+            | LifeCycleCommand::SetRule { by, .. }
+            | LifeCycleCommand::RemoveRule { by, .. }
+            | LifeCycleCommand::ConfirmRules { by, .. }
+            | LifeCycleCommand::AdmitByRule { by, .. }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }
+}
+
+/// The request of a node whose token matches a rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RuleRequest {
+    /// The rule and its version; `None` for a service account in the manager's options.
+    pub rule: Option<(NodeId, u64)>,
+    /// The subject of the token.
+    pub subject: TokenSubject,
+    /// The hash of the token's signed part.
+    pub token: Sha256,
+    /// The token's expiry.
+    pub token_expires_at: UnixTime,
+    /// The identity that the rule gives.
+    pub node: SpiffeId,
+    /// The names that the rule gives.
+    pub names: Vec<San>,
+    /// The node's new key.
+    pub public_key: PublicKey,
+    /// The certificate of the call, if it is a renewal.
+    pub from: Option<CertId>,
 }
 
 /// A restore or a recovery.

@@ -24,7 +24,8 @@ pub(super) fn admit(
         Join::Existing(record) => return Ok(Reply::Admitted(existing(*record))),
     };
     let record = check_against_plan(change_set, &join.plan, planned_at, der, IssueReason::Joined)?;
-    let replaced = revoke_replaced(change_set, &join)?;
+    let replaced =
+        join.replaces.as_ref().map_or(Ok(0), |former| revoke_replaced(change_set, former, join.grant))?;
     let NewJoin { plan, token, origin, grant, .. } = join;
     let node = NodeRecord {
         identity: plan.identity,
@@ -99,9 +100,12 @@ pub(super) fn issue(change_set: &mut ChangeSet<'_>, record: &CertRecord, node: &
 }
 
 /// Revokes the certificates of a replaced node, and returns their number.
-fn revoke_replaced(change_set: &mut ChangeSet<'_>, join: &NewJoin) -> Result<u32, Abort> {
-    let Some(former) = &join.replaces else { return Ok(0) };
-    release(change_set, former, join.grant)?;
+pub(super) fn revoke_replaced(
+    change_set: &mut ChangeSet<'_>,
+    former: &NodeRecord,
+    grant: Grant,
+) -> Result<u32, Abort> {
+    release(change_set, former, grant)?;
     let live = read::live_certs(change_set.view, &former.identity, change_set.at)?;
     for cert in &live {
         change_set.revoke(cert, Reason::Superseded);
@@ -117,6 +121,7 @@ pub(super) fn release(
     grant: Grant,
 ) -> Result<(), Abort> {
     delete_deadline(change_set, former)?;
+    withdraw::origin(change_set, former)?;
     if read::is_forgotten(change_set.view, &former.identity)? {
         change_set.delete(Table::Meta, key::forgotten(&former.identity));
     }
@@ -130,7 +135,7 @@ pub(super) fn release(
     Ok(())
 }
 
-fn delete_deadline(change_set: &mut ChangeSet<'_>, node: &NodeRecord) -> Result<(), Abort> {
+pub(super) fn delete_deadline(change_set: &mut ChangeSet<'_>, node: &NodeRecord) -> Result<(), Abort> {
     if let Some(newest) = read::cert(change_set.view, &node.newest)? {
         change_set.delete(Table::Due, key::due(newest.renew_by, &node.identity));
     }
@@ -138,7 +143,7 @@ fn delete_deadline(change_set: &mut ChangeSet<'_>, node: &NodeRecord) -> Result<
 }
 
 /// Returns the record of a certificate that matches its plan, has an active issuer and a new serial.
-fn check_against_plan(
+pub(super) fn check_against_plan(
     change_set: &ChangeSet<'_>,
     plan: &LeafPlan,
     planned_at: UnixTime,
@@ -246,10 +251,10 @@ pub(super) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn issued(record: CertRecord) -> Issued {
+pub(super) fn issued(record: CertRecord) -> Issued {
     Issued { node: record.node, cert: record.cert, der: record.der, existing: false }
 }
 
-fn existing(record: CertRecord) -> Issued {
+pub(super) fn existing(record: CertRecord) -> Issued {
     Issued { existing: true, ..issued(record) }
 }

@@ -113,6 +113,20 @@ impl<'a> ChangeSet<'a> {
         self.audit_rows.push(Write::Put { table: Table::Audit, key: key::number(number), value });
     }
 
+    /// Returns the number of this command's audit record.
+    pub(crate) fn next_audit_number(&self) -> u64 {
+        self.audit.count + 1
+    }
+
+    /// Writes an admission rule.
+    pub(crate) fn put_rule(&mut self, record: &crate::record::RuleRecord) {
+        self.put(
+            Table::Meta,
+            key::admission_rule(&crate::record::AdmissionRule::id_of(&record.rule.name)),
+            record,
+        );
+    }
+
     /// Checks that the requesting identity is active. A command that was proposed before its sender was
     /// revoked is refused (I10).
     pub(crate) fn require_active(&self, by: &SpiffeId) -> Result<NodeRecord, Abort> {

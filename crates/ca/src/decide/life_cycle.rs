@@ -2,6 +2,7 @@
 
 mod compromise;
 mod restored;
+mod rules;
 mod selected;
 mod terms;
 
@@ -72,6 +73,14 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::RecordRefusal { .. } => refused = Some(error_code::PERMISSION_DENIED),
         LifeCycleCommand::SetWebhook { sealed, .. } => terms::set_webhook(change_set, sealed.as_deref(), by)?,
         LifeCycleCommand::RefuseApproval { .. } => {}
+        LifeCycleCommand::SetRule { rule, replace, .. } => rules::set(change_set, rule, *replace, by)?,
+        LifeCycleCommand::RemoveRule { name, revoke, .. } => rules::remove(change_set, name, *revoke, by)?,
+        LifeCycleCommand::ConfirmRules { unchanged_since, .. } => {
+            rules::confirm(change_set, *unchanged_since, by)?
+        }
+        LifeCycleCommand::AdmitByRule { request, planned_at, der, .. } => {
+            return rules::admit(change_set, request, *planned_at, der, by);
+        }
         LifeCycleCommand::FinishSoon { signing, .. } => root_rotation::finish_soon(change_set, signing)?,
     }
     change_set.audit(Some(by.clone()), event, refused);
@@ -92,6 +101,10 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::Confirm { account, unchanged_since, .. } => {
             LifeCycleEvent::AccountsConfirmed { account, unchanged_since }
         }
+        Command::SetRule { rule, .. } => LifeCycleEvent::RuleSet { rule },
+        Command::RemoveRule { name, revoke, .. } => LifeCycleEvent::RuleRemoved { name, revoke },
+        Command::ConfirmRules { unchanged_since, .. } => LifeCycleEvent::RulesConfirmed { unchanged_since },
+        Command::AdmitByRule { request, .. } => rules::admission_event(&request, None),
         Command::Forget { node, .. } => LifeCycleEvent::Forgotten { node },
         Command::SetTerms { token, terms, names, .. } => LifeCycleEvent::TermsChanged { token, terms, names },
         Command::SetTermsAndRanges { token, terms, names, ranges, .. } => {
@@ -204,6 +217,13 @@ fn forget(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Res
             withdraw::end_record(change_set, record, Reason::CessationOfOperation)?;
         }
     }
-    change_set.mark(Table::Meta, key::forgotten(node));
+    // Rules admit many nodes that never come back, and those that do need no record.
+    match read::admission(change_set.view, node)? {
+        Some(_) => {
+            withdraw::origin(change_set, record)?;
+            change_set.delete(Table::Nodes, key::node(node));
+        }
+        None => change_set.mark(Table::Meta, key::forgotten(node)),
+    }
     Ok(())
 }

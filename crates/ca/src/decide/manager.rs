@@ -167,11 +167,12 @@ pub(super) fn contain_compromise(
     })?;
     let mut operators = read::active_of_role(change_set.view, Role::Client)?;
     operators.retain(|operator| operator.grant != Grant::None && operator.identity != *by);
-    withdraw::nodes(change_set, &operators, Reason::PrivilegeWithdrawn)?;
+    withdraw::nodes_without_blame(change_set, &operators)?;
     withdraw::joining_managers(change_set, Some(node))?;
     let tokens = withdraw::tokens(change_set, |_| true)?;
     withdraw::accounts(change_set, |_| true)?;
     withdraw::rules(change_set, |_| true)?;
+    withdraw::admission_rules(change_set, |_| true)?;
     Ok(Compromise {
         at: change_set.at,
         is_complete: false,

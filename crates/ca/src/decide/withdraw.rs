@@ -8,8 +8,8 @@ use super::ChangeSet;
 use crate::plan::Abort;
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerView, Permit};
 use crate::record::{
-    IssuerCert, IssuerEnd, IssuerRecord, NodeRecord, NodeState, ServiceAccount, ServiceCert, ServiceIssuer,
-    ServiceToken, Since, TokenRecord, WorkloadRule,
+    Admission, IssuerCert, IssuerEnd, IssuerRecord, NodeRecord, NodeState, RuleRecord, ServiceAccount,
+    ServiceCert, ServiceIssuer, ServiceToken, Since, TokenRecord, WorkloadRule,
 };
 use crate::store::Table;
 use crate::tables::key;
@@ -64,6 +64,50 @@ pub(super) fn nodes(
     Ok(certs)
 }
 
+/// Revokes nodes for a reason that is not their own. Those that a rule has admitted may come back by a rule.
+pub(super) fn nodes_without_blame(
+    change_set: &mut ChangeSet<'_>,
+    records: &[NodeRecord],
+) -> Result<(), Abort> {
+    nodes(change_set, records, Reason::PrivilegeWithdrawn)?;
+    for record in records {
+        if let Some(admission) = read::admission(change_set.view, &record.identity)?
+            && let Some(newest) = read::cert(change_set.view, &record.newest)?
+        {
+            change_set.put(
+                Table::Meta,
+                key::admission(&record.identity),
+                &Admission { is_released: true, ..admission },
+            );
+            change_set.mark(Table::Meta, key::admitted_until(newest.not_after, &record.identity));
+        }
+    }
+    Ok(())
+}
+
+/// Deletes the rows which say that a rule has admitted a node.
+pub(super) fn origin(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Result<(), Abort> {
+    if read::admission(change_set.view, &record.identity)?.is_some() {
+        change_set.delete(Table::Meta, key::admission(&record.identity));
+        if let Some(newest) = read::cert(change_set.view, &record.newest)? {
+            change_set.delete(Table::Meta, key::admitted_until(newest.not_after, &record.identity));
+        }
+    }
+    Ok(())
+}
+
+/// Suspends the open admission rules that match.
+pub(super) fn admission_rules(
+    change_set: &mut ChangeSet<'_>,
+    matches: impl Fn(&RuleRecord) -> bool,
+) -> Result<(), Abort> {
+    for record in read::admission_rules(change_set.view)?.into_iter().filter(matches) {
+        change_set
+            .put_rule(&RuleRecord { suspended_at: record.suspended_at.or(Some(change_set.at)), ..record });
+    }
+    Ok(())
+}
+
 /// Records that a node no longer belongs to the cluster, and revokes what it requested for others.
 pub(super) fn end_record(
     change_set: &mut ChangeSet<'_>,
@@ -72,6 +116,9 @@ pub(super) fn end_record(
 ) -> Result<(), Abort> {
     if let Some(newest) = read::cert(change_set.view, &record.newest)? {
         change_set.delete(Table::Due, key::due(newest.renew_by, &record.identity));
+        if read::admission(change_set.view, &record.identity)?.is_some() {
+            change_set.delete(Table::Meta, key::admitted_until(newest.not_after, &record.identity));
+        }
     }
     let state = NodeState::Revoked { at: change_set.at, reason };
     change_set.put(Table::Nodes, key::node(&record.identity), &NodeRecord { state, ..record.clone() });

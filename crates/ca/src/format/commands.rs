@@ -5,7 +5,7 @@ use crate::command::{
     AdoptCa, Command, CreateToken, Genesis, Issued, JoinRequest, RegisterManager, RenewRequest, Reply,
     RotateRoot, Settings, Target, UnrecordedCert,
 };
-use crate::refusal::{Refusal, RenewalDenied};
+use crate::refusal::{Refusal, RenewalDenied, RuleRefusal};
 
 persist_enum!(Command, "command" {
     1 = Genesis(genesis);
@@ -116,6 +116,18 @@ persist_enum!(Refusal, "refusal" {
     42 = RotationState { expected, actual };
     60 = FeatureUnknown { node, feature };
     80 = Service(refusal);
+    81 = Rule(refusal);
+});
+
+persist_enum!(RuleRefusal, "refusal about a rule" {
+    1 = Unknown { name };
+    2 = Exists { name };
+    3 = Outdated;
+    4 = Suspended { since };
+    5 = TokenUsed;
+    6 = NeedsToken { node };
+    7 = Blocked { node, since };
+    8 = OfAnother { node };
 });
 
 persist_enum!(RenewalDenied, "reason" {

@@ -3,10 +3,10 @@
 use certus_pki::{IssuerRef, KeyType};
 
 use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
-use crate::command::{BeginGeneration, LifeCycleCommand};
+use crate::command::{BeginGeneration, LifeCycleCommand, RuleRequest};
 use crate::record::{
-    ChainRoot, Compromise, IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, Origin, Selection, Since,
-    Terms, Webhook,
+    Admission, AdmissionRule, ChainRoot, Compromise, IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState,
+    Login, Origin, RuleRecord, Selection, Since, Terms, TokenSubject, UsedToken, Webhook,
 };
 
 persist_enum!(LifeCycleCommand, "command of the life cycle" {
@@ -31,6 +31,10 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     31 = RevokeChain { chain, reason, by };
     32 = ConfirmKept { revocations, distrusted, by };
     33 = RecordBackup { by };
+    40 = SetRule { rule, replace, by };
+    41 = RemoveRule { name, revoke, by };
+    42 = ConfirmRules { unchanged_since, by };
+    43 = AdmitByRule { request, planned_at, der, by };
 });
 
 persist_enum!(LifeCycleEvent, "event of the life cycle" {
@@ -52,6 +56,10 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     31 = ChainRevoked { subject, serial, reason };
     32 = KeptConfirmed { revocations, issuers };
     33 = BackupMade;
+    40 = RuleSet { rule };
+    41 = RuleRemoved { name, revoke };
+    42 = RulesConfirmed { unchanged_since };
+    43 = AdmittedByRule { node, rule, subject, serial, is_renewal };
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });
@@ -67,6 +75,13 @@ persist_struct! {
     Origin { token, replaces }
     ChainRoot { root_id }
     Webhook { sealed, set_at, by }
+    AdmissionRule { name, issuer, roots, keys, audience, login, claims, token_lifetime_max, role, grant, id, names, lifetime }
+    Login { client_secret, scopes }
+    RuleRecord { rule, version, by, set_at, suspended_at }
+    TokenSubject { issuer, sub }
+    Admission { rule, subject, is_released }
+    UsedToken { cert }
+    RuleRequest { rule, subject, token, token_expires_at, node, names, public_key, from }
 }
 
 impl Persist for KeyType {
@@ -103,5 +118,8 @@ documents! {
     Origin = 0x56;
     ChainRoot = 0x57;
     Webhook = 0x58;
+    RuleRecord = 0x59;
+    Admission = 0x5a;
+    UsedToken = 0x5b;
     IssuerRef = 0x60;
 }

@@ -13,13 +13,13 @@ use crate::command::{Command, LifeCycleCommand};
 use crate::decide::execute;
 use crate::plan::separate_refusal;
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerState, Permit};
-use crate::record::{NodeRecord, Selection, ServiceToken, TokenRecord};
+use crate::record::{AdmissionRule, NodeRecord, Selection, ServiceToken, TokenRecord};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
-    META_ADOPTED_CA, META_ADOPTED_CERT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT, META_SERVICE_CERT,
-    META_SERVICE_ISSUER, META_SERVICE_TOKEN, META_SUSPENDED, META_UNRECORDED_DISTRUSTED, META_WORKLOAD_RULE,
-    decode,
+    META_ADMISSION_RULE, META_ADOPTED_CA, META_ADOPTED_CERT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT,
+    META_SERVICE_CERT, META_SERVICE_ISSUER, META_SERVICE_TOKEN, META_SUSPENDED, META_UNRECORDED_DISTRUSTED,
+    META_WORKLOAD_RULE, decode,
 };
 
 /// Returns the effects of `commands` at `now`, in their order, or the first refusal. Changes nothing.
@@ -74,9 +74,15 @@ impl Comparison<'_> {
                 || suspects.since.is_some();
         let concerns_accounts = concerns_all
             || !suspects.operators.is_empty()
-            || [META_SERVICE_TOKEN, META_SERVICE_ACCOUNT, META_SUSPENDED, META_WORKLOAD_RULE]
-                .into_iter()
-                .any(|row| is_written(Table::Meta, row));
+            || [
+                META_SERVICE_TOKEN,
+                META_SERVICE_ACCOUNT,
+                META_SUSPENDED,
+                META_WORKLOAD_RULE,
+                META_ADMISSION_RULE,
+            ]
+            .into_iter()
+            .any(|row| is_written(Table::Meta, row));
         // A revocation reads only what it changes.
         let holders = match concerns_accounts || directed.is_some() {
             true => read::holders(self.before, self.now)?,
@@ -221,8 +227,21 @@ impl Comparison<'_> {
                 is_later || self.is_suspect_token(account.token, suspects)?
             }
             // The first manager, and nodes that were approved after a restore. A manager can approve in any name.
-            (kind, None | Some(Credential::Rule(_))) => is_later && kind != HolderKind::Adopted,
+            (kind, None | Some(Credential::Rule(_) | Credential::Admission(_))) => {
+                (is_later && kind != HolderKind::Adopted) || self.has_suspect_rule(holder, suspects)?
+            }
         })
+    }
+
+    /// Returns true if a compromised operator has set the admission rule of `holder`.
+    fn has_suspect_rule(&self, holder: &Holder, suspects: &Suspects) -> Result<bool, StoreError> {
+        let (Holder::Node(_, node), true) = (holder, suspects.is_compromise) else { return Ok(false) };
+        let Some(name) = read::admission(self.before, &node.identity)?.and_then(|admission| admission.rule)
+        else {
+            return Ok(false);
+        };
+        Ok(read::admission_rule(self.before, &name)?
+            .is_some_and(|rule| suspects.operators.contains(&rule.by)))
     }
 
     /// Returns true if one of the operators in `suspects` created `token`, and could not do so now.
@@ -280,6 +299,13 @@ impl Comparison<'_> {
             outcome
                 .into_iter()
                 .for_each(|outcome| self.report.add(Subject::Rule, outcome, &rule, rule.allowed_at));
+        }
+        for record in read::admission_rules(self.before)? {
+            let is_suspect = suspects.operators.contains(&record.by);
+            let credential = Credential::Admission(AdmissionRule::id_of(&record.rule.name));
+            if let Some(outcome) = self.outcome_of(credential, record.set_at, is_suspect, suspects)? {
+                self.report.add(Subject::AdmissionRule, outcome, &record.rule.name, record.set_at);
+            }
         }
         Ok(())
     }

@@ -26,6 +26,8 @@ pub struct Outstanding {
     pub due_by_hand: Vec<ServiceCert>,
     /// The rules for workloads that wait for a confirmation.
     pub suspended_rules: Vec<WorkloadRule>,
+    /// The admission rules that wait for a confirmation.
+    pub suspended_admission_rules: Vec<certus_pki::NodeId>,
 }
 
 /// Returns the unfinished work at `now`.
@@ -59,6 +61,9 @@ pub fn outstanding(view: &dyn View, now: UnixTime) -> Result<Outstanding, StoreE
     }
     found.suspended_rules = read::workload_rules(view, None)?;
     found.suspended_rules.retain(|rule| rule.suspended_at.is_some());
+    let rules = read::admission_rules(view)?.into_iter();
+    found.suspended_admission_rules =
+        rules.filter(|rule| rule.suspended_at.is_some()).map(|record| record.rule.name).collect();
     for account in read::suspended_accounts(view)? {
         if permit(account)? != Permit::Ended {
             found.suspended_accounts.push(account);

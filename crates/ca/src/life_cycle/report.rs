@@ -56,6 +56,8 @@ pub enum Subject {
     Account,
     /// Rules for workloads.
     Rule,
+    /// Rules that admit nodes by tokens of OpenID Connect issuers.
+    AdmissionRule,
     /// Issuers of both purposes.
     Issuer,
     /// The adopted CA.
@@ -136,6 +138,7 @@ impl Subject {
             Subject::ServiceToken => ("service_token", "service tokens"),
             Subject::Account => ("account", "ACME accounts"),
             Subject::Rule => ("workload_rule", "workload rules"),
+            Subject::AdmissionRule => ("admission_rule", "admission rules"),
             Subject::Issuer => ("issuer", "issuers"),
             Subject::AdoptedCa => ("adopted_ca", "adopted CA"),
             Subject::Setting => ("setting", "settings"),
@@ -246,6 +249,9 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
         (Outcome::Distrusted | Outcome::BelowFormerRoot | Outcome::Renews, ManagerPort) => {
             ("renewed by the managers that remain", None)
         }
+        (Outcome::Suspended, Worker | Pod | Operator) => {
+            ("valid until they expire; their admission rule gives no new certificates", None)
+        }
         (Outcome::Suspended, _) => ("valid until they expire; their accounts get no new ones", None),
         (Outcome::BelowFormerRoot, Service) => {
             ("valid below the former root; ARI says now; finishing waits for them", Some(RENEW_SERVICES))
@@ -327,7 +333,18 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
     match (subject, outcome) {
         (_, Outcome::Closed) => ("closed: they admit nobody new", None),
         (Subject::Account, Outcome::Revoked) => ("ended; their clients need a new token", None),
-        (Subject::Rule, Outcome::Revoked) => ("removed", None),
+        (Subject::Rule | Subject::AdmissionRule, Outcome::Revoked) => ("removed", None),
+        (Subject::AdmissionRule, Outcome::Suspended) => (
+            "suspended: nobody joins or renews by them",
+            Some(
+                "check the rules (certus admit list), then: certus admit confirm --unchanged-since TIME, or certus admit remove NAME --revoke",
+            ),
+        ),
+        (Subject::AdmissionRule, Outcome::Confirmed) => ("admit again", None),
+        (Subject::AdmissionRule, Outcome::Listed) => (
+            "stay; check that you know them",
+            Some("remove a rule that you do not know: certus admit remove NAME --revoke"),
+        ),
         (Subject::Rule, Outcome::Suspended) => (
             "suspended: their workloads get no certificates",
             Some(

@@ -6,7 +6,9 @@ use certus_pki::defaults::BACKDATE;
 use certus_pki::{CertId, Certificate, Reason, Sha256, SpiffeId, UnixTime};
 
 use crate::read::{self, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, Permit};
-use crate::record::{CertRecord, ChainRoot, NodeRecord, NodeState, ServiceCert, ServiceHolder};
+use crate::record::{
+    AdmissionRule, CertRecord, ChainRoot, NodeRecord, NodeState, ServiceCert, ServiceHolder,
+};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, get_required, key};
 use certus_pki::alt_name::is_for;
@@ -222,6 +224,11 @@ impl<'a> Standings<'a> {
             }
             Acceptance::Revoked(_) | Acceptance::Forgotten => false,
         };
+        let rule = read::admission(self.view, &node.identity)?.and_then(|admission| admission.rule);
+        let permit = rule.map(|rule| {
+            read::permits(self.view, Credential::Admission(AdmissionRule::id_of(&rule)), self.now)
+        });
+        let may_renew = may_renew && permit.transpose()?.is_none_or(|permit| permit == Permit::Open);
         let renew_now = renew_reason(acceptance, issuer, false, false).filter(|_| may_renew);
         Ok(Standing {
             acceptance,

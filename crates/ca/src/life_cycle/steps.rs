@@ -12,7 +12,7 @@ use crate::limits::{FORGETS_AFTER_LEADING, STEPS_AT_ONCE};
 use crate::read::{self, Holder, HolderKind, IssuerState};
 use crate::record::{ClusterState, NodeState, ServiceCert, ServiceHolder};
 use crate::store::{StoreError, View};
-use crate::tables::{META_REVOKED_POD, key, walk_meta};
+use crate::tables::{META_ADMITTED_UNTIL, META_REVOKED_POD, key, walk_meta};
 
 /// The leader's knowledge that is not replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -129,15 +129,21 @@ fn forget(
     let joining: BTreeSet<SpiffeId> =
         read::joining_managers(view)?.into_iter().map(|node| node.identity).collect();
     let mut steps = read::due(view, now, STEPS_AT_ONCE, |due| {
-        if joining.contains(&due.node) { Ok(None) } else { command(due.node) }
+        let is_listed_below = joining.contains(&due.node) || read::admission(view, &due.node)?.is_some();
+        if is_listed_below { Ok(None) } else { command(due.node) }
     })?;
     for node in joining {
         steps.extend(command(node)?);
     }
-    walk_meta(view, META_REVOKED_POD, &[], |(row, _)| {
-        let (expires, pod) = key::due_parts(&cluster.name, &row[META_REVOKED_POD.len()..])?;
-        steps.extend(command(pod)?);
-        Ok(expires < now && steps.len() < STEPS_AT_ONCE)
-    })?;
+    let mut seen = BTreeSet::new();
+    for index in [META_REVOKED_POD, META_ADMITTED_UNTIL] {
+        walk_meta(view, index, &[], |(row, _)| {
+            let (expires, node) = key::due_parts(&cluster.name, &row[index.len()..])?;
+            if seen.insert(node.clone()) {
+                steps.extend(command(node)?);
+            }
+            Ok(expires < now && steps.len() < STEPS_AT_ONCE)
+        })?;
+    }
     Ok(steps)
 }

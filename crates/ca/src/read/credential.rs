@@ -2,13 +2,13 @@
 
 use std::ops::Bound;
 
-use certus_pki::{Grant, Role, SpiffeId, TokenId, UnixTime};
+use certus_pki::{Grant, Role, Sha256, SpiffeId, TokenId, UnixTime};
 
 use super::{cluster, is_forgotten, node, service_account, service_token, token};
 use crate::limits::CHUNK;
 use crate::record::{
-    AccountId, ClusterState, NodeState, Origin, RuleId, ServiceAccount, ServiceToken, Since, Terms,
-    TokenRecord, WorkloadRule,
+    AccountId, ClusterState, NodeState, Origin, RuleId, RuleRecord, ServiceAccount, ServiceToken, Since,
+    Terms, TokenRecord, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -27,6 +27,8 @@ pub enum Credential {
     Account(AccountId),
     /// A rule for a workload.
     Rule(RuleId),
+    /// An admission rule, by [`AdmissionRule::id_of`](crate::AdmissionRule::id_of).
+    Admission(Sha256),
 }
 
 /// The rights that a credential currently gives.
@@ -64,6 +66,12 @@ pub fn permits(view: &dyn View, credential: Credential, now: UnixTime) -> Result
             Some(rule) => rule.suspended_at.map_or(Permit::Open, |since| Permit::Suspended { since }),
             None => Permit::Ended,
         }),
+        Credential::Admission(id) => {
+            Ok(match get::<RuleRecord>(view, Table::Meta, &key::admission_rule(&id))? {
+                Some(rule) => rule.suspended_at.map_or(Permit::Open, |since| Permit::Suspended { since }),
+                None => Permit::Ended,
+            })
+        }
         Credential::Account(id) => {
             let is_active = service_account(view, &id)?
                 .is_some_and(|account| account.deactivated_at.is_none())
@@ -153,6 +161,14 @@ impl AnyToken {
         match self {
             AnyToken::Node(token) => token.token,
             AnyToken::Service(token) => token.token,
+        }
+    }
+
+    /// Returns the token's expiry.
+    pub fn expires_at(&self) -> UnixTime {
+        match self {
+            AnyToken::Node(token) => token.expires_at,
+            AnyToken::Service(token) => token.expires_at,
         }
     }
 

@@ -5,8 +5,8 @@ use std::ops::Bound;
 use certus_pki::defaults::PODS_FORGOTTEN_AFTER;
 use certus_pki::{CertId, Role, SpiffeId, UnixTime};
 
-use super::credential::{Credential, terms};
-use super::{cert, cluster, is_forgotten, managers, node, policy, service_cert, token};
+use super::credential::{AnyToken, Credential, open_tokens, terms};
+use super::{admission, cert, cluster, is_forgotten, managers, node, policy, service_cert, token};
 use crate::limits::CHUNK;
 use crate::record::{
     AdoptedCert, NodeRecord, NodeState, Selection, ServiceAccount, ServiceCert, ServiceHolder,
@@ -155,6 +155,19 @@ impl Holder {
     pub fn forgotten_from(&self, view: &dyn View) -> Result<Option<UnixTime>, StoreError> {
         let Holder::Node(kind, node) = self else { return Ok(None) };
         let expires = || Ok::<_, StoreError>(cert(view, &node.newest)?.map(|cert| cert.not_after));
+        if let Some(admission) = admission(view, &node.identity)? {
+            let stays_blocked =
+                node.state != NodeState::Active && !admission.is_released && !admission.is_pod();
+            let Some(end) = expires()?.filter(|_| !stays_blocked) else { return Ok(None) };
+            // A token is void without its creator.
+            let tokens = if *kind == HolderKind::Operator { open_tokens(view, end)? } else { Vec::new() };
+            return Ok(tokens
+                .iter()
+                .filter(|token| *token.by() == node.identity)
+                .map(AnyToken::expires_at)
+                .chain([end])
+                .max());
+        }
         let after = match (kind, node.state) {
             // A revocation blocks an id, and a StatefulSet reuses the id of its pod.
             (HolderKind::Pod, NodeState::Revoked { .. }) if !is_forgotten(view, &node.identity)? => {
@@ -178,9 +191,12 @@ impl Holder {
     }
 }
 
-/// Returns true if `node` is a pod. Managers create the tokens of workers only for pods.
+/// Returns true if `node` is a pod. A sidecar of an earlier version has joined with a token that a manager created,
+/// which managers do for no other worker.
 fn is_pod(view: &dyn View, node: &NodeRecord) -> Result<bool, StoreError> {
-    let Some(id) = &node.admitted_by else { return Ok(false) };
+    let Some(id) = &node.admitted_by else {
+        return Ok(admission(view, &node.identity)?.is_some_and(|one| one.is_pod()));
+    };
     Ok(token(view, id)?.is_some_and(|token| token.role == Role::Worker && token.by.role == Role::Manager))
 }
 

@@ -6,7 +6,7 @@ use certus_pki::{
     SpiffeId, TokenId, UnixTime, Validity,
 };
 
-use super::{AccountId, ClusterState, IpRange, ServiceProfile};
+use super::{AccountId, AdmissionRule, ClusterState, IpRange, ServiceProfile, TokenSubject};
 
 /// The state of a cluster that uses the feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -259,6 +259,36 @@ pub enum LifeCycleEvent {
     WebhookChanged {
         /// False if it was removed.
         is_set: bool,
+    },
+    /// An admission rule was added or replaced.
+    RuleSet {
+        /// The rule.
+        rule: AdmissionRule,
+    },
+    /// An admission rule was removed.
+    RuleRemoved {
+        /// The rule.
+        name: NodeId,
+        /// True if the nodes that it had admitted were revoked.
+        revoke: bool,
+    },
+    /// Suspended admission rules admit again.
+    RulesConfirmed {
+        /// All that were not set since this time.
+        unchanged_since: UnixTime,
+    },
+    /// A node got a certificate by a rule.
+    AdmittedByRule {
+        /// The node.
+        node: SpiffeId,
+        /// The rule; `None` for a service account in a manager's options.
+        rule: Option<NodeId>,
+        /// The subject of the token.
+        subject: TokenSubject,
+        /// The certificate; `None` if it was refused.
+        serial: Option<Serial>,
+        /// True if the node had a certificate by a rule, and renewed it.
+        is_renewal: bool,
     },
 }
 

@@ -20,6 +20,8 @@ pub(crate) use publish::KubernetesPublish;
 pub(crate) enum KubernetesCommand {
     /// Run a manager in a pod of a StatefulSet; the pods find each other and form one cluster
     Manager(Box<KubernetesManager>),
+    /// Add the sidecar to the workloads in a YAML file that have annotations for it
+    Inject(KubernetesInject),
     /// Write files of a pod to ConfigMaps and Secrets, such as a trust bundle or a token
     Publish(KubernetesPublish),
 }
@@ -99,6 +101,9 @@ pub(crate) struct KubernetesManager {
     /// shop/web=web.shop.svc
     #[arg(long, value_name = "NS/NAME[=DNS]", value_delimiter = ',', requires = "pod_signer")]
     pub(crate) pod_certificate: Vec<AdmittedAccount>,
+    /// Keep a ConfigMap with the pin and the roots in each namespace whose pods are admitted
+    #[arg(long, value_name = "NAME", value_parser = object_name)]
+    pub(crate) publish_roots: Option<String>,
     /// Folder with the pod's service account
     #[arg(long, value_name = "DIR", default_value = SERVICE_ACCOUNT)]
     pub(crate) service_account_dir: PathBuf,
@@ -106,6 +111,36 @@ pub(crate) struct KubernetesManager {
     pub(crate) public_port: PublicPort,
     #[command(flatten)]
     pub(crate) service_accounts: ServiceAccounts,
+}
+
+/// `certus kubernetes inject`.
+#[derive(Args)]
+#[command(after_help = "Annotations, of the workload or of its pod template:
+  certus/serve: \"8080\"            accept mutual TLS at port 8443 for this port; or 9443=8080,…
+  certus/allow: edge, shop/*      the service accounts that may call; needed with certus/serve
+  certus/call: 9080=web:80        the application reaches Service web at 127.0.0.1:9080
+  certus/inject: \"true\"           only an identity; \"false\" leaves a workload alone
+
+A Service in the input that leads to a served port gets the sidecar's port as its target. Other
+documents stay as they are. A second run changes nothing. --manager names the managers [default:
+certus.certus.svc:7443].
+
+Examples:
+  certus kubernetes inject web.yaml --image registry.example.com/certus:0.1.0 | kubectl apply -f -
+  kubectl get deployment,service web -o yaml | certus kubernetes inject | kubectl apply -f -")]
+pub(crate) struct KubernetesInject {
+    /// YAML or JSON with Kubernetes objects; `-` reads standard input
+    #[arg(value_name = "FILE|-", default_value = "-")]
+    pub(crate) file: PathBuf,
+    /// Image of Certus
+    #[arg(long, value_name = "IMAGE", env = "CERTUS_IMAGE", default_value = concat!("localhost/certus:", env!("CARGO_PKG_VERSION")))]
+    pub(crate) image: String,
+    /// ConfigMap with the key `pin`, in the namespace of each workload
+    #[arg(long, value_name = "NAME", value_parser = object_name, default_value = "certus-root")]
+    pub(crate) roots: String,
+    /// Audience of the pods' tokens; spiffe://CLUSTER if several clusters admit pods of this Kubernetes
+    #[arg(long, value_name = "AUDIENCE", default_value = "certus")]
+    pub(crate) audience: String,
 }
 
 /// Checks the name of a Secret or ConfigMap, which becomes a part of a URL (RFC 1123 §2.1).

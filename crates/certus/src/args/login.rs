@@ -2,18 +2,24 @@
 
 use std::path::PathBuf;
 
+use super::options::oidc::SourceParser;
 use certus_pki::token::Pin;
 use certus_pki::{Grant, NodeId};
+use certus_sources::oidc::TokenSource;
 use clap::{Args, ValueEnum};
 
 /// `certus login`.
-#[derive(Args)]
+#[derive(Args, Default)]
 #[command(
     after_help = "Shows a code, and waits until an operator of the cluster approves it. The operator decides what
 you may do. `certus cluster status` shows the URL of a cluster.
 
 Examples:
   certus login certus://10.0.0.7:7443#b8ed0c1f5f4a4a3d9a0c7d2b6e1f0a9c
+  certus login certus://10.0.0.7:7443#b8ed0c1f5f4a4a3d9a0c7d2b6e1f0a9c --sso
+      with your company account; `certus admit` has the rules
+  certus login certus://10.0.0.7:7443#b8ed0c1f5f4a4a3d9a0c7d2b6e1f0a9c --oidc github
+      in a CI job, without a secret
   certus login
       again, after your certificate has expired
   certus login certus://10.0.0.9:7443
@@ -31,6 +37,21 @@ pub(crate) struct Login {
     /// File with a join token for a client; `-` reads standard input [env, if no pin is given: CERTUS_TOKEN]
     #[arg(long, value_name = "FILE|-")]
     pub(crate) token_file: Option<PathBuf>,
+    /// Log in with your company account, in the browser
+    #[arg(long, group = "by_rule", conflicts_with_all = ["token_file", "id"])]
+    pub(crate) sso: bool,
+    /// With --sso: show a code, for a browser on another device
+    #[arg(long, requires = "sso")]
+    pub(crate) no_browser: bool,
+    /// Log in with a token from file:PATH, env:NAME, command:LINE, github, gcp or azure. Later commands renew with it
+    #[arg(long, group = "by_rule", value_name = "SOURCE", value_parser = SourceParser, conflicts_with_all = ["token_file", "id"])]
+    pub(crate) oidc: Option<TokenSource>,
+    /// Audience of the tokens to request [default: spiffe://CLUSTER]
+    #[arg(long, value_name = "AUDIENCE", requires = "oidc")]
+    pub(crate) oidc_audience: Option<String>,
+    /// The admission rule, if several match
+    #[arg(long, value_name = "NAME", requires = "by_rule")]
+    pub(crate) rule: Option<NodeId>,
     /// Your id in the cluster [default: that of the token, or cli-USER-MACHINE]
     #[arg(long, value_name = "ID")]
     pub(crate) id: Option<NodeId>,

@@ -11,8 +11,10 @@ use certus_server::AuditLog;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::options::keys::Unlock;
+use super::options::oidc::SourceParser;
 use super::options::public_port::PublicPort;
 use super::options::service_accounts::ServiceAccounts;
+use certus_sources::oidc::TokenSource;
 
 /// The commands of `certus node`.
 #[derive(Subcommand)]
@@ -295,6 +297,18 @@ pub(crate) struct Start {
     /// Join with the token of this Kubernetes pod's service account; needs the pin of the cluster too
     #[arg(long, help_heading = "Workers", value_name = "FILE", conflicts_with_all = ["token", "token_file", "id"])]
     pub(crate) service_account_token: Option<PathBuf>,
+    /// Join and renew with a token from file:PATH, env:NAME, command:LINE, github, gcp or azure; needs the pin too. The rule gives the id
+    #[arg(long, help_heading = "Workers", value_name = "SOURCE", value_parser = SourceParser, conflicts_with_all = ["token", "token_file", "id", "service_account_token"])]
+    pub(crate) oidc: Option<TokenSource>,
+    /// Audience of the tokens to request [default: spiffe://CLUSTER]
+    #[arg(long, help_heading = "Workers", value_name = "AUDIENCE", requires = "oidc")]
+    pub(crate) oidc_audience: Option<String>,
+    /// The admission rule, if several match the token
+    #[arg(long, help_heading = "Workers", value_name = "NAME", requires = "oidc")]
+    pub(crate) rule: Option<NodeId>,
+    /// Answer kubelet's probes of a service on loopback, at port 7446: PORT, or PORT/PATH; may be repeated
+    #[arg(long, help_heading = "Workers", value_name = "PORT[/PATH]")]
+    pub(crate) probe: Vec<certus_kubernetes::probes::Probe>,
     /// Id of the node [default: the host name]
     #[arg(long, help_heading = "Workers", visible_alias = "name", value_name = "ID")]
     pub(crate) id: Option<NodeId>,

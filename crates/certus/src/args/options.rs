@@ -2,6 +2,7 @@
 
 pub(crate) mod files;
 pub(crate) mod keys;
+pub(crate) mod oidc;
 pub(crate) mod public_port;
 pub(crate) mod server;
 pub(crate) mod service_accounts;

@@ -15,7 +15,7 @@ use crate::daemon::Signals;
 use crate::output::terminal::Exit;
 
 /// The programs that open a file in the user's browser.
-const OPENERS: [&str; 2] = ["xdg-open", "open"];
+pub(super) const OPENERS: [&str; 2] = ["xdg-open", "open"];
 
 #[derive(Serialize)]
 struct Report<'a> {

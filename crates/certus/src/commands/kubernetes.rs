@@ -1,5 +1,6 @@
 //! `certus kubernetes`: runs a manager in a pod, and publishes files to ConfigMaps and Secrets.
 
+pub(crate) mod inject;
 pub(crate) mod manager;
 pub(crate) mod publish;
 

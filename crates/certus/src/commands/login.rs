@@ -1,5 +1,7 @@
 //! `certus login`: an identity for this user, after an operator has approved it.
 
+mod by_rule;
+
 use certus_client::api::{
     ApprovalProgress, ApprovalRequest, JoinError, Joined, PendingApproval, await_approval,
 };
@@ -16,6 +18,8 @@ use crate::context::{Context, manager_url};
 use crate::join_token;
 use crate::output::format;
 use crate::output::terminal::Exit;
+
+pub(crate) use by_rule::renew_if_due;
 
 #[derive(Serialize)]
 struct Report {
@@ -34,6 +38,9 @@ struct Target {
 
 pub(crate) async fn run(context: &Context, login: Login) -> Result<Exit, Diagnostic> {
     let home = context.home()?;
+    if let Some(address) = by_rule::log_in(context, home, &login).await? {
+        return report(context, home, address);
+    }
     let former = home.identity()?.filter(|stored| stored.leaf.not_after < format::now());
     if former.is_none() && !login.force {
         if let Some(address) = follow_restore(context, home, &login).await {

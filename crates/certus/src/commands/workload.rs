@@ -58,7 +58,8 @@ pub(crate) async fn run(context: &Context, command: WorkloadCommand) -> Result<E
                 unchanged_since: Some(unchanged_since.secs()),
                 rules: true,
             };
-            confirmation::confirm(context, event, dry_run, "workload_rule").await
+            confirmation::confirm(context, v1::event_request::Kind::Confirm(event), dry_run, "workload_rule")
+                .await
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Confirms the ACME accounts and the rules for workloads that were suspended after a compromise.
+//! Confirms the ACME accounts and the rules that were suspended after a compromise.
 
 use certus_pki::Diagnostic;
 use certus_server::EffectReport;
@@ -19,12 +19,11 @@ struct Confirmed {
 /// Sends the event, and prints its effects. The report counts those of the kind `subject`.
 pub(crate) async fn confirm(
     context: &Context,
-    event: v1::ConfirmAccounts,
+    kind: event_request::Kind,
     is_dry_run: bool,
     subject: &str,
 ) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
-    let kind = event_request::Kind::Confirm(event);
     if is_dry_run {
         let request = preview_request::Kind::Event(v1::EventRequest { kind: Some(kind) });
         return effects::dry_run(context, &managers, request).await;

@@ -91,7 +91,8 @@ pub async fn ask_approval(
                 let others = order.iter().filter(|other| *other != address);
                 let order: Vec<String> = std::iter::once(address).chain(others).cloned().collect();
                 let ApprovalRequest { pin, role, id, key, clock, .. } = *request;
-                let parameters = JoinParameters { pin, secret: reply.code.as_bytes(), role, id, key, clock };
+                let parameters =
+                    JoinParameters { pin, secret: reply.code.as_bytes(), role, id, key, clock, rule: None };
                 let joined = join_first(&order, &parameters).await;
                 let (manager, joined) = joined.map_err(|error| match error {
                     JoinFirstError::NoAddress => no_address(),

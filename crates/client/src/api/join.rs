@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use certus_pki::csr::CsrError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::jwt::PodToken;
 use certus_pki::pin::{PinError, PinnedManager};
 use certus_pki::token::Pin;
 use certus_pki::verify::verify_peer;
@@ -61,7 +62,8 @@ pub async fn join(
     let tcp = connect_manager(address).await.map_err(|error| not_connected(address, &error))?;
     let pin = token.pin();
     let secret = &token.secret()[..];
-    join_over(tcp, address, &JoinParameters { pin, secret, role, id, key, clock }, limit, limit).await
+    join_over(tcp, address, &JoinParameters { pin, secret, role, id, key, clock, rule: None }, limit, limit)
+        .await
 }
 
 /// Provides the key for the certificate request.
@@ -97,7 +99,7 @@ pub async fn join_any(
 ) -> Result<(String, Joined), Option<JoinError>> {
     let pin = token.pin();
     let secret = &token.secret()[..];
-    let parameters = JoinParameters { pin, secret, role, id, key, clock };
+    let parameters = JoinParameters { pin, secret, role, id, key, clock, rule: None };
     join_first(addresses, &parameters).await.map_err(JoinFirstError::into_join_error)
 }
 
@@ -115,7 +117,8 @@ pub async fn join_as_pod(
     key: &PrivateKey,
     clock: &Clock,
 ) -> Result<(String, Joined), Option<JoinError>> {
-    let parameters = JoinParameters::of_pod(pin, token, id, key, clock);
+    let parameters =
+        JoinParameters { pin, secret: token.as_bytes(), role: Role::Worker, id, key, clock, rule: None };
     join_first(addresses, &parameters).await.map_err(JoinFirstError::into_join_error)
 }
 
@@ -187,18 +190,23 @@ pub struct JoinParameters<'a> {
     pub key: &'a dyn KeySource,
     /// The time at which the manager's answer is verified.
     pub clock: &'a Clock,
+    /// Set if `secret` is a JWT and the node can renew with one: the name of the rule, or an empty text. The rule then
+    /// gives the id.
+    pub rule: Option<&'a str>,
 }
 
 impl<'a> JoinParameters<'a> {
-    /// Returns the parameters of a worker in a Kubernetes pod, with the token of its service account.
-    pub fn of_pod(
+    /// Returns the parameters of a node with the token of an OpenID Connect issuer or of Kubernetes. `id` is for
+    /// older managers, which admit only pods.
+    pub fn by_rule(
         pin: Pin,
-        token: &'a str,
+        (token, rule): (&'a str, &'a str),
+        role: Role,
         id: &'a NodeId,
         key: &'a PrivateKey,
         clock: &'a Clock,
     ) -> JoinParameters<'a> {
-        JoinParameters { pin, secret: token.as_bytes(), role: Role::Worker, id, key, clock }
+        JoinParameters { pin, secret: token.as_bytes(), role, id, key, clock, rule: Some(rule) }
     }
 }
 
@@ -211,7 +219,7 @@ async fn join_over(
     first: Duration,
     limit: Duration,
 ) -> Result<Joined, JoinError> {
-    let JoinParameters { pin, secret, role, id, key, clock } = *parameters;
+    let JoinParameters { pin, secret, role, id, key, clock, rule } = *parameters;
     let reached = tokio::time::timeout(first, async {
         let (mut client, manager) = connect_bootstrap(tcp, address, pin, clock()).await?;
         let info = client.info(v1::InfoRequest {}).await.map_err(|status| failed(address, &status))?;
@@ -225,10 +233,33 @@ async fn join_over(
     }
     let key = key.key(manager.peer.key_type).map_err(|why| JoinError::Api(ApiError::Refused(why)))?;
     let csr = Csr::make(key, id.as_str()).map_err(JoinError::Request)?;
-    let request =
-        v1::JoinRequest { secret: secret.to_vec(), role: role.to_string(), id: id.to_string(), csr };
+    if rule.is_some()
+        && !info.knows_rules
+        && PodToken::unverified_id(&String::from_utf8_lossy(secret)).is_err()
+    {
+        return Err(super::providers::older_manager(address));
+    }
+    let rule = rule.filter(|_| info.knows_rules);
+    let call = async {
+        let role = role.to_string();
+        match rule {
+            Some(rule) => {
+                client
+                    .admit(v1::AdmitRequest {
+                        token: String::from_utf8_lossy(secret).into_owned(),
+                        role,
+                        rule: rule.to_owned(),
+                        csr,
+                    })
+                    .await
+            }
+            None => {
+                client.join(v1::JoinRequest { secret: secret.to_vec(), role, id: id.to_string(), csr }).await
+            }
+        }
+    };
     let requested_at = clock();
-    let answer = tokio::time::timeout(limit, client.join(request)).await;
+    let answer = tokio::time::timeout(limit, call).await;
     let answer =
         answer.map_err(|_| timed_out(address, limit))?.map_err(|status| match failed(address, &status) {
             JoinError::Api(ApiError::Refused(why)) => JoinError::Api(ApiError::Refused(with_clocks(
@@ -242,7 +273,8 @@ async fn join_over(
     let (chain, bundle) = credentials_from_wire(&answer)
         .map_err(|malformed| JoinError::Api(ApiError::bad_answer(&malformed)))?;
     let bundle = bundle.ok_or(JoinError::Answer(AnswerError::NoBundle))?;
-    let requested = Requested { role, id, key };
+    let given = rule.and_then(|_| Certificate::from_der(chain.first()?).ok()?.identity().ok());
+    let requested = Requested { role, id: given.as_ref().map_or(id, |given| &given.id), key };
     let joined = verify_answer(&chain, &bundle, &manager, &requested, clock()).map_err(JoinError::Answer)?;
     Ok(Joined { managers: answer.managers, ..joined })
 }

@@ -21,6 +21,9 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Bootstrap/Join", Repeat::Freely),
     // The same key gives the same code.
     ("/certus.v1.Bootstrap/Login", Repeat::Freely),
+    // As with `Join`.
+    ("/certus.v1.Bootstrap/Admit", Repeat::Freely),
+    ("/certus.v1.Bootstrap/ListProviders", Repeat::Freely),
     // The same key gives the same certificate.
     ("/certus.v1.Node/Renew", Repeat::Freely),
     ("/certus.v1.Node/Watch", Repeat::Stream),
@@ -77,6 +80,9 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/Outlook", Repeat::Freely),
     // The second secret replaces the first, which nobody has received.
     ("/certus.v1.Cluster/SetWebhook", Repeat::Freely),
+    ("/certus.v1.Cluster/SetRule", Repeat::Freely),
+    ("/certus.v1.Cluster/ListRules", Repeat::Freely),
+    ("/certus.v1.Cluster/TestRules", Repeat::Freely),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),

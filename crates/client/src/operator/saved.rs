@@ -76,14 +76,19 @@ impl ManagerClient {
 
     /// Renews this user's certificate with a new key, and updates the trust bundle.
     pub async fn renew(&self, home: &Home) -> CallResult<Stored> {
+        self.renew_with(home, "", "").await
+    }
+
+    /// Renews like [`renew`](Self::renew), with a token for the admission rule `rule`.
+    pub async fn renew_with(&self, home: &Home, token: &str, rule: &str) -> CallResult<Stored> {
         let bundle = self.bundle().await?;
         self.refuse_copy(home, Some(certus_wire::epoch_to_wire(bundle.epoch())))?;
         let dir = home.identity_dir();
         let old = home.require_identity()?;
         let key = dir.pending_key(Some(&old.leaf.public_key)).map_err(|error| error.explain())?;
         let csr = Csr::make(&key, old.identity.id.as_str()).map_err(|error| error.explain())?;
-        let answer =
-            self.explain_result(self.api.node(async |mut c| c.renew(v1::RenewRequest { csr }).await).await)?;
+        let request = v1::RenewRequest { csr, token: token.to_owned(), rule: rule.to_owned() };
+        let answer = self.explain_result(self.api.node(async |mut c| c.renew(request).await).await)?;
         let (chain, _) = certus_wire::credentials_from_wire(&answer).map_err(|error| error.explain())?;
         // Again, because the issuer of the new certificate may be new too.
         let bundle = self.bundle().await?;

@@ -293,6 +293,14 @@ impl Found<'_> {
             "check them with `certus workload list`",
         );
         add(
+            Kind::AdmissionSuspended,
+            outstanding.suspended_admission_rules.as_ref(),
+            error_code::NO_RULE_ADMITS,
+            "rule",
+            "admission rules are suspended since a compromise",
+            "check them with `certus admit list`, then run `certus admit confirm --unchanged-since TIME`",
+        );
+        add(
             Kind::RotationWaits,
             outstanding.finish_waits_for.as_ref().filter(|_| is_late),
             error_code::ROOT_ROTATION,

@@ -14,6 +14,16 @@ pub fn token_of(detail: &v1::NodeDetail) -> Option<TokenId> {
     <[u8; 6]>::try_from(&detail.admitted_by[..]).ok().map(TokenId::from_bytes)
 }
 
+/// Says which rule has admitted a node, and for which subject.
+pub fn admission_text(admission: &v1::Admission) -> String {
+    let rule = if admission.rule.is_empty() {
+        "the option --service-account".to_owned()
+    } else {
+        format!("rule {}", admission.rule)
+    };
+    format!("{rule}, as {} of {}", admission.subject, admission.issuer)
+}
+
 /// Says what the state of a node means.
 pub fn state_text(detail: &v1::NodeDetail, now: UnixTime) -> String {
     let node = detail.node.clone().unwrap_or_default();
@@ -75,7 +85,13 @@ pub fn lifetime_text(detail: &v1::NodeDetail) -> String {
         return format!("{current}; an older manager does not say which setting decides that");
     }
     let next = Lifetime::from_secs(detail.lifetime_secs);
+    if detail.admission.as_ref().is_some_and(|admission| !admission.may_renew) {
+        return format!("{current}; it renews no more, because its rule was removed or suspended");
+    }
     let source = match token_of(detail).filter(|_| detail.lifetime_by_token) {
+        _ if detail.admission.is_some() => {
+            "its admission rule (`certus admit list`); each renewal needs a fresh token".to_owned()
+        }
         Some(token) => format!("the terms of its token (`certus token set {token} --leaf-lifetime TIME`)"),
         None if format::role(&node.identity) == "client" => {
             "the cluster's setting for operators (`certus cluster set --operator-lifetime TIME`)".to_owned()
@@ -96,6 +112,13 @@ pub fn lifetime_text(detail: &v1::NodeDetail) -> String {
 pub fn next_step(detail: &v1::NodeDetail, now: UnixTime) -> Option<String> {
     let node = detail.node.as_ref()?;
     match NodeState::of(node, now) {
+        NodeState::Revoked | NodeState::CertificateRevoked if detail.admission.is_some() => {
+            let (role, id) = (format::role(&node.identity), short_node(&node.identity));
+            Some(format!("to let its rule admit it again: `certus token create --role {role} --id {id} --replace`; nobody needs that token"))
+        }
+        NodeState::Away | NodeState::Expired if detail.admission.is_some() => {
+            Some("nothing, if it has ended: it is forgotten after its expiry. Otherwise it joins again with a fresh token".to_owned())
+        }
         NodeState::Revoked => {
             Some(format!("to admit it again: {}", NodeState::Refused.advice(&node.identity)?))
         }

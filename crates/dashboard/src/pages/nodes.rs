@@ -3,7 +3,8 @@
 use certus_client::view::flows;
 use certus_client::view::format::{self, count, thousands};
 use certus_client::view::node::{
-    allow_text, failures, lifetime_text, next_step, party_text, state_text, token_of, traffic_of,
+    admission_text, allow_text, failures, lifetime_text, next_step, party_text, state_text, token_of,
+    traffic_of,
 };
 use certus_client::view::node_state::NodeState;
 use certus_pki::{Diagnostic, Grant, error_code};
@@ -135,6 +136,7 @@ fn facts(visit: &Visit, detail: &v1::NodeDetail, node: &v1::NodeRecord) -> Vec<(
             ("Admitted by token", Cell::mono(&token).link(address("/tokens", &[("id", &token)])))
         }),
     );
+    facts.extend(detail.admission.as_ref().map(|one| ("Admitted by", Cell::new(admission_text(one)))));
     facts.extend(node.connected_since.map(|since| ("Connected since", Cell::time(since, visit.now))));
     facts.extend((!node.revoked).then(|| ("Lifetime", Cell::prose(lifetime_text(detail)))));
     facts

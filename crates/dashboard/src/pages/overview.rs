@@ -125,7 +125,7 @@ fn place(kind: Kind) -> (&'static str, &'static str) {
             ("Certificates", "/certs?kind=services")
         }
         Kind::AccountsSuspended => ("Accounts", "/accounts?state=suspended"),
-        Kind::RulesSuspended | Kind::RevocationsLost => ("Audit", "/audit"),
+        Kind::RulesSuspended | Kind::AdmissionSuspended | Kind::RevocationsLost => ("Audit", "/audit"),
         Kind::Approvals => ("Waiting", "/waiting"),
         Kind::NoQuorum
         | Kind::OlderData

@@ -3,7 +3,6 @@
 mod trust;
 mod unsaved;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use certus_runtime::clock::jitter;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::ownership::Ownership;
 use certus_runtime::renewal_schedule::{CHECK_INTERVAL, Schedule, Step};
+use certus_sources::oidc::OidcSource;
 use certus_tls::{Clock, Identity, Publisher, Snapshot};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
@@ -83,8 +83,8 @@ pub(crate) struct CredentialTask {
     pub(crate) waiters: Vec<oneshot::Sender<Result<(), RenewError>>>,
     /// The request that waits for an operator's approval.
     pub(crate) approval: Option<PendingApproval>,
-    /// The file with the token of the service account, if the node is a pod.
-    pub(crate) pod_token: Option<PathBuf>,
+    /// The source of tokens, if a rule admits the node.
+    pub(crate) tokens: Option<OidcSource>,
     /// The time of the last contact with a manager.
     pub(crate) contact: UnixTime,
     pub(crate) stale: bool,
@@ -206,13 +206,14 @@ impl CredentialTask {
             self.ownership.clone(),
             self.identity.clone(),
             current,
+            self.tokens.clone(),
         );
         let recovery = Recovery {
             identity: self.identity.clone(),
             not_after: identity.leaf().not_after,
             bundle: self.publisher.current().bundle().clone(),
             last: self.approval.clone(),
-            pod_token: self.pod_token.clone(),
+            tokens: self.tokens.clone(),
             api: self.api.clone(),
             dir: self.dir.clone(),
             ownership: self.ownership.clone(),
@@ -274,7 +275,7 @@ impl CredentialTask {
             CredentialEvent::Watch(WatchEvent::Closed { error, pause, was_open }) => {
                 self.handle_watch_end(&error, pause, was_open).await
             }
-            CredentialEvent::PodToken(file) => self.pod_token = Some(file),
+            CredentialEvent::TokenSource(source) => self.tokens = Some(source),
             CredentialEvent::Renewed(outcome) => self.finish_renewal(*outcome).await,
             CredentialEvent::Reconfigured(managers, staleness) => {
                 if !managers.is_empty() {
@@ -360,8 +361,8 @@ impl CredentialTask {
         if !error.is_passing() {
             self.schedule.manager_answered();
         }
-        // A pod joins again if its renewal is refused too.
-        if error.refuses_certificate() && self.pod_token.is_some() {
+        // A node with a source of tokens joins again if its renewal is refused too.
+        if error.refuses_certificate() && self.tokens.is_some() {
             self.schedule.request();
         }
         let diagnostic = self.explain_expired(RenewError::Api(error.clone())).explain();

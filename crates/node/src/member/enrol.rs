@@ -195,7 +195,7 @@ async fn join_any_manager(
     let pin = token.pin();
     let secret = &token.secret()[..];
     let clock = &options.clock;
-    let parameters = JoinParameters { pin, secret, role: options.role, id, key: &keys, clock };
+    let parameters = JoinParameters { pin, secret, role: options.role, id, key: &keys, clock, rule: None };
     let joined = join_first(&addresses, &parameters).await;
     let JoiningKey { key, failure, .. } = keys;
     if let Some(error) = failure.into_inner() {

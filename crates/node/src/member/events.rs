@@ -1,6 +1,5 @@
 //! The events that the watch, renewals, the configuration and users send to the credential task.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use certus_client::api::ApiError;
@@ -10,6 +9,7 @@ use tokio::sync::oneshot;
 
 use crate::member::renew::{RenewError, Renewed};
 use crate::spec::Staleness;
+use certus_sources::oidc::OidcSource;
 
 /// Everything that makes the credential task act.
 pub(crate) enum CredentialEvent {
@@ -21,8 +21,8 @@ pub(crate) enum CredentialEvent {
     Reconfigured(Vec<String>, Staleness),
     /// A request for a new certificate now. The sender is answered when it is in force.
     RenewNow(oneshot::Sender<Result<(), RenewError>>),
-    /// The node is a pod, and this file has the token of its service account.
-    PodToken(PathBuf),
+    /// The source of the tokens by which a rule admits the node.
+    TokenSource(OidcSource),
     /// The process that took over the data directory ended before it served.
     DirectoryReturned,
 }

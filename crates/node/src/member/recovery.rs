@@ -1,10 +1,9 @@
 //! Recovery of a node whose renewal the managers refuse.
 //!
-//! A pod joins again with the token of its service account. Another node whose certificate has expired asks
+//! A node that a rule admits joins again with a fresh token. Another node whose certificate has expired asks
 //! for an operator's approval, and proves possession of its last key. Neither needs access to the node's
 //! machine.
 
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,18 +16,18 @@ use certus_os::files::FileError;
 use certus_pki::token::Pin;
 use certus_pki::{Bundle, Explain, PrivateKey, Sha256, SpiffeId, UnixTime, error_code};
 use certus_runtime::ownership::Ownership;
+use certus_sources::oidc::OidcSource;
 use certus_tls::Clock;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
-use zeroize::Zeroizing;
 
 use crate::member::events::Enforced;
 use crate::member::renew::{RenewError, Renewed};
 
-/// How often a pod tries to join while its watch is closed. A manager notices a closed stream within a
+/// How often a node tries to join while its watch is closed. A manager notices a closed stream within a
 /// second.
-const POD_ATTEMPTS: u32 = 3;
-const POD_PAUSE: Duration = Duration::from_secs(1);
+const JOIN_ATTEMPTS: u32 = 3;
+const JOIN_PAUSE: Duration = Duration::from_secs(1);
 
 /// The inputs for getting a certificate without a renewal.
 pub(crate) struct Recovery {
@@ -38,8 +37,8 @@ pub(crate) struct Recovery {
     pub(crate) bundle: Arc<Bundle>,
     /// The answer to its last request for approval.
     pub(crate) last: Option<PendingApproval>,
-    /// The file with the token of its service account, if it is a pod.
-    pub(crate) pod_token: Option<PathBuf>,
+    /// The source of its tokens, if a rule admits it.
+    pub(crate) tokens: Option<OidcSource>,
     pub(crate) api: Api,
     pub(crate) dir: IdentityDir,
     pub(crate) ownership: Ownership,
@@ -52,14 +51,20 @@ impl Recovery {
     /// applies.
     pub(crate) async fn run(self, refused: ApiError) -> Result<Renewed, RenewError> {
         let is_expired = self.not_after < (self.clock)();
-        if refused.says_revoked() || refused.is_passing() || !is_expired && self.pod_token.is_none() {
+        if refused.says_revoked() || refused.is_passing() || !is_expired && self.tokens.is_none() {
+            return Err(RenewError::Api(refused));
+        }
+        // A join needs the same token and the same rule as the renewal.
+        let lacks_rule = [error_code::NO_RULE_ADMITS, error_code::NO_OIDC_TOKEN, error_code::BEARER_REJECTED]
+            .contains(&refused.explain().code);
+        if lacks_rule && !is_expired {
             return Err(RenewError::Api(refused));
         }
         let Some((pin, manager_issuer)) = self.pin().await else { return Err(RenewError::Api(refused)) };
         let (former, key) = self.keys().await?;
         let mut joined = None;
-        if let Some(token) = &self.pod_token {
-            joined = self.join_as_pod(token, pin, &key).await;
+        if let Some(source) = &self.tokens {
+            joined = self.join_by_rule(source, pin, &key).await;
         }
         if joined.is_none() && is_expired {
             joined = self.request_approval(pin, &former, &key).await?;
@@ -91,36 +96,38 @@ impl Recovery {
         keys.map_err(|error: FileError| RenewError::File(Arc::new(error)))?.ok_or(RenewError::Ended)
     }
 
-    /// Joins with the token of the service account. Managers do not replace a connected pod, so the watch is
-    /// closed meanwhile.
-    async fn join_as_pod(&self, token: &Path, pin: Pin, key: &PrivateKey) -> Option<Joined> {
-        // Kubernetes replaces the file before the token expires.
-        let read = std::fs::read_to_string(token).inspect_err(|error| {
-            tracing::warn!(file = %token.display(), %error, "cannot read the token of the service account");
-        });
-        let token = Zeroizing::new(read.ok()?);
+    /// Joins with a fresh token. Managers do not replace a connected worker, so the watch is closed meanwhile.
+    async fn join_by_rule(&self, source: &OidcSource, pin: Pin, key: &PrivateKey) -> Option<Joined> {
+        let token = source.token(&self.identity.cluster).await;
+        let token = token
+            .inspect_err(
+                |why| tracing::warn!(code = %why.code, %why, hint = why.hint, "no token to join again with"),
+            )
+            .ok()?;
         let addresses = self.api.addresses();
-        let parameters = JoinParameters::of_pod(pin, token.trim(), &self.identity.id, key, &self.clock);
+        let proof = (token.as_str(), source.rule.as_deref().unwrap_or_default());
+        let parameters =
+            JoinParameters::by_rule(pin, proof, self.identity.role, &self.identity.id, key, &self.clock);
         let join = || join_first(&addresses, &parameters);
         self.enforced.send_modify(|enforced| enforced.is_paused = true);
         let mut joined = join().await;
-        for _ in 1..POD_ATTEMPTS {
+        for _ in 1..JOIN_ATTEMPTS {
             if matches!(&joined, Err(JoinFirstError::Join(error)) if error.is_passing()) {
-                tokio::time::sleep(POD_PAUSE).await;
+                tokio::time::sleep(JOIN_PAUSE).await;
                 joined = join().await;
             }
         }
         self.enforced.send_modify(|enforced| enforced.is_paused = false);
         match joined {
             Ok((manager, joined)) => {
-                tracing::info!(manager, "joined again with the token of the service account");
+                tracing::info!(manager, "joined again with a fresh token");
                 Some(joined)
             }
             Err(JoinFirstError::NoAddress) => None,
             Err(JoinFirstError::Join(error)) => {
                 let why = error.explain();
                 tracing::warn!(code = %why.code, %why, hint = why.hint,
-                    "cannot join again with the token of the service account");
+                    "cannot join again with a fresh token");
                 None
             }
         }

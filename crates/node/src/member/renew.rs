@@ -12,8 +12,9 @@ use certus_pki::{
     Bundle, Certificate, Csr, NodeId, PrivateKey, PublicKey, Sha256, SpiffeId, UnixTime, error_code,
 };
 use certus_runtime::ownership::Ownership;
+use certus_sources::oidc::OidcSource;
 use certus_tls::{IdentityError, PublishError, Publisher};
-use certus_wire::credentials_from_wire;
+use certus_wire::{credentials_from_wire, v1};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
@@ -58,14 +59,30 @@ pub(crate) async fn renew(
     ownership: Ownership,
     identity: SpiffeId,
     current: PublicKey,
+    tokens: Option<OidcSource>,
 ) -> Result<Renewed, RenewError> {
     let pending = move || ownership.write(|| dir.renewal_key(&current));
     let pending = spawn_blocking(pending).await.ok().flatten();
     let key = pending.ok_or(RenewError::Ended)?.map_err(|error| RenewError::File(Arc::new(error)))?;
     let csr = Csr::make(&key, identity.id.as_str()).map_err(RenewError::Request)?;
+    let mut request = v1::RenewRequest { csr, ..Default::default() };
+    let mut no_token = None;
+    if let Some(source) = &tokens {
+        request.rule = source.rule.clone().unwrap_or_default();
+        // A node that an operator has admitted renews without one.
+        match source.token(&identity.cluster).await {
+            Ok(token) => request.token = token.to_string(),
+            Err(why) => no_token = Some(why),
+        }
+    }
     // The kept connection may have been opened under a certificate that was renewed since.
     api.redial();
-    let (answer, manager_issuer) = api.renew(csr).await.map_err(RenewError::Api)?;
+    let (answer, manager_issuer) = api.renew(request).await.map_err(|error| match no_token {
+        Some(why) if error.explain().code == error_code::NO_RULE_ADMITS => {
+            RenewError::Api(ApiError::Refused(why))
+        }
+        _ => RenewError::Api(error),
+    })?;
     let (chain, bundle) = credentials_from_wire(&answer)
         .map_err(|malformed| RenewError::Api(ApiError::bad_answer(&malformed)))?;
     Ok(Renewed { key, chain, bundle, manager_issuer })

@@ -6,6 +6,7 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 
 use crate::config_handle::{ConfigParser, NodeConfig};
 use crate::proxy::{Crls, ProxyError, Reloaded};
+use certus_sources::oidc::{OidcSource, TokenSource};
 
 impl super::Node {
     /// Applies another configuration: listeners, peers, and for an agent its own certificate and roots. A
@@ -78,9 +79,16 @@ impl super::Node {
     /// agent.
     #[certus_runtime::boxed]
     pub async fn set_service_account_token(&self, file: std::path::PathBuf) {
+        self.set_token_source(OidcSource::new(TokenSource::File(file))).await;
+    }
+
+    /// Names the source of the tokens by which a rule has admitted the node. Each renewal shows a fresh one.
+    #[doc(hidden)]
+    #[certus_runtime::boxed]
+    pub async fn set_token_source(&self, source: OidcSource) {
         if let Some(member) = &self.member {
             // Fails only if the credential task has ended, which `Node::failed` reports.
-            let _ = member.events.send(crate::member::events::CredentialEvent::PodToken(file)).await;
+            let _ = member.events.send(crate::member::events::CredentialEvent::TokenSource(source)).await;
         }
     }
 }

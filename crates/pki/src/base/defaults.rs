@@ -45,6 +45,16 @@ pub const TOKEN_USES_MAX: u32 = 100_000;
 /// How long after its expiry a Kubernetes pod is removed from the cluster. Most pods are gone by then. The others can
 /// still renew if the managers were away.
 pub const PODS_FORGOTTEN_AFTER: Lifetime = Lifetime::from_hours(24);
+/// The lifetime of the certificate of a worker that a rule admits.
+pub const RULE_WORKER_LIFETIME: Lifetime = Lifetime::from_hours(24);
+/// The lifetime of the certificate of a person that a rule admits.
+pub const RULE_PERSON_LIFETIME: Lifetime = Lifetime::from_hours(12);
+/// The lifetime of the certificate of a program that a rule admits as a client.
+pub const RULE_PROGRAM_LIFETIME: Lifetime = Lifetime::from_hours(1);
+/// The longest lifetime of a token that a rule admits.
+pub const RULE_TOKEN_LIFETIME_MAX: Lifetime = Lifetime::from_hours(25);
+/// The size limit of such a token.
+pub const RULE_TOKEN_BYTES_MAX: usize = 32 << 10;
 /// Renewal is due after this share of the lifetime, in thousandths.
 pub const RENEW_AT_PERMILLE: u32 = 667;
 /// Renewals of nodes that were issued together are moved forward by up to this share of the lifetime.
@@ -230,7 +240,12 @@ table! {
     "notBefore of a `podCertificate` back-dated by", POD_BACKDATE, "fixed", "Kubernetes refuses five minutes";
     "token lifetime", TOKEN_TTL, "`token create --lifetime`", "a token is used on the day of its creation";
     "renewal after a worker's expiry", RECOVER_WITHIN, "`cluster set --recover-within`", "longer than a holiday; an old disk with a key is worth as much";
-    "Kubernetes pods are removed after their expiry", PODS_FORGOTTEN_AFTER, "`cluster set --forget-after`, if shorter", "most pods get a new name each time, and would fill the lists";
+    "certificate of a worker or pod that a rule admits", RULE_WORKER_LIFETIME, "`admit add --lifetime`", "it renews only with a fresh token, and outlasts 8 hours without managers";
+    "certificate of a person that a rule admits", RULE_PERSON_LIFETIME, "`admit add --lifetime`", "one login for a working day";
+    "certificate of a program that a rule admits as a client", RULE_PROGRAM_LIFETIME, "`admit add --lifetime`", "most CI jobs are shorter";
+    "longest lifetime of a token that a rule admits", RULE_TOKEN_LIFETIME_MAX, "`admit add --max-token-lifetime`", "one of Azure has a day and five minutes";
+    "largest token that a rule admits", format!("{} KiB", RULE_TOKEN_BYTES_MAX >> 10), "fixed", "one of Entra ID with 200 groups has about 11 KiB";
+    "pods with a sidecar of an earlier version are removed after their expiry", PODS_FORGOTTEN_AFTER, "`cluster set --forget-after`, if shorter", "most pods get a new name each time, and would fill the lists";
     "time to approve a request", APPROVAL_WITHIN, "fixed", "the two people speak with each other";
     "longest token lifetime", TOKEN_TTL_MAX, "fixed; for services, `token create --until-revoked`", "a stolen token must expire";
     "token uses", TOKEN_USES, "`token create --uses`", "a token admits one node";

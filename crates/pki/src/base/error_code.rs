@@ -137,6 +137,10 @@ codes! {
     TOKEN_WRONG_ID = 2109;
     /// Text that is not a token.
     NOT_A_TOKEN = 2110;
+    /// No rule admits the token of an OpenID Connect issuer.
+    NO_RULE_ADMITS = 2111;
+    /// The token of an OpenID Connect issuer could not be obtained.
+    NO_OIDC_TOKEN = 2112;
 
     /// The caller lacks the permission for this call.
     PERMISSION_DENIED = 2201;
@@ -168,6 +172,8 @@ codes! {
     ALREADY_REVOKED = 2214;
     /// The ACME account is unknown, or has ended.
     UNKNOWN_ACCOUNT = 2215;
+    /// The cluster has no such admission rule.
+    UNKNOWN_RULE = 2216;
 
     /// No manager is reachable.
     UNREACHABLE = 2301;

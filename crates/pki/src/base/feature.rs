@@ -39,6 +39,8 @@ pub enum Feature {
     OtherPrograms,
     /// Nodes report their connections to managers, and the log records a webhook for alarms.
     Reports,
+    /// The log has rules that admit nodes by the tokens of OpenID Connect issuers and of Kubernetes.
+    AdmissionRules,
 }
 
 impl Feature {
@@ -57,6 +59,7 @@ impl Feature {
         Feature::LifeCycle,
         Feature::OtherPrograms,
         Feature::Reports,
+        Feature::AdmissionRules,
     ];
 
     /// Returns the name.
@@ -75,6 +78,7 @@ impl Feature {
             Feature::LifeCycle => "life-cycle",
             Feature::OtherPrograms => "other-programs",
             Feature::Reports => "reports",
+            Feature::AdmissionRules => "admission-rules",
         }
     }
 }

@@ -21,6 +21,11 @@ pub struct ServiceAccount {
     pub name: String,
 }
 
+impl ServiceAccount {
+    /// The last label of the DNS name that says which account a pod has: `NAME.NAMESPACE.serviceaccount`.
+    pub const DOMAIN: &str = "serviceaccount";
+}
+
 impl FromStr for ServiceAccount {
     type Err = ServiceAccountError;
 

@@ -25,6 +25,8 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Bootstrap/Info", Requirement::Nothing),
     ("/certus.v1.Bootstrap/Join", Requirement::Nothing),
     ("/certus.v1.Bootstrap/Login", Requirement::Nothing),
+    ("/certus.v1.Bootstrap/Admit", Requirement::Nothing),
+    ("/certus.v1.Bootstrap/ListProviders", Requirement::Nothing),
     ("/certus.v1.Node/Renew", Requirement::Member),
     ("/certus.v1.Node/Watch", Requirement::Member),
     // The rules admit only workers, for their own names and for allowed workloads.
@@ -74,6 +76,9 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/GetReport", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/Outlook", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/SetWebhook", Requirement::Grant(Grant::Admin)),
+    ("/certus.v1.Cluster/SetRule", Requirement::Grant(Grant::Admin)),
+    ("/certus.v1.Cluster/ListRules", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/TestRules", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Quorum/Replicate", Requirement::Manager),
     ("/certus.v1.Quorum/Snapshot", Requirement::Manager),
     ("/certus.v1.Quorum/Propose", Requirement::Manager),

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use certus_ca::{JoinRequest, NodeState, Refusal};
-use certus_pki::{Diagnostic, Explain, NodeId, Role, Sha256, SpiffeId, error_code};
+use certus_ca::{JoinRequest, Login, NodeState, Refusal};
+use certus_pki::{Diagnostic, Explain, NodeId, Role, SpiffeId, error_code};
 use certus_wire::v1;
 use tonic::{Request, Response, Status};
 use tracing::info;
-use zeroize::Zeroize;
+use zeroize::{Zeroize, Zeroizing};
 
 use super::{Caller, refuse};
 use crate::approvals;
 use crate::context::ManagerContext;
+use crate::issuing::admission::{self, Application, Wish};
 use crate::issuing::issuance::IssueError;
 use crate::issuing::service_accounts;
 use crate::life_cycle::forget_for_successor;
@@ -29,6 +30,7 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             now: self.context.state.now().secs(),
             node: self.context.identity.to_string(),
+            knows_rules: true,
         }))
     }
 
@@ -37,8 +39,12 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         let ip = caller.as_ref().map(|caller| caller.address.ip());
         let from = caller.as_ref().map(|caller| caller.address.to_string()).unwrap_or_default();
         let mut request = request.into_inner();
-        let is_pod = service_accounts::token_in(&request.secret).is_some();
-        let join = self.read(&request, caller.as_ref()).await;
+        if let Some(token) = service_accounts::token_in(&request.secret) {
+            let joined = self.join_older_pod(token, &request).await;
+            request.secret.zeroize();
+            return self.answer(joined, caller.as_ref());
+        }
+        let join = read(&request);
         request.secret.zeroize();
         let join = join.map_err(|why| refuse(&why))?;
         let token = certus_pki::TokenId::from(join.secret_hash);
@@ -52,19 +58,11 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         }
         match joined {
             Ok(chain) => {
-                let chain = self.context.trust.current_chain(&chain);
-                self.context.metrics.joined();
                 info!(%id, %role, %token, %from, "node joined");
-                let bundle = self.context.publisher.current().bundle().clone();
-                let bundle = Some(certus_wire::bundle_to_wire(&bundle));
-                let managers = self.context.managers.addresses.borrow().clone();
-                Ok(Response::new(v1::Credentials { chain, bundle, managers }))
+                Ok(self.joined(&chain))
             }
             Err(error) => {
-                let mut explanation = self.with_replace_hint(error.explain(), role, &id);
-                if is_pod && explanation.code == error_code::TOKEN_USED_UP {
-                    explanation = explanation.hint(LOST_IDENTITY);
-                }
+                let explanation = self.with_replace_hint(error.explain(), role, &id);
                 self.context.metrics.refused(explanation.code);
                 if self.context.rejections.should_log(explanation.code, ip) {
                     info!(%id, %role, %token, %from, %explanation, "join refused");
@@ -72,6 +70,54 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
                 Err(refuse(&explanation))
             }
         }
+    }
+
+    async fn admit(&self, request: Request<v1::AdmitRequest>) -> Result<Response<v1::Credentials>, Status> {
+        let caller = request.extensions().get::<Caller>().cloned();
+        let v1::AdmitRequest { token, role, rule, csr } = request.into_inner();
+        let token = Zeroizing::new(token);
+        let public_key = certus_wire::csr_of(&csr).map_err(|error| refuse(&error))?.public_key;
+        let role = certus_wire::parsed("role", &role).map_err(|error| refuse(&error))?;
+        let application = Application { token: &token, role, rule: &rule, public_key, renews: None };
+        self.answer(admission::admit(&self.context, application).await, caller.as_ref())
+    }
+
+    async fn list_providers(
+        &self,
+        _request: Request<v1::ListProvidersRequest>,
+    ) -> Result<Response<v1::ProviderList>, Status> {
+        self.context.state.catch_up().await;
+        let mut providers: Vec<v1::Provider> = Vec::new();
+        for rule in self
+            .context
+            .admission
+            .candidates()
+            .map_err(|error| refuse(&error))?
+            .into_iter()
+            .map(|one| one.rule)
+        {
+            let Some(Login { client_secret, scopes }) = rule.login else { continue };
+            match providers
+                .iter_mut()
+                .find(|known| known.issuer == rule.issuer && known.client_id == rule.audience)
+            {
+                Some(known) => {
+                    known.rules.push(rule.name.to_string());
+                    let more: Vec<String> =
+                        scopes.into_iter().filter(|scope| !known.scopes.contains(scope)).collect();
+                    known.scopes.extend(more);
+                }
+                None => providers.push(v1::Provider {
+                    rules: vec![rule.name.to_string()],
+                    issuer: rule.issuer,
+                    client_id: rule.audience,
+                    roots: rule.roots,
+                    client_secret,
+                    scopes,
+                }),
+            }
+        }
+        Ok(Response::new(v1::ProviderList { providers }))
     }
 
     async fn login(&self, request: Request<v1::LoginRequest>) -> Result<Response<v1::LoginReply>, Status> {
@@ -89,53 +135,60 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
     }
 }
 
-/// The hint for a pod that joins again: each token of its service account admits the pod only once.
-const LOST_IDENTITY: &str = "this pod has joined, and lost its identity: keep --data-dir in a volume, such as an \
-                             emptyDir. It can join again when Kubernetes has replaced the token";
+fn read(request: &v1::JoinRequest) -> Result<JoinRequest, Diagnostic> {
+    let malformed = |error: certus_wire::Malformed| error.explain();
+    let public_key = certus_wire::csr_of(&request.csr).map_err(malformed)?.public_key;
+    let role = certus_wire::parsed("role", &request.role).map_err(malformed)?;
+    let id = certus_wire::parsed("id", &request.id).map_err(malformed)?;
+    let secret_hash = match approvals::code_in_secret(&request.secret) {
+        Some(code) => approvals::approval_hash(&public_key.hash(), &code),
+        None => certus_wire::secret_hash(&request.secret).map_err(malformed)?,
+    };
+    Ok(JoinRequest { secret_hash, role, id, public_key })
+}
+
+/// A node and its chain, or why it was refused.
+type Admitted = Result<(SpiffeId, Vec<Vec<u8>>), Diagnostic>;
 
 impl Bootstrap {
-    async fn read(
-        &self,
-        request: &v1::JoinRequest,
-        caller: Option<&Caller>,
-    ) -> Result<JoinRequest, Diagnostic> {
+    /// Admits a pod whose sidecar is of an earlier version.
+    async fn join_older_pod(&self, token: &str, request: &v1::JoinRequest) -> Admitted {
         let malformed = |error: certus_wire::Malformed| error.explain();
         let public_key = certus_wire::csr_of(&request.csr).map_err(malformed)?.public_key;
         let role = certus_wire::parsed("role", &request.role).map_err(malformed)?;
         let id = certus_wire::parsed("id", &request.id).map_err(malformed)?;
-        let secret_hash = if let Some(code) = approvals::code_in_secret(&request.secret) {
-            approvals::approval_hash(&public_key.hash(), &code)
-        } else if let Some(token) = service_accounts::token_in(&request.secret) {
-            self.admit_pod(token, role, &id, caller).await?
-        } else {
-            certus_wire::secret_hash(&request.secret).map_err(malformed)?
-        };
-        Ok(JoinRequest { secret_hash, role, id, public_key })
+        let node = SpiffeId { cluster: self.context.identity.cluster.clone(), role, id };
+        let wish = Wish { role: Some(role), ..Wish::default() };
+        let judgement = self.context.admission.judge_for(token, &wish).await?;
+        judgement.choose(&wish)?;
+        let chain = service_accounts::join_by_token(&self.context, &judgement, &node, public_key).await?;
+        Ok((node, chain))
     }
 
-    /// Verifies the token of a pod's service account. Returns the hash of the join token that admits the pod.
-    async fn admit_pod(
+    /// Answers a node that has shown a JWT.
+    fn answer(
         &self,
-        token: &str,
-        role: Role,
-        id: &NodeId,
+        admitted: Admitted,
         caller: Option<&Caller>,
-    ) -> Result<Sha256, Diagnostic> {
-        let admitted = match self.context.service_accounts.get() {
-            Some(accounts) => accounts.admit(token, role, id).await,
-            None => {
-                let message = "this manager admits no Kubernetes service account";
-                Err(Diagnostic::new(error_code::PERMISSION_DENIED, message)
-                    .hint("certus manager start --service-account NS/NAME, on each manager"))
+    ) -> Result<Response<v1::Credentials>, Status> {
+        let from = caller.map(|caller| caller.address.to_string()).unwrap_or_default();
+        let (node, chain) = admitted.map_err(|why| {
+            self.context.metrics.refused(why.code);
+            if self.context.rejections.should_log(why.code, caller.map(|caller| caller.address.ip())) {
+                info!(%from, explanation = %why, "a join with a JWT was refused");
             }
-        };
-        admitted.inspect_err(|explanation| {
-            self.context.metrics.refused(explanation.code);
-            let address = caller.map(|caller| caller.address);
-            if self.context.rejections.should_log(explanation.code, address.map(|address| address.ip())) {
-                info!(%id, ?address, %explanation, "a Kubernetes pod was refused");
-            }
-        })
+            refuse(&why)
+        })?;
+        info!(id = %node.id, role = %node.role, %from, "node joined with a JWT");
+        Ok(self.joined(&chain))
+    }
+
+    fn joined(&self, chain: &[Vec<u8>]) -> Response<v1::Credentials> {
+        let chain = self.context.trust.current_chain(chain);
+        self.context.metrics.joined();
+        let bundle = Some(certus_wire::bundle_to_wire(self.context.publisher.current().bundle()));
+        let managers = self.context.managers.addresses.borrow().clone();
+        Response::new(v1::Credentials { chain, bundle, managers })
     }
 
     /// Adds `--replace` to the hint if the node exists: without that option, a new token admits no other key.

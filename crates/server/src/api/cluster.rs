@@ -6,6 +6,7 @@ mod outstanding;
 mod policy;
 mod remove;
 mod revoke;
+mod rules;
 mod settings;
 mod status;
 mod webhook;
@@ -70,6 +71,19 @@ impl v1::cluster_server::Cluster for Cluster {
     async fn set_webhook(&self, request: Request<v1::SetWebhookRequest>) -> Answer<v1::SetWebhookReply> {
         let by = caller_of(&request)?;
         self.change_webhook(request.into_inner(), by).await.map(Response::new)
+    }
+
+    async fn set_rule(&self, request: Request<v1::SetRuleRequest>) -> Answer<v1::AdmissionRule> {
+        let by = caller_of(&request)?;
+        self.add_rule(request.into_inner(), by).await.map(Response::new)
+    }
+
+    async fn list_rules(&self, _request: Request<v1::ListRulesRequest>) -> Answer<v1::RuleList> {
+        self.rules().await.map(|rules| Response::new(v1::RuleList { rules }))
+    }
+
+    async fn test_rules(&self, request: Request<v1::TestRulesRequest>) -> Answer<v1::RuleTest> {
+        self.test_token(&zeroize::Zeroizing::new(request.into_inner().token)).await.map(Response::new)
     }
 
     async fn list_audit(&self, request: Request<v1::ListAuditRequest>) -> Answer<v1::AuditList> {
@@ -166,7 +180,7 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn list_certs(&self, request: Request<v1::ListCertsRequest>) -> Answer<v1::CertList> {
-        self.certs(request.into_inner()).map(Response::new)
+        self.certs(request.into_inner()).await.map(Response::new)
     }
 
     async fn get_cert(&self, request: Request<v1::GetCertRequest>) -> Answer<v1::CertList> {

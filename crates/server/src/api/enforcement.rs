@@ -46,7 +46,7 @@ pub(super) async fn cluster_wide(
     let generation = certus_wire::epoch(request.epoch.as_ref()).generation;
     let ahead = connected.values().filter(|node| later_generation(node, generation).is_some());
     all.ahead = ahead.take(NAMED_MAX).cloned().collect();
-    all.offline = offline(context, &connected)?;
+    all.offline = offline(context, &connected)?.0;
     // Workers that joined after the restored backup was made still serve traffic, but cannot watch.
     let unrecorded = super::restored::everywhere(context).await.map_err(|error| refuse(&error))?.certs;
     for cert in unrecorded.into_iter().filter(|cert| cert.refused.is_none()) {
@@ -131,30 +131,34 @@ fn still_moving(
     read.map_err(|error| refuse(&error))
 }
 
-/// Returns the active workers that watch no manager. Managers never watch: they read the log.
-pub(super) fn offline(context: &ManagerContext, connected: &Connected) -> Result<Vec<v1::Offline>, Status> {
+/// Returns the active workers that watch no manager. Managers never watch: they read the log. Pods and the other
+/// workers of rules have most likely ended, and are only counted.
+pub(super) fn offline(
+    context: &ManagerContext,
+    connected: &Connected,
+) -> Result<(Vec<v1::Offline>, u64), Status> {
     let filter = NodeFilter { role: Some(Role::Worker), active: true, ..NodeFilter::default() };
-    let mut offline = Vec::new();
+    let (mut offline, mut ended) = (Vec::new(), 0);
     let mut after = None::<Cursor>;
     loop {
-        let page = context.state.scan(|view| certus_ca::nodes(view, &filter, after.as_ref(), PAGE));
-        let page = page.map_err(|error| refuse(&error))?;
-        // One whose certificate is revoked cannot come back by itself, and its peers refuse it.
-        let is_shut_out = |node: &certus_ca::NodeRecord| {
-            let cert = context.state.read(|view| certus_ca::cert(view, &node.newest));
-            cert.is_ok_and(|cert| cert.is_some_and(|cert| cert.revoked.is_some()))
-        };
-        let away = page
-            .items
-            .into_iter()
-            .filter(|node| !connected.contains_key(&node.identity) && !is_shut_out(node));
-        offline.extend(away.take(NAMED_MAX - offline.len()).map(|node| v1::Offline {
-            since: context.presence.departed_at(&node.identity).map(UnixTime::secs),
-            node: node.identity.to_string(),
-        }));
-        after = page.next;
+        let next = context.state.scan(|view| {
+            let page = certus_ca::nodes(view, &filter, after.as_ref(), PAGE)?;
+            for node in page.items.iter().filter(|node| !connected.contains_key(&node.identity)) {
+                if certus_ca::is_transient(view, &node.identity)? {
+                    ended += 1;
+                // One whose certificate is revoked cannot come back by itself, and its peers refuse it.
+                } else if offline.len() < NAMED_MAX
+                    && certus_ca::cert(view, &node.newest)?.is_none_or(|cert| cert.revoked.is_none())
+                {
+                    let since = context.presence.departed_at(&node.identity).map(UnixTime::secs);
+                    offline.push(v1::Offline { since, node: node.identity.to_string() });
+                }
+            }
+            Ok(page.next)
+        });
+        after = next.map_err(|error| refuse(&error))?;
         if after.is_none() || offline.len() >= NAMED_MAX {
-            return Ok(offline);
+            return Ok((offline, ended));
         }
     }
 }

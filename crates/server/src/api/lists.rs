@@ -25,6 +25,7 @@ const LISTED_CERTS_MAX: usize = 100;
 impl Cluster {
     pub(super) async fn nodes(&self, request: v1::ListNodesRequest) -> Result<v1::NodeList, Status> {
         let (after, limit) = page_of(&request.after, request.limit);
+        let hides_ended = request.without_forgotten && request.id_prefix.is_empty();
         let filter = NodeFilter {
             role: role(request.role.as_deref())?,
             id_prefix: non_empty(request.id_prefix),
@@ -42,7 +43,7 @@ impl Cluster {
                 // Only workers hold a watch stream: managers read the log, and clients connect only for their
                 // calls.
                 let wanted = match request.connected {
-                    None => true,
+                    None => is_connected || !hides_ended || !certus_ca::is_transient(view, &node.identity)?,
                     Some(true) => is_connected,
                     Some(false) => !is_connected && node.identity.role == Role::Worker,
                 };
@@ -75,7 +76,7 @@ impl Cluster {
         Ok(v1::TokenList { tokens, next })
     }
 
-    pub(super) fn certs(&self, request: v1::ListCertsRequest) -> Result<v1::CertList, Status> {
+    pub(super) async fn certs(&self, request: v1::ListCertsRequest) -> Result<v1::CertList, Status> {
         if request.services {
             return services::certs(&self.context, request).map_err(|error| refuse(&error));
         }
@@ -99,6 +100,7 @@ impl Cluster {
             }
         };
         let order = request.order();
+        let hides_ended = !request.all && !request.revoked && node.is_none() && request.id_prefix.is_empty();
         let filter = CertFilter {
             node,
             role: role(request.role.as_deref())?,
@@ -118,9 +120,21 @@ impl Cluster {
         let expired = |cert: &CertRecord| request.revoked && !request.all && cert.not_after < now;
         let read = self.context.state.scan(|view| {
             let page = certus_ca::certs(view, &filter, after.as_ref(), limit)?;
+            let mut transient = std::collections::BTreeSet::new();
+            for cert in page.items.iter().filter(|_| hides_ended) {
+                transient.extend(certus_ca::is_transient(view, &cert.node)?.then(|| cert.node.clone()));
+            }
+            Ok((page, transient))
+        });
+        let (page, mut ended) = read.map_err(|error| refuse(&error))?;
+        if !ended.is_empty() {
+            let connected = self.context.view.connected_everywhere().await;
+            ended.retain(|node| !connected.contains_key(node));
+        }
+        let read = self.context.state.scan(|view| {
             let standings = Standings::read(view, now)?;
             let mut certs = Vec::with_capacity(page.items.len());
-            for cert in page.items.into_iter().filter(|cert| !expired(cert)) {
+            for cert in page.items.into_iter().filter(|cert| !expired(cert) && !ended.contains(&cert.node)) {
                 certs.push(cert_to_wire(view, &standings, cert, request.without_der)?);
             }
             Ok(v1::CertList { certs, next: cursor(page.next), ..v1::CertList::default() })
@@ -192,8 +206,14 @@ impl Cluster {
             NodeState::Active => (None, 0),
             NodeState::Revoked { at, reason } => (Some(at.secs()), reason.number().into()),
         };
+        let (admission, of_rule) = self.admission_of(&identity)?.unzip();
         Ok(v1::NodeDetail {
-            lifetime_secs: of_token.or(of_cluster).map_or(0, certus_pki::Lifetime::secs),
+            admission,
+            lifetime_secs: of_rule
+                .flatten()
+                .or(of_token)
+                .or(of_cluster)
+                .map_or(0, certus_pki::Lifetime::secs),
             lifetime_by_token: of_token.is_some(),
             revoked_at,
             reason,

@@ -21,6 +21,7 @@ use tracing::{debug, info, warn};
 use super::auth_layer::{forged, is_on_record};
 use super::{Caller, caller_of, identity_of, peer_of, programs, refuse};
 use crate::context::ManagerContext;
+use crate::issuing::admission::{self, Application};
 use crate::issuing::holders::is_live;
 use crate::state::features::use_feature;
 use crate::state::replicated_state::StateError;
@@ -49,8 +50,27 @@ impl v1::node_server::Node for Node {
             let used = use_feature(&self.context.managers, Feature::ClusterPolicy).await;
             used.map_err(|error| refuse(&error))?;
         }
-        let renewal = RenewRequest { node: node.clone(), from: peer.peer.cert, public_key: csr.public_key };
-        match self.context.issuance.renew(renewal).await {
+        let v1::RenewRequest { token, rule, .. } = request.get_ref();
+        let state = &self.context.state;
+        let is_by_rule = !token.is_empty()
+            && state
+                .read(|view| certus_ca::admission(view, &node))
+                .map_err(|error| refuse(&error))?
+                .is_some();
+        let (from, public_key) = (peer.peer.cert, csr.public_key);
+        let renewed = if is_by_rule {
+            let application =
+                Application { token, role: node.role, rule, public_key, renews: Some((&node, from)) };
+            admission::admit(&self.context, application)
+                .await
+                .map(|(_, chain)| chain)
+                .map_err(|why| (why, false))
+        } else {
+            let renewed =
+                self.context.issuance.renew(RenewRequest { node: node.clone(), from, public_key }).await;
+            renewed.map_err(|error| (certus_pki::Explain::explain(&error), error.is_by_copy()))
+        };
+        match renewed {
             Ok(chain) => {
                 let chain = self.context.trust.current_chain(&chain);
                 self.context.metrics.renewed();
@@ -67,10 +87,9 @@ impl v1::node_server::Node for Node {
                 let bundle = bundle.map(|bundle| certus_wire::bundle_to_wire(&bundle));
                 Ok(Response::new(v1::Credentials { chain, bundle, managers: Vec::new() }))
             }
-            Err(error) => {
-                let explanation = certus_pki::Explain::explain(&error);
+            Err((explanation, is_by_copy)) => {
                 self.context.metrics.refused(explanation.code);
-                if error.is_by_copy() {
+                if is_by_copy {
                     let hint = explanation.hint.as_deref();
                     warn!(%node, %explanation, hint, "renewal refused: a copy of this node has renewed");
                 } else {

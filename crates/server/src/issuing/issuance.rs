@@ -3,10 +3,13 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use certus_ca::{Command, IssueDecision, JoinRequest, Refusal, RenewRequest, RenewalDenied, Reply};
+use certus_ca::{
+    Command, IssueDecision, JoinRequest, LifeCycleCommand, Refusal, RenewRequest, RenewalDenied, Reply,
+    RuleRequest,
+};
 use certus_pki::cert::Certificate;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, LeafPlan};
+use certus_pki::{CertId, LeafPlan, SpiffeId, UnixTime};
 use certus_runtime::log_throttle::{LineLimits, LogThrottle};
 use parking_lot::RwLock;
 use tracing::debug;
@@ -67,6 +70,20 @@ impl Issuance {
                 Err(refused)
             }
         }
+    }
+
+    /// Issues the certificate that was planned for a request by a rule. `by` is this manager.
+    pub(crate) async fn by_rule(
+        &self,
+        request: RuleRequest,
+        planned_at: UnixTime,
+        plan: IssueDecision,
+        by: &SpiffeId,
+    ) -> Result<Vec<Vec<u8>>, IssueError> {
+        self.issue(plan, |der| {
+            LifeCycleCommand::AdmitByRule { request, planned_at, der, by: by.clone() }.into()
+        })
+        .await
     }
 
     async fn issue(

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
+use certus_ca::AnyToken;
 use certus_ca::store::StoreError;
-use certus_ca::{AnyToken, HolderKind};
 use certus_pki::diagnostic::Explain;
 use certus_pki::{SpiffeId, UnixTime};
 use certus_raft::storage::StateView;
@@ -25,12 +25,19 @@ pub(crate) struct Overdue {
     pub(crate) not_after: Option<UnixTime>,
 }
 
-/// Returns at most `limit` overdue nodes, the longest overdue first. Omits Kubernetes pods: most overdue pods
-/// were deleted, which is no reason for an alarm.
-pub(crate) fn overdue(view: &StateView, now: UnixTime, limit: usize) -> Result<Vec<Overdue>, StoreError> {
+/// Returns at most `limit` overdue nodes, the longest overdue first. Omits the pods and the other workers of
+/// rules that are not connected: most have ended, which is no reason for an alarm.
+pub(crate) fn overdue(
+    view: &StateView,
+    now: UnixTime,
+    limit: usize,
+    is_connected: impl Fn(&SpiffeId) -> bool,
+) -> Result<Vec<Overdue>, StoreError> {
     certus_ca::due(view, now, limit, |due| {
-        let holder = certus_ca::node_holder(view, &due.node)?;
-        let Some(holder) = holder.filter(|holder| holder.kind() != HolderKind::Pod) else { return Ok(None) };
+        if !is_connected(&due.node) && certus_ca::is_transient(view, &due.node)? {
+            return Ok(None);
+        }
+        let Some(holder) = certus_ca::node_holder(view, &due.node)? else { return Ok(None) };
         let not_after = certus_ca::cert(view, &holder.cert())?.map(|cert| cert.not_after);
         Ok(Some(Overdue { node: due.node, renew_by: due.renew_by, not_after }))
     })
@@ -51,7 +58,7 @@ pub(crate) async fn watch_deadlines(managers: &Managers, metrics: &ManagerMetric
         if let Ok((outstanding, issuers)) = read {
             metrics.outstanding(&outstanding, &issuers);
         }
-        match state.scan(|view| overdue(view, now, OVERDUE_MAX)) {
+        match state.scan(|view| overdue(view, now, OVERDUE_MAX, |_| false)) {
             Ok(overdue) => {
                 let has_expired = |node: &&Overdue| node.not_after.is_some_and(|end| end < now);
                 metrics.overdue(overdue.len(), overdue.iter().filter(has_expired).count());

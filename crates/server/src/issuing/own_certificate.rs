@@ -231,7 +231,7 @@ impl OwnCertificate {
         for manager in others {
             let client = state.clients().and_then(|clients| clients.renewal_client(manager.member));
             let Some(mut client) = client else { continue };
-            let reply = client.renew(v1::RenewRequest { csr: csr.clone() });
+            let reply = client.renew(v1::RenewRequest { csr: csr.clone(), ..Default::default() });
             match tokio::time::timeout(REPLY_WITHIN, reply).await {
                 Ok(Ok(renewed)) => return Ok(renewed.into_inner().chain),
                 Ok(Err(status)) if says_revoked(&status) => {

@@ -22,6 +22,22 @@ impl Manager {
         self.context.managers.addresses.borrow().clone()
     }
 
+    /// Returns the namespaces of the pods that rules or this manager's options admit.
+    ///
+    /// # Errors
+    /// The record cannot be read.
+    pub fn namespaces(&self) -> Result<std::collections::BTreeSet<String>, Diagnostic> {
+        let rules = self
+            .context
+            .admission
+            .candidates()
+            .map_err(|error| error.explain())?
+            .into_iter()
+            .map(|one| one.rule);
+        let claims = rules.filter(certus_ca::AdmissionRule::is_for_pods).flat_map(|rule| rule.claims);
+        Ok(claims.filter(|(name, _)| name == "namespace").map(|(_, namespace)| namespace).collect())
+    }
+
     /// Returns true if the root with this key is or was a root of the cluster.
     ///
     /// # Errors

@@ -185,7 +185,7 @@ impl Handles {
             },
             unknown_certificates: UnknownCertificates::default(),
             services: Arc::new(ServiceIssuance::new(managers.clone(), dir.clone(), issuance.clone())),
-            service_accounts: std::sync::OnceLock::new(),
+            admission: crate::issuing::admission::Admission::new(state.clone()),
             acme: std::sync::OnceLock::new(),
             public_port_fault: parking_lot::Mutex::default(),
             rate: RateLimit::new(),

@@ -59,7 +59,9 @@ impl ManagerMetrics {
         values.finish_waits_for.set(gauge(found.finish_waits_for.len() as u64));
         values.overdue_services.set(gauge(found.overdue_services.len() as u64));
         values.suspended_accounts.set(gauge(found.suspended_accounts.len() as u64));
-        values.suspended_rules.set(gauge(found.suspended_rules.len() as u64));
+        values
+            .suspended_rules
+            .set(gauge((found.suspended_rules.len() + found.suspended_admission_rules.len()) as u64));
         values.due_by_hand.set(gauge(found.due_by_hand.len() as u64));
         values.retiring_issuers.set(gauge(retiring.count() as u64));
     }

@@ -21,6 +21,8 @@ use tokio::time::Instant;
 
 use self::files::KeyFiles;
 #[cfg(feature = "remote")]
+pub(crate) use self::remote::DISCOVERY;
+#[cfg(feature = "remote")]
 pub use self::remote::KeyCache;
 #[cfg(feature = "remote")]
 use self::remote::RemoteKeys;
@@ -57,6 +59,8 @@ pub struct KeyUrl {
     pub(crate) issuer: Option<String>,
     /// The roots of the server, if not those of the system.
     pub(crate) ca: Option<PathBuf>,
+    /// For the issuer of an admission rule: its roots in PEM, or an empty text.
+    pub(crate) roots: Option<String>,
     /// The file with the token that the server demands.
     pub(crate) token_file: Option<PathBuf>,
     pub(crate) refresh: Lifetime,
@@ -71,6 +75,7 @@ impl KeySource {
             url: url.to_owned(),
             issuer: Some(spec.issuer.clone()),
             ca: spec.ca.clone(),
+            roots: None,
             token_file: spec.token_file.clone(),
             refresh: spec.refresh,
         })
@@ -186,6 +191,12 @@ impl IssuerKeys {
             }
             report(false);
         });
+    }
+
+    /// Returns when the last poll began, if it has ended and the keys are fresh.
+    #[cfg(feature = "remote")]
+    pub(crate) fn fresh_since(&self) -> Option<Instant> {
+        self.polled_at.try_lock().ok()?.filter(|at| at.elapsed() < self.interval())
     }
 
     /// Polls the source, unless the keys are fresh.

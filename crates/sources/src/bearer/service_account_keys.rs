@@ -40,6 +40,7 @@ impl ServiceAccountKeys {
                 url: format!("https://{}{PATH}", server.address),
                 issuer: None,
                 ca: server.ca_bundle,
+                roots: None,
                 token_file: server.token_file,
                 refresh: defaults::BEARER_KEYS_REFRESH,
             }),

@@ -19,7 +19,14 @@ fn the_generated_code_matches_the_protocol() {
     let out = tempfile::tempdir().unwrap();
     let files = protox::compile(PROTOCOLS.map(|(protocol, ..)| protocol), ["proto"]).unwrap();
     // `Debug` is implemented by hand for messages with a secret, and omits it (I7).
-    let secret = [".certus.v1.JoinRequest", ".certus.v1.CreateTokenReply", ".certus.v1.ServiceToken"];
+    let secret = [
+        ".certus.v1.JoinRequest",
+        ".certus.v1.CreateTokenReply",
+        ".certus.v1.ServiceToken",
+        ".certus.v1.AdmitRequest",
+        ".certus.v1.RenewRequest",
+        ".certus.v1.TestRulesRequest",
+    ];
     let with_key = [".X509SVID", ".envoy.service.secret.v3.DataSource"];
     let mut generator = prost_build::Config::new();
     generator

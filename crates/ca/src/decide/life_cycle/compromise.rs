@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use certus_pki::{CertId, Grant, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
+use certus_pki::{CertId, Grant, NodeId, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
 
 use crate::decide::{ChangeSet, manager, withdraw};
 use crate::limits::PLAN_TOLERANCE;
@@ -69,12 +69,15 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
     let mut others = read::active_of_role(change_set.view, Role::Client)?;
     others.extend(read::joining_managers(change_set.view)?);
     others.retain(is_hers);
-    withdraw::nodes(change_set, &others, Reason::PrivilegeWithdrawn)?;
+    withdraw::nodes_without_blame(change_set, &others)?;
     if record.state == NodeState::Active {
         withdraw::node(change_set, &record, Reason::KeyCompromise)?;
     }
     withdraw::tokens(change_set, |token| traces.tokens.contains(&token.id()))?;
     withdraw::rules(change_set, |rule| traces.nodes.contains(&rule.by) || traces.confirmed_rules)?;
+    withdraw::admission_rules(change_set, |rule| {
+        traces.nodes.contains(&rule.by) || traces.confirmed_admission
+    })?;
     withdraw::accounts(change_set, |account| {
         traces.tokens.contains(&account.id.token)
             || traces.accounts.contains(&account.id)
@@ -93,6 +96,10 @@ struct Traces {
     confirmed_all: bool,
     /// True if one of them confirmed rules in that way.
     confirmed_rules: bool,
+    /// The admission rules that one of them has set last.
+    admission_rules: BTreeSet<NodeId>,
+    /// True if one of them confirmed admission rules.
+    confirmed_admission: bool,
 }
 
 impl Traces {
@@ -105,7 +112,17 @@ impl Traces {
                 Event::Joined { node, token, .. } if traces.tokens.contains(&token) && node != *reporter => {
                     traces.nodes.insert(node);
                 }
+                Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), .. })
+                    if traces.admission_rules.contains(&rule) && node != *reporter =>
+                {
+                    traces.nodes.insert(node);
+                }
+                Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => {
+                    traces.admission_rules.remove(&rule.name);
+                    traces.admission_rules.extend(is_theirs.then_some(rule.name));
+                }
                 _ if !is_theirs => {}
+                Event::LifeCycle(LifeCycleEvent::RulesConfirmed { .. }) => traces.confirmed_admission = true,
                 Event::GrantChanged { node, .. } if node != *reporter => {
                     traces.nodes.insert(node);
                 }

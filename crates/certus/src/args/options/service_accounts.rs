@@ -15,9 +15,9 @@ pub(crate) struct ServiceAccounts {
     /// for their certificates, as in shop/web=web.shop.svc
     #[arg(long, value_name = "NS/NAME[=DNS]", value_delimiter = ',')]
     service_account: Vec<AdmittedAccount>,
-    /// Keys of these accounts: a JWK set, or the API server as
+    /// Keys of service accounts, also for `certus admit add`: a JWK set, or the API server as
     /// certus://HOST:PORT?ca-bundle=FILE&jwt-file=FILE [default: the API server of this pod]
-    #[arg(long, value_name = "FILE|URL", requires = "service_account")]
+    #[arg(long, value_name = "FILE|URL")]
     service_account_keys: Option<String>,
 }
 
@@ -27,7 +27,7 @@ const API_SERVER: &str = "kubernetes.default.svc:443";
 impl ServiceAccounts {
     /// Returns whether an option was given.
     pub(crate) fn is_given(&self) -> bool {
-        !self.service_account.is_empty()
+        !self.service_account.is_empty() || self.service_account_keys.is_some()
     }
 
     /// Returns the options for the manager; `None` if no pod may join.
@@ -35,14 +35,13 @@ impl ServiceAccounts {
     /// # Errors
     /// The URL of the keys is not valid.
     pub(crate) fn options(self) -> Result<Option<ServiceAccountOptions>, Diagnostic> {
-        self.options_in(Path::new(SERVICE_ACCOUNT))
+        self.is_given().then(|| self.options_in(Path::new(SERVICE_ACCOUNT))).transpose()
     }
 
-    /// The same for a pod whose own service account is in the folder `account`.
-    pub(crate) fn options_in(self, account: &Path) -> Result<Option<ServiceAccountOptions>, Diagnostic> {
-        if self.service_account.is_empty() {
-            return Ok(None);
-        }
+    /// Returns the options for a manager in a pod, whose own service account is in the folder `account`.
+    pub(crate) fn options_in(self, account: &Path) -> Result<ServiceAccountOptions, Diagnostic> {
+        let resolver = std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
+        let domain = certus_kubernetes::service_names::domain(&resolver).to_owned();
         let Some(text) = self.service_account_keys.as_deref() else {
             let server = api_server(|name| std::env::var(name).ok())
                 .unwrap_or_else(|_| API_SERVER.parse().expect("a valid address"));
@@ -50,7 +49,7 @@ impl ServiceAccounts {
             url.ca_bundle = Some(account.join("ca.crt"));
             url.token_file = Some(account.join("token"));
             let keys = KeySetSource::ApiServer(url);
-            return Ok(Some(ServiceAccountOptions { allowed: self.service_account, keys }));
+            return Ok(ServiceAccountOptions { allowed: self.service_account, keys, domain });
         };
         let keys = match EndpointUrl::read(text)? {
             Some(url) if url.is_plaintext || url.token.is_some() || url.pin.is_some() => {
@@ -60,6 +59,6 @@ impl ServiceAccounts {
             Some(url) => KeySetSource::ApiServer(url),
             None => KeySetSource::File(text.into()),
         };
-        Ok(Some(ServiceAccountOptions { allowed: self.service_account, keys }))
+        Ok(ServiceAccountOptions { allowed: self.service_account, keys, domain })
     }
 }

@@ -27,16 +27,16 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
             ("worker start", "Join a cluster, and proxy services over mutual TLS"),
             ("agent start", "Proxy services without a cluster"),
             ("init, config", "Write an agent's configuration; check any configuration"),
-            ("kubernetes", "Run managers in pods"),
+            ("kubernetes", "Run managers in pods; add the sidecar to workloads"),
         ],
     ),
     (
         "Operate a cluster",
         &[
-            ("dashboard", "See the cluster in a browser"),
-            ("cluster", "Status, connections, settings, root, backups, audit log"),
+            ("cluster, dashboard", "Status, settings, root, backups, audit log; in a browser"),
+            ("workload", "Say on which workers SPIFFE workloads may run"),
             ("node, manager", "List, add and remove nodes and managers"),
-            ("token, workload", "Join tokens; on which workers SPIFFE workloads may run"),
+            ("token, admit", "Let nodes join: by join tokens, or by rules for OIDC and pods"),
             ("login, approve", "Get an operator's identity; approve such requests"),
         ],
     ),
@@ -157,7 +157,7 @@ fn overview() -> String {
     for (task, commands) in OVERVIEW {
         let _ = write!(text, "\n{task}:");
         for (names, about) in commands {
-            let _ = write!(text, "\n  {names:<18}{about}");
+            let _ = write!(text, "\n  {names:<20}{about}");
         }
     }
     text + "\n\nFor options and examples, run `certus help COMMAND`.\n"

@@ -44,7 +44,7 @@ pub(super) async fn list(context: &Context) -> Result<Exit, Diagnostic> {
 pub(super) async fn confirm(context: &Context, confirm: AcmeConfirm) -> Result<Exit, Diagnostic> {
     let unchanged_since = confirm.unchanged_since.map(UnixTime::secs);
     let event = v1::ConfirmAccounts { account: confirm.id, unchanged_since, rules: false };
-    confirmation::confirm(context, event, confirm.dry_run, "account").await
+    confirmation::confirm(context, v1::event_request::Kind::Confirm(event), confirm.dry_run, "account").await
 }
 
 pub(super) async fn deactivate(context: &Context, id: String) -> Result<Exit, Diagnostic> {

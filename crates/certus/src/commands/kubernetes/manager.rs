@@ -30,6 +30,7 @@ pub(crate) async fn run(context: &Context, args: KubernetesManager) -> Result<Ex
     let controllers = ControllerOptions {
         join_secret: args.join_secret.clone(),
         operator_secret: args.operator_secret.clone(),
+        roots_config_map: args.publish_roots.clone(),
         pod_signer: args.pod_signer.clone(),
         pod_certificate: args.pod_certificate.clone(),
     };
@@ -57,7 +58,7 @@ pub(crate) async fn run(context: &Context, args: KubernetesManager) -> Result<Ex
     options.passphrase.clone_from(&passphrase);
     options.audit_log.clone_from(&args.audit_log);
     options.public = args.public_port.clone().options();
-    options.service_accounts = args.service_accounts.clone().options_in(&args.service_account_dir)?;
+    options.service_accounts = Some(args.service_accounts.clone().options_in(&args.service_account_dir)?);
     let beside = async |manager: &Manager| {
         if let Some(passphrase) = &passphrase
             && let Err(why) = encrypt_keys(&args.data_dir, passphrase).await

@@ -1,6 +1,6 @@
 //! `certus node info`: shows all that is on record about a node.
 
-use certus_client::view::node::{endpoint_text, failures, token_of, traffic_of};
+use certus_client::view::node::{admission_text, endpoint_text, failures, token_of, traffic_of};
 use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
@@ -12,6 +12,15 @@ use crate::output::manager_data::ManagerData;
 use crate::output::terminal::{Exit, count, thousands};
 use certus_client::view::node_state::{NodeState, refusal};
 
+/// The origin of a node that a rule has admitted.
+#[derive(Serialize)]
+struct AdmissionData {
+    rule: Option<String>,
+    issuer: String,
+    subject: String,
+    may_renew: bool,
+}
+
 #[derive(Serialize)]
 struct Report {
     #[serde(flatten)]
@@ -20,6 +29,7 @@ struct Report {
     reason: Option<String>,
     /// The public id of the token that the node joined with; `None` for the cluster's first identities.
     admitted_by: Option<String>,
+    admission: Option<AdmissionData>,
     /// The revision that the node enforces, if it is connected.
     enforces_revision: Option<u64>,
     /// When its connection ended, if the answering manager has observed that.
@@ -88,6 +98,12 @@ pub(crate) async fn run(context: &Context, name: &str) -> Result<Exit, Diagnosti
         node: NodeData::of(&node, now),
         revoked_at: detail.revoked_at.map(format::rfc3339),
         reason: detail.revoked_at.map(|_| format::reason(detail.reason)),
+        admission: detail.admission.clone().map(|one| AdmissionData {
+            rule: Some(one.rule).filter(|rule| !rule.is_empty()),
+            issuer: one.issuer,
+            subject: one.subject,
+            may_renew: one.may_renew,
+        }),
         admitted_by: token_of(&detail).map(|token| token.to_string()),
         enforces_revision: detail.enforced.map(|epoch| epoch.revision),
         away_since: detail.departed_at.map(format::rfc3339),
@@ -136,6 +152,8 @@ fn report_text(node: &v1::NodeRecord, detail: &v1::NodeDetail, now: UnixTime) ->
         line("names", node.sans.join(", "));
     }
     let with = token_of(detail).map_or_else(String::new, |token| format!(", with token {token}"));
+    let with =
+        detail.admission.as_ref().map_or(with, |admission| format!(", by {}", admission_text(admission)));
     line("joined", format!("{}{with}", format::at(node.admitted_at)));
     if let Some(manager) = &detail.manager {
         line("manager", manager_text(manager));

@@ -2,8 +2,8 @@
 
 mod agent;
 mod approval;
+mod by_rule;
 mod programs;
-mod service_account;
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -96,8 +96,13 @@ async fn worker(context: &Context, start: &Start) -> Result<Exit, Diagnostic> {
     let mut config = read_config_and_warn(start, NodeKind::Worker)?;
     config.workloads.iter().try_for_each(WorkloadSpec::check)?;
     if let Some(token) = &start.service_account_token {
-        config.id = Some(service_account::id(token)?);
+        config.id = Some(by_rule::pod_id(token)?);
     }
+    if let Some(id) = config.id.as_ref().filter(|_| start.oidc.is_some()) {
+        let why = Diagnostic::new(error_code::CONFIGURATION, "with --oidc, the admission rule gives the id");
+        return Err(why.fact("id", id).hint("remove `id` from the configuration"));
+    }
+    let _probes = certus_kubernetes::probes::serve(&start.probe).await?;
     let data_dir = start.data_dir.clone().or(config.data_dir.clone());
     let data_dir = context.data_dir(data_dir, "worker")?;
     let (succession, store) = succession(&data_dir, start).await?;
@@ -107,12 +112,12 @@ async fn worker(context: &Context, start: &Start) -> Result<Exit, Diagnostic> {
     let mut options = worker_options(context, start, config, succession.dir())?;
     let programs = programs::of(certificates, &mut options, start.delivery_dir.clone());
     // Without a configured id, try the host name first.
-    let tried = options.id.clone().filter(|_| !is_id_asked);
+    let tried = options.id.clone().filter(|_| !is_id_asked && start.oidc.is_none());
     // Handle signals only now, so that ctrl-c works as usual during the prompt for the token.
     let mut signals = Signals::listen_with(store)?;
     let pin = start.pin.or(context.pin);
-    if let Some(token) = &start.service_account_token {
-        let admitted = service_account::join(&options, succession.dir(), token, pin, start.join_timeout);
+    if let Some(source) = by_rule::source(start) {
+        let admitted = by_rule::join(&mut options, succession.dir(), &source, pin, start.join_timeout);
         match signals.unless_stopped(admitted).await {
             Some(admitted) => admitted?,
             None => return Ok(Exit::Done),
@@ -177,8 +182,8 @@ async fn run_node(
     node.set_reporting(config.report_connections);
     let of_candidates = flags.clone();
     node.reads_with_crls_by(move |text, path| of_candidates.read(text, path));
-    if let Some(token) = &start.service_account_token {
-        node.set_service_account_token(token.clone()).await;
+    if let Some(source) = by_rule::source(start) {
+        node.set_token_source(source).await;
     }
     signals.keep(&node.listening().await);
     let mut is_ready = false;
@@ -319,7 +324,7 @@ fn worker_options(
         file: token_file.as_deref(),
     };
     // An operator's approval takes the place of a token.
-    let needs_none = has_identity || start.pin.or(context.pin).is_some();
+    let needs_none = has_identity || start.oidc.is_some() || start.pin.or(context.pin).is_some();
     options.token = join_token::read(context.terminal, &given, needs_none)?;
     options.managers =
         if context.global.manager.is_empty() { config.managers } else { context.global.manager.clone() };
@@ -458,6 +463,8 @@ fn refuse_workers_options(start: &Start) -> Result<(), Diagnostic> {
         ("--token", start.token.is_some()),
         ("--pin", start.pin.is_some()),
         ("--service-account-token", start.service_account_token.is_some()),
+        ("--oidc", start.oidc.is_some()),
+        ("--probe", !start.probe.is_empty()),
         ("--config", start.config.is_some()),
         ("--id", start.id.is_some()),
         ("--revocation-stale-after", start.revocation_stale_after.is_some()),

@@ -7,7 +7,8 @@ use super::*;
 
 fn answer(address: &str, version: &str, ahead: i64, managers: Vec<v1::Manager>) -> ManagerReply {
     let node = address.split_once(':').map_or(String::new(), |(id, _)| format!("spiffe://prod/manager/{id}"));
-    let info = v1::InfoReply { cluster: "prod".into(), version: version.into(), now: 0, node };
+    let info =
+        v1::InfoReply { knows_rules: true, cluster: "prod".into(), version: version.into(), now: 0, node };
     ManagerReply { address: address.into(), info: Ok(info), ahead: Some(ahead), managers }
 }
 

@@ -79,6 +79,7 @@ kinds! {
     DueByHand, "renewal_by_hand", Warning, 0, "renewal by hand due";
     AccountsSuspended, "account_suspended", Warning, 0, "ACME account suspended";
     RulesSuspended, "rule_suspended", Warning, 0, "workload rule suspended";
+    AdmissionSuspended, "admission_suspended", Warning, 0, "admission rule suspended";
     RotationWaits, "rotation_waits", Warning, 60, "root rotation waits";
     Away, "worker_away", Warning, 300, "worker away";
     Approvals, "approval_waits", Notice, 0, "approval waits";

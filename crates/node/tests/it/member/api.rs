@@ -92,7 +92,7 @@ async fn i13_every_later_call_goes_to_a_manager_only() {
 
 async fn renew(api: &Api, key: &PrivateKey) -> Result<v1::Credentials, ApiError> {
     let csr = certus_pki::Csr::make(key, "web-1").unwrap();
-    api.node(async |mut node| node.renew(v1::RenewRequest { csr }).await).await
+    api.node(async |mut node| node.renew(v1::RenewRequest { csr, ..Default::default() }).await).await
 }
 
 #[tokio::test]

@@ -221,6 +221,17 @@ impl v1::bootstrap_server::Bootstrap for Calls {
         Ok(Response::new(credentials))
     }
 
+    async fn admit(&self, _: Request<v1::AdmitRequest>) -> Result<Response<v1::Credentials>, Status> {
+        Err(Status::unimplemented("this manager has no rules"))
+    }
+
+    async fn list_providers(
+        &self,
+        _: Request<v1::ListProvidersRequest>,
+    ) -> Result<Response<v1::ProviderList>, Status> {
+        Err(Status::unimplemented("this manager has no rules"))
+    }
+
     async fn login(&self, _: Request<v1::LoginRequest>) -> Result<Response<v1::LoginReply>, Status> {
         Err(Status::unimplemented("a manager of the first version"))
     }

@@ -310,6 +310,17 @@ impl std::str::FromStr for Allow {
             "cn" if !value.is_empty() && !value.contains(char::is_control) => {
                 Ok(Allow::CommonName(value.to_owned()))
             }
+            "serviceaccount" => {
+                let forms = || bad(&"expected serviceaccount:NAMESPACE/NAME, or serviceaccount:NAMESPACE/*");
+                let (namespace, name) = value
+                    .split_once('/')
+                    .filter(|(namespace, name)| !namespace.contains(['.', '*']) && !name.is_empty())
+                    .ok_or_else(forms)?;
+                let name =
+                    if name == "*" { "" } else { name.split_once('*').map_or(Ok(name), |_| Err(forms()))? };
+                // A pod's certificate has its account as this DNS name.
+                format!("{name}.{namespace}.serviceaccount").parse().map(Allow::Name).map_err(|_| forms())
+            }
             "key" => value.parse().map(Allow::Key).map_err(|error| bad(&error)),
             "agent" => value.parse().map(Allow::Agent).map_err(|error| bad(&error)),
             "jwt" if !value.is_empty() && !value.contains(char::is_control) => {
@@ -322,7 +333,7 @@ impl std::str::FromStr for Allow {
 
 const NONE_ALLOWED: &str = "none: no peer is allowed";
 const FORMS: &str = "expected any, plaintext, spiffe://CLUSTER/ROLE/ID, dns:NAME, ip:ADDRESS, uri:URI, cn:NAME, \
-                     key:HEX, agent:HEX or jwt:SUBJECT";
+                     serviceaccount:NAMESPACE/NAME, key:HEX, agent:HEX or jwt:SUBJECT";
 
 impl fmt::Display for Allow {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

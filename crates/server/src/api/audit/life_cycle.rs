@@ -59,6 +59,36 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
         }
         LifeCycleEvent::WebhookChanged { is_set: true } => ("webhook_set", Vec::new()),
         LifeCycleEvent::WebhookChanged { is_set: false } => ("webhook_removed", Vec::new()),
+        LifeCycleEvent::RuleSet { rule } => {
+            let mut facts = vec![("rule", rule.name.to_string()), ("issuer", rule.issuer.clone())];
+            facts.extend(rule.claims.iter().map(|(name, value)| ("claim", format!("{name}={value}"))));
+            let texts = [("audience", &rule.audience), ("id", &rule.id)]
+                .into_iter()
+                .chain(rule.names.iter().map(|name| ("name", name)));
+            facts.extend(
+                texts.filter(|(_, text)| !text.is_empty()).map(|(label, text)| (label, text.clone())),
+            );
+            let files = [("roots", &rule.roots), ("keys", &rule.keys)]
+                .into_iter()
+                .filter(|(_, text)| !text.is_empty());
+            facts.extend(
+                files.map(|(label, text)| (label, certus_pki::Sha256::of(text.as_bytes()).to_string())),
+            );
+            facts.extend([("role", rule.role.to_string()), ("grant", rule.grant.to_string())]);
+            ("rule_set", [facts, fact("lifetime", &rule.lifetime)].concat())
+        }
+        LifeCycleEvent::RuleRemoved { name, revoke } => {
+            ("rule_removed", vec![("rule", name.to_string()), ("nodes revoked", revoke.to_string())])
+        }
+        LifeCycleEvent::RulesConfirmed { unchanged_since } => {
+            ("admission_rules_confirmed", vec![("unchanged since", unchanged_since.to_string())])
+        }
+        LifeCycleEvent::AdmittedByRule { node, rule, subject, serial, is_renewal } => {
+            let origin = vec![("issuer", subject.issuer.clone()), ("subject", subject.sub.clone())];
+            let facts =
+                [vec![("node", node.to_string())], fact("rule", rule), origin, fact("certificate", serial)];
+            (if *is_renewal { "node_renewed" } else { "node_joined" }, facts.concat())
+        }
         LifeCycleEvent::BackupMade => ("backup_made", Vec::new()),
         LifeCycleEvent::CallRefused { call, why } => {
             ("call_refused", vec![("call", call.clone()), ("why", why.clone())])

@@ -94,6 +94,9 @@ impl Cluster {
     ) -> Result<v1::EventReply, Status> {
         let command = self.command_of(request, by.clone())?;
         self.use_life_cycle(request).await?;
+        if command.feature() == Some(Feature::AdmissionRules) {
+            self.use_rules().await?;
+        }
         self.context.state.catch_up().await;
         let (
             Reply::Done { revision }
@@ -194,6 +197,14 @@ impl Cluster {
             Kind::Confirm(v1::ConfirmAccounts { rules: true, unchanged_since, .. }) => {
                 let unchanged_since = UnixTime::from_secs(unchanged_since.ok_or_else(unknown_kind)?);
                 return Ok(Command::Service(ServiceCommand::ConfirmRules { unchanged_since, by }));
+            }
+            Kind::RemoveRule(remove) => LifeCycleCommand::RemoveRule {
+                name: parsed("name", &remove.name).map_err(malformed)?,
+                revoke: remove.revoke,
+                by,
+            },
+            Kind::ConfirmRules(since) => {
+                LifeCycleCommand::ConfirmRules { unchanged_since: UnixTime::from_secs(*since), by }
             }
             Kind::Confirm(confirm) => LifeCycleCommand::Confirm {
                 account: confirm

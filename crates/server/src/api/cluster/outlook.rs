@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{AnyToken, Holder, HolderKind};
+use certus_ca::{Holder, HolderKind};
 use certus_pki::{Certificate, UnixTime};
 use certus_wire::v1;
 
@@ -33,16 +33,16 @@ pub(super) fn read(view: &dyn View, ends: &[i64], now: UnixTime) -> Result<v1::O
             Holder::Service(cert) => cert.replaced_by.is_none().then_some(cert.not_after),
             Holder::Adopted(cert) => Some(cert.not_after),
         };
-        // Most expired pods were deleted.
-        if let Some(at) = not_after.filter(|at| holder.kind() != HolderKind::Pod || now <= *at) {
+        let has_ended = match &holder {
+            Holder::Node(_, node) if not_after < Some(now) => certus_ca::is_transient(view, &node.identity)?,
+            _ => false,
+        };
+        if let Some(at) = not_after.filter(|_| !has_ended) {
             add(kind_of(holder.kind()), at, &|| holder.name());
         }
     }
     for token in certus_ca::open_tokens(view, now)? {
-        let at = match &token {
-            AnyToken::Node(token) => token.expires_at,
-            AnyToken::Service(token) => token.expires_at,
-        };
+        let at = token.expires_at();
         if at != UnixTime::NO_END {
             add("token", at, &|| token.id().to_string());
         }

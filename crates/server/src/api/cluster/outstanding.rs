@@ -40,6 +40,7 @@ impl Cluster {
             retiring: retiring(issuers),
             due_by_hand: found.due_by_hand.len() as u64,
             first_due_by_hand,
+            suspended_admission_rules: Some(names(&found.suspended_admission_rules, ToString::to_string)),
             suspended_rules: Some(names(&found.suspended_rules, ToString::to_string)),
         })
     }

@@ -104,8 +104,16 @@ impl Cluster {
             return Ok(effects);
         }
         effects.extend(context.managers.root_is_online()?.then(exposed_root));
-        // Admitted service accounts are options of each manager, and are not in the replicated state.
-        effects.extend(context.service_accounts.get().map(|accounts| admitted(accounts.admitted())));
+        // These service accounts are options of each manager, and are not in the replicated state.
+        effects.extend(
+            context
+                .admission
+                .pods
+                .get()
+                .map(|pods| pods.admitted())
+                .filter(|accounts| !accounts.is_empty())
+                .map(admitted),
+        );
         if !commands.iter().any(|command| matches!(command, Command::LifeCycle(_))) {
             effects.push(left_undone(node));
         }

@@ -27,13 +27,11 @@ impl Cluster {
                 certus_ca::roots(view)?,
                 (certus_ca::root_rotation(view)?, certus_ca::adopted_ca(view)?, certus_ca::policy(view)?),
                 certus_ca::all_issuers(view, now)?,
-                overdue(view, now, NAMED_MAX)?,
-                certus_ca::active_nodes(view)?,
                 Forecast::read(view, now)?,
                 certus_ca::last_backup(view)?,
             ))
         });
-        let (cluster, roots, (rotation, adopted, policy), issuers, overdue, nodes, forecast, last_backup) =
+        let (cluster, roots, (rotation, adopted, policy), issuers, forecast, last_backup) =
             read.map_err(|error| refuse(&error))?;
         let cluster = cluster.ok_or_else(|| refuse(&not_initialised()))?;
         let managers = context.managers.on_record().map_err(|error| refuse(&error))?;
@@ -62,7 +60,14 @@ impl Cluster {
         let leader = managers.iter().find(|manager| manager.leader).map(|manager| manager.node.clone());
         let undecided = context.managers.undecided(&poll);
         let (programs_failing, program_failures) = outstanding::program_failures(&seen.connected);
-        let offline = enforcement::offline(context, &seen.connected)?;
+        let (offline, ended) = enforcement::offline(context, &seen.connected)?;
+        let read = context.state.scan(|view| {
+            Ok((
+                overdue(view, now, NAMED_MAX, |node| seen.connected.contains_key(node))?,
+                certus_ca::active_nodes(view)?,
+            ))
+        });
+        let (overdue, active) = read.map_err(|error| refuse(&error))?;
         let overdue = overdue.into_iter().map(|node| v1::OverdueNode {
             node: node.node.to_string(),
             renew_by: node.renew_by.secs(),
@@ -86,7 +91,7 @@ impl Cluster {
                 .collect(),
             programs_failing,
             program_failures,
-            nodes,
+            nodes: active.saturating_sub(ended),
             overdue: overdue.collect(),
             managers: managers.into_iter().map(|manager| manager.node).collect(),
             root_state: forecast.map(|forecast| root_state(&forecast, now, context, &poll)),

@@ -1,10 +1,11 @@
-//! The record of a pod, from its admission until it is forgotten.
+//! The record of a pod with a sidecar of an earlier version, from its admission until it is forgotten.
+
+use std::sync::Arc;
 
 use base64ct::{Base64UrlUnpadded, Encoding};
-use certus_ca::JoinRequest;
 use certus_pki::defaults::{LEAF_LIFETIME, PODS_FORGOTTEN_AFTER};
 use certus_pki::jwt::{JwtKey, JwtKeys, thumbprint};
-use certus_pki::{KeyType, PrivateKey, Signer, UnixTime};
+use certus_pki::{KeyType, NodeId, PrivateKey, Signer};
 
 use super::*;
 use crate::issuing::init::{InitOptions, init_cluster};
@@ -38,7 +39,8 @@ async fn a_pod_is_forgotten_after_its_expiry_and_its_name_can_join_again() {
     let start = async |later: Lifetime| {
         let mut options = ManagerOptions::new(data_dir.clone());
         let (allowed, keys) = (vec!["shop/web".parse().unwrap()], KeySetSource::File(keys.clone()));
-        options.service_accounts = Some(ServiceAccountOptions { allowed, keys });
+        options.service_accounts =
+            Some(ServiceAccountOptions { allowed, keys, domain: "cluster.local".into() });
         options.accept_clock = true;
         options.clock = Arc::new(move || certus_runtime::clock::system_clock()().plus(later));
         Manager::start(options).await.ok().unwrap()
@@ -46,11 +48,11 @@ async fn a_pod_is_forgotten_after_its_expiry_and_its_name_can_join_again() {
     let join = async |manager: &Manager, number, audience| {
         let context = manager.context();
         let token = token(&key, context.state.now(), number, audience);
-        let accounts = context.service_accounts.get().unwrap();
-        let secret_hash = accounts.admit(&token, Role::Worker, &id("web-0.shop")).await.unwrap();
+        let judgement = context.admission.judge_for(&token, &Default::default()).await.unwrap();
         let public_key = PrivateKey::generate(KeyType::P256).ok().unwrap().public_key().clone();
-        let request = JoinRequest { secret_hash, role: Role::Worker, id: id("web-0.shop"), public_key };
-        context.issuance.join(request).await.map(drop).unwrap();
+        join_by_token(context, &judgement, &"spiffe://prod/worker/web-0.shop".parse().unwrap(), public_key)
+            .await
+            .unwrap();
     };
     let pod = "spiffe://prod/worker/web-0.shop".parse::<SpiffeId>().unwrap();
     // As a leader that has led for so long.
@@ -68,7 +70,13 @@ async fn a_pod_is_forgotten_after_its_expiry_and_its_name_can_join_again() {
     let expired = Lifetime::from_secs(LEAF_LIFETIME.secs() + minute.secs());
     let manager = start(expired).await;
     let state = &manager.context().state;
-    assert!(state.read(|view| overdue(view, state.now(), 10)).unwrap().iter().all(|node| node.node != pod));
+    assert!(
+        state
+            .read(|view| overdue(view, state.now(), 10, |_| false))
+            .unwrap()
+            .iter()
+            .all(|node| node.node != pod)
+    );
     assert!(!is_forgotten(&manager, hour).await);
     manager.shutdown().await.unwrap();
 

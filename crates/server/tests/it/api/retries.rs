@@ -84,7 +84,9 @@ async fn a_join_and_a_renewal_with_lost_replies_issue_one_certificate_each() {
     world.proxy.set(ProxyMode::HoldReplies);
     let fresh = PrivateKey::generate(KeyType::P256).unwrap();
     let csr = Csr::make(&fresh, "web-1").unwrap();
-    let renewing = async move { api.node(async |mut c| c.renew(v1::RenewRequest { csr }).await).await };
+    let renewing = async move {
+        api.node(async |mut c| c.renew(v1::RenewRequest { csr, ..Default::default() }).await).await
+    };
     let renewed = async || world.certs_of("worker/web-1").await.len() == 2;
     let credentials = world.call_with_lost_reply(renewing, renewed).await.unwrap();
     let certs = world.certs_of("worker/web-1").await;

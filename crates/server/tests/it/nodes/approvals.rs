@@ -144,7 +144,7 @@ async fn an_approval_takes_no_id_from_a_newer_key() {
     // A copy has the key with which the real worker has renewed.
     let (copied, joined) = replace(&cluster, "web-3").await;
     let real = Operator::new(&copied, joined.chain, joined.bundle, cluster.address());
-    let renew = v1::RenewRequest { csr: Csr::make(&new_key(), "web-3").unwrap() };
+    let renew = v1::RenewRequest { csr: Csr::make(&new_key(), "web-3").unwrap(), ..Default::default() };
     real.api().node(async |mut c| c.renew(renew).await).await.unwrap();
     assert_eq!(approve(&ask("web-3", &copied).await.1).await, Err(error_code::ID_IN_USE));
 

@@ -20,7 +20,7 @@ use super::KeyUrl;
 use crate::https::HttpsClient;
 use crate::read_token;
 
-const DISCOVERY: &str = "/.well-known/openid-configuration";
+pub(crate) const DISCOVERY: &str = "/.well-known/openid-configuration";
 /// The timeout of a fetch. Callers with an unknown key wait for the fetch.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a discovered `jwks_uri` and the server's roots are reused, if nothing fails.
@@ -96,7 +96,10 @@ impl RemoteKeys {
             let set = self.get(&location.https, &location.url).await?;
             return Ok((location, set));
         }
-        let https = HttpsClient::new(self.source.ca.as_deref(), self.clock.clone())?;
+        let https = match &self.source.roots {
+            Some(roots) => HttpsClient::for_issuer(&self.source.url, roots, self.clock.clone())?,
+            None => HttpsClient::new(self.source.ca.as_deref(), self.clock.clone())?,
+        };
         let KeyUrl { url, issuer, .. } = &self.source;
         let is_issuer =
             issuer.as_ref().is_some_and(|issuer| issuer.trim_end_matches('/') == url.trim_end_matches('/'));

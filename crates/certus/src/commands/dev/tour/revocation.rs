@@ -86,7 +86,8 @@ async fn renewal_is_refused(tour: &TourState, credentials: Credentials) -> Resul
     let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
     let csr = Csr::make(&key, WEB_2).map_err(|error| error.explain())?;
     let api = Api::new(vec![tour.cluster.manager.address().to_string()], credentials);
-    let renewed = api.node(async |mut node| node.renew(v1::RenewRequest { csr }).await).await;
+    let renewed =
+        api.node(async |mut node| node.renew(v1::RenewRequest { csr, ..Default::default() }).await).await;
     match renewed.map_err(|error| error.explain()) {
         Err(diagnostic) if REJECTIONS.contains(&diagnostic.code) => Ok(()),
         Err(diagnostic) => {

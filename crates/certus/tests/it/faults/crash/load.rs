@@ -36,7 +36,10 @@ impl Member {
             None => PrivateKey::generate(KeyType::P256).unwrap(),
         };
         let csr = Csr::make(&key, &self.id).unwrap();
-        let answer = caller.api().node(async |mut c| c.renew(v1::RenewRequest { csr }).await).await;
+        let answer = caller
+            .api()
+            .node(async |mut c| c.renew(v1::RenewRequest { csr, ..Default::default() }).await)
+            .await;
         match answer {
             Ok(credentials) => {
                 self.chain = credentials.chain;

@@ -291,7 +291,7 @@ impl Member {
         let key = self.pending.take();
         let key = key.unwrap_or_else(|| PrivateKey::generate(KeyType::P256).unwrap());
         let csr = Csr::make(&key, &self.id).unwrap();
-        match api.node(async |mut c| c.renew(v1::RenewRequest { csr }).await).await {
+        match api.node(async |mut c| c.renew(v1::RenewRequest { csr, ..Default::default() }).await).await {
             Ok(credentials) => {
                 self.chain = credentials.chain;
                 self.key = key;

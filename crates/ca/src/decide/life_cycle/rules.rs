@@ -1,0 +1,200 @@
+//! Sets, removes and confirms admission rules, and records the certificates that they give.
+
+use certus_pki::defaults::LEAF_LIFETIME_MIN;
+use certus_pki::{Grant, NodeId, Role, SpiffeId, UnixTime};
+
+use crate::command::{Reply, RuleRequest};
+use crate::decide::{ChangeSet, admit, withdraw};
+use crate::limits::{ADMISSION_RULES_MAX, PLAN_TOLERANCE, TOKEN_REMEMBERED};
+use crate::plan::{self, Abort, ByRule, Former, NewByRule, require_grant, window_is_over};
+use crate::read;
+use crate::record::{
+    AdmissionRule, Event, IssueReason, LifeCycleEvent, NodeRecord, NodeState, RuleRecord, TokenRecord,
+    UsedToken,
+};
+use crate::refusal::{Refusal, RuleRefusal};
+use crate::store::Table;
+use crate::tables::{META_USED_TOKEN, key};
+
+/// The expired tokens that each join deletes. More than one, so that their number follows the rate of joins down.
+const TOKENS_DELETED_AT_ONCE: usize = 8;
+
+pub(super) fn set(
+    change_set: &mut ChangeSet<'_>,
+    rule: &AdmissionRule,
+    replace: bool,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(change_set.view, by, Grant::Admin)?;
+    if rule.role == Role::Manager {
+        return Err(Refusal::out_of_bounds("role of a rule", "worker or client", rule.role).into());
+    }
+    if rule.role != Role::Client && rule.grant != Grant::None {
+        return Err(Refusal::out_of_bounds("grant", "none for a worker", rule.grant).into());
+    }
+    let longest = change_set.cluster.lifetime_of(rule.role);
+    if let Some(lifetime) = rule.lifetime.filter(|lifetime| !(LEAF_LIFETIME_MIN..=longest).contains(lifetime))
+    {
+        return Err(Refusal::out_of_bounds(
+            "lifetime",
+            format!("{LEAF_LIFETIME_MIN} to the cluster's {longest}"),
+            lifetime,
+        )
+        .into());
+    }
+    match read::admission_rule(change_set.view, &rule.name)? {
+        Some(known) if !replace && (known.rule != *rule || known.suspended_at.is_some()) => {
+            return Err(RuleRefusal::Exists { name: rule.name.clone() }.into());
+        }
+        None if read::admission_rules(change_set.view)?.len() >= ADMISSION_RULES_MAX => {
+            return Err(Refusal::out_of_bounds(
+                "number of rules",
+                format!("at most {ADMISSION_RULES_MAX}"),
+                "more",
+            )
+            .into());
+        }
+        _ => {}
+    }
+    let record = RuleRecord {
+        rule: rule.clone(),
+        version: change_set.next_audit_number(),
+        by: by.clone(),
+        set_at: change_set.at,
+        suspended_at: None,
+    };
+    change_set.put_rule(&record);
+    Ok(())
+}
+
+pub(super) fn remove(
+    change_set: &mut ChangeSet<'_>,
+    name: &NodeId,
+    revoke: bool,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(change_set.view, by, Grant::Admin)?;
+    let mut nodes: Vec<NodeRecord> = Vec::new();
+    if revoke {
+        // The caller must keep access.
+        let admitted = read::admitted(change_set.view)?.into_iter();
+        nodes.extend(
+            admitted
+                .filter(|(node, admission)| admission.rule.as_ref() == Some(name) && node.identity != *by)
+                .map(|(node, _)| node),
+        );
+    }
+    // The nodes of a rule can still be revoked after its removal.
+    if nodes.is_empty() && read::admission_rule(change_set.view, name)?.is_none() {
+        return Err(RuleRefusal::Unknown { name: name.clone() }.into());
+    }
+    change_set.delete(Table::Meta, key::admission_rule(&AdmissionRule::id_of(name)));
+    withdraw::nodes_without_blame(change_set, &nodes)
+}
+
+/// Confirms rules by their time: a compromised manager can forge everything else.
+pub(super) fn confirm(
+    change_set: &mut ChangeSet<'_>,
+    unchanged_since: UnixTime,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(change_set.view, by, Grant::Admin)?;
+    // A typing error must not confirm the intruder's rules.
+    if unchanged_since > change_set.at.plus(PLAN_TOLERANCE) {
+        return Err(
+            Refusal::out_of_bounds("time of the intrusion", "one in the past", unchanged_since).into()
+        );
+    }
+    for record in read::admission_rules(change_set.view)? {
+        if record.suspended_at.is_some() && record.set_at < unchanged_since {
+            change_set.put_rule(&RuleRecord { suspended_at: None, ..record });
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn admit(
+    change_set: &mut ChangeSet<'_>,
+    request: &RuleRequest,
+    planned_at: UnixTime,
+    der: &[u8],
+    by: &SpiffeId,
+) -> Result<Reply, Abort> {
+    change_set.require_manager(by)?;
+    let at = change_set.at;
+    let NewByRule { plan, grant, admission, former } =
+        match plan::by_rule(change_set.view, &change_set.cluster, at, planned_at, request)? {
+            ByRule::New(new) => *new,
+            ByRule::Existing(record) => return Ok(Reply::Admitted(admit::existing(*record))),
+        };
+    let how = if request.from.is_some() { IssueReason::Renewed } else { IssueReason::Joined };
+    let record = admit::check_against_plan(change_set, &plan, planned_at, der, how)?;
+    let mut node = NodeRecord {
+        identity: plan.identity,
+        grant,
+        state: NodeState::Active,
+        sans: plan.sans,
+        newest: record.cert,
+        previous: None,
+        admitted_at: at,
+        admitted_by: None,
+        window_from: at,
+        window_count: 1,
+    };
+    match former {
+        Former::None => {}
+        Former::Continues(former) => {
+            admit::delete_deadline(change_set, &former)?;
+            withdraw::origin(change_set, &former)?;
+            if grant < former.grant {
+                withdraw::tokens_above(change_set, &former.identity, grant)?;
+            }
+            (node.previous, node.admitted_at) = (request.from, former.admitted_at);
+            if !window_is_over(&former, &change_set.cluster, at) {
+                (node.window_from, node.window_count) = (former.window_from, former.window_count + 1);
+            }
+        }
+        Former::Replaced(former, consent) => {
+            admit::revoke_replaced(change_set, &former, grant)?;
+            consent
+                .into_iter()
+                .for_each(|token| change_set.put_token(&TokenRecord { used: token.used + 1, ..token }));
+        }
+    }
+    admit::issue(change_set, &record, &node);
+    change_set.put(Table::Meta, key::admission(&node.identity), &admission);
+    change_set.mark(Table::Meta, key::admitted_until(record.not_after, &node.identity));
+    change_set.put(
+        Table::Meta,
+        key::used_token(request.token_expires_at, &request.token),
+        &UsedToken { cert: record.cert },
+    );
+    delete_expired_tokens(change_set)?;
+    let by = request.from.map(|_| node.identity);
+    change_set.audit(by, Event::LifeCycle(admission_event(request, Some(record.cert.serial))), None);
+    Ok(Reply::Admitted(admit::issued(record)))
+}
+
+fn delete_expired_tokens(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    use std::ops::Bound::{Excluded, Included};
+    let end = [META_USED_TOKEN, &key::time(change_set.at.minus(TOKEN_REMEMBERED))].concat();
+    for (row, _) in change_set.view.scan(
+        Table::Meta,
+        Included(META_USED_TOKEN),
+        Excluded(&end),
+        TOKENS_DELETED_AT_ONCE,
+    )? {
+        change_set.delete(Table::Meta, row);
+    }
+    Ok(())
+}
+
+pub(super) fn admission_event(request: &RuleRequest, serial: Option<certus_pki::Serial>) -> LifeCycleEvent {
+    LifeCycleEvent::AdmittedByRule {
+        node: request.node.clone(),
+        rule: request.rule.clone().map(|(name, _)| name),
+        subject: request.subject.clone(),
+        serial,
+        is_renewal: request.from.is_some(),
+    }
+}

@@ -1,0 +1,151 @@
+//! Compares the claims of a token with a rule, and derives a node's id and names from them.
+
+mod check;
+#[cfg(test)]
+mod tests;
+
+use certus_pki::jwt::TokenClaims;
+use certus_pki::{Lifetime, NodeId, San, Sha256, UnixTime};
+
+use crate::record::AdmissionRule;
+pub use check::check_rule;
+
+/// The digits of the hash in an id that could not take a claim as it is.
+const HASH_DIGITS: usize = 16;
+/// The claim that tells whether the issuer has checked `email`. Many let users type any address.
+const EMAIL_VERIFIED: &str = "email_verified";
+
+/// A claim that keeps a rule from admitting a token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Difference {
+    /// The claim.
+    pub claim: String,
+    /// The rule's value. Only operators may see it.
+    pub expected: String,
+    /// The token's values.
+    pub actual: Vec<String>,
+}
+
+/// The id and the names that a rule gives for a token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Granted {
+    /// The node's id.
+    pub id: NodeId,
+    /// The node's DNS names and addresses.
+    pub names: Vec<San>,
+}
+
+/// Returns what `rule` gives for a token with these claims, or all differences. `pod` is the id of a pod, whose
+/// audience the caller has checked.
+pub fn match_rule(
+    rule: &AdmissionRule,
+    claims: &TokenClaims,
+    pod: Option<&NodeId>,
+    now: UnixTime,
+) -> Result<Granted, Vec<Difference>> {
+    let differs = |claim: &str, expected: &str| Difference {
+        claim: claim.to_owned(),
+        expected: expected.to_owned(),
+        actual: claims.values(claim),
+    };
+    let token = &claims.registered;
+    let mut differences = Vec::new();
+    if pod.is_none() {
+        differences.extend(
+            (token.issuer != rule.issuer || rule.is_for_pods()).then(|| differs("iss", &rule.issuer)),
+        );
+        differences
+            .extend((!token.audience.contains(&rule.audience)).then(|| differs("aud", &rule.audience)));
+    }
+    let lifetime = token.expires_at.secs_since(token.issued_at.unwrap_or(now).min(now));
+    if lifetime > rule.token_lifetime_max.secs().into() {
+        let actual = Lifetime::from_secs(u32::try_from(lifetime).unwrap_or(u32::MAX));
+        differences.push(Difference {
+            actual: vec![actual.to_string()],
+            ..differs("lifetime of the token", &format!("at most {}", rule.token_lifetime_max))
+        });
+    }
+    let is_email = |name: &str| name.trim_start_matches('/') == "email";
+    let mut used = rule.claims.iter().map(|(name, _)| name.as_str()).chain(claims_in(&rule.id));
+    let verified = used.any(is_email).then(|| (EMAIL_VERIFIED.to_owned(), "true".to_owned()));
+    for (name, expected) in rule.claims.iter().chain(&verified) {
+        let is_it = |value: &String| {
+            expected.strip_suffix('*').map_or(value == expected, |start| value.starts_with(start))
+        };
+        differences.extend((!claims.values(name).iter().any(is_it)).then(|| differs(name, expected)));
+    }
+    let id = pod
+        .cloned()
+        .map_or_else(|| id_of(&rule.id, claims), Ok)
+        .map_err(|claim| differs(claim, "one value for the id"));
+    differences.extend(id.clone().err());
+    let mut names = Vec::new();
+    for pattern in &rule.names {
+        match name_of(pattern, claims) {
+            Ok(name) => names.push(name),
+            // An account may have a name that no Service can have.
+            Err(_) if pod.is_some() => {}
+            Err(claim) => differences.push(differs(claim, &format!("one DNS label for {pattern}"))),
+        }
+    }
+    match id {
+        Ok(id) if differences.is_empty() => Ok(Granted { id, names }),
+        _ => Err(differences),
+    }
+}
+
+/// Returns the names of the claims in a pattern.
+fn claims_in(pattern: &str) -> impl Iterator<Item = &str> {
+    pattern.split(['{', '}']).skip(1).step_by(2)
+}
+
+/// Returns the one value of each claim in a pattern, or the claim that has not exactly one.
+fn values_for<'a>(pattern: &'a str, claims: &TokenClaims) -> Result<Vec<String>, &'a str> {
+    let one = |name| {
+        <[String; 1]>::try_from(claims.values(name))
+            .ok()
+            .map(|[one]| one)
+            .filter(|one| !one.is_empty())
+            .ok_or(name)
+    };
+    claims_in(pattern).map(one).collect()
+}
+
+fn fill(pattern: &str, values: &[String]) -> String {
+    let literals = pattern.split(['{', '}']).step_by(2);
+    literals.zip(values.iter().map(String::as_str).chain([""])).flat_map(<[&str; 2]>::from).collect()
+}
+
+/// Different values never give the same id. If they could, an underscore and a hash follow, which no value may have.
+fn id_of<'a>(pattern: &'a str, claims: &TokenClaims) -> Result<NodeId, &'a str> {
+    let values = values_for(pattern, claims)?;
+    let text = fill(pattern, &values);
+    let is_inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
+    // Only the last value may have a separator: `a-b` and `c` must differ from `a` and `b-c`.
+    let is_plain = values.split_last().is_none_or(|(last, others)| {
+        last.chars().all(is_inner) && others.concat().chars().all(|c| c.is_ascii_alphanumeric())
+    });
+    if let Some(id) = text.parse().ok().filter(|_| is_plain) {
+        return Ok(id);
+    }
+    let hashes: Vec<[u8; 32]> =
+        [&text].into_iter().chain(&values).map(|value| *Sha256::of(value.as_bytes()).as_bytes()).collect();
+    let hash = Sha256::of(&hashes.concat()).to_string();
+    let readable =
+        text.chars().skip_while(|c| !c.is_ascii_alphanumeric()).map(|c| if is_inner(c) { c } else { '-' });
+    let readable: String = readable.take(NodeId::CHARS_MAX - HASH_DIGITS - 1).collect();
+    format!("{}_{}", if readable.is_empty() { "id" } else { &readable }, &hash[..HASH_DIGITS])
+        .parse()
+        .map_err(|_| pattern)
+}
+
+/// Each value is at most one label, so the name stays below the pattern's domain.
+fn name_of<'a>(pattern: &'a str, claims: &TokenClaims) -> Result<San, &'a str> {
+    let values = values_for(pattern, claims)?;
+    let is_label =
+        |value: &str| value.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
+    match claims_in(pattern).zip(&values).find(|(_, value)| !is_label(value)) {
+        Some((claim, _)) => Err(claim),
+        None => fill(pattern, &values).parse().map_err(|_| claims_in(pattern).next().unwrap_or(pattern)),
+    }
+}

@@ -1,0 +1,209 @@
+//! Plans the certificate of a node whose token matches a rule.
+
+use certus_pki::{CertId, Grant, LeafPlan, Role, UnixTime, defaults};
+
+use super::{
+    Abort, Renewal, check_key_not_revoked, initialised_cluster, renew_with_proof, separate_refusal,
+    window_is_over,
+};
+use crate::command::{IssueDecision, RenewRequest, RuleRequest};
+use crate::limits::{CERTS_PER_NODE_MAX, TOKEN_REMEMBERED};
+use crate::read::{self, AnyToken, Holder, HolderKind, Permit};
+use crate::record::{
+    Admission, CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord, UsedToken,
+};
+use crate::refusal::{Refusal, RuleRefusal};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{get, key};
+
+/// A permitted request.
+pub(crate) enum ByRule {
+    New(Box<NewByRule>),
+    Existing(Box<CertRecord>),
+}
+
+/// A request that needs a new certificate.
+pub(crate) struct NewByRule {
+    pub(crate) plan: LeafPlan,
+    pub(crate) grant: Grant,
+    pub(crate) admission: Admission,
+    pub(crate) former: Former,
+}
+
+/// The node that has the id so far.
+pub(crate) enum Former {
+    None,
+    /// It gets another certificate, and keeps those that it has.
+    Continues(NodeRecord),
+    /// Its certificates are revoked. The token, if any, is the operator's consent.
+    Replaced(NodeRecord, Option<TokenRecord>),
+}
+
+/// Plans the certificate of a node that joins or renews by a rule at `at`.
+///
+/// A token admits one key, and that key may repeat it. An id stays with the subject that has it. A worker has one
+/// key at a time; a client may be logged in at several places.
+pub fn plan_by_rule(
+    view: &dyn View,
+    at: UnixTime,
+    request: &RuleRequest,
+) -> Result<Result<IssueDecision, Refusal>, StoreError> {
+    let planned = initialised_cluster(view).and_then(|cluster| by_rule(view, &cluster, at, at, request));
+    separate_refusal(planned.map(|planned| match planned {
+        ByRule::New(new) => IssueDecision::New(new.plan),
+        ByRule::Existing(record) => IssueDecision::Existing { der: record.der },
+    }))
+}
+
+/// Decides on a request at `at`; its certificate is planned for `planned_at`.
+pub(crate) fn by_rule(
+    view: &dyn View,
+    cluster: &ClusterState,
+    at: UnixTime,
+    planned_at: UnixTime,
+    request: &RuleRequest,
+) -> Result<ByRule, Abort> {
+    let at = at.max(cluster.last_at);
+    let RuleRequest { node, subject, .. } = request;
+    let admission = Admission {
+        rule: request.rule.clone().map(|(name, _)| name),
+        subject: subject.clone(),
+        is_released: false,
+    };
+    let (grant, terms) = terms_of(view, cluster, request, &admission)?;
+    if request.token_expires_at.plus(TOKEN_REMEMBERED) <= at {
+        return Err(RuleRefusal::Outdated.into());
+    }
+    let holder = read::node(view, node)?;
+    let known = read::admission(view, node)?.filter(|known| known.subject == *subject);
+    if let Some(newest) = holder.as_ref().filter(|_| known.is_some()).map(|holder| holder.newest)
+        && let Some(record) = issued_for(view, newest, request, at)?
+    {
+        return Ok(ByRule::Existing(Box::new(record)));
+    }
+    match request.from {
+        Some(_) if known.is_none() => return Err(RuleRefusal::NeedsToken { node: node.clone() }.into()),
+        Some(from) if node.role == Role::Worker => {
+            let renewal = RenewRequest { node: node.clone(), from, public_key: request.public_key.clone() };
+            if let Renewal::Existing(record) = renew_with_proof(view, cluster, at, planned_at, &renewal)? {
+                return Ok(ByRule::Existing(record));
+            }
+        }
+        Some(from) if read::cert(view, &from)?.is_some_and(|from| from.node == *node && from.is_live(at)) => {
+        }
+        _ => {
+            if let Some(UsedToken { cert }) =
+                get(view, Table::Meta, &key::used_token(request.token_expires_at, &request.token))?
+            {
+                return Ok(ByRule::Existing(Box::new(
+                    issued_for(view, cert, request, at)?.ok_or(RuleRefusal::TokenUsed)?,
+                )));
+            }
+        }
+    }
+    check_key_not_revoked(view, node, &request.public_key)?;
+    let former = match holder {
+        None => Former::None,
+        Some(holder) => former(view, at, holder, known.as_ref(), request, (&admission, grant))?,
+    };
+    if let Former::Continues(holder) = &former
+        && holder.window_count >= CERTS_PER_NODE_MAX
+        && !window_is_over(holder, cluster, at)
+    {
+        let allowed = format!("at most {CERTS_PER_NODE_MAX} in {}", cluster.lifetime_of(node.role));
+        return Err(Refusal::out_of_bounds("number of certificates for one node", allowed, "more").into());
+    }
+    let plan =
+        cluster.plan(node.clone(), request.public_key.clone(), request.names.clone(), &terms, planned_at);
+    Ok(ByRule::New(Box::new(NewByRule { plan, grant, admission, former })))
+}
+
+/// Returns the grant and the terms of the request's rule, if that is still the one that matched.
+fn terms_of(
+    view: &dyn View,
+    cluster: &ClusterState,
+    request: &RuleRequest,
+    admission: &Admission,
+) -> Result<(Grant, Terms), Abort> {
+    let terms = |lifetime| Terms { leaf_lifetime: Some(lifetime), ..Terms::default() };
+    let is_of = |role| request.node.role == role && request.node.cluster == cluster.name;
+    let Some((name, version)) = &request.rule else {
+        if !admission.is_pod() || !is_of(Role::Worker) {
+            return Err(RuleRefusal::Outdated.into());
+        }
+        return Ok((
+            Grant::None,
+            terms(defaults::RULE_WORKER_LIFETIME.min(cluster.lifetime_of(Role::Worker))),
+        ));
+    };
+    let record = read::admission_rule(view, name)?;
+    let record = record.filter(|record| {
+        record.version == *version && is_of(record.rule.role) && record.rule.issuer == request.subject.issuer
+    });
+    let record = record.ok_or(RuleRefusal::Outdated)?;
+    match record.suspended_at {
+        Some(since) => Err(RuleRefusal::Suspended { since }.into()),
+        None => Ok((record.rule.grant, terms(record.rule.lifetime_in(cluster)))),
+    }
+}
+
+/// Returns the certificate `id`, if it is valid and for the request's node and key.
+fn issued_for(
+    view: &dyn View,
+    id: CertId,
+    request: &RuleRequest,
+    at: UnixTime,
+) -> Result<Option<CertRecord>, StoreError> {
+    let is_it = |cert: &CertRecord| {
+        cert.node == request.node && cert.key_hash == request.public_key.hash() && cert.is_live(at)
+    };
+    Ok(read::cert(view, &id)?.filter(is_it))
+}
+
+/// Decides what becomes of `holder`. `known` is its origin, if that has the request's subject.
+fn former(
+    view: &dyn View,
+    at: UnixTime,
+    holder: NodeRecord,
+    known: Option<&Admission>,
+    request: &RuleRequest,
+    (admission, grant): (&Admission, Grant),
+) -> Result<Former, Abort> {
+    let node = holder.identity.clone();
+    let refusal = match (holder.state, known) {
+        (NodeState::Active, Some(known)) => {
+            // An older certificate of a client must not gain the grant of another rule.
+            let continues = match node.role {
+                Role::Client => known.rule == admission.rule && holder.grant >= grant,
+                _ => request.from.is_some(),
+            };
+            return Ok(if continues { Former::Continues(holder) } else { Former::Replaced(holder, None) });
+        }
+        (NodeState::Revoked { .. }, _)
+            if known.is_some_and(|known| known.is_released) || read::is_forgotten(view, &node)? =>
+        {
+            return Ok(Former::Replaced(holder, None));
+        }
+        (NodeState::Revoked { at: since, .. }, _) => RuleRefusal::Blocked { node: node.clone(), since },
+        (NodeState::Active, None) => {
+            // The record of a sidecar of an earlier version does not have its account.
+            let is_older_pod = read::admission(view, &node)?.is_none()
+                && Holder::of_node(view, holder.clone())?.kind() == HolderKind::Pod;
+            if is_older_pod && admission.is_pod() {
+                return Ok(Former::Replaced(holder, None));
+            }
+            RuleRefusal::OfAnother { node: node.clone() }
+        }
+    };
+    for open in read::open_tokens(view, at)? {
+        if let AnyToken::Node(token) = &open
+            && token.replace
+            && (token.role, token.id.as_ref()) == (node.role, Some(&node.id))
+            && read::permits(view, open.credential(), at)? == Permit::Open
+        {
+            super::grants::check_replaced(view, &holder, grant, &token.by)?;
+            return Ok(Former::Replaced(holder, Some(token.clone())));
+        }
+    }
+    Err(refusal.into())
+}

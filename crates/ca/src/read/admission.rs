@@ -1,0 +1,59 @@
+//! The admission rules, and the nodes that they have admitted.
+
+use certus_pki::{NodeId, Role, Sha256, SpiffeId, UnixTime};
+
+use super::{HolderKind, node, node_holder};
+use crate::record::{Admission, AdmissionRule, NodeRecord, NodeState, RuleRecord};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{META_ADMISSION, META_ADMISSION_RULE, decode, get, get_required, key, walk_meta};
+
+/// Returns all rules, by name.
+pub fn admission_rules(view: &dyn View) -> Result<Vec<RuleRecord>, StoreError> {
+    let mut rules: Vec<RuleRecord> = Vec::new();
+    walk_meta(view, META_ADMISSION_RULE, &[], |(_, value)| {
+        rules.push(decode(Table::Meta, &value)?);
+        Ok(true)
+    })?;
+    rules.sort_by(|one, other| one.rule.name.cmp(&other.rule.name));
+    Ok(rules)
+}
+
+/// Returns the rule with this name.
+pub fn admission_rule(view: &dyn View, name: &NodeId) -> Result<Option<RuleRecord>, StoreError> {
+    get(view, Table::Meta, &key::admission_rule(&AdmissionRule::id_of(name)))
+}
+
+/// Returns the origin of a node, if a rule has admitted it.
+pub fn admission(view: &dyn View, node: &SpiffeId) -> Result<Option<Admission>, StoreError> {
+    get(view, Table::Meta, &key::admission(node))
+}
+
+/// Returns the active nodes that rules have admitted.
+pub fn admitted(view: &dyn View) -> Result<Vec<(NodeRecord, Admission)>, StoreError> {
+    let mut all = Vec::new();
+    walk_meta(view, META_ADMISSION, &[], |(row, value)| {
+        let node: NodeRecord = get_required(view, Table::Nodes, &row[META_ADMISSION.len()..])?;
+        if node.state == NodeState::Active {
+            all.push((node, decode(Table::Meta, &value)?));
+        }
+        Ok(true)
+    })?;
+    Ok(all)
+}
+
+/// Returns true for an active worker that comes and goes: a pod, or one that a rule has admitted. If it is not
+/// connected, it has most likely ended.
+pub fn is_transient(view: &dyn View, identity: &SpiffeId) -> Result<bool, StoreError> {
+    if identity.role != Role::Worker
+        || node(view, identity)?.is_none_or(|node| node.state != NodeState::Active)
+    {
+        return Ok(false);
+    }
+    Ok(admission(view, identity)?.is_some()
+        || node_holder(view, identity)?.is_some_and(|holder| holder.kind() == HolderKind::Pod))
+}
+
+/// Returns true if a node has joined by a rule with the token that has this expiry and hash.
+pub fn is_token_used(view: &dyn View, expires_at: UnixTime, hash: &Sha256) -> Result<bool, StoreError> {
+    Ok(view.get(Table::Meta, &key::used_token(expires_at, hash))?.is_some())
+}

@@ -1,0 +1,77 @@
+//! `certus admit`: the rules that admit nodes by the tokens of OpenID Connect issuers and of Kubernetes.
+
+mod add;
+mod list;
+mod test;
+
+use certus_pki::{Diagnostic, NodeId};
+use certus_server::EffectReport;
+use certus_wire::v1::{self, event_request, preview_request};
+use serde::Serialize;
+
+use crate::args::AdmitCommand;
+use crate::context::Context;
+use crate::events::{confirmation, effects};
+use crate::output::terminal::{Exit, count};
+
+#[derive(Serialize)]
+struct Removed {
+    rule: String,
+    /// The number of revoked certificates.
+    revoked: usize,
+    effects: Vec<EffectReport>,
+}
+
+pub(crate) async fn run(context: &Context, command: AdmitCommand) -> Result<Exit, Diagnostic> {
+    match command {
+        AdmitCommand::Add(args) => add::run(context, *args).await,
+        AdmitCommand::List => list::run(context).await,
+        AdmitCommand::Remove { name, revoke, dry_run } => remove(context, &name, revoke, dry_run).await,
+        AdmitCommand::Test { file } => test::run(context, &file).await,
+        AdmitCommand::Confirm { unchanged_since, dry_run } => {
+            confirmation::confirm(
+                context,
+                event_request::Kind::ConfirmRules(unchanged_since.secs()),
+                dry_run,
+                "admission_rule",
+            )
+            .await
+        }
+    }
+}
+
+async fn remove(
+    context: &Context,
+    name: &NodeId,
+    revoke: bool,
+    is_dry_run: bool,
+) -> Result<Exit, Diagnostic> {
+    let managers = context.managers().await?;
+    let kind = event_request::Kind::RemoveRule(v1::RemoveRule { name: name.to_string(), revoke });
+    if is_dry_run {
+        return effects::dry_run(
+            context,
+            &managers,
+            preview_request::Kind::Event(v1::EventRequest { kind: Some(kind) }),
+        )
+        .await;
+    }
+    let reply = managers.carry_out(kind).await?;
+    let report =
+        Removed { rule: name.to_string(), revoked: reply.certs.len(), effects: effects::of(&reply.effects) };
+    context.terminal.report(&report, || {
+        let revoked = if revoke {
+            format!("   {} revoked", count(report.revoked as u64, "certificate"))
+        } else {
+            String::new()
+        };
+        format!("removed   {name}{revoked}{}", effects::lines(&report.effects))
+    });
+    if !revoke && report.effects.iter().any(|effect| effect.outcome == "suspended") {
+        context.terminal.note(&format!(
+            "to end its nodes now: {}",
+            context.next_command(&format!("admit remove {name} --revoke"))
+        ));
+    }
+    Ok(Exit::Done)
+}

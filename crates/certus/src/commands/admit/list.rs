@@ -1,0 +1,124 @@
+//! `certus admit list`, and a rule as text and as data.
+
+use certus_client::view::alarms::named;
+use certus_pki::{Diagnostic, Lifetime};
+use certus_wire::v1;
+use serde::Serialize;
+
+use super::add::KUBERNETES;
+use crate::context::Context;
+use crate::output::format;
+use crate::output::terminal::{Exit, count};
+
+#[derive(Serialize)]
+struct Rules {
+    rules: Vec<RuleData>,
+}
+
+#[derive(Serialize)]
+pub(super) struct RuleData {
+    /// `None` for a service account in the manager's options, as `by` and `set_at`.
+    name: Option<String>,
+    issuer: String,
+    audience: Option<String>,
+    claims: Vec<ClaimData>,
+    for_people: bool,
+    has_fixed_keys: bool,
+    role: String,
+    grant: String,
+    id: Option<String>,
+    sans: Vec<String>,
+    lifetime_seconds: u32,
+    max_token_lifetime_seconds: u32,
+    by: Option<String>,
+    set_at: Option<String>,
+    suspended_at: Option<String>,
+    /// The number of connected workers, or of clients, that have a valid certificate by this rule; and the first of them.
+    admitted: u64,
+    nodes: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct ClaimData {
+    name: String,
+    value: String,
+}
+
+impl RuleData {
+    pub(super) fn of(rule: &v1::AdmissionRule) -> RuleData {
+        let given = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+        let v1::Names { count, names } = rule.admitted.clone().unwrap_or_default();
+        RuleData {
+            name: given(&rule.by).map(|_| rule.name.clone()),
+            issuer: rule.issuer.clone(),
+            audience: given(&rule.audience),
+            claims: rule
+                .claims
+                .iter()
+                .cloned()
+                .map(|v1::Claim { name, value }| ClaimData { name, value })
+                .collect(),
+            for_people: rule.for_people,
+            has_fixed_keys: !rule.keys.is_empty(),
+            role: rule.role.clone(),
+            grant: rule.grant.clone(),
+            id: given(&rule.id),
+            sans: rule.names.clone(),
+            lifetime_seconds: rule.lifetime_secs,
+            max_token_lifetime_seconds: rule.token_lifetime_max_secs,
+            by: given(&rule.by),
+            set_at: given(&rule.by).map(|_| format::rfc3339(rule.set_at)),
+            suspended_at: rule.suspended_at.map(format::rfc3339),
+            admitted: count,
+            nodes: names,
+        }
+    }
+}
+
+pub(super) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
+    let rules = context.managers().await?.rules().await?;
+    context.terminal.report(&Rules { rules: rules.iter().map(RuleData::of).collect() }, || {
+        let last = if rules.is_empty() {
+            "there is no rule; add one: certus admit add --help".to_owned()
+        } else {
+            count(rules.len() as u64, "rule")
+        };
+        rules.iter().map(describe).chain([last]).collect::<Vec<_>>().join("\n\n")
+    });
+    Ok(Exit::Done)
+}
+
+/// Formats a rule as labelled lines.
+pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
+    let ago = |secs| format::at(secs).relative_to(format::now());
+    let origin = match rule.by.as_str() {
+        "" => "the option --service-account of the manager that answers".to_owned(),
+        by => format!("{}   set {} by {}", rule.name, ago(rule.set_at), format::short_node(by)),
+    };
+    let mut lines = vec![("rule", origin)];
+    lines.extend(rule.suspended_at.map(|at| {
+        ("suspended", format!("{}; if it is yours: certus admit confirm --unchanged-since TIME", ago(at)))
+    }));
+    let lifetime = Lifetime::from_secs(rule.lifetime_secs);
+    if rule.issuer == KUBERNETES {
+        let value = |at: usize| rule.claims.get(at).map_or("*", |claim| &claim.value);
+        lines.push(("admits", format!("pods of the service account {}/{}", value(0), value(1))));
+        lines.push(("as", format!("worker POD.{}, for {lifetime}", value(0))));
+    } else {
+        let keys = if rule.keys.is_empty() { "" } else { ", by fixed keys" };
+        let audience = if rule.for_people { "client id" } else { "audience" };
+        lines.push((
+            "admits",
+            format!("tokens of {} with the {audience} {}{keys}", rule.issuer, rule.audience),
+        ));
+        lines.extend(rule.claims.iter().map(|claim| ("claim", format!("{}={}", claim.name, claim.value))));
+        let grant =
+            if rule.role == "client" { format!(" with the grant {}", rule.grant) } else { String::new() };
+        lines.push(("as", format!("{} {}{grant}, for {lifetime}", rule.role, rule.id)));
+    }
+    lines.extend((!rule.names.is_empty()).then(|| ("names", rule.names.join(", "))));
+    lines.extend(rule.admitted.as_ref().filter(|all| all.count > 0).map(|all| {
+        ("admitted", format!("{}: {}", count(all.count, "node"), named(&all.names[..all.names.len().min(5)])))
+    }));
+    lines.iter().map(|(label, text)| format!("{label:<9} {text}")).collect::<Vec<_>>().join("\n")
+}

@@ -1,0 +1,118 @@
+//! `certus admit test`: which rule admits a token, or which claim differs.
+
+use std::path::Path;
+
+use certus_pki::escape::{line, shorten};
+use certus_pki::jwt::TokenClaims;
+use certus_pki::{Diagnostic, Explain};
+use certus_wire::status::explanation_from_wire;
+use certus_wire::v1;
+use serde::Serialize;
+
+use crate::context::Context;
+use crate::files::read_text_file;
+use crate::output::format::DiagnosticData;
+use crate::output::terminal::Exit;
+
+#[derive(Serialize)]
+struct Report {
+    admitted: bool,
+    issuer: String,
+    subject: String,
+    /// The rules for the token's issuer.
+    rules: Vec<Verdict>,
+    /// What a join would be told.
+    refusal: Option<DiagnosticData>,
+}
+
+#[derive(Serialize)]
+struct Verdict {
+    rule: String,
+    matches: bool,
+    node: Option<String>,
+    sans: Vec<String>,
+    differences: Vec<Difference>,
+    fault: Option<DiagnosticData>,
+}
+
+#[derive(Serialize)]
+struct Difference {
+    claim: String,
+    expected: String,
+    actual: Vec<String>,
+}
+
+pub(super) async fn run(context: &Context, file: &Path) -> Result<Exit, Diagnostic> {
+    let text = read_text_file(file)?;
+    let token = text.trim();
+    let claims = TokenClaims::read(token)
+        .map_err(|why| {
+            why.explain().hint("the file must have the token alone: three parts with dots between them")
+        })?
+        .registered;
+    let managers = context.managers().await?;
+    let test = managers.test_rules(token).await?;
+    let refusal = test.refusal.clone().and_then(explanation_from_wire);
+    let mut lines = vec![format!("token     {} of {}", line(&claims.subject), line(&claims.issuer))];
+    lines.extend(test.rules.iter().flat_map(describe));
+    if test.rules.is_empty() {
+        let mut issuers: Vec<String> = managers.rules().await?.into_iter().map(|rule| rule.issuer).collect();
+        issuers.sort();
+        issuers.dedup();
+        lines.push(format!(
+            "rules     none is for this token; their issuers: {}",
+            if issuers.is_empty() { "none".to_owned() } else { issuers.join(", ") }
+        ));
+    }
+    lines.push(refusal.as_ref().map_or_else(
+        || "admitted  yes, unless its id is taken or another key has used it".to_owned(),
+        |why| format!("refused   {} {}", why.code, why.message),
+    ));
+    let rules = test.rules.into_iter().map(verdict).collect();
+    let report = Report {
+        admitted: refusal.is_none(),
+        issuer: claims.issuer,
+        subject: claims.subject,
+        rules,
+        refusal: refusal.as_ref().map(DiagnosticData::from),
+    };
+    context.terminal.report(&report, || lines.join("\n"));
+    Ok(if report.admitted { Exit::Done } else { Exit::Problems })
+}
+
+fn describe(verdict: &v1::RuleVerdict) -> Vec<String> {
+    let rule = &verdict.rule;
+    let fault = verdict.fault.clone().and_then(explanation_from_wire);
+    let mut lines: Vec<String> =
+        fault.iter().map(|why| format!("fails     {rule}: {}", line(&why.to_string()))).collect();
+    lines.extend(verdict.differences.iter().map(|one| {
+        let actual =
+            if one.actual.is_empty() { "missing".to_owned() } else { shorten(&one.actual.join(", "), 200) };
+        format!("differs   {rule}: {} is {}; the rule wants {}", one.claim, line(&actual), one.expected)
+    }));
+    if lines.is_empty() {
+        let names = if verdict.names.is_empty() {
+            String::new()
+        } else {
+            format!(", with the names {}", verdict.names.join(", "))
+        };
+        lines.push(format!("matches   {rule}: {}{names}", verdict.node));
+    }
+    lines
+}
+
+fn verdict(verdict: v1::RuleVerdict) -> Verdict {
+    let fault = verdict.fault.and_then(explanation_from_wire);
+    let differences = verdict
+        .differences
+        .into_iter()
+        .map(|v1::ClaimDifference { claim, expected, actual }| Difference { claim, expected, actual });
+    Verdict {
+        rule: verdict.rule,
+        matches: fault.is_none() && !verdict.node.is_empty(),
+        node: Some(verdict.node).filter(|node| !node.is_empty()),
+        sans: verdict.names,
+        differences: differences.collect(),
+        fault: fault.as_ref().map(DiagnosticData::from),
+    }
+}

@@ -1,0 +1,70 @@
+//! The start of a worker that a rule admits: a pod, or a machine with the token of an OpenID Connect issuer.
+
+use std::path::Path;
+
+use certus_client::files::NodeDir;
+use certus_node::NodeOptions;
+use certus_pki::jwt::PodToken;
+use certus_pki::token::Pin;
+use certus_pki::{Diagnostic, Explain, KeyType, Lifetime, NodeId};
+use certus_sources::oidc::{OidcSource, TokenSource};
+
+use super::approval;
+use crate::args::Start;
+use crate::args::options::oidc::source_of;
+use crate::files::read_text_file;
+use crate::oidc::{Joining, no_pin};
+use crate::output::format;
+
+/// Returns the source of the worker's tokens, if it has one.
+pub(super) fn source(start: &Start) -> Option<OidcSource> {
+    let source = start.oidc.clone().or_else(|| start.service_account_token.clone().map(TokenSource::File))?;
+    Some(source_of(source, start.oidc_audience.as_ref(), start.rule.as_ref()))
+}
+
+/// Returns the id that the token gives to this pod.
+pub(super) fn pod_id(token: &Path) -> Result<NodeId, Diagnostic> {
+    PodToken::unverified_id(read_text_file(token)?.trim()).map_err(|why| {
+        why.explain().fact("file", token.display()).hint("mount a projected volume with a serviceAccountToken whose audience is `certus`, and name its file")
+    })
+}
+
+/// Joins, unless the worker has a valid certificate, and puts the id that it has into `options`. Waits for a manager
+/// that does not answer yet, for `limit` at most.
+///
+/// # Errors
+/// There is no token, or the managers do not admit it.
+pub(super) async fn join(
+    options: &mut NodeOptions,
+    dir: &NodeDir,
+    source: &OidcSource,
+    pin: Option<Pin>,
+    limit: Lifetime,
+) -> Result<(), Diagnostic> {
+    let enrolled = dir.enrolled(options.role).map_err(|error| error.explain())?;
+    let Some(id) = options.id.clone().or_else(|| enrolled.first().cloned()) else { return Ok(()) };
+    let files = dir.identity(options.role, &id);
+    let stored = files.look().map_err(|error| error.explain())?;
+    // Without a pin, a node with an expired certificate verifies the managers by its roots, once it runs.
+    if stored
+        .is_some_and(|stored| !stored.removed && (pin.is_none() || format::now() <= stored.leaf.not_after))
+    {
+        return Ok(());
+    }
+    let pin = pin.ok_or_else(|| no_pin("--manager "))?;
+    let managers = match &options.managers[..] {
+        [] => dir.managers().map_err(|error| error.explain())?,
+        given => given.to_vec(),
+    };
+    // The key is stored before its id is known: a token admits one key, which may repeat it.
+    let key = files.joining_key(KeyType::P256).map_err(|error| error.explain())?;
+    let (manager, joined) = Joining { managers: &managers, pin, role: options.role, key: &key, limit }
+        .with_source(source)
+        .await?;
+    approval::store(&dir.identity(options.role, &joined.identity.id), &key, &joined, &manager)?;
+    if joined.identity.id != id {
+        files.forget().map_err(|error| error.explain())?;
+    }
+    options.id = Some(joined.identity.id);
+    Ok(())
+}

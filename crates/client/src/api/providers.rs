@@ -1,0 +1,63 @@
+//! What a node must know before it gets a token from an issuer: the cluster's name, and where people log in.
+
+use certus_pki::token::Pin;
+use certus_pki::{ClusterName, Diagnostic, error_code};
+use certus_tls::Clock;
+use certus_wire::v1;
+
+use super::dial::connect_manager;
+use super::error::ApiError;
+use super::failover::DIAL_MAX;
+use super::join::{JoinError, JoinFirstError, connect_bootstrap, failed, not_connected, timed_out};
+
+/// Asks the first manager below the pinned root that answers. The providers are read only if `wants_providers` is set.
+///
+/// # Errors
+/// There is no address, or no manager answers.
+pub async fn greet(
+    addresses: &[String],
+    pin: Pin,
+    wants_providers: bool,
+    clock: &Clock,
+) -> Result<(ClusterName, Vec<v1::Provider>), JoinFirstError> {
+    let mut last = JoinFirstError::NoAddress;
+    for address in addresses {
+        let ask = async {
+            let tcp = connect_manager(address).await.map_err(|error| not_connected(address, &error))?;
+            let (mut client, manager) = connect_bootstrap(tcp, address, pin, clock()).await?;
+            if !wants_providers {
+                return Ok((manager.cluster, Vec::new()));
+            }
+            if !client
+                .info(v1::InfoRequest {})
+                .await
+                .map_err(|status| failed(address, &status))?
+                .get_ref()
+                .knows_rules
+            {
+                return Err(older_manager(address));
+            }
+            let list = client
+                .list_providers(v1::ListProvidersRequest {})
+                .await
+                .map_err(|status| failed(address, &status))?;
+            Ok((manager.cluster, list.into_inner().providers))
+        };
+        match tokio::time::timeout(2 * DIAL_MAX, ask)
+            .await
+            .unwrap_or_else(|_| Err(timed_out(address, 2 * DIAL_MAX)))
+        {
+            Ok(found) => return Ok(found),
+            Err(error) => last = JoinFirstError::Join(error),
+        }
+    }
+    Err(last)
+}
+
+pub(super) fn older_manager(address: &str) -> JoinError {
+    let why =
+        Diagnostic::new(error_code::VERSIONS_DIFFER, "this manager is of a version without admission rules");
+    JoinError::Api(ApiError::Refused(
+        why.fact("manager", address).hint("upgrade the managers, or use a join token"),
+    ))
+}

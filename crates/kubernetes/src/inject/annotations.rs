@@ -1,0 +1,124 @@
+//! Reads the annotations of a workload, and turns them into the sidecar's configuration.
+
+use certus_pki::escape::shorten;
+use certus_pki::{Allow, Diagnostic, HostPort, error_code};
+use serde_json::{Value, json};
+
+/// The annotation in which the configuration reaches the sidecar.
+pub(super) const CONFIG: &str = "certus/config";
+const KNOWN: [&str; 5] = ["certus/inject", "certus/serve", "certus/allow", "certus/call", CONFIG];
+/// The sidecar's port for the first served port. Further ones count up.
+const FIRST_PORT: u16 = 8443;
+/// The sidecar's variable with the pod's namespace. Manifests often do not name it.
+const NAMESPACE: &str = "${POD_NAMESPACE}";
+
+/// What the annotations ask for.
+pub(super) struct Wishes {
+    /// The sidecar's port and the application's.
+    pub(super) served: Vec<(u16, u16)>,
+    allow: Vec<String>,
+    /// The local port and the address of a Service.
+    pub(super) called: Vec<(u16, String)>,
+}
+
+impl Wishes {
+    /// Reads the annotations of the pod template and of the workload; the first take precedence. `None` if they ask
+    /// for no sidecar.
+    pub(super) fn read(places: [&Value; 2]) -> Result<Option<Wishes>, Diagnostic> {
+        let mut names = places.iter().filter_map(|place| place.as_object()).flat_map(|all| all.keys());
+        if let Some(name) = names.find(|name| name.starts_with("certus/") && !KNOWN.contains(&name.as_str()))
+        {
+            return Err(invalid("an annotation", &KNOWN[..4].join(", "), name));
+        }
+        let list = |name: &str| match places.iter().find_map(|place| place.get(name)) {
+            None => Ok(Vec::new()),
+            Some(Value::String(text)) => {
+                Ok(text.split([',', '\n']).map(str::trim).filter(|item| !item.is_empty()).collect())
+            }
+            Some(other) => {
+                Err(invalid(name, "a text in quotation marks, as Kubernetes demands", &other.to_string()))
+            }
+        };
+        let (serve, allow, call) = (list("certus/serve")?, list("certus/allow")?, list("certus/call")?);
+        match list("certus/inject")?[..] {
+            ["false"] => return Ok(None),
+            [] if serve.is_empty() && allow.is_empty() && call.is_empty() => return Ok(None),
+            [] | ["true"] => {}
+            ref other => return Err(invalid("certus/inject", "\"true\" or \"false\"", &other.join(","))),
+        }
+        if serve.is_empty() != allow.is_empty() {
+            let why =
+                Diagnostic::new(error_code::CONFIGURATION, "certus/serve and certus/allow need each other");
+            return Err(why.hint(
+                "name the port, and the service accounts that may call it: certus/allow: edge, shop/*",
+            ));
+        }
+        Ok(Some(Wishes {
+            served: (FIRST_PORT..)
+                .zip(serve)
+                .map(|(usual, text)| served(usual, text))
+                .collect::<Result<_, _>>()?,
+            allow: allow.into_iter().map(caller).collect::<Result<_, _>>()?,
+            called: call.into_iter().map(called).collect::<Result<_, _>>()?,
+        }))
+    }
+
+    /// Returns the content of `certus.yaml`.
+    pub(super) fn config(&self, managers: &[String]) -> Value {
+        let listener = |(outer, inner): &(u16, u16)| json!({ "name": format!("port-{inner}"), "transport": "tcp", "address": format!("[::]:{outer}"), "forward": format!("127.0.0.1:{inner}"), "allow": self.allow });
+        let peer = |(port, address): &(u16, String)| json!({ "name": format!("port-{port}"), "id": "by-name", "transport": "tcp", "address": address, "listen": format!("127.0.0.1:{port}") });
+        json!({ "managers": managers, "listeners": Value::from_iter(self.served.iter().map(listener)), "peers": Value::from_iter(self.called.iter().map(peer)) })
+    }
+}
+
+pub(super) fn invalid(what: &str, expected: &str, actual: &str) -> Diagnostic {
+    Diagnostic::new(error_code::CONFIGURATION, format!("{what} is not valid"))
+        .compared(expected, shorten(actual, 100))
+        .hint("certus kubernetes inject --help")
+}
+
+fn port(text: &str) -> Option<u16> {
+    text.trim().parse().ok().filter(|port| *port > 0)
+}
+
+fn served(usual: u16, text: &str) -> Result<(u16, u16), Diagnostic> {
+    let ports =
+        text.split_once('=').map_or((Some(usual), port(text)), |(outer, inner)| (port(outer), port(inner)));
+    ports
+        .0
+        .zip(ports.1)
+        .ok_or_else(|| invalid("certus/serve", "8080, or with the sidecar's port: 9443=8080", text))
+}
+
+fn caller(text: &str) -> Result<String, Diagnostic> {
+    let condition = match text {
+        _ if text.contains(':') => text.to_owned(),
+        _ if text.contains('/') => format!("serviceaccount:{text}"),
+        _ => format!("serviceaccount:{NAMESPACE}/{text}"),
+    };
+    match condition.replace(NAMESPACE, "default").parse::<Allow>() {
+        Ok(_) => Ok(condition),
+        Err(_) => Err(invalid(
+            "certus/allow",
+            "ACCOUNT, NAMESPACE/ACCOUNT, NAMESPACE/*, or a condition of `allow`",
+            text,
+        )),
+    }
+}
+
+fn called(text: &str) -> Result<(u16, String), Diagnostic> {
+    let read = || {
+        let (local, address) = text.split_once('=')?;
+        let (host, remote) = address.trim().parse::<HostPort>().ok().and(address.trim().rsplit_once(':'))?;
+        // Only the name with the namespace says whose Service it is.
+        let address = if host.contains(['.', '[']) {
+            address.trim().to_owned()
+        } else {
+            format!("{host}.{NAMESPACE}.svc:{remote}")
+        };
+        Some((port(local)?, address))
+    };
+    read().ok_or_else(|| {
+        invalid("certus/call", "LOCAL_PORT=SERVICE:PORT, as 9080=web:80 or 9080=web.shop.svc:80", text)
+    })
+}

@@ -1,0 +1,194 @@
+//! Changes one pod template: the sidecar, its volumes, and the application's probes and end.
+
+use certus_pki::Diagnostic;
+use serde_json::{Value, json};
+
+use super::Options;
+use super::annotations::{CONFIG, Wishes, invalid};
+use crate::probes::{self, Probe};
+
+const NAME: &str = "certus";
+const HEALTH_PORT: u16 = 7445;
+/// Callers still send connections to a pod for a moment after its deletion has begun.
+const STOP_AFTER_SECS: u32 = 5;
+const PROBES: [&str; 3] = ["startupProbe", "readinessProbe", "livenessProbe"];
+
+/// Adds the sidecar, or replaces it. Returns each port of the sidecar, with the number and names of the application's.
+pub(super) fn add(
+    template: &mut Value,
+    wishes: &Wishes,
+    options: &Options,
+) -> Result<Vec<(u16, Vec<Value>)>, Diagnostic> {
+    check_shape(template)?;
+    let spec = &mut template["spec"];
+    let containers = spec["containers"].as_array_mut().map(Vec::as_mut_slice).unwrap_or_default();
+    check_ports(containers, wishes)?;
+    let mut ports = Vec::new();
+    let mut relayed = Vec::new();
+    for (outer, inner) in &wishes.served {
+        let owner = containers
+            .iter()
+            .position(|container| declared(container).any(|port| port["containerPort"] == *inner));
+        let container = &mut containers[owner.unwrap_or(0)];
+        let names = declared(container)
+            .filter(|port| port["containerPort"] == *inner)
+            .filter_map(|port| port.get("name").cloned());
+        ports.push((*outer, [Value::from(*inner)].into_iter().chain(names).collect::<Vec<_>>()));
+        // Otherwise the pod gets calls before the application listens, and after it has stopped.
+        if container["readinessProbe"].is_null() {
+            container["readinessProbe"] = json!({ "tcpSocket": { "port": inner }, "periodSeconds": 2 });
+        }
+        if container["lifecycle"]["preStop"].is_null() {
+            container["lifecycle"]["preStop"] = json!({ "sleep": { "seconds": STOP_AFTER_SECS } });
+        }
+    }
+    for container in containers {
+        for name in PROBES {
+            relayed.extend(
+                container
+                    .get_mut(name)
+                    .and_then(|probe| relay(probe, &ports))
+                    .filter(|probe| !relayed.contains(probe)),
+            );
+        }
+    }
+    let sidecar = container(spec, &relayed, wishes, options);
+    put(&mut spec["initContainers"], sidecar);
+    let token = json!({ "serviceAccountToken": { "audience": options.audience, "path": "token" } });
+    let field = json!({ "fieldPath": format!("metadata.annotations['{CONFIG}']") });
+    let config = json!({ "downwardAPI": { "items": [{ "path": "certus.yaml", "fieldRef": field }] } });
+    put(&mut spec["volumes"], json!({ "name": "certus-identity", "emptyDir": { "medium": "Memory" } }));
+    put(&mut spec["volumes"], json!({ "name": "certus-start", "projected": { "sources": [token, config] } }));
+    template["metadata"]["annotations"][CONFIG] = wishes.config(&options.managers).to_string().into();
+    Ok(ports)
+}
+
+/// Checks the types of the fields that are written.
+fn check_shape(template: &Value) -> Result<(), Diagnostic> {
+    let containers = template["spec"]["containers"].as_array().into_iter().flatten();
+    let objects = [&template["metadata"], &template["metadata"]["annotations"]]
+        .into_iter()
+        .chain(containers.flat_map(|one| [one, &one["lifecycle"]]));
+    let lists = [&template["spec"]["initContainers"], &template["spec"]["volumes"]];
+    match objects
+        .filter(|one| !one.is_object())
+        .chain(lists.into_iter().filter(|one| !one.is_array()))
+        .find(|one| !one.is_null())
+    {
+        Some(wrong) => Err(invalid("the pod template", "a mapping or a list", &wrong.to_string())),
+        None => Ok(()),
+    }
+}
+
+fn declared(container: &Value) -> impl Iterator<Item = &Value> {
+    container["ports"].as_array().into_iter().flatten()
+}
+
+/// The containers of a pod share its ports.
+fn check_ports(containers: &[Value], wishes: &Wishes) -> Result<(), Diagnostic> {
+    if containers.iter().any(|container| container["name"] == NAME) {
+        return Err(invalid("the name of a container", "another one than the sidecar's", NAME));
+    }
+    let of_application =
+        containers.iter().flat_map(declared).filter_map(|port| port["containerPort"].as_u64());
+    let mut taken: Vec<u64> =
+        of_application.chain(wishes.served.iter().map(|(_, inner)| u64::from(*inner))).collect();
+    let own =
+        wishes.served.iter().map(|(outer, _)| *outer).chain(wishes.called.iter().map(|(port, _)| *port));
+    for port in own.chain([HEALTH_PORT, probes::PORT]).map(u64::from) {
+        if taken.contains(&port) {
+            let why =
+                invalid("a port of the sidecar", "one that nothing else in the pod has", &port.to_string());
+            return Err(why
+                .hint("choose another one, as certus/serve: 9443=8443. The sidecar also has 7445 and 7446"));
+        }
+        taken.push(port);
+    }
+    Ok(())
+}
+
+/// Sends a probe of a served port through the sidecar, so that the application may listen on loopback.
+fn relay(probe: &mut Value, ports: &[(u16, Vec<Value>)]) -> Option<Probe> {
+    let kind = ["httpGet", "tcpSocket"].into_iter().find(|kind| probe[kind].is_object())?;
+    let action = &probe[kind];
+    let path = action["path"].as_str().unwrap_or_default();
+    if kind == "httpGet" && action["port"] == probes::PORT {
+        return path.strip_prefix('/')?.parse().ok();
+    }
+    if action.get("host").is_some() || action["scheme"] == "HTTPS" {
+        return None;
+    }
+    let port = &ports.iter().find(|(_, targets)| targets.contains(&action["port"]))?.1[0];
+    let relayed: Probe = if kind == "httpGet" {
+        format!("{port}/{}", path.strip_prefix('/').unwrap_or(path))
+    } else {
+        port.to_string()
+    }
+    .parse()
+    .ok()?;
+    let mut action = probe.as_object_mut()?.remove(kind)?;
+    (action["port"], action["path"]) = (probes::PORT.into(), format!("/{relayed}").into());
+    probe["httpGet"] = action;
+    Some(relayed)
+}
+
+fn container(spec: &Value, relayed: &[Probe], wishes: &Wishes, options: &Options) -> Value {
+    let fixed = [
+        "worker",
+        "start",
+        "--config=/run/certus/certus.yaml",
+        "--pin=$(PIN)",
+        "--service-account-token=/run/certus/token",
+        // Below the volume, because every user can change the root of an emptyDir.
+        "--data-dir=/var/lib/certus/worker",
+    ];
+    let more = [format!("--health-listen=[::]:{HEALTH_PORT}")]
+        .into_iter()
+        .chain(relayed.iter().map(|probe| format!("--probe={probe}")));
+    let ports = wishes.served.iter().map(
+        |(outer, _)| json!({ "name": format!("mtls-{outer}"), "containerPort": outer, "protocol": "TCP" }),
+    );
+    let ready = json!({ "path": "/ready", "port": HEALTH_PORT });
+    let mut sidecar = json!({
+        "name": NAME,
+        "image": options.image,
+        // Starts before the application, and stops after it.
+        "restartPolicy": "Always",
+        "args": fixed.map(str::to_owned).into_iter().chain(more).collect::<Vec<_>>(),
+        "env": [
+            { "name": "PIN", "valueFrom": { "configMapKeyRef": { "name": options.roots, "key": "pin" } } },
+            { "name": "POD_NAMESPACE", "valueFrom": { "fieldRef": { "fieldPath": "metadata.namespace" } } },
+        ],
+        "ports": Value::from_iter(ports),
+        "startupProbe": { "httpGet": ready, "periodSeconds": 1, "failureThreshold": 120 },
+        "readinessProbe": { "httpGet": ready },
+        "securityContext": {
+            "allowPrivilegeEscalation": false,
+            "readOnlyRootFilesystem": true,
+            "runAsNonRoot": spec["securityContext"]["runAsUser"] != 0,
+            "capabilities": { "drop": ["ALL"] },
+            "seccompProfile": { "type": "RuntimeDefault" },
+        },
+        "resources": { "requests": { "cpu": "20m", "memory": "32Mi" } },
+        "volumeMounts": [
+            { "name": "certus-start", "mountPath": "/run/certus", "readOnly": true },
+            { "name": "certus-identity", "mountPath": "/var/lib/certus" },
+        ],
+    });
+    // The resources of an earlier sidecar may have been tuned.
+    let earlier = spec["initContainers"].as_array().into_iter().flatten().find(|one| one["name"] == NAME);
+    if let Some(resources) = earlier.and_then(|one| one.get("resources")) {
+        sidecar["resources"] = resources.clone();
+    }
+    sidecar
+}
+
+/// Replaces the item with the same name, or puts a new one first: other init containers may call services.
+fn put(list: &mut Value, item: Value) {
+    let mut items = list.as_array().cloned().unwrap_or_default();
+    match items.iter_mut().find(|known| known["name"] == item["name"]) {
+        Some(known) => *known = item,
+        None => items.insert(0, item),
+    }
+    *list = items.into();
+}
