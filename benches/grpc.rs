@@ -12,7 +12,10 @@ use std::time::{Duration, Instant};
 
 use certus_wire::v1::bootstrap_client::BootstrapClient;
 use certus_wire::v1::bootstrap_server::{Bootstrap, BootstrapServer};
-use certus_wire::v1::{Credentials, InfoReply, InfoRequest, JoinRequest, LoginReply, LoginRequest};
+use certus_wire::v1::{
+    AdmitRequest, Credentials, InfoReply, InfoRequest, JoinRequest, ListProvidersRequest, LoginReply,
+    LoginRequest, ProviderList,
+};
 use common::child::{self, Child};
 use common::{Failure, authority, carriers, long, median, number_of, quantile, value_of};
 use tokio::net::TcpListener;
@@ -43,6 +46,17 @@ impl Bootstrap for Works {
     }
 
     async fn join(&self, _: Request<JoinRequest>) -> Result<Response<Credentials>, Status> {
+        Err(Status::unimplemented("not part of this benchmark"))
+    }
+
+    async fn admit(&self, _: Request<AdmitRequest>) -> Result<Response<Credentials>, Status> {
+        Err(Status::unimplemented("not part of this benchmark"))
+    }
+
+    async fn list_providers(
+        &self,
+        _: Request<ListProvidersRequest>,
+    ) -> Result<Response<ProviderList>, Status> {
         Err(Status::unimplemented("not part of this benchmark"))
     }
 

@@ -788,3 +788,19 @@ tests:
             exp_annotations:
               summary: 'Rules for workloads wait for a confirmation, and give no certificates until then'
               description: 'certus cluster status says what to do.'
+  - interval: 1m
+    input_series:
+      - series: 'certus_manager_admission_rules_suspended{instance="m1:9743"}'
+        values: '1x20'
+      - series: 'certus_manager_admission_rules_suspended{instance="m2:9743"}'
+        values: '0x20'
+    alert_rule_test:
+      - alertname: CertusAdmissionRulesSuspended
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: 'm1:9743'
+            exp_annotations:
+              summary: 'Admission rules wait for a confirmation: nobody joins or renews by them'
+              description: 'certus cluster status says what to do.'

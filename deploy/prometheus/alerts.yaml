@@ -335,3 +335,11 @@ groups:
         annotations:
           summary: 'Rules for workloads wait for a confirmation, and give no certificates until then'
           description: 'certus cluster status says what to do.'
+      - alert: CertusAdmissionRulesSuspended
+        expr: 'certus_manager_admission_rules_suspended > 0'
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Admission rules wait for a confirmation: nobody joins or renews by them'
+          description: 'certus cluster status says what to do.'

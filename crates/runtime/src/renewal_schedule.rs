@@ -49,6 +49,8 @@ pub struct Schedule {
     /// True if a renewal was requested before it is due.
     requested: bool,
     failures: u32,
+    /// The failures since the certificate expired.
+    late_failures: u32,
     retry_at: Option<Instant>,
     /// True if the last attempt failed because no manager could answer.
     awaits_manager: bool,
@@ -72,6 +74,7 @@ impl Schedule {
             jitter,
             requested: false,
             failures: 0,
+            late_failures: 0,
             retry_at: None,
             awaits_manager: false,
         }
@@ -103,7 +106,13 @@ impl Schedule {
     /// Records a failed attempt. Returns the time until the next one.
     pub fn failed(&mut self, now: UnixTime, instant: Instant, jitter: u8) -> Duration {
         self.failures += 1;
-        let pause = retry_after(self.failures, Some(self.not_after), now, jitter);
+        // The backoff begins again at the expiry, because the attempts before it came ever faster.
+        let mut failures = self.failures;
+        if now >= self.not_after {
+            self.late_failures += 1;
+            failures = self.late_failures;
+        }
+        let pause = retry_after(failures, Some(self.not_after), now, jitter);
         self.retry_at = Some(instant + pause);
         pause
     }
@@ -150,6 +159,7 @@ mod tests {
             jitter: 0,
             requested: false,
             failures: 0,
+            late_failures: 0,
             retry_at: None,
             awaits_manager: false,
         }
@@ -173,6 +183,17 @@ mod tests {
         let begin = Instant::now();
         assert_eq!(schedule.step(at(2), begin), Step::Wait(Duration::from_secs(4)));
         assert_eq!(schedule.step(at(6), begin), Step::Renew);
+    }
+
+    #[test]
+    fn the_backoff_begins_again_at_the_expiry() {
+        let mut schedule = schedule(10);
+        let begin = Instant::now();
+        for _ in 0..20 {
+            schedule.failed(at(9), begin, 0);
+        }
+        assert_eq!(schedule.failed(at(10), begin, 0), Duration::from_secs(1));
+        assert_eq!(schedule.failed(at(11), begin, 0), Duration::from_secs(2));
     }
 
     #[test]

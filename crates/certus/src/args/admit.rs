@@ -109,7 +109,7 @@ pub(crate) struct AddRule {
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     pub(crate) san: Vec<String>,
     /// Lifetime of the certificates [default: 24h for workers, 12h for people, 1h for other clients]
-    #[arg(long, value_name = "TIME")]
+    #[arg(long, value_name = "TIME", alias = "ttl")]
     pub(crate) lifetime: Option<Lifetime>,
     /// Value that the claim `aud` must have [default: spiffe://CLUSTER]
     #[arg(long, value_name = "AUDIENCE", conflicts_with = "client_id")]

@@ -7,6 +7,7 @@
 mod support;
 
 mod acme;
+mod admission;
 mod agent;
 mod ca;
 mod cert;

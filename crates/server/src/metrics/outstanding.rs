@@ -16,6 +16,7 @@ pub(super) struct OutstandingValues {
     suspended_accounts: Gauge,
     retiring_issuers: Gauge,
     suspended_rules: Gauge,
+    suspended_admission: Gauge,
     due_by_hand: Gauge,
 }
 
@@ -40,6 +41,11 @@ impl OutstandingValues {
             "Rules for workloads that wait for a confirmation",
             &self.suspended_rules,
         );
+        add(
+            "admission_rules_suspended",
+            "Admission rules that wait for a confirmation",
+            &self.suspended_admission,
+        );
         add("manual_certificates_due", "Certificates that a person must renew soon", &self.due_by_hand);
         add("issuers_retiring", "Issuers of removed managers that are still trusted", &self.retiring_issuers);
     }
@@ -59,9 +65,8 @@ impl ManagerMetrics {
         values.finish_waits_for.set(gauge(found.finish_waits_for.len() as u64));
         values.overdue_services.set(gauge(found.overdue_services.len() as u64));
         values.suspended_accounts.set(gauge(found.suspended_accounts.len() as u64));
-        values
-            .suspended_rules
-            .set(gauge((found.suspended_rules.len() + found.suspended_admission_rules.len()) as u64));
+        values.suspended_rules.set(gauge(found.suspended_rules.len() as u64));
+        values.suspended_admission.set(gauge(found.suspended_admission_rules.len() as u64));
         values.due_by_hand.set(gauge(found.due_by_hand.len() as u64));
         values.retiring_issuers.set(gauge(retiring.count() as u64));
     }

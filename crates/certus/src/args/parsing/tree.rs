@@ -36,7 +36,7 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
             ("cluster, dashboard", "Status, settings, root, backups, audit log; in a browser"),
             ("workload", "Say on which workers SPIFFE workloads may run"),
             ("node, manager", "List, add and remove nodes and managers"),
-            ("token, admit", "Let nodes join: by join tokens, or by rules for OIDC and pods"),
+            ("token, admit", "Let nodes join: by tokens, or by rules for OIDC and pods"),
             ("login, approve", "Get an operator's identity; approve such requests"),
         ],
     ),

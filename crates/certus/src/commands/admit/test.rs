@@ -30,7 +30,7 @@ struct Verdict {
     rule: String,
     matches: bool,
     node: Option<String>,
-    sans: Vec<String>,
+    names: Vec<String>,
     differences: Vec<Difference>,
     fault: Option<DiagnosticData>,
 }
@@ -111,7 +111,7 @@ fn verdict(verdict: v1::RuleVerdict) -> Verdict {
         rule: verdict.rule,
         matches: fault.is_none() && !verdict.node.is_empty(),
         node: Some(verdict.node).filter(|node| !node.is_empty()),
-        sans: verdict.names,
+        names: verdict.names,
         differences: differences.collect(),
         fault: fault.as_ref().map(DiagnosticData::from),
     }

@@ -29,6 +29,7 @@ struct Report {
     reason: Option<String>,
     /// The public id of the token that the node joined with; `None` for the cluster's first identities.
     admitted_by: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     admission: Option<AdmissionData>,
     /// The revision that the node enforces, if it is connected.
     enforces_revision: Option<u64>,

@@ -85,6 +85,24 @@ pub(super) fn nodes(book: &Book) {
     world.write("none.yaml", "listeners: []\n");
     ask("certus node shadow", &["node", "shadow", "--config", "none.yaml", "--data-dir", "web-1"]);
 
+    world.run(&["key", "create", "--output", "issuer.key"]).ok();
+    world.write("issuer.json", &world.run(&["jwt", "keys", "issuer.key"]).ok().stdout);
+    let jwt =
+        ["jwt", "create", "--key", "issuer.key", "--issuer", "ci", "--subject", "job", "--audience", "vault"];
+    world.write_secret("job.jwt", &world.run(&jwt).ok().stdout);
+    ask(
+        "certus admit add",
+        &["admit", "add", "ci", "--issuer", "ci", "--keys", "issuer.json", "--claim", "sub=job"],
+    );
+    ask("certus admit list", &["admit", "list"]);
+    ask("certus admit test", &["admit", "test", "job.jwt"]);
+    ask("certus admit confirm", &["admit", "confirm", "--unchanged-since", "1d"]);
+    ask("certus admit remove", &["admit", "remove", "ci"]);
+    world.write(
+        "pod.yaml",
+        "{kind: Pod, metadata: {annotations: {certus/inject: 'true'}}, spec: {containers: [{name: a}]}}",
+    );
+    ask("certus kubernetes inject", &["kubernetes", "inject", "pod.yaml"]);
     ask("certus workload allow", &["workload", "allow", "db", "--on", "web-*"]);
     ask("certus workload list", &["workload", "list"]);
     ask("certus workload confirm", &["workload", "confirm", "--unchanged-since", "1d"]);

@@ -1,0 +1,7 @@
+//! Joining by rules, with the tokens of OpenID Connect issuers. Pods are in `kubernetes`.
+
+mod fixture;
+mod issuers;
+mod people;
+mod rules;
+mod sources;

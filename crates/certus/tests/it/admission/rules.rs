@@ -1,0 +1,160 @@
+//! What a rule admits, and how that ends.
+
+use serde_json::json;
+
+use super::fixture::{Issuer, log_in, nodes, worker};
+use crate::support::approvals::login_url;
+use crate::support::cluster::Group;
+use crate::support::harness::{World, until};
+
+#[test]
+fn i6_only_a_matching_token_gets_a_certificate_and_a_refusal_never_shows_the_rule() {
+    let (world, issuer) = (World::new(), Issuer::start());
+    let _manager = world.manager();
+    let url = login_url(&world);
+    issuer.rule(&world, "deploy", &["--grant", "operate", "--claim", "ref=refs/heads/*"]);
+    let token = |mut changes: serde_json::Value| {
+        changes["ref"] = "refs/heads/main".into();
+        issuer.token(&changes)
+    };
+    let used = token(json!({}));
+    assert_eq!(log_in(&world, &url, "job", &used).ok().json()["identity"], "spiffe://prod/client/ci-1");
+    world.run(&["--home", "job", "token", "create"]).ok();
+    let audit = || world.run(&["cluster", "audit", "--json"]).ok().stdout;
+    let before = audit();
+    assert!(["deploy", &issuer.url, "repo:shop"].iter().all(|fact| before.contains(fact)), "{before}");
+
+    let forged = format!(
+        "{}.{}",
+        token(json!({ "run_id": 2 })).rsplit_once('.').unwrap().0,
+        used.rsplit_once('.').unwrap().1
+    );
+    for (token, code) in [
+        (token(json!({ "repository_id": "815" })), "CT-2111"),
+        (token(json!({ "aud": "vault" })), "CT-2111"),
+        (token(json!({ "iss": "http://127.0.0.1:1" })), "CT-2111"),
+        (token(json!({ "exp": 4_000_000_000_u64 })), "CT-2111"),
+        (token(json!({ "iat": 1, "exp": 2 })), "expired"),
+        (token(json!({ "nonce": "certus-00", "run_id": 3 })), "CT-2104"),
+        (token(json!({ "sub": "repo:other" })), "CT-2106"),
+        (forged, "signature"),
+        (used, "CT-2104"),
+    ] {
+        let said = log_in(&world, &url, "stranger", &token);
+        let text = format!("{}{}", said.stdout, said.stderr);
+        assert!(said.code != 0 && text.contains(code) && !text.contains(&token), "{code}: {text}");
+        assert!(
+            !text.contains("refs/heads/*") && !text.contains("deploy") && !text.contains("25h"),
+            "{text}"
+        );
+    }
+    assert_eq!(audit(), before);
+
+    world.write_secret("other.jwt", &token(json!({ "repository_id": "815" })));
+    let test = world.run(&["admit", "test", "other.jwt", "--json"]);
+    let expected = json!([{ "claim": "repository_id", "expected": "4711", "actual": ["815"] }]);
+    assert_eq!((test.code, &test.json()["rules"][0]["differences"]), (3, &expected));
+    let public = [
+        "admit",
+        "add",
+        "all",
+        "--issuer",
+        "https://token.actions.githubusercontent.com",
+        "--claim",
+        "ref=refs/heads/main",
+    ];
+    assert!(world.run(&public).failed(2, "CT-5101").stderr.contains("everybody"));
+    world.run(&["--home", "job", "admit", "remove", "deploy"]).failed(1, "CT-2201");
+}
+
+#[test]
+fn a_client_logs_in_at_two_places_and_an_older_login_gains_no_other_rules_grant() {
+    let (world, issuer) = (World::new(), Issuer::start());
+    let _manager = world.manager();
+    let url = login_url(&world);
+    issuer.rule(&world, "review", &["--grant", "read", "--claim", "ref=pull"]);
+    issuer.rule(&world, "deploy", &["--grant", "operate", "--claim", "ref=main"]);
+    let log_in = |home, branch: serde_json::Value| {
+        log_in(&world, &url, home, &issuer.token(&json!({ "ref": branch })))
+    };
+    let may = |home, words: &[&str]| world.run(&[&["--home", home], words].concat()).code == 0;
+    log_in("a", json!("pull")).ok();
+    log_in("b", json!("pull")).ok();
+    assert!(may("a", &["node", "list"]) && may("b", &["node", "list"]) && !may("a", &["token", "create"]));
+    let both = log_in("c", json!(["pull", "main"]));
+    assert!(format!("{}{}", both.stdout, both.stderr).contains("several rules"));
+    log_in("c", json!("main")).ok();
+    assert!(may("c", &["token", "create"]) && !may("a", &["token", "create"]));
+
+    // The removal of a person blocks her, and that of a rule does not.
+    world.run(&["admit", "remove", "deploy", "--revoke"]).ok();
+    assert!(!may("c", &["node", "list"]));
+    log_in("d", json!("pull")).ok();
+    world.run(&["cluster", "operators", "remove", "ci-1"]).ok();
+    assert_ne!(log_in("e", json!("pull")).code, 0);
+    world.run(&["token", "create", "--role", "client", "--grant", "read", "--id", "ci-1", "--replace"]).ok();
+    log_in("e", json!("pull")).ok();
+}
+
+#[test]
+fn a_worker_renews_only_with_a_fresh_token_and_then_leaves_the_record() {
+    let (group, issuer) = (Group::of_three(), Issuer::start());
+    let world = &group.world;
+    let (first, last) = (&group.every_address()[0], &group.every_address()[2]);
+    issuer.rule(world, "machines", &["--lifetime", "10s", "--san", "{host}.vm.internal", "--manager", first]);
+    world.write_secret("vm.jwt", &issuer.token(&json!({ "host": "db" })));
+    let url = login_url(world);
+    let url = format!("certus://{last}#{}", url.split_once('#').unwrap().1);
+    let vm =
+        world.daemon(&["worker", "start", "--manager", &url, "--oidc", "file:vm.jwt", "--data-dir", "vm"]);
+    vm.wait_for_log("renewed with a new key");
+    let info = world.run(&["node", "info", "ci-1", "--json"]).ok().json();
+    assert_eq!(
+        (&info["admission"]["rule"], &info["names"]),
+        (&json!("machines"), &json!(["db.vm.internal"])),
+        "{info:#}"
+    );
+
+    // A stolen token does not replace the machine.
+    world.write_secret("thief.jwt", &issuer.token(&json!({ "host": "db" })));
+    let thief = worker(world, "thief");
+    thief.wait_for_log("is connected");
+    drop(thief);
+
+    world.write_secret("vm.jwt", &issuer.token(&json!({ "host": "db", "repository_id": "815" })));
+    vm.wait_for_log("no rule admits this token");
+    until("it is forgotten", || nodes(world, &["--all"]).is_empty(), || vm.log());
+    world.write_secret("vm.jwt", &issuer.token(&json!({ "host": "db" })));
+    until("it joins again", || nodes(world, &["--connected"]) == "ci-1", || vm.log());
+
+    assert_eq!(vm.end(), 0);
+    until("it leaves the list", || nodes(world, &[]).is_empty(), String::new);
+    assert!(!world.run(&["cluster", "status"]).ok().stdout.contains("ci-1"));
+    let vm = worker(world, "vm");
+    vm.ready(&world.path("vm"));
+    until("it is connected", || nodes(world, &["--connected"]) == "ci-1", || vm.log());
+    world.run(&["admit", "remove", "machines", "--revoke"]).ok();
+    assert_ne!(vm.ended(), 0);
+}
+
+#[test]
+fn a_compromised_manager_suspends_the_rules_until_an_admin_confirms_them() {
+    let (mut group, issuer) = (Group::of_three(), Issuer::start());
+    issuer.rule(&group.world, "deploy", &["--grant", "operate"]);
+    let stolen = group.follower();
+    let url = login_url(&group.world);
+    let url = format!("certus://{}#{}", group.place(&group.leader()).address, url.split_once('#').unwrap().1);
+    log_in(&group.world, &url, "before", &issuer.token(&json!({}))).ok();
+    group.kill(&stolen);
+    let world = &group.world;
+    let report = world.run(&["manager", "remove", &stolen, "--compromised", "--yes"]).stdout;
+    assert!(report.contains("certus admit confirm"), "{report}");
+    assert_ne!(world.run(&["--home", "before", "node", "list"]).code, 0);
+    let refused = log_in(world, &url, "after", &issuer.token(&json!({})));
+    assert!(format!("{}{}", refused.stdout, refused.stderr).contains("suspended"));
+    let confirm = || {
+        world.run(&["admit", "confirm", "--unchanged-since", "1s", "--json"]).ok().json()["confirmed"] == 1
+    };
+    until("the rule is older than the intrusion", confirm, String::new);
+    log_in(world, &url, "after", &issuer.token(&json!({}))).ok();
+}
