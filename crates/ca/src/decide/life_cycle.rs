@@ -222,6 +222,7 @@ fn forget(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Res
         Some(_) => {
             withdraw::origin(change_set, record)?;
             change_set.delete(Table::Nodes, key::node(node));
+            rules::delete_expired_tokens(change_set)?;
         }
         None => change_set.mark(Table::Meta, key::forgotten(node)),
     }

@@ -13,6 +13,7 @@ mod restored;
 mod revoke;
 mod root;
 mod root_rotation;
+mod rules;
 mod service;
 
 use certus_pki::{

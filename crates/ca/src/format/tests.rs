@@ -11,6 +11,7 @@ mod policy;
 mod programs;
 mod roots;
 mod rotation;
+mod rules;
 mod services;
 mod webhook;
 

@@ -56,6 +56,8 @@ struct Suspects {
     operators: BTreeSet<SpiffeId>,
     /// True if the keys of these operators may have leaked.
     is_compromise: bool,
+    /// The nodes that were admitted by a rule as a compromised operator had set it.
+    admitted: BTreeSet<SpiffeId>,
 }
 
 impl Comparison<'_> {
@@ -123,6 +125,9 @@ impl Comparison<'_> {
             {
                 suspects.operators.insert(identity);
             }
+        }
+        if suspects.is_compromise {
+            suspects.admitted = self.admitted_by_rules_of(&suspects.operators)?;
         }
         Ok(suspects)
     }
@@ -236,6 +241,9 @@ impl Comparison<'_> {
     /// Returns true if a compromised operator has set the admission rule of `holder`.
     fn has_suspect_rule(&self, holder: &Holder, suspects: &Suspects) -> Result<bool, StoreError> {
         let (Holder::Node(_, node), true) = (holder, suspects.is_compromise) else { return Ok(false) };
+        if suspects.admitted.contains(&node.identity) {
+            return Ok(true);
+        }
         let Some(name) = read::admission(self.before, &node.identity)?.and_then(|admission| admission.rule)
         else {
             return Ok(false);

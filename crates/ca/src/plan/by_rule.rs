@@ -1,6 +1,6 @@
 //! Plans the certificate of a node whose token matches a rule.
 
-use certus_pki::{CertId, Grant, LeafPlan, Role, UnixTime, defaults};
+use certus_pki::{CertId, Grant, LeafPlan, Role, SpiffeId, UnixTime, defaults};
 
 use super::{
     Abort, Renewal, check_key_not_revoked, initialised_cluster, renew_with_proof, separate_refusal,
@@ -12,7 +12,7 @@ use crate::read::{self, AnyToken, Holder, HolderKind, Permit};
 use crate::record::{
     Admission, CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord, UsedToken,
 };
-use crate::refusal::{Refusal, RuleRefusal};
+use crate::refusal::{Refusal, RenewalDenied, RuleRefusal};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, key};
 
@@ -36,7 +36,7 @@ pub(crate) enum Former {
     /// It gets another certificate, and keeps those that it has.
     Continues(NodeRecord),
     /// Its certificates are revoked. The token, if any, is the operator's consent.
-    Replaced(NodeRecord, Option<TokenRecord>),
+    Replaced(NodeRecord, Option<Box<TokenRecord>>),
 }
 
 /// Plans the certificate of a node that joins or renews by a rule at `at`.
@@ -89,9 +89,8 @@ pub(crate) fn by_rule(
                 return Ok(ByRule::Existing(record));
             }
         }
-        Some(from) if read::cert(view, &from)?.is_some_and(|from| from.node == *node && from.is_live(at)) => {
-        }
-        _ => {
+        Some(from) => check_login(view, at, node, &from)?,
+        None => {
             if let Some(UsedToken { cert }) =
                 get(view, Table::Meta, &key::used_token(request.token_expires_at, &request.token))?
             {
@@ -145,6 +144,18 @@ fn terms_of(
         Some(since) => Err(RuleRefusal::Suspended { since }.into()),
         None => Ok((record.rule.grant, terms(record.rule.lifetime_in(cluster)))),
     }
+}
+
+/// Checks the certificate with which a client renews. Each of its logins renews, not only the newest.
+fn check_login(view: &dyn View, at: UnixTime, node: &SpiffeId, from: &CertId) -> Result<(), Abort> {
+    let why = match read::cert(view, from)? {
+        None => RenewalDenied::NotOnRecord,
+        Some(from) if from.node != *node => RenewalDenied::CertOfOtherNode,
+        Some(CertRecord { revoked: Some((at, reason)), .. }) => RenewalDenied::CertRevoked { at, reason },
+        Some(from) if !from.is_live(at) => RenewalDenied::CertExpired { not_after: from.not_after },
+        Some(_) => return Ok(()),
+    };
+    Err(Refusal::RenewalRefused { node: node.clone(), why }.into())
 }
 
 /// Returns the certificate `id`, if it is valid and for the request's node and key.
@@ -202,7 +213,7 @@ fn former(
             && read::permits(view, open.credential(), at)? == Permit::Open
         {
             super::grants::check_replaced(view, &holder, grant, &token.by)?;
-            return Ok(Former::Replaced(holder, Some(token.clone())));
+            return Ok(Former::Replaced(holder, Some(Box::new(token.clone()))));
         }
     }
     Err(refusal.into())

@@ -92,6 +92,7 @@ impl World {
                 Renewal::Within(_) | Renewal::ByRecord => {
                     certus_ca::plan_renew(view, now, &self.renew_request(name, key)).unwrap().err()
                 }
+                Renewal::ByRule(_) => self.check_by_rule(name)?,
                 Renewal::ByAccount | Renewal::ByParent | Renewal::Always => {
                     certus_ca::plan_service(view, now, &self.service_request(name, key)).unwrap().err()
                 }
@@ -102,14 +103,19 @@ impl World {
             let is_right = party.slot.kind == Kind::Adopted || refusal.is_none() == may_renew;
             ensure!(is_right, "{name} may renew: {may_renew}, but its refusal is {refusal:?}");
             let Some(entry) = self.model.recorded(name) else { continue };
+            if entry.is_forgotten && entry.kind.is_by_rule() {
+                ensure!(self.holder_on_record(name).is_none(), "{name} has expired, and stays on record");
+                continue;
+            }
             let holder = self.holder_on_record(name).ok_or_else(|| format!("{name} is not on record"))?;
             let (standing, status) = (standings.of(&holder).unwrap(), self.model.status(entry));
-            let is_right = holder_row(holder.kind()).0 == entry.kind
+            let is_right = holder_row(holder.kind()).0 == entry.kind.plain()
                 && (standing.acceptance == Acceptance::Accepted) == status.is_accepted()
                 && (standing.acceptance == Acceptance::Forgotten) == entry.is_forgotten
                 && (standing.may_renew == may_renew || entry.kind == Kind::JoiningManager);
             ensure!(is_right, "{name} is {status:?}, but as {:?} it has {standing:?}", holder.kind());
-            if let (Some((_, (_, secret_hash))), Kind::Worker | Kind::Pod) = (open_token, entry.kind) {
+            if let (Some((_, (_, secret_hash))), Kind::Worker | Kind::Pod) = (open_token, entry.kind.plain())
+            {
                 let (id, public_key) = (name.parse().unwrap(), self.spare_key.clone());
                 let request = JoinRequest { secret_hash: *secret_hash, role: Role::Worker, id, public_key };
                 let is_free = certus_ca::plan_join(view, now, &request).unwrap().is_ok();
@@ -146,8 +152,8 @@ impl World {
                 certus_ca::decide(view, now, &self.create_account(id, public_key)).unwrap().reply.is_ok()
             }
             Credential::Account(id) => certus_ca::open_service_account(view, &id).unwrap().is_ok(),
-            // `check_holders` tries it out with its workload.
-            Credential::Rule(_) => permit == Permit::Open,
+            // `check_holders` tries it out with its holder.
+            Credential::Rule(_) | Credential::Admission(_) => permit == Permit::Open,
         };
         let is_right = works == (status == Status::Valid)
             && works == (permit == Permit::Open)
@@ -231,6 +237,7 @@ impl World {
         match effect.subject {
             Subject::Holder(_) => effect.names.iter().map(|name| own_name(name)).collect(),
             Subject::Rule => effect.names.iter().map(|name| rule_of(&own_name(name))).collect(),
+            Subject::AdmissionRule => effect.names.clone(),
             Subject::Token | Subject::ServiceToken | Subject::Account => {
                 let is_named = |credential| {
                     credential_row(credential).is_some_and(|(subject, id, _)| {

@@ -346,6 +346,7 @@ impl World {
             [credential(Kind::Worker, Listens), credential(Kind::Service, Listens), service_token];
         credentials.into_iter().flatten().try_for_each(|name| self.revoke_all(&name))?;
         self.revoke_all(&rule_of(&self.holder(Kind::Workload, Listens, false)))?;
+        self.remove_rules()?;
         let is_open =
             |name: &&Name| name.starts_with("open-client") && self.model.right(name) == Status::Valid;
         let name = self.credentials.keys().find(is_open).unwrap().clone();
@@ -423,10 +424,13 @@ impl World {
         self.check_other_node("a node that joins now", &certus_ca::bundle(&self.store).unwrap().unwrap())
     }
 
-    /// Approves the workers and operators whose certificates are not on record. Pods join again by themselves.
+    /// Approves the workers and operators whose certificates are not on record. All others join again by themselves.
     fn approve_restored(&mut self) -> Checked {
         for (name, party) in self.parties.clone() {
             let cert = self.model.holding[&name];
+            if self.must_join_by_rule(&name) {
+                self.join_by_rule(&name)?;
+            }
             let is_node = matches!(party.slot.kind, Kind::Worker | Kind::Pod | Kind::Operator);
             if !is_node || self.model.recorded(&name).is_some() {
                 continue;
@@ -471,7 +475,7 @@ impl World {
             // A service can renew only after its account was confirmed. The slowest remedy comes last.
             self.to_do.sort_by_key(|effect| {
                 (
-                    !matches!(effect.subject, Subject::Account | Subject::Rule),
+                    !matches!(effect.subject, Subject::Account | Subject::Rule | Subject::AdmissionRule),
                     effect.outcome == Outcome::NeedsNewRoot,
                 )
             });
@@ -495,6 +499,7 @@ impl World {
                         }
                     }
                 }
+                (Subject::AdmissionRule, Outcome::Suspended) => self.review_rules(&loot, began_at)?,
                 (Subject::Holder(_), Outcome::Listed) => {
                     for name in loot {
                         if !self.has_ended(&name) {
@@ -528,7 +533,11 @@ impl World {
                 // `finish` tries this remedy.
                 (Subject::Holder(HolderKind::Service | HolderKind::Manual), Outcome::BelowFormerRoot) => {}
                 (
-                    Subject::Account | Subject::Rule | Subject::Issuer | Subject::AdoptedCa,
+                    Subject::Account
+                    | Subject::Rule
+                    | Subject::AdmissionRule
+                    | Subject::Issuer
+                    | Subject::AdoptedCa,
                     Outcome::Listed,
                 ) if loot.is_empty() => {}
                 _ => return Err(format!("the remedy of {effect:?} has no row")),

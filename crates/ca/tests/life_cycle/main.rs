@@ -13,6 +13,7 @@ macro_rules! ensure {
     };
 }
 
+mod admission;
 mod checks;
 mod events;
 mod matrix;

@@ -17,6 +17,10 @@ pub(crate) enum Kind {
     Workload,
     Manual,
     Adopted,
+    /// A worker that an admission rule has admitted.
+    RuleWorker,
+    RulePod,
+    RuleOperator,
 }
 
 /// What an event does to a holder.
@@ -35,6 +39,8 @@ pub(crate) enum Cell {
     /// It is refused until it has renewed.
     Refused,
     Revoked,
+    /// It is revoked, and its subject may join again.
+    Released,
 }
 
 /// What gives a holder its next certificate.
@@ -42,6 +48,8 @@ pub(crate) enum Cell {
 pub(crate) enum Renewal {
     /// Its recorded certificate, until so long after its expiry.
     Within(Lifetime),
+    /// As `Within`, with a token of its subject, while its admission rule is open.
+    ByRule(Lifetime),
     /// Its recorded certificate, at any time.
     ByRecord,
     /// It enlists, while its token has not expired.
@@ -62,6 +70,8 @@ pub(crate) enum Forgotten {
     ByTerms,
     /// So long after its expiry, also if it was revoked.
     After(Lifetime),
+    /// At its expiry, unless a revocation blocks its subject.
+    UnlessBlocked,
     /// When its token expires.
     WithToken,
 }
@@ -94,11 +104,25 @@ pub(crate) struct Row {
 }
 
 impl Kind {
+    /// The kind of the same holder if a token had admitted it.
+    pub(crate) fn plain(self) -> Kind {
+        match self {
+            Kind::RuleWorker => Kind::Worker,
+            Kind::RulePod => Kind::Pod,
+            Kind::RuleOperator => Kind::Operator,
+            other => other,
+        }
+    }
+
+    pub(crate) fn is_by_rule(self) -> bool {
+        self != self.plain()
+    }
+
     #[rustfmt::skip]
     pub(crate) fn row(self) -> Row {
-        use Cell::{Follows, Listed, Refused, Renews, Revoked, Stays, Waits};
-        use Forgotten::{After, ByTerms, Never, WithToken};
-        use Renewal::{Always, ByAccount, ByParent, ByRecord, Enlists, Within};
+        use Cell::{Follows, Listed, Refused, Released, Renews, Revoked, Stays, Waits};
+        use Forgotten::{After, ByTerms, Never, UnlessBlocked, WithToken};
+        use Renewal::{Always, ByAccount, ByParent, ByRecord, ByRule, Enlists, Within};
         use Verifiers::{All, Foreign, Nodes};
         let days = Lifetime::from_days;
         let (cells, renewal, forgotten, verifiers) = match self {
@@ -116,6 +140,9 @@ impl Kind {
             Kind::Workload =>       ([Renews, Waits,   Listed,  Stays,   Refused, Stays],   ByParent,         Never,          All),
             Kind::Manual =>         ([Stays,  Waits,   Listed,  Listed,  Refused, Stays],   Always,           Never,          Foreign),
             Kind::Adopted =>        ([Stays,  Stays,   Stays,   Stays,   Stays,   Stays],   Renewal::Never,   Never,          Nodes),
+            Kind::RuleWorker =>     ([Renews, Follows, Listed,  Listed,  Follows, Stays],   ByRule(days(30)), UnlessBlocked,  All),
+            Kind::RulePod =>        ([Renews, Follows, Listed,  Listed,  Follows, Stays],   ByRule(days(30)), After(days(0)), All),
+            Kind::RuleOperator =>   ([Renews, Follows, Released, Released, Follows, Stays], ByRule(days(0)),  UnlessBlocked,  All),
         };
         let [manager_removed, root_replaced, manager_compromised, operator_compromised, root_compromised, restored] = cells;
         Row {
@@ -141,7 +168,7 @@ pub(crate) enum Event {
     RootOffline,
     /// Revokes a holder of each kind.
     Revoke,
-    /// Revokes all holders of a token of each kind, of an account, and of a rule.
+    /// Revokes all holders of a token of each kind, of an account, and of a rule. Removes admission rules.
     RevokeAll,
     RemoveOperator,
     LowerOperator,

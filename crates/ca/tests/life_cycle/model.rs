@@ -23,6 +23,11 @@ pub(crate) fn rule_of(workload: &str) -> Name {
     format!("{workload}-rule")
 }
 
+/// The name of the admission rule of a node.
+pub(crate) fn admission_of(node: &str) -> Name {
+    format!("{node}-admission")
+}
+
 #[derive(Clone, Default)]
 pub(crate) struct Model {
     pub(crate) now: UnixTime,
@@ -84,6 +89,8 @@ pub(crate) struct Entry {
     /// Its token or account.
     pub(crate) admitted_by: Option<Name>,
     pub(crate) is_revoked: bool,
+    /// Its revocation does not block its subject.
+    pub(crate) is_released: bool,
     pub(crate) is_forgotten: bool,
 }
 
@@ -185,6 +192,11 @@ impl Model {
         let is_known = self.recorded(name).is_some_and(|entry| self.status(entry) != Status::Revoked);
         match cert.kind.row().renewal {
             Renewal::Within(window) => is_known && self.now <= cert.not_after.plus(window),
+            Renewal::ByRule(window) => {
+                is_known
+                    && self.now <= cert.not_after.plus(window)
+                    && self.right(&admission_of(name)) == Status::Valid
+            }
             Renewal::ByRecord => is_known,
             Renewal::Enlists => {
                 is_known && credential.is_some_and(|token| Some(self.now) <= self.record.rights[token].until)
@@ -199,6 +211,18 @@ impl Model {
             Renewal::Always => true,
             Renewal::Never => false,
         }
+    }
+
+    /// Returns true if the subject of a node joins by its admission rule, with a new token and a new key.
+    pub(crate) fn may_join(&self, name: &str) -> bool {
+        let is_blocked = |entry: &Entry| entry.is_revoked && !entry.is_released && !entry.is_forgotten;
+        self.right(&admission_of(name)) == Status::Valid
+            && !self.record.holders.get(name).is_some_and(is_blocked)
+    }
+
+    /// The cluster's lifetime for a kind of holder.
+    pub(crate) fn lifetime_of(&self, kind: Kind) -> Lifetime {
+        self.record.lifetime.filter(|_| kind.plain() != Kind::Operator).unwrap_or(LONGEST)
     }
 
     /// Returns true if the certificate that a holder uses was revoked, also before a restore.
@@ -252,10 +276,13 @@ impl Model {
         let with_terms =
             if kind.row().renewal == Renewal::ByParent { &self.requesters[&number] } else { holder };
         let credential = self.record.holders[with_terms].admitted_by.as_ref();
-        let of_cluster = self.record.lifetime.filter(|_| *kind != Kind::Operator);
-        let lifetime =
-            credential.and_then(|name| self.record.rights[name].lifetime).or(of_cluster).unwrap_or(LONGEST);
-        if *kind == Kind::Workload { lifetime.min(Lifetime::from_days(1)) } else { lifetime }
+        let of_cluster = self.lifetime_of(*kind);
+        let lifetime = credential.and_then(|name| self.record.rights[name].lifetime).unwrap_or(of_cluster);
+        match kind {
+            Kind::Workload => lifetime.min(Lifetime::from_days(1)),
+            _ if kind.is_by_rule() => lifetime.min(of_cluster),
+            _ => lifetime,
+        }
     }
 
     /// The holders for which a rotation waits.

@@ -13,7 +13,7 @@ use certus_pki::{
 
 use crate::Checked;
 use crate::matrix::{Kind, Renewal};
-use crate::model::{CertNumber, Name, Right, Status, rule_of};
+use crate::model::{CertNumber, Name, Right, Status, admission_of, rule_of};
 use crate::rows::{Habit, Slot, slots};
 use crate::world::{ADMIN, Ca, ISSUER_LIFETIME, Manager, Party, World, admin, cluster, identity};
 
@@ -23,8 +23,8 @@ const FORGET_AFTER: Lifetime = Lifetime::from_days(35);
 /// The role of a holder that is a node.
 pub(crate) fn role(kind: Kind) -> Option<Role> {
     match kind {
-        Kind::Worker | Kind::Pod => Some(Role::Worker),
-        Kind::Operator => Some(Role::Client),
+        Kind::Worker | Kind::Pod | Kind::RuleWorker | Kind::RulePod => Some(Role::Worker),
+        Kind::Operator | Kind::RuleOperator => Some(Role::Client),
         Kind::Manager | Kind::JoiningManager => Some(Role::Manager),
         Kind::Service
         | Kind::PodCertificate
@@ -120,6 +120,9 @@ impl World {
         let is_expired = self.model.certs[self.model.holding[name]].not_after < self.now();
         self.model.was_revoked(name)
             || entry.is_none_or(|entry| entry.is_revoked || entry.is_forgotten)
+            || (party.slot.kind.is_by_rule()
+                && party.slot.habit != Habit::Gone
+                && self.model.right(&admission_of(name)) == Status::Revoked)
             || party.account.as_ref().is_some_and(|account| self.model.right(account) == Status::Revoked)
             || party.parent.as_ref().is_some_and(|parent| self.has_ended(parent))
             || (party.slot.habit == Habit::Gone && is_expired)
@@ -156,6 +159,10 @@ impl World {
             }
             Kind::PodCertificate | Kind::ManagerPort | Kind::Manual => self.renew(&name)?,
             Kind::Adopted => self.adopt(&name)?,
+            Kind::RuleWorker | Kind::RulePod | Kind::RuleOperator => {
+                self.set_rule(&name, by)?;
+                self.join_by_rule(&name)?;
+            }
         }
         Ok(name)
     }
@@ -208,6 +215,7 @@ impl World {
             self.model.revoke_cert(former.cert);
         }
         let cert = match role(kind) {
+            Some(_) if kind.is_by_rule() => return self.renew_by_rule(name, key, signer),
             Some(_) => self.next_cert(name, key, signer)?,
             None => self.order(name, key, signer)?,
         };
@@ -238,7 +246,7 @@ impl World {
     }
 
     /// The manager at which a holder renews.
-    fn signer(&self, name: &str) -> Manager {
+    pub(crate) fn signer(&self, name: &str) -> Manager {
         let is_on = |manager: &&Manager| Some(&manager.name) != self.off.as_ref();
         let exposed = self.managers[1..].iter().find(is_on).filter(|_| self.parties[name].slot.is_exposed);
         let own = self.managers.iter().find(|manager| manager.name == name);
@@ -257,7 +265,12 @@ impl World {
         self.hold(cert, Some(token.to_owned()))
     }
 
-    fn sign_node(&mut self, name: &str, planned: IssueDecision, signer: &Manager) -> (CertNumber, Vec<u8>) {
+    pub(crate) fn sign_node(
+        &mut self,
+        name: &str,
+        planned: IssueDecision,
+        signer: &Manager,
+    ) -> (CertNumber, Vec<u8>) {
         let IssueDecision::New(plan) = planned else { panic!("the key of {name} is new") };
         let ca = &signer.for_nodes;
         let der = ca.issuer.sign_leaf(&plan, self.serial(), &*ca.key).unwrap();
@@ -265,7 +278,7 @@ impl World {
     }
 
     /// Hands a certificate to its holder, and checks that the terms gave it its lifetime.
-    fn hold(&mut self, cert: CertNumber, credential: Option<Name>) -> Checked {
+    pub(crate) fn hold(&mut self, cert: CertNumber, credential: Option<Name>) -> Checked {
         self.model.hold(cert, credential);
         let (lifetime, cert) = (self.model.lifetime(cert), &self.model.certs[cert]);
         let is_right =
@@ -420,7 +433,7 @@ impl World {
     }
 
     /// A new token for services, as the model has it.
-    fn right(&self, by: &str) -> Right {
+    pub(crate) fn right(&self, by: &str) -> Right {
         Right {
             status: Status::Valid,
             by: by.to_owned(),

@@ -59,22 +59,29 @@ pub(crate) fn holder_row(kind: HolderKind) -> (Kind, &'static [(Habit, bool)]) {
     }
 }
 
+/// The holders that admission rules admit. Each has a rule of its own.
+const BY_RULE: [(Kind, &[(Habit, bool)]); 3] = [
+    (Kind::RuleWorker, &[(Habit::Listens, true)]),
+    (Kind::RulePod, &[(Habit::Listens, false)]),
+    (Kind::RuleOperator, &[(Habit::Listens, true)]),
+];
+
 /// All places in the population.
 pub(crate) fn slots() -> Vec<Slot> {
     let of_kind = |(kind, holders): (Kind, &'static [(Habit, bool)])| {
         holders.iter().map(move |&(habit, is_exposed)| Slot { kind, habit, is_exposed })
     };
-    KINDS.into_iter().map(holder_row).flat_map(of_kind).collect()
+    KINDS.into_iter().map(holder_row).chain(BY_RULE).flat_map(of_kind).collect()
 }
 
-/// How effects name a credential, and how a command selects its holders. `checks.rs` tries each kind out. A rule
-/// is named by its workload, and has a command of its own.
+/// How effects name a credential, and how a command selects its holders. `checks.rs` tries each kind out. Rules
+/// of both kinds have names and commands of their own.
 pub(crate) fn credential_row(credential: Credential) -> Option<(Subject, String, Selection)> {
     Some(match credential {
         Credential::Token(id) => (Subject::Token, id.to_string(), Selection::Token(id)),
         Credential::ServiceToken(id) => (Subject::ServiceToken, id.to_string(), Selection::Token(id)),
         Credential::Account(id) => (Subject::Account, id.to_string(), Selection::Account(id)),
-        Credential::Rule(_) => return None,
+        Credential::Rule(_) | Credential::Admission(_) => return None,
     })
 }
 
@@ -137,6 +144,8 @@ pub(crate) fn command_row(command: &Command) -> Place {
         Command::LifeCycle(command) => match command {
             LifeCycleCommand::RetireIssuer { .. }
             | LifeCycleCommand::Forget { .. }
+            | LifeCycleCommand::SetRule { .. }
+            | LifeCycleCommand::AdmitByRule { .. }
             | LifeCycleCommand::Readmit(_) => Place::Routine,
             LifeCycleCommand::BeginGeneration(begin) if begin.backup_made_at.is_none() => {
                 Place::Event(Event::Recover)
@@ -146,13 +155,15 @@ pub(crate) fn command_row(command: &Command) -> Place {
             | LifeCycleCommand::RecordChain { .. } => Place::Event(Event::Restore),
             LifeCycleCommand::RevokeChain { .. } => Place::Event(Event::Revoke),
             LifeCycleCommand::ReportCompromise { .. } => Place::Event(Event::CompromiseRemoved),
-            LifeCycleCommand::ReportOperator { .. } | LifeCycleCommand::Confirm { .. } => {
-                Place::Event(Event::CompromiseOperator)
-            }
+            LifeCycleCommand::ReportOperator { .. }
+            | LifeCycleCommand::Confirm { .. }
+            | LifeCycleCommand::ConfirmRules { .. } => Place::Event(Event::CompromiseOperator),
             LifeCycleCommand::SetTerms { .. }
             | LifeCycleCommand::SetSettings { .. }
             | LifeCycleCommand::RenewAll { .. } => Place::Event(Event::ChangeTerms),
-            LifeCycleCommand::RevokeAll { .. } => Place::Event(Event::RevokeAll),
+            LifeCycleCommand::RevokeAll { .. } | LifeCycleCommand::RemoveRule { .. } => {
+                Place::Event(Event::RevokeAll)
+            }
             LifeCycleCommand::FinishSoon { .. } => Place::Event(Event::Finish),
             LifeCycleCommand::DisownIssuer { .. } => PART,
             LifeCycleCommand::SetTermsAndRanges { .. } => {

@@ -36,11 +36,15 @@ impl World {
         let others = self.parties.keys().filter(|name| *name != ADMIN).cloned();
         let mut has_renewed = false;
         for name in [ADMIN.to_owned()].into_iter().chain(others).collect::<Vec<_>>() {
-            if self.is_present(&name) && self.wants_certificate(&name) {
+            if self.must_join_by_rule(&name) {
+                self.join_by_rule(&name)?;
+                has_renewed = true;
+            } else if self.is_present(&name) && self.wants_certificate(&name) {
                 match self.model.may_renew(&name) {
                     true => self.renew(&name)?,
                     false
                         if self.model.recorded(&name).is_none()
+                            || self.parties[&name].slot.kind.is_by_rule()
                             || role(self.parties[&name].slot.kind).is_none() => {}
                     false => self.readmit(&name)?,
                 }
@@ -66,7 +70,7 @@ impl World {
         if self.model.certs[cert].not_after <= self.now().plus(MONTH).plus(Lifetime::from_days(1)) {
             return true;
         }
-        match slot.kind {
+        match slot.kind.plain() {
             _ if slot.habit != Habit::Listens => false,
             Kind::Worker | Kind::Pod | Kind::Manager => {
                 self.directed.contains(name) || self.bundle.has_distrusted(&self.certs[cert].id.issuer)
@@ -143,7 +147,7 @@ impl World {
     /// The leader proposes its steps until none is left. If it is interrupted, the result must be the same.
     fn lead(&mut self) -> Checked {
         let is_connected = |name: &&Name| {
-            matches!(self.parties[*name].slot.kind, Kind::Worker | Kind::Pod | Kind::Manager)
+            matches!(self.parties[*name].slot.kind.plain(), Kind::Worker | Kind::Pod | Kind::Manager)
                 && self.is_present(name)
                 && self.model.recorded(name).is_some()
         };

@@ -94,6 +94,9 @@ impl World {
                 | Kind::JoiningManager
                 | Kind::Service
                 | Kind::Workload
+                | Kind::RuleWorker
+                | Kind::RulePod
+                | Kind::RuleOperator
                 | Kind::Manual => Some(operator),
                 Kind::Pod | Kind::PodCertificate | Kind::Program => manager,
                 // The effects list them by name, and each has a command of its own.
@@ -107,6 +110,7 @@ impl World {
                 )?;
             }
         }
+        self.admit_and_remove_rule(operator)?;
         self.open_tokens(operator, LOOT, |_, _| false)
     }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use certus_pki::{CertId, Grant, NodeId, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
 
+use super::rules;
 use crate::decide::{ChangeSet, manager, withdraw};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{Abort, existing_account, require_grant};
@@ -58,8 +59,10 @@ pub(super) fn manager(
 /// joining managers, and suspends the accounts and rules that they created or changed.
 pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
-    let record =
-        read::node(change_set.view, node)?.ok_or_else(|| Refusal::UnknownNode { node: node.clone() })?;
+    let record = match read::node(change_set.view, node)? {
+        Some(record) => record,
+        None => rules::block_deleted(change_set, node)?,
+    };
     if node.role != Role::Client || node == by {
         let why = "only an operator can be reported, and only by another admin".to_owned();
         return Err(Refusal::NotPermitted { by: by.clone(), why }.into());
@@ -72,6 +75,8 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
     withdraw::nodes_without_blame(change_set, &others)?;
     if record.state == NodeState::Active {
         withdraw::node(change_set, &record, Reason::KeyCompromise)?;
+    } else {
+        rules::block(change_set, &record)?;
     }
     withdraw::tokens(change_set, |token| traces.tokens.contains(&token.id()))?;
     withdraw::rules(change_set, |rule| traces.nodes.contains(&rule.by) || traces.confirmed_rules)?;

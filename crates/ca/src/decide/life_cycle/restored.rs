@@ -10,7 +10,7 @@ use crate::command::UnrecordedCert;
 use crate::decide::{ChangeSet, admit, genesis, restore, withdraw};
 use crate::plan::{self, Abort, VerifiedUnrecorded, require_grant};
 use crate::read;
-use crate::record::{AdoptedCert, CertRecord, IssueReason, NodeRecord, NodeState};
+use crate::record::{Admission, AdoptedCert, CertRecord, IssueReason, NodeRecord, NodeState};
 use crate::refusal::Refusal;
 use crate::store::Table;
 use crate::tables::key;
@@ -64,6 +64,15 @@ pub(super) fn record_chain(
         der: leaf.der,
     };
     admit::issue(change_set, &record, &node);
+    // A node that a rule has admitted still needs a token to renew.
+    if let Some(admission) = read::admission(change_set.view, &node.identity)? {
+        change_set.put(
+            Table::Meta,
+            key::admission(&node.identity),
+            &Admission { is_released: false, ..admission },
+        );
+        change_set.mark(Table::Meta, key::admitted_until(record.not_after, &node.identity));
+    }
     Ok(())
 }
 

@@ -1,22 +1,24 @@
 //! Sets, removes and confirms admission rules, and records the certificates that they give.
 
+use std::ops::Bound::{Excluded, Included};
+
 use certus_pki::defaults::LEAF_LIFETIME_MIN;
-use certus_pki::{Grant, NodeId, Role, SpiffeId, UnixTime};
+use certus_pki::{Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
 
 use crate::command::{Reply, RuleRequest};
 use crate::decide::{ChangeSet, admit, withdraw};
-use crate::limits::{ADMISSION_RULES_MAX, PLAN_TOLERANCE, TOKEN_REMEMBERED};
+use crate::limits::{ADMISSION_RULES_MAX, CHUNK, PLAN_TOLERANCE, TOKEN_REMEMBERED};
 use crate::plan::{self, Abort, ByRule, Former, NewByRule, require_grant, window_is_over};
 use crate::read;
 use crate::record::{
-    AdmissionRule, Event, IssueReason, LifeCycleEvent, NodeRecord, NodeState, RuleRecord, TokenRecord,
-    UsedToken,
+    Admission, AdmissionRule, Event, IssueReason, LifeCycleEvent, NodeRecord, NodeState, RuleRecord,
+    TokenRecord, UsedToken,
 };
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::Table;
-use crate::tables::{META_USED_TOKEN, key};
+use crate::tables::{META_USED_TOKEN, key, walk};
 
-/// The expired tokens that each join deletes. More than one, so that their number follows the rate of joins down.
+/// The expired tokens that each admission and each deletion of a node removes. More than one, because renewals add rows.
 const TOKENS_DELETED_AT_ONCE: usize = 8;
 
 pub(super) fn set(
@@ -156,9 +158,9 @@ pub(super) fn admit(
         }
         Former::Replaced(former, consent) => {
             admit::revoke_replaced(change_set, &former, grant)?;
-            consent
-                .into_iter()
-                .for_each(|token| change_set.put_token(&TokenRecord { used: token.used + 1, ..token }));
+            if let Some(token) = consent {
+                change_set.put_token(&TokenRecord { used: token.used + 1, ..*token });
+            }
         }
     }
     admit::issue(change_set, &record, &node);
@@ -175,8 +177,60 @@ pub(super) fn admit(
     Ok(Reply::Admitted(admit::issued(record)))
 }
 
-fn delete_expired_tokens(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    use std::ops::Bound::{Excluded, Included};
+/// Blocks the id of a compromised client that is revoked already. Its release from an earlier revocation ends.
+pub(super) fn block(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Result<(), Abort> {
+    if let Some(admission) = read::admission(change_set.view, &record.identity)? {
+        withdraw::origin(change_set, record)?;
+        change_set.put(
+            Table::Meta,
+            key::admission(&record.identity),
+            &Admission { is_released: false, ..admission },
+        );
+    }
+    Ok(())
+}
+
+/// Records a compromised client again that was deleted after its expiry, as revoked. Refuses any other node.
+pub(super) fn block_deleted(
+    change_set: &mut ChangeSet<'_>,
+    identity: &SpiffeId,
+) -> Result<NodeRecord, Abort> {
+    let mut newest = None;
+    let from = key::by_node_prefix(identity);
+    let to = key::after_prefix(&from);
+    walk(change_set.view, Table::ByNode, Included(&from), Excluded(&to), CHUNK, |(row, _)| {
+        newest = Some(key::cert_at_end(Table::ByNode, &row)?);
+        Ok(true)
+    })?;
+    let mut admitted = None;
+    read::each_change(change_set.view, |record| {
+        if let Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule, subject, .. }) = record.event
+            && node == *identity
+        {
+            admitted = Some((record.at, Admission { rule, subject, is_released: false }));
+        }
+    })?;
+    let (Some(newest), Some((admitted_at, admission))) = (newest, admitted) else {
+        return Err(Refusal::UnknownNode { node: identity.clone() }.into());
+    };
+    let record = NodeRecord {
+        identity: identity.clone(),
+        grant: Grant::None,
+        state: NodeState::Revoked { at: change_set.at, reason: Reason::KeyCompromise },
+        sans: Vec::new(),
+        newest,
+        previous: None,
+        admitted_at,
+        admitted_by: None,
+        window_from: admitted_at,
+        window_count: 1,
+    };
+    change_set.put(Table::Nodes, key::node(identity), &record);
+    change_set.put(Table::Meta, key::admission(identity), &admission);
+    Ok(record)
+}
+
+pub(super) fn delete_expired_tokens(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let end = [META_USED_TOKEN, &key::time(change_set.at.minus(TOKEN_REMEMBERED))].concat();
     for (row, _) in change_set.view.scan(
         Table::Meta,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_pki::Role;
+use certus_pki::{Role, SpiffeId};
 
 use super::{Comparison, Suspects};
 use crate::life_cycle::report::{Outcome, Subject};
@@ -31,6 +31,29 @@ impl Comparison<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Returns the nodes that rules admitted while one of `operators` had set them last. Only the audit log has the
+    /// rules that were removed or replaced since.
+    pub(super) fn admitted_by_rules_of(
+        &self,
+        operators: &BTreeSet<SpiffeId>,
+    ) -> Result<BTreeSet<SpiffeId>, StoreError> {
+        let mut rules = BTreeSet::new();
+        let mut nodes = BTreeSet::new();
+        read::each_change(self.before, |record| match record.event {
+            Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => {
+                rules.remove(&rule.name);
+                rules.extend(record.by.is_some_and(|by| operators.contains(&by)).then_some(rule.name));
+            }
+            Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), .. })
+                if rules.contains(&rule) =>
+            {
+                nodes.insert(node);
+            }
+            _ => {}
+        })?;
+        Ok(nodes)
     }
 
     /// Reports the tokens and settings that an intruder may have changed. Only a compromise reads the audit

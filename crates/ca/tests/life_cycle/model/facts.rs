@@ -20,7 +20,8 @@ impl Model {
         let Cert { holder, kind, issuer, .. } = self.certs[cert].clone();
         let admitted_by =
             self.record.holders.get(&holder).map_or(credential, |entry| entry.admitted_by.clone());
-        let entry = Entry { kind, cert, admitted_by, is_revoked: false, is_forgotten: false };
+        let entry =
+            Entry { kind, cert, admitted_by, is_revoked: false, is_released: false, is_forgotten: false };
         self.record.holders.insert(holder.clone(), entry);
         self.close(|approval| approval.names.as_ref() == Some(&holder));
         self.holding.insert(holder, cert);
@@ -60,17 +61,27 @@ impl Model {
         self.revoke_certs(name);
         let entry = self.record.holders.get_mut(name).unwrap();
         let row = entry.kind.row();
-        entry.is_revoked = matches!(row.renewal, Renewal::Within(_) | Renewal::ByRecord | Renewal::Enlists);
+        entry.is_revoked = matches!(
+            row.renewal,
+            Renewal::Within(_) | Renewal::ByRule(_) | Renewal::ByRecord | Renewal::Enlists
+        );
         if entry.kind == Kind::Operator {
             self.lower(name, Grant::None);
         }
         self.close(|token| token.names.as_deref() == Some(name));
     }
 
-    /// Ends a token or an account, and revokes what it admitted.
+    /// Revokes a holder for a reason that is not its own.
+    fn release(&mut self, name: &str) {
+        self.revoke(name);
+        let entry = self.record.holders.get_mut(name).unwrap();
+        entry.is_released = entry.kind.is_by_rule();
+    }
+
+    /// Ends a token, an account or a rule, and revokes what it admitted.
     pub(crate) fn revoke_all(&mut self, name: &str) {
         for holder in self.active(|model, entry| model.is_admitted_by(entry, name)) {
-            self.revoke(&holder);
+            self.release(&holder);
         }
         for (own, right) in &mut self.record.rights {
             if own == name || right.token.as_deref() == Some(name) {
@@ -219,7 +230,8 @@ impl Model {
             let expires = self.certs[entry.cert].not_after;
             let due = match entry.kind.row().forgotten {
                 Forgotten::After(after) => Some(expires.plus(after)),
-                _ if entry.is_revoked => None,
+                _ if entry.is_revoked && !entry.is_released => None,
+                Forgotten::UnlessBlocked => Some(expires),
                 Forgotten::ByTerms => {
                     token.and_then(|token| token.forget_after).map(|after| expires.plus(after))
                 }
@@ -245,6 +257,7 @@ impl Model {
             let entry = &self.record.holders[&name];
             match column(entry.kind.row()) {
                 Cell::Revoked => self.revoke(&name),
+                Cell::Released => self.release(&name),
                 Cell::Listed if self.status(entry).is_accepted() => listed.push(name),
                 _ => {}
             }

@@ -1,0 +1,312 @@
+//! Admission rules: rights, tokens, ids, logins, and the end of records. The life-cycle test has the events.
+
+use std::collections::BTreeSet;
+use std::ops::Bound::Unbounded;
+
+use certus_pki::{CertId, Feature, Grant, Lifetime, Role, Serial, Sha256, Signer, SpiffeId, defaults};
+
+use crate::store::{Table, View};
+use crate::tables::{META_ADMISSION, META_ADMITTED_UNTIL, META_REVOKED_POD, META_USED_TOKEN};
+use crate::tests::{World, id, identity, key, manager, operator, worker};
+use crate::{
+    AdmissionRule, Command, CreateToken, IssueDecision, Issued, LifeCycleCommand, Presence, Refusal,
+    RenewalDenied, Reply, RuleRefusal, RuleRequest, Target, TokenSubject, read,
+};
+
+const HOUR: Lifetime = Lifetime::from_hours(1);
+
+fn rule(name: &str, role: Role, grant: Grant) -> AdmissionRule {
+    AdmissionRule {
+        name: id(name),
+        issuer: if name == "pods" { AdmissionRule::KUBERNETES } else { "https://login.example.org" }.into(),
+        roots: String::new(),
+        keys: String::new(),
+        audience: "spiffe://prod".into(),
+        login: None,
+        claims: vec![("groups".into(), name.into())],
+        token_lifetime_max: defaults::RULE_TOKEN_LIFETIME_MAX,
+        role,
+        grant,
+        id: "{sub}".into(),
+        names: Vec::new(),
+        lifetime: Some(HOUR),
+    }
+}
+
+/// A cluster with the rules `vms`, `pods` and `staff`.
+fn world() -> World {
+    let mut world = World::initialised();
+    for feature in Feature::KNOWN.iter().map(|feature| feature.name().to_owned()) {
+        world.apply(&Command::UseFeature { feature, members: Vec::new(), by: manager("m1") }).unwrap();
+    }
+    set(&mut world, rule("vms", Role::Worker, Grant::None));
+    set(&mut world, rule("pods", Role::Worker, Grant::None));
+    set(&mut world, rule("staff", Role::Client, Grant::Admin));
+    world
+}
+
+fn set(world: &mut World, rule: AdmissionRule) {
+    world.apply(&LifeCycleCommand::SetRule { rule, replace: true, by: operator() }.into()).unwrap();
+}
+
+/// A join with a new token and a new key.
+fn request(world: &World, rule: &str, name: &str) -> RuleRequest {
+    let record = read::admission_rule(&world.store, &id(rule)).unwrap().unwrap();
+    let public_key = key().public_key().clone();
+    RuleRequest {
+        rule: Some((id(rule), record.version)),
+        subject: TokenSubject { issuer: record.rule.issuer, sub: name.into() },
+        token: public_key.hash(),
+        token_expires_at: world.now.plus(Lifetime::from_minutes(5)),
+        node: identity(record.rule.role, name),
+        names: Vec::new(),
+        public_key,
+        from: None,
+    }
+}
+
+fn sign(world: &World, request: &RuleRequest) -> Result<Vec<u8>, Refusal> {
+    let serial = Serial::from_random(*request.public_key.hash().as_bytes().first_chunk().unwrap());
+    Ok(match crate::plan_by_rule(&world.store, world.now, request).unwrap()? {
+        IssueDecision::New(plan) => world.issuer.sign_leaf(&plan, serial, &world.issuer_key).unwrap(),
+        IssueDecision::Existing { der } => der,
+    })
+}
+
+fn admit(world: &mut World, request: &RuleRequest) -> Result<Issued, Refusal> {
+    let (der, request) = (sign(world, request)?, request.clone());
+    let command = LifeCycleCommand::AdmitByRule { request, planned_at: world.now, der, by: manager("m1") };
+    match world.apply(&command.into())? {
+        Reply::Admitted(issued) => Ok(issued),
+        other => panic!("{other:?}"),
+    }
+}
+
+fn join(world: &mut World, rule: &str, name: &str) -> Result<Issued, Refusal> {
+    admit(world, &request(world, rule, name))
+}
+
+fn is_live(world: &World, cert: CertId) -> bool {
+    read::cert(&world.store, &cert).unwrap().unwrap().is_live(world.now)
+}
+
+fn is_on_record(world: &World, node: &SpiffeId) -> bool {
+    read::node(&world.store, node).unwrap().is_some()
+}
+
+fn is_blocked(joined: Result<Issued, Refusal>) -> bool {
+    matches!(joined, Err(Refusal::Rule(RuleRefusal::Blocked { .. })))
+}
+
+/// Waits, and applies the leader's steps.
+fn pass(world: &mut World, hours: u32) {
+    let (leader, leads_since, none) = (manager("m1"), world.now, BTreeSet::new);
+    let presence = Presence { leader, leads_since, connected: none(), waiting: none(), directed: none() };
+    world.wait(Lifetime::from_hours(hours));
+    for _ in 0..10 {
+        for step in crate::next_steps(&world.store, &presence, world.now).unwrap() {
+            world.apply(&step).unwrap();
+        }
+    }
+}
+
+#[test]
+fn only_an_admin_changes_rules_and_no_rule_admits_a_manager() {
+    let mut world = world();
+    set(&mut world, rule("ci", Role::Client, Grant::Operate));
+    let by = join(&mut world, "ci", "job").unwrap().node;
+    let add = |rule, by| LifeCycleCommand::SetRule { rule, replace: false, by };
+    for command in [
+        add(rule("more", Role::Worker, Grant::None), by.clone()),
+        LifeCycleCommand::RemoveRule { name: id("vms"), revoke: false, by: by.clone() },
+        LifeCycleCommand::ConfirmRules { unchanged_since: world.now, by },
+    ] {
+        assert!(matches!(world.apply(&command.into()), Err(Refusal::NotPermitted { .. })));
+    }
+    let long =
+        AdmissionRule { lifetime: Some(Lifetime::from_days(91)), ..rule("a", Role::Worker, Grant::None) };
+    for command in [
+        add(rule("a", Role::Manager, Grant::None), operator()),
+        add(rule("a", Role::Worker, Grant::Read), operator()),
+        add(long, operator()),
+        LifeCycleCommand::ConfirmRules { unchanged_since: world.now.plus(HOUR), by: operator() },
+    ] {
+        assert!(matches!(world.apply(&command.into()), Err(Refusal::OutOfBounds { .. })));
+    }
+    let other = add(rule("ci", Role::Client, Grant::Admin), operator());
+    assert_eq!(world.apply(&other.into()), Err(RuleRefusal::Exists { name: id("ci") }.into()));
+    for rule in [request(&world, "pods", "m2").rule, None] {
+        let request = RuleRequest { node: manager("m2"), rule, ..request(&world, "pods", "m2") };
+        assert_eq!(admit(&mut world, &request), Err(RuleRefusal::Outdated.into()));
+    }
+}
+
+#[test]
+fn a_token_admits_one_key_until_it_expires_or_its_rule_changes() {
+    let mut world = world();
+    for rule in ["vms", "pods", "staff"] {
+        let first = request(&world, rule, rule);
+        let issued = admit(&mut world, &first).unwrap();
+        assert_eq!(admit(&mut world, &first), Ok(Issued { existing: true, ..issued }));
+        let copy = RuleRequest { public_key: key().public_key().clone(), ..first };
+        assert_eq!(admit(&mut world, &copy), Err(RuleRefusal::TokenUsed.into()));
+    }
+    let matched = request(&world, "vms", "a");
+    set(&mut world, rule("vms", Role::Worker, Grant::None));
+    assert_eq!(admit(&mut world, &matched), Err(RuleRefusal::Outdated.into()));
+    let late = request(&world, "vms", "a");
+    world.wait(HOUR);
+    assert_eq!(admit(&mut world, &late), Err(RuleRefusal::Outdated.into()));
+}
+
+#[test]
+fn an_id_stays_with_its_subject_and_a_join_replaces_a_worker() {
+    let mut world = world();
+    let first = join(&mut world, "vms", "a").unwrap();
+    for node in [first.node.clone(), world.worker(1, "web-1").identity] {
+        let other = RuleRequest { node: node.clone(), ..request(&world, "vms", "b") };
+        assert_eq!(admit(&mut world, &other), Err(RuleRefusal::OfAnother { node: node.clone() }.into()));
+        let renewal = RuleRequest { from: Some(first.cert), ..other };
+        assert_eq!(admit(&mut world, &renewal), Err(RuleRefusal::NeedsToken { node }.into()));
+    }
+    let second = join(&mut world, "vms", "a").unwrap();
+    assert!(!is_live(&world, first.cert) && is_live(&world, second.cert));
+}
+
+#[test]
+fn a_login_keeps_earlier_certificates_unless_the_rule_differs_or_the_grant_rises() {
+    let mut world = world();
+    let mut last = join(&mut world, "staff", "ann").unwrap();
+    for (name, grant, is_kept) in [
+        ("staff", Grant::Admin, true),
+        ("staff", Grant::Read, true),
+        ("staff", Grant::Operate, false),
+        ("guests", Grant::Operate, false),
+    ] {
+        set(&mut world, rule(name, Role::Client, grant));
+        let next = join(&mut world, name, "ann").unwrap();
+        assert_eq!(is_live(&world, last.cert), is_kept, "{name} with {grant}");
+        assert_eq!(read::grant_of(&world.store, &next.node).unwrap(), grant);
+        last = next;
+    }
+}
+
+#[test]
+fn a_client_renews_only_with_a_valid_certificate_of_its_own() {
+    let mut world = world();
+    let (ann, bob) = (join(&mut world, "staff", "ann").unwrap(), join(&mut world, "staff", "bob").unwrap());
+    let renew = |world: &mut World, from| {
+        let request = RuleRequest { from: Some(from), ..request(world, "staff", "ann") };
+        match admit(world, &request) {
+            Err(Refusal::RenewalRefused { why, .. }) => Some(why),
+            other => other.map(|_| None).unwrap(),
+        }
+    };
+    assert_eq!(renew(&mut world, ann.cert), None);
+    assert_eq!(renew(&mut world, bob.cert), Some(RenewalDenied::CertOfOtherNode));
+    world.revoke(Target::Cert(ann.cert)).unwrap();
+    assert!(matches!(renew(&mut world, ann.cert), Some(RenewalDenied::CertRevoked { .. })));
+}
+
+#[test]
+fn a_revocation_blocks_an_id_until_a_join_consumes_a_replace_token() {
+    let mut world = world();
+    for (number, rule) in [(1, "vms"), (2, "pods"), (3, "staff")] {
+        let node = join(&mut world, rule, rule).unwrap().node;
+        world.revoke(Target::Node(node.clone())).unwrap();
+        assert!(is_blocked(join(&mut world, rule, rule)));
+        let create =
+            CreateToken { role: node.role, id: Some(id(rule)), replace: true, ..world.token(number) };
+        let token = world.create(create).unwrap();
+        join(&mut world, rule, rule).unwrap();
+        assert!(!read::token(&world.store, &token).unwrap().unwrap().is_live(world.now));
+        world.revoke(Target::Node(node)).unwrap();
+        pass(&mut world, 2);
+        assert_eq!(is_blocked(join(&mut world, rule, rule)), rule != "pods");
+    }
+}
+
+#[test]
+fn a_client_stays_on_record_until_its_tokens_have_expired() {
+    let mut world = world();
+    let ann = join(&mut world, "staff", "ann").unwrap().node;
+    world.create(CreateToken { by: ann.clone(), uses: 2, ..world.token(1) }).unwrap();
+    pass(&mut world, 2);
+    world.join(1, "web-1", &key()).unwrap();
+    pass(&mut world, 24);
+    assert!(!is_on_record(&world, &ann) && is_on_record(&world, &worker("web-1")));
+}
+
+/// A theft is often noticed after the stolen certificate has expired, or after all operators were revoked.
+#[test]
+fn a_compromised_client_is_traced_and_blocked_after_its_deletion_or_release() {
+    for is_deleted in [true, false] {
+        let mut world = world();
+        let ann = join(&mut world, "staff", "ann").unwrap().node;
+        let door = rule("door", Role::Client, Grant::Admin);
+        world
+            .apply(&LifeCycleCommand::SetRule { rule: door, replace: false, by: ann.clone() }.into())
+            .unwrap();
+        if is_deleted {
+            pass(&mut world, 2);
+        } else {
+            let remove = LifeCycleCommand::RemoveRule { name: id("staff"), revoke: true, by: operator() };
+            world.apply(&remove.into()).unwrap();
+            set(&mut world, rule("staff", Role::Client, Grant::Admin));
+        }
+        let thief = join(&mut world, "door", "thief").unwrap();
+        let report = [LifeCycleCommand::ReportOperator { node: ann, by: operator() }.into()];
+        let effects = crate::preview(&world.store, world.now, &report).unwrap().unwrap();
+        assert_eq!(effects.revoked, [thief.cert]);
+        world.apply(&report[0]).unwrap();
+        pass(&mut world, 2);
+        assert!(matches!(
+            join(&mut world, "door", "thief"),
+            Err(Refusal::Rule(RuleRefusal::Suspended { .. }))
+        ));
+        assert!(is_blocked(join(&mut world, "staff", "ann")));
+    }
+}
+
+#[test]
+fn an_approval_after_a_restore_does_not_free_a_node_from_its_rule() {
+    let mut world = world();
+    let node = join(&mut world, "vms", "a").unwrap().node;
+    world.wait(Lifetime::from_minutes(30));
+    let chain = vec![sign(&world, &request(&world, "vms", "a")).unwrap()];
+    world.apply(&LifeCycleCommand::RecordChain { chain, grant: Grant::None, by: operator() }.into()).unwrap();
+    let newest = read::node(&world.store, &node).unwrap().unwrap().newest;
+    assert_eq!(
+        world.renew(&node, newest, &key()),
+        Err(RuleRefusal::NeedsToken { node: node.clone() }.into())
+    );
+    pass(&mut world, 2);
+    assert!(!is_on_record(&world, &node));
+}
+
+#[test]
+fn short_jobs_leave_no_rows() {
+    let mut world = world();
+    let rows = |world: &World| {
+        let all = |table| world.store.scan(table, Unbounded, Unbounded, usize::MAX).unwrap();
+        let meta = all(Table::Meta);
+        let count = |prefix| meta.iter().filter(|(row, _)| row.starts_with(prefix)).count();
+        let prefixes = [META_ADMISSION, META_ADMITTED_UNTIL, META_REVOKED_POD, META_USED_TOKEN];
+        (all(Table::Nodes).len(), all(Table::Due).len(), prefixes.map(count))
+    };
+    let before = rows(&world);
+    for job in 0..500 {
+        let (rule, name) = (["vms", "pods", "staff"][job % 3], format!("job-{job}"));
+        let from = Some(join(&mut world, rule, &name).unwrap().cert);
+        world.wait(Lifetime::from_secs(1));
+        if job % 10 == 0 {
+            let again = RuleRequest { from: from.filter(|_| job % 20 == 0), ..request(&world, rule, &name) };
+            admit(&mut world, &RuleRequest { token: Sha256::of(name.as_bytes()), ..again }).unwrap();
+        }
+    }
+    world
+        .apply(&LifeCycleCommand::RemoveRule { name: id("pods"), revoke: true, by: operator() }.into())
+        .unwrap();
+    pass(&mut world, 2);
+    assert_eq!(rows(&world), before);
+}

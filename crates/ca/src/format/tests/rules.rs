@@ -1,0 +1,84 @@
+//! Golden bytes of the values of admission rules.
+
+use certus_pki::{Grant, Lifetime, Role};
+
+use super::examples::{AT, cert, digest, public_key, sans};
+use super::rotation::{audit, checked};
+use crate::command::{Command, LifeCycleCommand, RuleRequest};
+use crate::record::{
+    Admission, AdmissionRule, Event, LifeCycleEvent, Login, RuleRecord, TokenSubject, UsedToken,
+};
+use crate::refusal::{Refusal, RuleRefusal};
+use crate::tests::{id, manager, operator, worker};
+
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/rules.hex");
+
+fn rule() -> AdmissionRule {
+    AdmissionRule {
+        name: id("ci"),
+        issuer: "issuer".into(),
+        roots: "roots".into(),
+        keys: "keys".into(),
+        audience: "audience".into(),
+        login: Some(Login { client_secret: "secret".into(), scopes: vec!["email".into()] }),
+        claims: vec![("groups".into(), "ops".into())],
+        token_lifetime_max: Lifetime::from_hours(25),
+        role: Role::Client,
+        grant: Grant::Operate,
+        id: "{email}".into(),
+        names: vec!["{host}.internal".into()],
+        lifetime: Some(Lifetime::from_hours(1)),
+    }
+}
+
+#[test]
+fn the_encodings_have_not_changed() {
+    let command = |name, command: LifeCycleCommand| checked(name, &Command::from(command));
+    let event = |name, event| checked(name, &audit(Event::LifeCycle(event)));
+    let refusal = |name, refusal: RuleRefusal| checked(name, &Refusal::from(refusal));
+    let subject = || TokenSubject { issuer: "issuer".into(), sub: "sub".into() };
+    let node = || worker("web-1");
+    let request = RuleRequest {
+        rule: Some((id("ci"), 7)),
+        subject: subject(),
+        token: digest(4),
+        token_expires_at: AT,
+        node: node(),
+        names: sans(),
+        public_key: public_key(),
+        from: Some(cert()),
+    };
+    let admit =
+        LifeCycleCommand::AdmitByRule { request, planned_at: AT, der: b"leaf".to_vec(), by: manager("m1") };
+    let admitted = LifeCycleEvent::AdmittedByRule {
+        node: node(),
+        rule: Some(id("ci")),
+        subject: subject(),
+        serial: Some(cert().serial),
+        is_renewal: true,
+    };
+    let record = RuleRecord { rule: rule(), version: 7, by: operator(), set_at: AT, suspended_at: Some(AT) };
+    let today = [
+        command("set", LifeCycleCommand::SetRule { rule: rule(), replace: true, by: operator() }),
+        command("remove", LifeCycleCommand::RemoveRule { name: id("ci"), revoke: true, by: operator() }),
+        command("confirm", LifeCycleCommand::ConfirmRules { unchanged_since: AT, by: operator() }),
+        command("admit", admit),
+        event("audit-set", LifeCycleEvent::RuleSet { rule: rule() }),
+        event("audit-removed", LifeCycleEvent::RuleRemoved { name: id("ci"), revoke: true }),
+        event("audit-confirmed", LifeCycleEvent::RulesConfirmed { unchanged_since: AT }),
+        event("audit-admitted", admitted),
+        refusal("unknown", RuleRefusal::Unknown { name: id("ci") }),
+        refusal("exists", RuleRefusal::Exists { name: id("ci") }),
+        refusal("outdated", RuleRefusal::Outdated),
+        refusal("suspended", RuleRefusal::Suspended { since: AT }),
+        refusal("token-used", RuleRefusal::TokenUsed),
+        refusal("needs-token", RuleRefusal::NeedsToken { node: node() }),
+        refusal("blocked", RuleRefusal::Blocked { node: node(), since: AT }),
+        refusal("of-another", RuleRefusal::OfAnother { node: node() }),
+        checked("rule", &record),
+        checked("admission", &Admission { rule: Some(id("ci")), subject: subject(), is_released: true }),
+        checked("used-token", &UsedToken { cert: cert() }),
+    ]
+    .concat();
+    assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "rules.hex would now be:\n{today}");
+}
