@@ -59,7 +59,8 @@ pub(crate) fn require_grant(view: &dyn View, by: &SpiffeId, needed: Grant) -> Re
     Err(Refusal::NotPermitted { by: by.clone(), why }.into())
 }
 
-/// Refuses to revoke the last manager or the last admin: the cluster could not be repaired without one.
+/// Refuses to revoke the last manager or the last admin: the cluster could not be repaired without one. An admin
+/// whom a rule has admitted ends with its certificate, so it is no substitute for one who stays.
 pub(crate) fn check_not_last(view: &dyn View, node: &NodeRecord) -> Result<(), Abort> {
     let what = match (node.identity.role, node.grant) {
         (Role::Manager, _) => "manager",
@@ -70,10 +71,12 @@ pub(crate) fn check_not_last(view: &dyn View, node: &NodeRecord) -> Result<(), A
         "manager" => other.identity.role == Role::Manager,
         _ => other.grant == Grant::Admin,
     };
+    let is_by_rule = |node: &NodeRecord| read::admission(view, &node.identity).map(|one| one.is_some());
     let mut another = false;
     walk(view, Table::Nodes, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, row)| {
         let other: NodeRecord = decode(Table::Nodes, &row)?;
         another = other.identity != node.identity && other.state == NodeState::Active && alike(&other);
+        another = another && (!is_by_rule(&other)? || is_by_rule(node)?);
         Ok(!another)
     })?;
     if another {

@@ -62,13 +62,10 @@ impl Recovery {
         }
         let Some((pin, manager_issuer)) = self.pin().await else { return Err(RenewError::Api(refused)) };
         let (former, key) = self.keys().await?;
-        let mut joined = None;
-        if let Some(source) = &self.tokens {
-            joined = self.join_by_rule(source, pin, &key).await;
-        }
-        if joined.is_none() && is_expired {
-            joined = self.request_approval(pin, &former, &key).await?;
-        }
+        let joined = match &self.tokens {
+            Some(source) => self.join_by_rule(source, pin, &key).await,
+            None => self.request_approval(pin, &former, &key).await?,
+        };
         let Joined { chain, bundle, .. } = joined.ok_or(RenewError::Api(refused))?;
         Ok(Renewed { key, chain, bundle: Some(bundle), manager_issuer })
     }

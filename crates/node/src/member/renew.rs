@@ -181,8 +181,8 @@ impl Explain for RenewError {
 /// Returns the hint for a node whose certificate has expired.
 pub(crate) fn expired_hint(id: &NodeId) -> String {
     format!(
-        "a manager renews it within some weeks after its expiry; if not, on an operator's machine: certus approve \
-         {id}"
+        "with --oidc it joins again once a rule admits its token. Otherwise a manager renews it within some weeks \
+         after its expiry; if not, on an operator's machine: certus approve {id}"
     )
 }
 

@@ -241,7 +241,7 @@ pub(crate) fn issuers(
 /// managers would match by chance.
 const HASH_DIGITS_MIN: usize = 4;
 
-fn identity(cluster: &ClusterName, name: &str) -> Option<SpiffeId> {
+pub(crate) fn identity(cluster: &ClusterName, name: &str) -> Option<SpiffeId> {
     if name.starts_with("spiffe://") {
         return name.parse().ok();
     }

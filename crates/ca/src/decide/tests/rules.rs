@@ -227,6 +227,15 @@ fn a_revocation_blocks_an_id_until_a_join_consumes_a_replace_token() {
 }
 
 #[test]
+fn an_admin_by_rule_is_no_substitute_for_the_last_admin_and_keeps_the_grant_of_the_rule() {
+    let mut world = world();
+    let ann = join(&mut world, "staff", "ann").unwrap().node;
+    let lower = |node, by| Command::SetGrant { node, grant: Grant::Operate, by };
+    assert!(matches!(world.apply(&lower(operator(), ann.clone())), Err(Refusal::LastNode { .. })));
+    assert!(matches!(world.apply(&lower(ann, operator())), Err(Refusal::NotPermitted { .. })));
+}
+
+#[test]
 fn a_client_stays_on_record_until_its_tokens_have_expired() {
     let mut world = world();
     let ann = join(&mut world, "staff", "ann").unwrap().node;

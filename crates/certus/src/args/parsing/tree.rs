@@ -33,11 +33,11 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
     (
         "Operate a cluster",
         &[
-            ("cluster, dashboard", "Status, settings, root, backups, audit log; in a browser"),
-            ("workload", "Say on which workers SPIFFE workloads may run"),
+            ("cluster", "Status, connections, settings, root, backups, audit log"),
+            ("login, dashboard", "Get an operator's identity; see the cluster in a browser"),
             ("node, manager", "List, add and remove nodes and managers"),
-            ("token, admit", "Let nodes join: by tokens, or by rules for OIDC and pods"),
-            ("login, approve", "Get an operator's identity; approve such requests"),
+            ("token, approve", "Let nodes and operators join"),
+            ("admit, workload", "Rules: who joins without a secret; where workloads may run"),
         ],
     ),
     (
@@ -157,7 +157,7 @@ fn overview() -> String {
     for (task, commands) in OVERVIEW {
         let _ = write!(text, "\n{task}:");
         for (names, about) in commands {
-            let _ = write!(text, "\n  {names:<20}{about}");
+            let _ = write!(text, "\n  {names:<18}{about}");
         }
     }
     text + "\n\nFor options and examples, run `certus help COMMAND`.\n"

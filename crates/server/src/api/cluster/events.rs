@@ -9,7 +9,7 @@ use tonic::Status;
 use tracing::info;
 
 use super::{Cluster, unexpected_reply};
-use crate::api::{refuse, reports};
+use crate::api::{refuse, reports, resolve_name};
 use crate::effects::to_wire;
 use crate::managers::remove::revoke_compromised::Reporter;
 use crate::state::features::{adoption_of_life_cycle, use_feature};
@@ -226,9 +226,12 @@ impl Cluster {
         Ok((self.find_operator(&request.name)?, grant))
     }
 
-    /// Finds the operator called `name`. A bare id means the operator, even if other nodes have the same id.
+    /// Finds the operator called `name`. A bare id means the operator, even if other nodes have the same id. One
+    /// whom a rule has admitted may be deleted from the record already; the command finds it in the audit log.
     fn find_operator(&self, name: &str) -> Result<SpiffeId, Status> {
-        self.find_node(&if name.contains('/') { name.to_owned() } else { format!("{}/{name}", Role::Client) })
+        let name = if name.contains('/') { name.to_owned() } else { format!("{}/{name}", Role::Client) };
+        let named = resolve_name::identity(&self.context.identity.cluster, &name);
+        self.find_node(&name).or_else(|unknown| named.filter(|node| node.role == Role::Client).ok_or(unknown))
     }
 }
 
