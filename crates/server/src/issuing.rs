@@ -4,7 +4,7 @@
 //! - This manager's issuers: `issuer_keeper`, with the schedules in `issuers` and `services`.
 //!   Their files are in `keys`.
 //! - This manager's own credentials: `init`, `own_certificate`, `port_certificate`, `trust_updates`.
-//! - Admission: `tokens`, `approval_queue`, `admission`, `service_accounts`, `revocation`.
+//! - Admission: `tokens`, `approval_queue`, `admission`, `revocation`.
 //! - What a restore has lost: `unknown_certificates`, `kept_reports`.
 
 pub(crate) mod admission;
@@ -20,7 +20,6 @@ pub(crate) mod overdue;
 pub(crate) mod own_certificate;
 pub(crate) mod port_certificate;
 pub(crate) mod revocation;
-pub(crate) mod service_accounts;
 pub(crate) mod services;
 pub(crate) mod tokens;
 pub(crate) mod trust_updates;

@@ -12,6 +12,7 @@ mod metrics;
 
 // The calls of nodes, operators and other managers.
 mod admin_socket;
+mod admit;
 pub mod api;
 mod approvals;
 mod effects;
@@ -38,11 +39,13 @@ pub use backup::BackupError;
 pub use certus_ca::{AdoptedCert, TokenName};
 pub use effects::EffectReport;
 pub use error::StartError;
+pub use issuing::admission::service_accounts::{
+    AdmittedAccount, AdmittedAccountError, ServiceAccountOptions,
+};
 pub use issuing::init::{
     CaInFiles, CrossSign, InitError, InitOptions, InitResult, OperatorIdentity, discard_cluster,
     init_cluster, init_cluster_with, refuse_existing_manager,
 };
-pub use issuing::service_accounts::{AdmittedAccount, AdmittedAccountError, ServiceAccountOptions};
 pub use keys::KeysError;
 pub use keys::key_wrap::{LockError, fresh_unlock_key};
 pub use keys::sealing::SealError;

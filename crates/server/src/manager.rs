@@ -37,7 +37,7 @@ use self::audit_export::AuditLog;
 use self::autolock::Autolock;
 use crate::context::ManagerContext;
 use crate::error::StartError;
-use crate::issuing::service_accounts::ServiceAccountOptions;
+use crate::issuing::admission::service_accounts::ServiceAccountOptions;
 use crate::keys::ManagerDir;
 use crate::manager::startup::StoredManager;
 use crate::managers::announce::{advertised_address, catch_up, check_resolves};

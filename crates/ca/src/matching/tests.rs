@@ -1,3 +1,5 @@
+//! Tests of matching tokens with rules.
+
 use base64ct::{Base64UrlUnpadded, Encoding};
 use certus_pki::{Grant, Role, defaults};
 

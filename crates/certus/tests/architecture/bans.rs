@@ -69,6 +69,7 @@ const BANS: &[Ban] = &[
                 "os/src/trust_stores/",
                 "sources/src/local/",
                 "sources/src/https/proxy_variables.rs",
+                "sources/src/oidc/token_source.rs",
             ];
             readers.iter().any(|reader| file.path.starts_with(&format!("crates/{reader}")))
         },

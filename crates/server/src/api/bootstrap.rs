@@ -10,11 +10,12 @@ use tracing::info;
 use zeroize::{Zeroize, Zeroizing};
 
 use super::{Caller, refuse};
+use crate::admit::by_join_token::join_by_token;
+use crate::admit::{Application, admit};
 use crate::approvals;
 use crate::context::ManagerContext;
-use crate::issuing::admission::{self, Application, Wish};
+use crate::issuing::admission::{Wish, service_accounts};
 use crate::issuing::issuance::IssueError;
-use crate::issuing::service_accounts;
 use crate::life_cycle::forget_for_successor;
 use crate::state::replicated_state::StateError;
 
@@ -79,7 +80,7 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         let public_key = certus_wire::csr_of(&csr).map_err(|error| refuse(&error))?.public_key;
         let role = certus_wire::parsed("role", &role).map_err(|error| refuse(&error))?;
         let application = Application { token: &token, role, rule: &rule, public_key, renews: None };
-        self.answer(admission::admit(&self.context, application).await, caller.as_ref())
+        self.answer(admit(&self.context, application).await, caller.as_ref())
     }
 
     async fn list_providers(
@@ -161,7 +162,7 @@ impl Bootstrap {
         let wish = Wish { role: Some(role), ..Wish::default() };
         let judgement = self.context.admission.judge_for(token, &wish).await?;
         judgement.choose(&wish)?;
-        let chain = service_accounts::join_by_token(&self.context, &judgement, &node, public_key).await?;
+        let chain = join_by_token(&self.context, &judgement, &node, public_key).await?;
         Ok((node, chain))
     }
 

@@ -20,8 +20,8 @@ use tracing::{debug, info, warn};
 
 use super::auth_layer::{forged, is_on_record};
 use super::{Caller, caller_of, identity_of, peer_of, programs, refuse};
+use crate::admit::{Application, admit};
 use crate::context::ManagerContext;
-use crate::issuing::admission::{self, Application};
 use crate::issuing::holders::is_live;
 use crate::state::features::use_feature;
 use crate::state::replicated_state::StateError;
@@ -61,10 +61,7 @@ impl v1::node_server::Node for Node {
         let renewed = if is_by_rule {
             let application =
                 Application { token, role: node.role, rule, public_key, renews: Some((&node, from)) };
-            admission::admit(&self.context, application)
-                .await
-                .map(|(_, chain)| chain)
-                .map_err(|why| (why, false))
+            admit(&self.context, application).await.map(|(_, chain)| chain).map_err(|why| (why, false))
         } else {
             let renewed =
                 self.context.issuance.renew(RenewRequest { node: node.clone(), from, public_key }).await;

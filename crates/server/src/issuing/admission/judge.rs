@@ -8,23 +8,14 @@ use certus_pki::escape::shorten;
 use certus_pki::jwt::{JwtKeys, JwtPolicy, JwtRejection, PodToken, TokenClaims};
 use certus_pki::{Diagnostic, Explain, Lifetime, NodeId, Role, UnixTime, error_code};
 
-use super::Admission;
-use crate::issuing::service_accounts::{is_of_pod, not_admitted};
+use super::service_accounts::{is_of_pod, not_admitted};
+use super::{Admission, Candidate};
 
 /// The most claims in a refusal, and the most characters of each.
 const CLAIMS_SHOWN: usize = 30;
 const VALUE_CHARS_SHOWN: usize = 100;
 /// The claims that differ in each token of a subject, and tell an admin nothing.
 const UNTOLD: [&str; 8] = ["exp", "iat", "nbf", "jti", "nonce", "at_hash", "c_hash", "auth_time"];
-
-/// A rule on record, or one for a service account in the manager's options.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Candidate {
-    pub(crate) rule: AdmissionRule,
-    /// `None` for an option.
-    pub(crate) version: Option<u64>,
-    pub(crate) suspended_at: Option<UnixTime>,
-}
 
 /// The result of one rule.
 pub(crate) struct Verdict {

@@ -5,9 +5,11 @@ use std::sync::Arc;
 use base64ct::{Base64UrlUnpadded, Encoding};
 use certus_pki::defaults::{LEAF_LIFETIME, PODS_FORGOTTEN_AFTER};
 use certus_pki::jwt::{JwtKey, JwtKeys, thumbprint};
-use certus_pki::{KeyType, NodeId, PrivateKey, Signer};
+use certus_pki::{KeyType, NodeId, PrivateKey, Signer, UnixTime};
+use certus_sources::bearer::service_account_keys::KeySetSource;
 
 use super::*;
+use crate::ServiceAccountOptions;
 use crate::issuing::init::{InitOptions, init_cluster};
 use crate::issuing::overdue::overdue;
 use crate::life_cycle::Leader;
