@@ -156,7 +156,7 @@ pub(crate) enum Command {
     /// Run, join, list, promote or remove the managers of a cluster
     #[command(subcommand, arg_required_else_help = true)]
     Manager(ManagerCommand),
-    /// Get an identity for a cluster on this machine; an operator approves it
+    /// Get an identity for a cluster on this machine: by approval, token or single sign-on
     Login(Login),
     /// List who waits for approval, and approve or refuse them
     Approve(Approve),

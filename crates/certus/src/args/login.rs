@@ -11,8 +11,9 @@ use clap::{Args, ValueEnum};
 /// `certus login`.
 #[derive(Args, Default)]
 #[command(
-    after_help = "Shows a code, and waits until an operator of the cluster approves it. The operator decides what
-you may do. `certus cluster status` shows the URL of a cluster.
+    after_help = "Without options, shows a code and waits until an operator approves it and chooses your grant. With
+--sso or --oidc, an admission rule gives the id and the grant. `certus cluster status` shows
+the URL of a cluster.
 
 Examples:
   certus login certus://10.0.0.7:7443#b8ed0c1f5f4a4a3d9a0c7d2b6e1f0a9c

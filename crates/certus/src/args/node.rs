@@ -233,6 +233,8 @@ pub(super) const WORKER: (&str, &str) = (
   certus token create --role worker | certus worker start --manager 10.0.0.7:7443 --token-file -
   certus worker start --manager certus://10.0.0.7:7443#b8ed0c1f5f4a4a3d9a0c7d2b6e1f0a9c --id web-2
       no token: an operator approves the code in the log
+  certus worker start --manager certus://ADDR#PIN --oidc gcp
+      by an admission rule; every start needs --oidc, because the worker renews with it
   certus worker start --manager certus://ADDR#PIN --service-account-token /run/certus/token
       in a pod: a projected token with the audience `certus`; the node is called POD.NAMESPACE",
 );
@@ -297,14 +299,28 @@ pub(crate) struct Start {
     /// Join with the token of this Kubernetes pod's service account; needs the pin of the cluster too
     #[arg(long, help_heading = "Workers", value_name = "FILE", conflicts_with_all = ["token", "token_file", "id"])]
     pub(crate) service_account_token: Option<PathBuf>,
-    /// Join and renew with a token from file:PATH, env:NAME, command:LINE, github, gcp or azure; needs the pin too. The rule gives the id
-    #[arg(long, help_heading = "Workers", value_name = "SOURCE", value_parser = SourceParser, conflicts_with_all = ["token", "token_file", "id", "service_account_token"])]
+    /// Join and renew with a token from file:PATH, env:NAME, command:LINE, github, gcp or azure; needs the pin too. The rule gives the id [env: CERTUS_OIDC]
+    #[arg(long, env = "CERTUS_OIDC", hide_env = true, help_heading = "Workers", value_name = "SOURCE", value_parser = SourceParser, conflicts_with_all = ["token", "token_file", "id", "service_account_token"])]
     pub(crate) oidc: Option<TokenSource>,
-    /// Audience of the tokens to request [default: spiffe://CLUSTER]
-    #[arg(long, help_heading = "Workers", value_name = "AUDIENCE", requires = "oidc")]
+    /// Audience of the tokens to request [env: CERTUS_OIDC_AUDIENCE; default: spiffe://CLUSTER]
+    #[arg(
+        long,
+        env = "CERTUS_OIDC_AUDIENCE",
+        hide_env = true,
+        help_heading = "Workers",
+        value_name = "AUDIENCE",
+        requires = "oidc"
+    )]
     pub(crate) oidc_audience: Option<String>,
-    /// The admission rule, if several match the token
-    #[arg(long, help_heading = "Workers", value_name = "NAME", requires = "oidc")]
+    /// The admission rule, if several match the token [env: CERTUS_RULE]
+    #[arg(
+        long,
+        env = "CERTUS_RULE",
+        hide_env = true,
+        help_heading = "Workers",
+        value_name = "NAME",
+        requires = "oidc"
+    )]
     pub(crate) rule: Option<NodeId>,
     /// Answer kubelet's probes of a service on loopback, at port 7446: PORT, or PORT/PATH; may be repeated
     #[arg(long, help_heading = "Workers", value_name = "PORT[/PATH]")]

@@ -66,12 +66,13 @@ const GROUPS: [(&str, &str); 3] = [
 ];
 
 /// The commands that call managers or keep data in the user's directory. Only their help has `--manager` and `--home`.
-const OF_CLUSTERS: [&str; 16] = [
+const OF_CLUSTERS: [&str; 17] = [
     "cluster",
     "node",
     "manager",
     "worker",
     "token",
+    "admit",
     "workload",
     "login",
     "approve",
