@@ -14,8 +14,15 @@ replicas: 3
 # It has at most 50 characters.
 cluster: ""
 
-# Service accounts, as NAMESPACE/NAME, whose pods may join the cluster as workers. For services that others call, add the name of the
-# Service, as shop/web=web.shop.svc. A new list replaces the former one, and restarts the managers one after another.
+# Lets the managers ask Kubernetes whether the pod of a token still exists. Adds a ClusterRole, and restarts no manager.
+tokenReview: false
+
+# Keeps the ConfigMap RELEASE-root, with the pin and the roots, in each namespace whose pods are admitted. Adds a ClusterRole that
+# may write ConfigMaps of that name in all namespaces.
+publishRoots: false
+
+# Service accounts whose pods may join as workers, as NAMESPACE/NAME, or with the name of their Service: shop/web=web.shop.svc.
+# A new list restarts the managers one after another. `certus admit add --service-account` admits pods without a restart.
 workers: []
 
 # Service accounts, in the same form, whose pods may mount a `podCertificate` of the signer RELEASE.NAMESPACE.svc/pods. This needs

@@ -89,6 +89,9 @@ spec:
             {{- with .Values.cluster }}
             - --cluster={{ . }}
             {{- end }}
+            {{- if .Values.publishRoots }}
+            - --publish-roots=$(NAME)-root
+            {{- end }}
             {{- range .Values.workers }}
             - --service-account={{ . }}
             {{- end }}

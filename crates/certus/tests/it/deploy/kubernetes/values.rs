@@ -106,6 +106,28 @@ fn the_manager_reads_its_passphrase_from_the_secret() {
 }
 
 #[test]
+fn each_value_for_pods_adds_only_its_own_right() {
+    if !has_program("helm") {
+        return;
+    }
+    let rules = |value: &str| {
+        let objects = parse(&render("ca", "security", &[value]));
+        objects.into_iter().find(|object| object["kind"] == "ClusterRole").unwrap()["rules"].take()
+    };
+    let (review, publish) = ("--set=tokenReview=true", "--set=publishRoots=true");
+    let rule =
+        json!({ "apiGroups": ["authentication.k8s.io"], "resources": ["tokenreviews"], "verbs": ["create"] });
+    assert_eq!(rules(review), json!([rule]));
+    let rule = json!({
+        "apiGroups": [""], "resources": ["configmaps"], "resourceNames": ["ca-root"], "verbs": ["create", "patch"],
+    });
+    assert_eq!(rules(publish), json!([rule]));
+    // A change of the StatefulSet would restart the managers.
+    assert_eq!(stateful_set(&[review]), stateful_set(&[]));
+    assert!(stateful_set(&[publish]).to_string().contains("--publish-roots=$(NAME)-root"));
+}
+
+#[test]
 fn names_that_are_too_long_are_refused() {
     if !has_program("helm") {
         return;
