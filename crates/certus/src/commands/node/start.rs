@@ -119,6 +119,9 @@ async fn worker(context: &Context, start: &Start) -> Result<Exit, Diagnostic> {
     if let Some(source) = by_rule::source(start) {
         let admitted = by_rule::join(&mut options, succession.dir(), &source, pin, start.join_timeout);
         match signals.unless_stopped(admitted).await {
+            Some(Err(why)) if start.service_account_token.is_some() => {
+                return Err(by_rule::hint_for_pod(why));
+            }
             Some(admitted) => admitted?,
             None => return Ok(Exit::Done),
         }

@@ -6,7 +6,7 @@ use certus_client::files::NodeDir;
 use certus_node::NodeOptions;
 use certus_pki::jwt::PodToken;
 use certus_pki::token::Pin;
-use certus_pki::{Diagnostic, Explain, KeyType, Lifetime, NodeId};
+use certus_pki::{Diagnostic, Explain, KeyType, Lifetime, NodeId, error_code};
 use certus_sources::oidc::{OidcSource, TokenSource};
 
 use super::approval;
@@ -27,6 +27,20 @@ pub(super) fn pod_id(token: &Path) -> Result<NodeId, Diagnostic> {
     PodToken::unverified_id(read_text_file(token)?.trim()).map_err(|why| {
         why.explain().fact("file", token.display()).hint("mount a projected volume with a serviceAccountToken whose audience is `certus`, and name its file")
     })
+}
+
+/// Replaces the hints that name steps for a machine.
+pub(super) fn hint_for_pod(why: Diagnostic) -> Diagnostic {
+    match why.code {
+        error_code::TOKEN_USED_UP => why.hint(
+            "keep --data-dir in a volume, such as an emptyDir. This pod can join again when Kubernetes has replaced \
+             its token",
+        ),
+        error_code::WRONG_PIN => why.hint(
+            "update the ConfigMap with the pin, or let the managers keep it; in the chart: publishRoots=true",
+        ),
+        _ => why,
+    }
 }
 
 /// Joins, unless the worker has a valid certificate, and puts the id that it has into `options`. Waits for a manager
