@@ -56,7 +56,9 @@ pub(crate) async fn run(name: Option<&str>, client: &KubernetesClient, manager: 
             if let Some(why) =
                 failure.as_ref().filter(|_| last.is_none_or(|last| !last.has_failed)).map(Explain::explain)
             {
-                tracing::warn!(code = %why.code, %why, hint = why.hint, namespace, "the roots do not reach this namespace; trying again");
+                let hint = "the namespace must exist, and a ClusterRole must allow `create` and `patch` on this \
+                            ConfigMap; in the chart: publishRoots=true";
+                tracing::warn!(code = %why.code, %why, hint, namespace, "the roots do not reach this namespace; trying again");
             }
             attempts.insert(
                 namespace,

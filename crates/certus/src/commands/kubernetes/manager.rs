@@ -67,7 +67,12 @@ pub(crate) async fn run(context: &Context, args: KubernetesManager) -> Result<Ex
         }
         certus_kubernetes::run_controllers(&controllers, &pod, &client, manager).await
     };
-    start::manager_beside(options, &mut signals, beside).await
+    start::manager_beside(options, &mut signals, beside).await.map_err(|why| match why.code {
+        error_code::REVOKED => why.hint(
+            "lower `replicas`, or delete this pod with its PersistentVolumeClaim so that it joins again: docs/kubernetes.md",
+        ),
+        _ => why,
+    })
 }
 
 /// Turns autolock on, in case the volume was created or restored without the passphrase.
