@@ -28,7 +28,7 @@ pub struct Injected {
     pub text: String,
     /// The same objects.
     pub objects: Vec<Value>,
-    /// What the user must do or know.
+    /// Notes for the user.
     pub notes: Vec<String>,
 }
 

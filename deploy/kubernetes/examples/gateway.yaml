@@ -9,7 +9,9 @@
 #       address: web.example.org:443
 #       listen: 127.0.0.1:9080
 #
-# So the pods need this name in their certificates too: workers: [default/web=web.default.svc, default/web=web.example.org]
+# So the pods need this name in their certificates too:
+#
+#   certus admit add web --service-account default/web --san web.example.org --replace
 #
 # Browsers reach the same service under www.example.org. For them the gateway terminates TLS, with the certificate of
 # lets-encrypt.yaml. edge.yaml forwards their requests with mutual TLS: let the pods of the gateway through its NetworkPolicy.

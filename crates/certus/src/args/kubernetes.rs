@@ -118,7 +118,8 @@ pub(crate) struct KubernetesManager {
 #[command(after_help = "Annotations, of the workload or of its pod template:
   certus/serve: \"8080\"            accept mutual TLS at port 8443 for this port; or 9443=8080,…
   certus/allow: edge, shop/*      the service accounts that may call; needed with certus/serve
-  certus/call: 9080=web:80        the application reaches Service web at 127.0.0.1:9080
+  certus/call: 9080=web:80        the application reaches Service web at 127.0.0.1:9080;
+                                  [::]:9080=web:80 opens that port to other pods too
   certus/inject: \"true\"           only an identity; \"false\" leaves a workload alone
 
 A Service in the input that leads to a served port gets the sidecar's port as its target. Other

@@ -1,5 +1,7 @@
 //! Reads the annotations of a workload, and turns them into the sidecar's configuration.
 
+use std::net::{Ipv4Addr, SocketAddr};
+
 use certus_pki::escape::shorten;
 use certus_pki::{Allow, Diagnostic, HostPort, error_code};
 use serde_json::{Value, json};
@@ -12,13 +14,13 @@ const FIRST_PORT: u16 = 8443;
 /// The sidecar's variable with the pod's namespace. Manifests often do not name it.
 const NAMESPACE: &str = "${POD_NAMESPACE}";
 
-/// What the annotations ask for.
+/// The settings in the annotations.
 pub(super) struct Wishes {
     /// The sidecar's port and the application's.
     pub(super) served: Vec<(u16, u16)>,
     allow: Vec<String>,
-    /// The local port and the address of a Service.
-    pub(super) called: Vec<(u16, String)>,
+    /// The address in the pod, and that of a Service.
+    pub(super) called: Vec<(SocketAddr, String)>,
 }
 
 impl Wishes {
@@ -65,9 +67,27 @@ impl Wishes {
 
     /// Returns the content of `certus.yaml`.
     pub(super) fn config(&self, managers: &[String]) -> Value {
-        let listener = |(outer, inner): &(u16, u16)| json!({ "name": format!("port-{inner}"), "transport": "tcp", "address": format!("[::]:{outer}"), "forward": format!("127.0.0.1:{inner}"), "allow": self.allow });
-        let peer = |(port, address): &(u16, String)| json!({ "name": format!("port-{port}"), "id": "by-name", "transport": "tcp", "address": address, "listen": format!("127.0.0.1:{port}") });
-        json!({ "managers": managers, "listeners": Value::from_iter(self.served.iter().map(listener)), "peers": Value::from_iter(self.called.iter().map(peer)) })
+        let listener = |(outer, inner): &(u16, u16)| {
+            json!({
+                "name": format!("port-{inner}"),
+                "transport": "tcp",
+                "address": format!("[::]:{outer}"),
+                "forward": format!("127.0.0.1:{inner}"),
+                "allow": self.allow,
+            })
+        };
+        let peer = |(local, address): &(SocketAddr, String)| {
+            json!({
+                "name": format!("port-{}", local.port()),
+                "id": "by-name",
+                "transport": "tcp",
+                "address": address,
+                "listen": local.to_string(),
+            })
+        };
+        let listeners = Value::from_iter(self.served.iter().map(listener));
+        let peers = Value::from_iter(self.called.iter().map(peer));
+        json!({ "managers": managers, "listeners": listeners, "peers": peers })
     }
 }
 
@@ -106,7 +126,7 @@ fn caller(text: &str) -> Result<String, Diagnostic> {
     }
 }
 
-fn called(text: &str) -> Result<(u16, String), Diagnostic> {
+fn called(text: &str) -> Result<(SocketAddr, String), Diagnostic> {
     let read = || {
         let (local, address) = text.split_once('=')?;
         let (host, remote) = address.trim().parse::<HostPort>().ok().and(address.trim().rsplit_once(':'))?;
@@ -116,7 +136,11 @@ fn called(text: &str) -> Result<(u16, String), Diagnostic> {
         } else {
             format!("{host}.{NAMESPACE}.svc:{remote}")
         };
-        Some((port(local)?, address))
+        let local = match port(local) {
+            Some(port) => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
+            None => local.trim().parse().ok().filter(|local: &SocketAddr| local.port() > 0)?,
+        };
+        Some((local, address))
     };
     read().ok_or_else(|| {
         invalid("certus/call", "LOCAL_PORT=SERVICE:PORT, as 9080=web:80 or 9080=web.shop.svc:80", text)

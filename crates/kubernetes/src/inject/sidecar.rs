@@ -93,8 +93,11 @@ fn check_ports(containers: &[Value], wishes: &Wishes) -> Result<(), Diagnostic> 
         containers.iter().flat_map(declared).filter_map(|port| port["containerPort"].as_u64());
     let mut taken: Vec<u64> =
         of_application.chain(wishes.served.iter().map(|(_, inner)| u64::from(*inner))).collect();
-    let own =
-        wishes.served.iter().map(|(outer, _)| *outer).chain(wishes.called.iter().map(|(port, _)| *port));
+    let own = wishes
+        .served
+        .iter()
+        .map(|(outer, _)| *outer)
+        .chain(wishes.called.iter().map(|(local, _)| local.port()));
     for port in own.chain([HEALTH_PORT, probes::PORT]).map(u64::from) {
         if taken.contains(&port) {
             let why =

@@ -1,3 +1,5 @@
+//! Injection into a small stream of objects.
+
 use serde_json::json;
 
 use super::*;
@@ -75,6 +77,8 @@ fn a_wrong_annotation_is_an_error() {
         ("shop/*", "sh*/web"),
         ("5432=db", "8080=db"),
         ("db:5432", "db"),
+        ("5432=db", "[::]:8080=db"),
+        ("5432=db", "localhost:5432=db"),
         ("volumes: [{name: s, secret: {defaultMode: 0440}}]", "volumes: 3"),
         ("kind: Service", "kind: ["),
     ] {

@@ -2,6 +2,7 @@
 
 mod admission;
 mod demo;
+mod inject;
 pub(crate) mod objects;
 mod values;
 
@@ -46,6 +47,7 @@ const VALUES: [&[&str]; 7] = [
     &[],
     &["--set=monitoring.serviceMonitor=true,monitoring.prometheusRule=true,monitoring.labels.release=prom"],
     &[
+        "--set=tokenReview=true,publishRoots=true",
         "--set=cluster=prod,workers={shop/web,shop/db},podCertificates={shop/api=api.shop.svc}",
         "--set=service.type=LoadBalancer,image.tag=1.2.3,image.pullSecrets[0].name=registry",
     ],

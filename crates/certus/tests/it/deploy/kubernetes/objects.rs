@@ -78,7 +78,10 @@ fn missing_ports(object: &Value, objects: &[Value]) -> Vec<String> {
     let rules = list(&spec["ingress"]).iter().flat_map(|rule| list(&rule["ports"]));
     let used = list(&spec["endpoints"]).iter().chain(rules).map(|port| &port["port"]);
     let used = used.chain(list(&spec["ports"]).iter().map(|port| &port["targetPort"]));
-    used.filter(|port| !offered.contains(port)).map(|port| format!("no port {port}")).collect()
+    // Only a name must be declared.
+    used.filter(|port| port.is_string() && !offered.contains(port))
+        .map(|port| format!("no port {port}"))
+        .collect()
 }
 
 fn selects(selector: &Value, labels: &Value) -> bool {
@@ -103,7 +106,10 @@ fn missing_in_pod(pod: &Value, claims: &[Value]) -> Vec<String> {
         let probes = ["startupProbe", "livenessProbe", "readinessProbe"];
         let used = probes.iter().filter_map(|probe| container[probe].pointer("/httpGet/port"));
         let ports: Vec<&Value> = list(&container["ports"]).iter().map(|port| &port["name"]).collect();
-        missing.extend(used.filter(|port| !ports.contains(port)).map(|port| format!("no port {port}")));
+        missing.extend(
+            used.filter(|port| port.is_string() && !ports.contains(port))
+                .map(|port| format!("no port {port}")),
+        );
     }
     missing
 }
