@@ -13,6 +13,7 @@ mod publish;
 mod real_api_server;
 mod real_cluster;
 mod service_account;
+mod sidecars;
 
 use std::fs;
 use std::io::{Read, Write};

@@ -12,7 +12,7 @@ use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use base64ct::{Base64, Encoding};
+use base64ct::{Base64, Base64UrlUnpadded, Encoding};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -55,6 +55,8 @@ struct State {
     overloaded: Vec<Option<u64>>,
     /// The document with the keys of service accounts.
     key_set: String,
+    /// The pods whose tokens TokenReview refuses.
+    deleted_pods: Vec<String>,
     requests: Vec<Received>,
 }
 
@@ -138,7 +140,7 @@ impl ApiServer {
         self.state().secrets.get(name).cloned()
     }
 
-    /// Returns all values of a ConfigMap, if it exists.
+    /// Returns all values of a ConfigMap, if it exists. One of another namespace is named NAMESPACE/NAME.
     pub(super) fn config_map(&self, name: &str) -> Option<Data> {
         self.state().config_maps.get(name).cloned()
     }
@@ -174,6 +176,10 @@ impl ApiServer {
 
     pub(super) fn publish_keys(&self, key_set: &str) {
         key_set.clone_into(&mut self.state().key_set);
+    }
+
+    pub(super) fn delete_pod(&self, name: &str) {
+        self.state().deleted_pods.push(name.to_owned());
     }
 
     pub(super) fn requests(&self) -> Vec<Received> {
@@ -237,6 +243,7 @@ fn serve(tcp: TcpStream, config: Arc<ServerConfig>, state: &Mutex<State>, certif
     let verb = match (method, kind.as_str()) {
         ("GET", _) if rest.contains("watch=true") => "watch",
         ("GET", _) => "get",
+        ("POST", "application/json") => "create",
         ("PUT", "application/json") => "update",
         ("PATCH", "application/merge-patch+json") => "patch",
         ("PATCH", "application/apply-patch+yaml") => "apply",
@@ -254,6 +261,7 @@ fn serve(tcp: TcpStream, config: Arc<ServerConfig>, state: &Mutex<State>, certif
         }
         Some(path) => certificates.answer(verb, path, &body),
         None if path == "/openid/v1/jwks" => (200, state.lock().unwrap().key_set.parse().unwrap()),
+        None if path == "/apis/authentication.k8s.io/v1/tokenreviews" => state.lock().unwrap().review(&body),
         None if verb == "watch" => {
             let name =
                 rest.split_once("fieldSelector=metadata.name%3D").unwrap().1.split(' ').next().unwrap();
@@ -301,16 +309,30 @@ impl State {
         }
     }
 
+    fn review(&self, body: &[u8]) -> (u16, Value) {
+        if !self.rights.contains_key("tokenreviews") {
+            return (403, json!({ "message": "cannot create resource \"tokenreviews\"" }));
+        }
+        let review: Value = serde_json::from_slice(body).unwrap();
+        let claims = review["spec"]["token"].as_str().unwrap().split('.').nth(1).unwrap();
+        let claims: Value = serde_json::from_slice(&Base64UrlUnpadded::decode_vec(claims).unwrap()).unwrap();
+        let is_deleted = self.deleted_pods.iter().any(|pod| claims["kubernetes.io"]["pod"]["name"] == *pod);
+        let has_audience = review["spec"]["audiences"].as_array().unwrap().contains(&claims["aud"][0]);
+        (201, json!({ "status": { "authenticated": has_audience && !is_deleted } }))
+    }
+
     fn answer(&mut self, verb: &str, path: &str, body: &[u8]) -> (u16, Value) {
-        let path = path.strip_prefix(&format!("/api/v1/namespaces/{NAMESPACE}/")).unwrap();
-        let (resource, name) = path.split_once('/').unwrap();
+        let (namespace, path) = path.strip_prefix("/api/v1/namespaces/").unwrap().split_once('/').unwrap();
+        let (resource, short_name) = path.split_once('/').unwrap();
+        let long_name = format!("{namespace}/{short_name}");
+        let name = if namespace == NAMESPACE { short_name } else { &long_name };
         let exists = self.objects(resource).contains_key(name);
         let right = match verb {
             "apply" if exists => "patch",
             "apply" => "create",
             verb => verb,
         };
-        if !self.rights.get(name).is_some_and(|verbs| verbs.iter().any(|verb| verb == right)) {
+        if !self.rights.get(short_name).is_some_and(|verbs| verbs.iter().any(|verb| verb == right)) {
             return (403, json!({ "message": format!("cannot {right} resource \"{resource}\"") }));
         }
         if !exists && verb != "apply" {
@@ -339,7 +361,7 @@ impl State {
     fn create(&mut self, resource: &str, name: &str, object: &Value) {
         // The next apply would remove the keys that it leaves out.
         assert!(object["data"].is_null(), "{object}");
-        assert_eq!(object["metadata"]["name"], name);
+        assert_eq!(object["metadata"]["name"], name.rsplit('/').next().unwrap());
         self.version += 1;
         self.objects(resource).entry(name.to_owned()).or_default();
     }

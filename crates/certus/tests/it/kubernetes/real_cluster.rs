@@ -1,5 +1,7 @@
 //! The chart, the examples and the demo in the Kubernetes of `.ci/kubernetes`, with the commands of the manual.
 
+mod rollout;
+
 use std::cell::RefCell;
 use std::fs;
 use std::path::Path;
@@ -12,7 +14,9 @@ use crate::support::repository::repository;
 
 const MANAGERS: [&str; 3] = ["certus-0", "certus-1", "certus-2"];
 /// The command that replaces the services of the examples.
-const SERVICE: &str = "echo hello >/dev/shm/index.html; exec httpd -f -p 127.0.0.1:8080 -h /dev/shm";
+const SERVICE: &str =
+    "trap exit TERM; echo hello >/dev/shm/index.html; httpd -f -p 127.0.0.1:8080 -h /dev/shm & wait";
+const PAUSE: &str = "trap exit TERM; sleep 86400 & wait";
 
 struct Kubernetes {
     /// `kubectl port-forward`, which ends with the pod that it has chosen.
@@ -21,6 +25,15 @@ struct Kubernetes {
 }
 
 impl Kubernetes {
+    fn new() -> Option<Kubernetes> {
+        // Without this check, the tests would change the developer's own Kubernetes.
+        if std::env::var_os("CERTUS_KUBERNETES").is_none() {
+            test_requirements::skipped("it runs below .ci/kubernetes only");
+            return None;
+        }
+        Some(Kubernetes { forward: RefCell::default(), world: World::new() })
+    }
+
     /// Runs a line of the manual, with `certus` on the path.
     fn try_shell(&self, line: &str, input: &str) -> Said {
         let mut shell = self.world.command_of("bash".as_ref(), &["-o", "pipefail", "-ec", line]);
@@ -45,7 +58,7 @@ impl Kubernetes {
         let commands = section.split("```sh\n").nth(block + 1).unwrap().split_once("```").unwrap().0;
         // The nodes reach no registry. `apply` starts these examples with another image.
         let is_example =
-            |line: &&str| line.ends_with("/sidecar.yaml") || line.ends_with("/pod-certificate.yaml");
+            |line: &&str| line.contains("/sidecar.yaml") || line.ends_with("/pod-certificate.yaml");
         let commands = commands.lines().filter(|line| !is_example(line)).collect::<Vec<_>>().join("\n");
         let files = "deploy/kubernetes/examples/backup-files.yaml";
         let local = format!("<(sed 's|docker.io/library/busybox:.*|localhost/busybox:1|' {files})");
@@ -64,10 +77,10 @@ impl Kubernetes {
         self.try_shell(line, "").stdout
     }
 
-    /// Applies a file, with BusyBox in the place of all images but ours.
+    /// Injects and applies a file, with BusyBox in the place of all images but ours.
     fn apply(&self, file: &str) {
         let mut list = self
-            .try_shell(&format!("kubectl apply --dry-run=client -o json -f $DEPLOY/kubernetes/{file}"), "")
+            .try_shell(&format!("certus kubernetes inject --json $DEPLOY/kubernetes/{file}"), "")
             .ok()
             .json();
         let objects = list["items"].as_array_mut().unwrap();
@@ -76,7 +89,8 @@ impl Kubernetes {
         for container in containers.filter_map(Value::as_array_mut).flatten() {
             if !container["image"].as_str().unwrap().starts_with("localhost/") {
                 container["image"] = "localhost/busybox:1".into();
-                container["command"] = json!(["sh", "-c", SERVICE]);
+                let script = if container["name"] == "pause" { PAUSE } else { SERVICE };
+                container["command"] = json!(["sh", "-c", script]);
             }
         }
         self.try_shell("kubectl apply -f -", &list.to_string()).ok();
@@ -103,30 +117,30 @@ impl Kubernetes {
 
     /// Runs `change` while a caller uses the service of `sidecar.yaml` through `edge.yaml`. No call may fail.
     fn under_traffic(&self, change: impl FnOnce()) {
-        let curl = format!("curl -sSf -m 10 --noproxy '*' http://{}:8080/", self.address("edge"));
+        let curl = self.curl();
         self.eventually(&curl);
-        let calls = format!("until [ -e done ]; do {curl}; sleep 0.05; done; rm done");
+        let calls =
+            format!("until [ -e done ]; do {curl}?[1-10] --fail-early >>answers; sleep 0.05; done; rm done");
         let caller = self.world.daemon_with(self.world.command_of("bash".as_ref(), &["-ec", &calls]));
         change();
         self.world.write("done", "");
         let log = caller.log();
         assert_eq!(caller.ended(), 0, "{log}{}", self.state());
+        println!("{} calls, and none failed", self.shell("grep -c hello answers; rm answers").trim());
     }
 
-    fn address(&self, service: &str) -> String {
-        self.shell(&format!("kubectl get service {service} -o jsonpath={{.spec.clusterIP}}"))
+    /// Returns the command for one call through `edge.yaml`.
+    fn curl(&self) -> String {
+        let address = self.shell("kubectl get service edge -o jsonpath={.spec.clusterIP}");
+        format!("curl -sSf -m 10 --noproxy '*' http://{address}:8080/")
     }
 }
 
 #[test]
 #[ignore = "needs a Kubernetes: .ci/nightly kubernetes"]
 fn the_manual_works_in_kubernetes() {
-    // Without this check, the test would change the developer's own Kubernetes.
-    if std::env::var_os("CERTUS_KUBERNETES").is_none() {
-        return test_requirements::skipped("it runs below .ci/kubernetes only");
-    }
-    let kubernetes = Kubernetes { forward: RefCell::default(), world: World::new() };
-    install(&kubernetes);
+    let Some(kubernetes) = Kubernetes::new() else { return };
+    install(&kubernetes, "");
     admit_pods(&kubernetes);
     kubernetes.under_traffic(|| {
         kubernetes.follow("Backups", 0);
@@ -143,8 +157,10 @@ fn the_manual_works_in_kubernetes() {
     install_without_helm(&kubernetes);
 }
 
-fn install(kubernetes: &Kubernetes) {
-    kubernetes.shell("helm install certus $DEPLOY/helm/certus --namespace certus --create-namespace");
+fn install(kubernetes: &Kubernetes, options: &str) {
+    kubernetes.shell(&format!(
+        "helm install certus $DEPLOY/helm/certus --namespace certus --create-namespace {options}"
+    ));
     log_in(kubernetes);
 }
 
@@ -162,10 +178,10 @@ fn admit_pods(kubernetes: &Kubernetes) {
     kubernetes.shell(
         "helm upgrade certus $DEPLOY/helm/certus -n certus --reset-then-reuse-values --wait --set 'workers={default/edge}'",
     );
-    // The first must keep the account of `edge`.
     kubernetes.follow("A sidecar", 0);
     kubernetes.follow("A volume", 0);
     kubernetes.is_whole();
+    kubernetes.follow("A sidecar", 1);
     ["sidecar", "edge", "pod-certificate"]
         .iter()
         .for_each(|name| kubernetes.apply(&format!("examples/{name}.yaml")));
@@ -204,7 +220,7 @@ fn upgrade(kubernetes: &Kubernetes) {
     assert!(kubernetes.shell("kubectl -n certus logs certus-0").starts_with('{'));
 }
 
-/// Running pods get the new root, and new ones join with the hash of the old one.
+/// Running pods get the new root, and new ones join with the published pin.
 fn replace_the_root(kubernetes: &Kubernetes) {
     kubernetes.shell("certus cluster root rotate");
     kubernetes.eventually("test $(kubectl exec deployment/api -- cat /run/tls/ca.crt | grep -c BEGIN) = 2");

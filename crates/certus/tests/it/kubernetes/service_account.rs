@@ -10,7 +10,7 @@ use test_requirements::has_program;
 use crate::support::approvals::login_url;
 use crate::support::harness::{Daemon, OtherServer, World, port, until};
 
-/// Shows the file `keys.json` to callers with a token of the cluster, as an API server does.
+/// Shows the file `keys.json` to callers with a token of the cluster, as an API server does. Forbids TokenReview.
 const API_SERVER: &str = r#"
 import http.server, ssl, sys
 
@@ -24,6 +24,10 @@ class Answer(http.server.BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(body)
 
+    def do_POST(self):
+        self.rfile.read(int(self.headers["Content-Length"]))
+        self.do_GET()
+
 server = http.server.ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), Answer)
 context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 context.load_cert_chain("api/127.0.0.1.crt", "api/127.0.0.1.key")
@@ -33,14 +37,19 @@ server.serve_forever()
 
 /// Writes the token that kubelet would mount into a pod of the namespace `shop`. Each has its own id.
 pub(crate) fn mount(world: &World, file: &str, account: &str, pod: &str) {
+    mount_in("shop", world, file, account, pod);
+}
+
+/// The same in any namespace.
+pub(super) fn mount_in(namespace: &str, world: &World, file: &str, account: &str, pod: &str) {
     let key = std::fs::read_to_string(world.path("accounts.key")).unwrap();
     let key = PrivateKey::from_pem(&key).unwrap();
     let now = jiff::Timestamp::now().as_second();
     let claims = json!({
         "aud": ["certus"], "exp": now + 3600, "iat": now, "nbf": now, "iss": "https://kubernetes.default.svc",
-        "kubernetes.io": { "namespace": "shop", "pod": { "name": pod, "uid": pod },
+        "kubernetes.io": { "namespace": namespace, "pod": { "name": pod, "uid": pod },
             "serviceaccount": { "name": account, "uid": account } },
-        "jti": file, "sub": format!("system:serviceaccount:shop:{account}"),
+        "jti": file, "sub": format!("system:serviceaccount:{namespace}:{account}"),
     });
     let header = json!({ "alg": "RS256", "kid": thumbprint(key.public_key()) });
     let encode = |part: &Value| Base64UrlUnpadded::encode_string(part.to_string().as_bytes());
@@ -175,7 +184,7 @@ fn pods_that_a_restored_cluster_does_not_know_join_again() {
     // Its next renewal is refused.
     world.run(&["cert", "rotate", "web-0.shop"]);
     for (worker, id) in [(later, "web-1.shop"), (renewed, "web-0.shop")] {
-        worker.wait_for_log("joined again with the token of the service account");
+        worker.wait_for_log("joined again with a fresh token");
         until("the pod is connected", || is_connected(id), || worker.log());
         assert_eq!(worker.end(), 0);
     }
