@@ -262,6 +262,7 @@ fn shrink(kubernetes: &Kubernetes) {
     assert!(said.stderr.contains("would lose its majority"), "{}", said.stderr);
     kubernetes.follow("Fewer managers", 0);
     assert_eq!(voters(&kubernetes.world), MANAGERS[..1]);
+    kubernetes.shell("certus cluster root rotate --finish --force");
     kubernetes.follow("An offline root", 0);
 }
 
