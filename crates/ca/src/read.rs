@@ -14,6 +14,7 @@ pub(crate) mod page;
 mod population;
 mod service;
 
+pub(crate) use admission::blocked_clients;
 pub use admission::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
 pub use adopted::{adopted_ca, adopted_cert, adopted_certs, find_adopted_certs};
 pub use credential::{AnyToken, Credential, Permit, grant_to_admit, open_tokens, permits, terms};

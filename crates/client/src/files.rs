@@ -152,7 +152,23 @@ impl NodeDir {
         let text: String = addresses.iter().map(|address| format!("{address}\n")).collect();
         certus_os::files::data_file::write_if_changed(&self.root.join(MANAGERS), text.as_bytes())
     }
+
+    /// Reads the source of the tokens by which an admission rule has admitted this directory's worker.
+    #[doc(hidden)]
+    pub fn token_source(&self) -> Result<Option<String>, FileError> {
+        let text = certus_os::files::data_file::read(&self.root.join(TOKEN_SOURCE))?.unwrap_or_default();
+        Ok(Some(String::from_utf8_lossy(&text).into_owned()).filter(|text| !text.is_empty()))
+    }
+
+    /// Stores that source; an empty text stands for none.
+    #[doc(hidden)]
+    pub fn keep_token_source(&self, source: &str) -> Result<(), FileError> {
+        certus_os::files::data_file::write_if_changed(&self.root.join(TOKEN_SOURCE), source.as_bytes())
+    }
 }
+
+/// The file with the value of `--oidc` with which a worker has joined.
+const TOKEN_SOURCE: &str = "oidc";
 
 /// Returns the path of the admin socket for the data directory `root`.
 pub fn admin_socket(root: &Path) -> PathBuf {

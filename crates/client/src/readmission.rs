@@ -9,7 +9,7 @@ pub fn readmission_hint(node: &SpiffeId) -> String {
     match node.role {
         Role::Worker => {
             format!(
-                "certus token create --id {id} --replace, then start this node again with --token-file FILE"
+                "certus token create --id {id} --replace, then start this node again with --token-file FILE (or its --oidc)"
             )
         }
         Role::Manager => format!(
@@ -18,7 +18,7 @@ pub fn readmission_hint(node: &SpiffeId) -> String {
         ),
         Role::Client => format!(
             "certus login, and an operator approves it (after a revocation: certus login --force, with a new \
-             --id); or certus cluster operators create --id {id}, on a manager's machine"
+             --id); or certus cluster operators create --id {id}, on a manager's machine. With single sign-on: certus login --sso"
         ),
     }
 }

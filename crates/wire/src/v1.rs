@@ -1228,6 +1228,9 @@ pub struct NodeRecord {
     /// Set if it is in a later generation than the cluster, and so ignores every change of trust.
     #[prost(uint64, optional, tag = "20")]
     pub later_generation: ::core::option::Option<u64>,
+    /// The admission rule that has admitted it.
+    #[prost(string, optional, tag = "21")]
+    pub rule: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Begins with the fields of ListRequest, which the first version used here.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

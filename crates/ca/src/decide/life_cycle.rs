@@ -2,7 +2,7 @@
 
 mod compromise;
 mod restored;
-mod rules;
+pub(super) mod rules;
 mod selected;
 mod terms;
 

@@ -64,8 +64,8 @@ pub(super) fn set_grant(
         return Err(Refusal::out_of_bounds("grant", format!("none for a {}", node.role), grant).into());
     }
     if crate::read::admission(change_set.view, node)?.is_some() {
-        let why = format!("{} has the grant of its admission rule at each login; change the rule", node.id);
-        return Err(Refusal::NotPermitted { by: by.clone(), why }.into());
+        let allowed = "that of its admission rule, which `certus admit add --replace` changes";
+        return Err(Refusal::out_of_bounds("grant", allowed, grant).into());
     }
     if grant < Grant::Admin {
         check_not_last(change_set.view, &record)?;

@@ -31,7 +31,18 @@ fn revoke_node(
     reason: Reason,
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
-    let record = active_node(change_set, node)?;
+    let record = match active_node(change_set, node) {
+        // A person whose login has ended can be blocked too.
+        Err(Abort::Refused(why))
+            if node.role == Role::Client && matches!(*why, Refusal::UnknownNode { .. }) =>
+        {
+            let record = super::life_cycle::rules::block_deleted(change_set, node, reason)?;
+            // Its grant is no longer on record.
+            crate::plan::require_grant(change_set.view, by, Grant::Admin)?;
+            record
+        }
+        record => record?,
+    };
     check_not_last(change_set.view, &record)?;
     let certs = withdraw::node(change_set, &record, reason)?;
     // Before the command `Forget`, managers forgot a node by revoking it.

@@ -170,6 +170,9 @@ fn check_patterns(rule: &AdmissionRule) -> Result<(), Diagnostic> {
             &rule.id,
         ));
     }
+    if rule.login.is_some() && claims_in(&rule.id).next().is_none() {
+        return Err(invalid("the id", "one with a claim that tells people apart, as {email}", &rule.id));
+    }
     for pattern in &rule.names {
         let domain = pattern.rsplit_once('}').map(|(_, rest)| rest);
         let has_domain = domain.is_none_or(|rest| rest.contains('.'));

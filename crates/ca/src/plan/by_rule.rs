@@ -28,6 +28,8 @@ pub(crate) struct NewByRule {
     pub(crate) grant: Grant,
     pub(crate) admission: Admission,
     pub(crate) former: Former,
+    /// The person's other ids whose blocks end, each with the operator's consent.
+    pub(crate) released: Vec<(SpiffeId, TokenRecord)>,
 }
 
 /// The node that has the id so far.
@@ -101,6 +103,7 @@ pub(crate) fn by_rule(
         }
     }
     check_key_not_revoked(view, node, &request.public_key)?;
+    let released = other_blocks(view, at, request)?;
     let former = match holder {
         None => Former::None,
         Some(holder) => former(view, at, holder, known.as_ref(), request, (&admission, grant))?,
@@ -114,7 +117,7 @@ pub(crate) fn by_rule(
     }
     let plan =
         cluster.plan(node.clone(), request.public_key.clone(), request.names.clone(), &terms, planned_at);
-    Ok(ByRule::New(Box::new(NewByRule { plan, grant, admission, former })))
+    Ok(ByRule::New(Box::new(NewByRule { plan, grant, admission, former, released })))
 }
 
 /// Returns the grant and the terms of the request's rule, if that is still the one that matched.
@@ -206,15 +209,43 @@ fn former(
             RuleRefusal::OfAnother { node: node.clone() }
         }
     };
+    let token = consent(view, at, &node)?.ok_or(refusal)?;
+    super::grants::check_replaced(view, &holder, grant, &token.by)?;
+    Ok(Former::Replaced(holder, Some(Box::new(token))))
+}
+
+/// Refuses a person who is blocked under another id: an id may change with a claim, such as `email`. Jobs and machines
+/// may share a subject, so only their ids are blocked.
+fn other_blocks(
+    view: &dyn View,
+    at: UnixTime,
+    request: &RuleRequest,
+) -> Result<Vec<(SpiffeId, TokenRecord)>, Abort> {
+    let rule = request.rule.as_ref().map(|(name, _)| read::admission_rule(view, name)).transpose()?.flatten();
+    if rule.is_none_or(|record| record.rule.login.is_none()) {
+        return Ok(Vec::new());
+    }
+    let mut released = Vec::new();
+    for (node, since) in read::blocked_clients(view, &request.subject)? {
+        if node != request.node {
+            let token = consent(view, at, &node)?
+                .ok_or_else(|| RuleRefusal::Blocked { node: node.clone(), since })?;
+            released.push((node, token));
+        }
+    }
+    Ok(released)
+}
+
+/// Returns an open join token that replaces `node`.
+fn consent(view: &dyn View, at: UnixTime, node: &SpiffeId) -> Result<Option<TokenRecord>, StoreError> {
     for open in read::open_tokens(view, at)? {
         if let AnyToken::Node(token) = &open
             && token.replace
             && (token.role, token.id.as_ref()) == (node.role, Some(&node.id))
             && read::permits(view, open.credential(), at)? == Permit::Open
         {
-            super::grants::check_replaced(view, &holder, grant, &token.by)?;
-            return Ok(Former::Replaced(holder, Some(Box::new(token.clone()))));
+            return Ok(Some(token.clone()));
         }
     }
-    Err(refusal.into())
+    Ok(None)
 }

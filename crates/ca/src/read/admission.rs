@@ -41,6 +41,25 @@ pub fn admitted(view: &dyn View) -> Result<Vec<(NodeRecord, Admission)>, StoreEr
     Ok(all)
 }
 
+/// Returns the blocked clients that `subject` was admitted as, each with the time of its revocation.
+pub(crate) fn blocked_clients(
+    view: &dyn View,
+    subject: &crate::TokenSubject,
+) -> Result<Vec<(SpiffeId, certus_pki::UnixTime)>, StoreError> {
+    let mut all = Vec::new();
+    walk_meta(view, META_ADMISSION, &[], |(row, value)| {
+        let admission: Admission = decode(Table::Meta, &value)?;
+        if admission.subject == *subject && !admission.is_released {
+            let node: NodeRecord = get_required(view, Table::Nodes, &row[META_ADMISSION.len()..])?;
+            if let (Role::Client, NodeState::Revoked { at, .. }) = (node.identity.role, node.state) {
+                all.push((node.identity, at));
+            }
+        }
+        Ok(true)
+    })?;
+    Ok(all)
+}
+
 /// Returns true for an active worker that comes and goes: a pod, or one that a rule has admitted. If it is not
 /// connected, it has most likely ended.
 pub fn is_transient(view: &dyn View, identity: &SpiffeId) -> Result<bool, StoreError> {

@@ -68,15 +68,17 @@ impl RuleRefusal {
     pub(super) fn explain(&self, new: Diagnostic) -> Diagnostic {
         let pass_on = |node: &SpiffeId| {
             format!(
-                "to let it join, an operator runs: certus token create --role {} --id {} --replace. Nobody needs that token",
-                node.role, node.id
+                "to let it join, {} runs: certus token create --role {} --id {} --replace. Nobody needs that token",
+                if node.role == certus_pki::Role::Client { "an admin" } else { "an operator" },
+                node.role,
+                node.id
             )
         };
         match self {
             RuleRefusal::Unknown { .. } => new.hint("certus admit list"),
             RuleRefusal::Exists { .. } => new.hint("add --replace to change it"),
             RuleRefusal::Outdated => new.hint("try again"),
-            RuleRefusal::Suspended { since } => new.fact("suspended", since).hint("an admin checks it, then runs: certus admit confirm --unchanged-since TIME"),
+            RuleRefusal::Suspended { since } => new.fact("suspended", since).hint("an admin checks it, then runs: certus admit confirm --unchanged-since TIME. If no admin is left: certus cluster operators create, on a manager's machine"),
             RuleRefusal::TokenUsed => new.hint("each token admits one key: get a new token, and keep the data directory between starts"),
             RuleRefusal::NeedsToken { .. } => new.hint("start the worker with --oidc or --service-account-token; an operator runs `certus login` again"),
             RuleRefusal::Blocked { node, since } => new.fact("revoked", since).hint(pass_on(node)),

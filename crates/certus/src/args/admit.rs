@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use certus_pki::{Lifetime, NodeId, UnixTime};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 
 use super::login::GrantWord;
@@ -112,10 +113,10 @@ pub(crate) struct AddRule {
     #[arg(long, value_name = "TIME", alias = "ttl")]
     pub(crate) lifetime: Option<Lifetime>,
     /// Value that the claim `aud` must have [default: spiffe://CLUSTER]
-    #[arg(long, value_name = "AUDIENCE", conflicts_with = "client_id")]
+    #[arg(long, value_name = "AUDIENCE", conflicts_with = "client_id", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) audience: Option<String>,
     /// Let people log in with `certus login --sso`: the id of a public client at the issuer
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) client_id: Option<String>,
     /// The secret that Google gives even to such a client. Everybody who reaches a manager can read it
     #[arg(long, value_name = "TEXT", requires = "client_id")]
@@ -132,7 +133,7 @@ pub(crate) struct AddRule {
     /// Longest lifetime of a token [default: 25h]
     #[arg(long, value_name = "TIME")]
     pub(crate) max_token_lifetime: Option<Lifetime>,
-    /// Replace the rule with this name. Its nodes get the new terms at their next renewal
+    /// Replace the rule with this name. A lower grant holds at once, the other terms from each node's next renewal
     #[arg(long)]
     pub(crate) replace: bool,
 }

@@ -48,7 +48,7 @@ pub(crate) struct Login {
     #[arg(long, group = "by_rule", value_name = "SOURCE", value_parser = SourceParser, conflicts_with_all = ["token_file", "id"])]
     pub(crate) oidc: Option<TokenSource>,
     /// Audience of the tokens to request [default: spiffe://CLUSTER]
-    #[arg(long, value_name = "AUDIENCE", requires = "oidc")]
+    #[arg(long, value_name = "AUDIENCE", requires = "oidc", conflicts_with = "sso")]
     pub(crate) oidc_audience: Option<String>,
     /// The admission rule, if several match
     #[arg(long, value_name = "NAME", requires = "by_rule")]

@@ -29,15 +29,25 @@ pub(crate) async fn run(context: &Context, command: AdmitCommand) -> Result<Exit
         AdmitCommand::Remove { name, revoke, dry_run } => remove(context, &name, revoke, dry_run).await,
         AdmitCommand::Test { file } => test::run(context, &file).await,
         AdmitCommand::Confirm { unchanged_since, dry_run } => {
-            confirmation::confirm(
-                context,
-                event_request::Kind::ConfirmRules(unchanged_since.secs()),
-                dry_run,
-                "admission_rule",
-            )
-            .await
+            let kind = event_request::Kind::ConfirmRules(unchanged_since.secs());
+            let exit = confirmation::confirm(context, kind, dry_run, "admission_rule").await?;
+            if !dry_run {
+                note_suspended(context).await?;
+            }
+            Ok(exit)
         }
     }
+}
+
+async fn note_suspended(context: &Context) -> Result<(), Diagnostic> {
+    let rules = context.managers().await?.rules().await?;
+    for rule in rules.iter().filter(|rule| rule.suspended_at.is_some()) {
+        context.terminal.note(&format!(
+            "{} was set later, and stays suspended: remove it, or add it again with --replace",
+            rule.name
+        ));
+    }
+    Ok(())
 }
 
 async fn remove(

@@ -96,6 +96,7 @@ async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
             lines.push((
                 "renewal",
                 match format::role(&report.node).as_str() {
+                    "client" if detail.admission.is_some() => "a person repeats `certus login`; with --oidc, any command renews after a third of the lifetime".to_owned(),
                     "client" => "by any command after a third of the lifetime".to_owned(),
                     _ => format!("by itself; due {}", format::at(cert.renew_by).relative_to(now)),
                 },

@@ -116,6 +116,7 @@ pub fn next_step(detail: &v1::NodeDetail, now: UnixTime) -> Option<String> {
             let (role, id) = (format::role(&node.identity), short_node(&node.identity));
             Some(format!("to let its rule admit it again: `certus token create --role {role} --id {id} --replace`; nobody needs that token"))
         }
+        NodeState::Overdue if detail.admission.is_some() && format::role(&node.identity) == "client" => None,
         NodeState::Away | NodeState::Expired if detail.admission.is_some() => {
             Some("nothing, if it has ended: it is forgotten after its expiry. Otherwise it joins again with a fresh token".to_owned())
         }

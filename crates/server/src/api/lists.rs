@@ -50,7 +50,8 @@ impl Cluster {
                 if wanted {
                     let newest = certus_ca::cert(view, &node.newest)?;
                     let newest = newest.map(|cert| certificate(&standings, cert, true, request.without_der));
-                    nodes.push(node_record(node, newest, &seen));
+                    let rule = certus_ca::admission(view, &node.identity)?.and_then(|one| one.rule);
+                    nodes.push(node_record(node, newest, rule.map(|rule| rule.to_string()), &seen));
                 }
             }
             Ok(v1::NodeList { nodes, next: cursor(page.next) })
@@ -207,6 +208,7 @@ impl Cluster {
             NodeState::Revoked { at, reason } => (Some(at.secs()), reason.number().into()),
         };
         let (admission, of_rule) = self.admission_of(&identity)?.unzip();
+        let rule = admission.as_ref().and_then(|one| non_empty(one.rule.clone()));
         Ok(v1::NodeDetail {
             admission,
             lifetime_secs: of_rule
@@ -220,7 +222,7 @@ impl Cluster {
             admitted_by: node.admitted_by.map(|token| token.as_bytes().to_vec()).unwrap_or_default(),
             enforced: seen.connected.get(&identity).and_then(|presence| presence.enforced),
             departed_at: self.context.presence.departed_at(&identity).map(UnixTime::secs),
-            node: Some(node_record(*node, newest, &seen)),
+            node: Some(node_record(*node, newest, rule, &seen)),
             live,
             more,
             manager: managers.into_iter().find(|manager| manager.node == identity.to_string()),
@@ -236,8 +238,14 @@ fn non_empty(text: String) -> Option<String> {
     (!text.is_empty()).then_some(text)
 }
 
-fn node_record(node: NodeRecord, newest: Option<v1::Cert>, seen: &Seen) -> v1::NodeRecord {
+fn node_record(
+    node: NodeRecord,
+    newest: Option<v1::Cert>,
+    rule: Option<String>,
+    seen: &Seen,
+) -> v1::NodeRecord {
     v1::NodeRecord {
+        rule,
         connected_since: seen.connected.get(&node.identity).map(|presence| presence.since),
         identity: node.identity.to_string(),
         grant: node.grant.to_string(),

@@ -148,7 +148,12 @@ impl ReplicatedState {
 
     /// Returns the address from which `command` is requested, if every manager can read it in the log.
     fn address_of(&self, command: &Command) -> Result<Option<IpAddr>, StateError> {
-        let Some(address) = requester::address_of(command.requester()) else { return Ok(None) };
+        // A manager proposes this in its own name, for the caller whose token it has verified.
+        let is_for_caller =
+            matches!(command, Command::LifeCycle(certus_ca::LifeCycleCommand::AdmitByRule { .. }));
+        let Some(address) = requester::address_of(command.requester().filter(|_| !is_for_caller)) else {
+            return Ok(None);
+        };
         Ok(self.uses(Feature::RequestAddress)?.then_some(address))
     }
 

@@ -220,7 +220,13 @@ async fn metadata(other_host: &str, path: &str, (name, value): (&str, &str), hin
             .fact("because", because)
             .hint(hint)
     })?;
-    body_of(status, &body, hint)
+    body_of(status, &body, hint).map_err(|why| match (name, status) {
+        // Azure answers so while it is updated, too.
+        ("metadata", StatusCode::NOT_FOUND) => {
+            Diagnostic { code: certus_pki::error_code::UNREACHABLE, ..why }
+        }
+        _ => why,
+    })
 }
 
 fn body_of(status: StatusCode, body: &[u8], hint: &str) -> Text {

@@ -61,7 +61,7 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
     require_grant(change_set.view, by, Grant::Admin)?;
     let record = match read::node(change_set.view, node)? {
         Some(record) => record,
-        None => rules::block_deleted(change_set, node)?,
+        None => rules::block_deleted(change_set, node, Reason::KeyCompromise)?,
     };
     if node.role != Role::Client || node == by {
         let why = "only an operator can be reported, and only by another admin".to_owned();

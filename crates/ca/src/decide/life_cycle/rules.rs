@@ -44,9 +44,16 @@ pub(super) fn set(
         )
         .into());
     }
+    let nodes = nodes_of(change_set, &rule.name)?;
+    let has_workers = nodes.iter().any(|node| node.identity.role == Role::Worker);
     match read::admission_rule(change_set.view, &rule.name)? {
         Some(known) if !replace && (known.rule != *rule || known.suspended_at.is_some()) => {
             return Err(RuleRefusal::Exists { name: rule.name.clone() }.into());
+        }
+        // A running worker cannot change its id.
+        Some(known) if known.rule.id != rule.id && has_workers => {
+            let allowed = format!("{} while it has workers; add another rule", known.rule.id);
+            return Err(Refusal::out_of_bounds("id of this rule", allowed, &rule.id).into());
         }
         None if read::admission_rules(change_set.view)?.len() >= ADMISSION_RULES_MAX => {
             return Err(Refusal::out_of_bounds(
@@ -66,7 +73,20 @@ pub(super) fn set(
         suspended_at: None,
     };
     change_set.put_rule(&record);
+    for node in nodes.into_iter().filter(|node| node.grant > rule.grant) {
+        withdraw::tokens_above(change_set, &node.identity, rule.grant)?;
+        change_set.put(Table::Nodes, key::node(&node.identity), &NodeRecord { grant: rule.grant, ..node });
+    }
     Ok(())
+}
+
+/// Returns the active nodes that the rule `name` has admitted.
+fn nodes_of(change_set: &ChangeSet<'_>, name: &NodeId) -> Result<Vec<NodeRecord>, Abort> {
+    let admitted = read::admitted(change_set.view)?.into_iter();
+    Ok(admitted
+        .filter(|(_, admission)| admission.rule.as_ref() == Some(name))
+        .map(|(node, _)| node)
+        .collect())
 }
 
 pub(super) fn remove(
@@ -76,16 +96,9 @@ pub(super) fn remove(
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
-    let mut nodes: Vec<NodeRecord> = Vec::new();
-    if revoke {
-        // The caller must keep access.
-        let admitted = read::admitted(change_set.view)?.into_iter();
-        nodes.extend(
-            admitted
-                .filter(|(node, admission)| admission.rule.as_ref() == Some(name) && node.identity != *by)
-                .map(|(node, _)| node),
-        );
-    }
+    let mut nodes = if revoke { nodes_of(change_set, name)? } else { Vec::new() };
+    // The caller must keep access.
+    nodes.retain(|node| node.identity != *by);
     // The nodes of a rule can still be revoked after its removal.
     if nodes.is_empty() && read::admission_rule(change_set.view, name)?.is_none() {
         return Err(RuleRefusal::Unknown { name: name.clone() }.into());
@@ -124,7 +137,7 @@ pub(super) fn admit(
 ) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
     let at = change_set.at;
-    let NewByRule { plan, grant, admission, former } =
+    let NewByRule { plan, grant, admission, former, released } =
         match plan::by_rule(change_set.view, &change_set.cluster, at, planned_at, request)? {
             ByRule::New(new) => *new,
             ByRule::Existing(record) => return Ok(Reply::Admitted(admit::existing(*record))),
@@ -163,6 +176,14 @@ pub(super) fn admit(
             }
         }
     }
+    for (former_id, consent) in released {
+        change_set.put(
+            Table::Meta,
+            key::admission(&former_id),
+            &Admission { is_released: true, ..admission.clone() },
+        );
+        change_set.put_token(&TokenRecord { used: consent.used + 1, ..consent });
+    }
     admit::issue(change_set, &record, &node);
     change_set.put(Table::Meta, key::admission(&node.identity), &admission);
     change_set.mark(Table::Meta, key::admitted_until(record.not_after, &node.identity));
@@ -190,10 +211,11 @@ pub(super) fn block(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Resu
     Ok(())
 }
 
-/// Records a compromised client again that was deleted after its expiry, as revoked. Refuses any other node.
-pub(super) fn block_deleted(
+/// Records a client again that was deleted after its expiry, as revoked. Refuses any other node.
+pub(in crate::decide) fn block_deleted(
     change_set: &mut ChangeSet<'_>,
     identity: &SpiffeId,
+    reason: Reason,
 ) -> Result<NodeRecord, Abort> {
     let mut newest = None;
     let from = key::by_node_prefix(identity);
@@ -216,7 +238,7 @@ pub(super) fn block_deleted(
     let record = NodeRecord {
         identity: identity.clone(),
         grant: Grant::None,
-        state: NodeState::Revoked { at: change_set.at, reason: Reason::KeyCompromise },
+        state: NodeState::Revoked { at: change_set.at, reason },
         sans: Vec::new(),
         newest,
         previous: None,

@@ -232,7 +232,57 @@ fn an_admin_by_rule_is_no_substitute_for_the_last_admin_and_keeps_the_grant_of_t
     let ann = join(&mut world, "staff", "ann").unwrap().node;
     let lower = |node, by| Command::SetGrant { node, grant: Grant::Operate, by };
     assert!(matches!(world.apply(&lower(operator(), ann.clone())), Err(Refusal::LastNode { .. })));
-    assert!(matches!(world.apply(&lower(ann, operator())), Err(Refusal::NotPermitted { .. })));
+    assert!(matches!(world.apply(&lower(ann, operator())), Err(Refusal::OutOfBounds { .. })));
+}
+
+#[test]
+fn a_replaced_rule_lowers_grants_at_once_and_keeps_the_ids_of_workers() {
+    let mut world = world();
+    let ann = join(&mut world, "staff", "ann").unwrap().node;
+    set(&mut world, rule("staff", Role::Client, Grant::Read));
+    assert_eq!(read::grant_of(&world.store, &ann).unwrap(), Grant::Read);
+    set(&mut world, rule("staff", Role::Client, Grant::Admin));
+    assert_eq!(read::grant_of(&world.store, &ann).unwrap(), Grant::Read);
+
+    join(&mut world, "vms", "db").unwrap();
+    let rule = AdmissionRule { id: "new-{sub}".into(), ..rule("vms", Role::Worker, Grant::None) };
+    let replace = LifeCycleCommand::SetRule { rule, replace: true, by: operator() };
+    assert!(matches!(world.apply(&replace.into()), Err(Refusal::OutOfBounds { .. })));
+}
+
+#[test]
+fn a_removed_person_is_blocked_under_every_id_also_after_the_login_has_ended() {
+    let mut world = world();
+    let login = Some(crate::Login { client_secret: String::new(), scopes: Vec::new() });
+    set(&mut world, AdmissionRule { login, ..rule("staff", Role::Client, Grant::Read) });
+    let ann = join(&mut world, "staff", "ann").unwrap().node;
+    pass(&mut world, 2);
+    assert!(!is_on_record(&world, &ann));
+    let reason = certus_pki::Reason::PrivilegeWithdrawn;
+    world.apply(&Command::Revoke { target: Target::Node(ann.clone()), reason, by: operator() }).unwrap();
+    pass(&mut world, 2);
+    let renamed = |world: &mut World| {
+        let request = RuleRequest { node: identity(Role::Client, "anne"), ..request(world, "staff", "ann") };
+        admit(world, &request)
+    };
+    assert!(is_blocked(join(&mut world, "staff", "ann")) && is_blocked(renamed(&mut world)));
+
+    let consent = CreateToken {
+        secret_hash: Sha256::of(b"consent"),
+        root: read::signing_root(&world.store).unwrap().unwrap().key_hash,
+        role: Role::Client,
+        id: Some(ann.id),
+        sans: Vec::new(),
+        ttl: HOUR,
+        uses: 1,
+        replace: true,
+        grant: Grant::Read,
+        by: operator(),
+    };
+    world.apply(&Command::CreateToken(consent)).unwrap();
+    renamed(&mut world).unwrap();
+    pass(&mut world, 2);
+    renamed(&mut world).unwrap();
 }
 
 #[test]

@@ -112,13 +112,18 @@ pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
             format!("tokens of {} with the {audience} {}{keys}", rule.issuer, rule.audience),
         ));
         lines.extend(rule.claims.iter().map(|claim| ("claim", format!("{}={}", claim.name, claim.value))));
+        if rule.id.contains("{email}") {
+            lines.push(("claim", "email_verified=true".to_owned()));
+        }
         let grant =
             if rule.role == "client" { format!(" with the grant {}", rule.grant) } else { String::new() };
         lines.push(("as", format!("{} {}{grant}, for {lifetime}", rule.role, rule.id)));
     }
     lines.extend((!rule.names.is_empty()).then(|| ("names", rule.names.join(", "))));
     lines.extend(rule.admitted.as_ref().filter(|all| all.count > 0).map(|all| {
-        ("admitted", format!("{}: {}", count(all.count, "node"), named(&all.names[..all.names.len().min(5)])))
+        let shown = &all.names[..all.names.len().min(5)];
+        let more = if all.count > shown.len() as u64 { ", …" } else { "" };
+        ("admitted", format!("{}: {}{more}", count(all.count, "node"), named(shown)))
     }));
     lines.iter().map(|(label, text)| format!("{label:<9} {text}")).collect::<Vec<_>>().join("\n")
 }

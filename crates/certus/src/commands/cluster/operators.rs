@@ -26,6 +26,8 @@ struct Entry {
     state: NodeState,
     admitted_at: String,
     expires_at: Option<String>,
+    /// The admission rule that has admitted the operator.
+    rule: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -143,6 +145,7 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
         state: NodeState::of(node, now),
         admitted_at: format::rfc3339(node.admitted_at),
         expires_at: node.newest.as_ref().map(|cert| format::rfc3339(cert.not_after)),
+        rule: node.rule.clone(),
     };
     let report = List { operators: found.iter().map(entry).collect() };
     context.terminal.report(&report, || {
@@ -150,13 +153,16 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
             let expires = node.newest.as_ref().map(|cert| format::at(cert.not_after).relative_to(now));
             vec![
                 format::short_node(&node.identity),
-                node.grant.clone(),
+                node.rule
+                    .as_ref()
+                    .map_or_else(|| node.grant.clone(), |rule| format!("{}, by the rule {rule}", node.grant)),
                 expires.unwrap_or_default(),
                 NodeState::of(node, now).as_str().to_owned(),
             ]
         });
-        // Operators do not renew on a schedule, so warn here before their certificates expire.
-        let alerts = found.iter().filter_map(|node| {
+        // Operators do not renew on a schedule, so warn here before their certificates expire. A login by a
+        // rule is meant to end.
+        let alerts = found.iter().filter(|node| node.rule.is_none()).filter_map(|node| {
             let advice = NodeState::of(node, now).advice(&node.identity)?;
             Some(format!("\nalert     {}: {advice}", format::short_node(&node.identity)))
         });

@@ -200,7 +200,7 @@ fn next_steps(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
             );
             if reply.effects.iter().any(|effect| effect.subject == "pod") {
                 add(
-                    "new pods verify the managers by the root: create the ConfigMap certus-root anew from that file",
+                    "new pods verify the managers by the root: create the ConfigMap certus-root anew from that file, unless the managers publish it",
                 );
             }
             add("create the tokens again that you still need: certus token create");

@@ -111,6 +111,9 @@ fn choose(mut providers: Vec<v1::Provider>, rule: Option<&String>) -> Result<v1:
         Ok([provider]) => Ok(provider),
         Err(_) if rules.is_empty() => Err(why("this cluster has no rule for people")
             .hint("an admin adds one: certus admit add NAME --issuer URL --client-id ID --claim NAME=VALUE")),
+        Err(_) if rule.is_some() => Err(why("no rule for people has this name")
+            .fact("rules", rules)
+            .hint("choose one with --rule NAME")),
         Err(_) => Err(why("which rule?").fact("rules", rules).hint("choose one with --rule NAME")),
     }
 }
@@ -178,7 +181,15 @@ pub(crate) async fn renew_if_due(context: &Context, home: &Home) -> Result<(), D
     let Some((last, end)) = due() else { return Ok(()) };
     let now = format::now();
     match source(&last)? {
-        Some(_) if end < now => join(context, home, &Login::default(), last).await.map(drop),
+        Some(_) if end < now => match join(context, home, &Login::default(), last).await {
+            Err(why) if why.code == error_code::TOKEN_USED_UP => {
+                let message =
+                    format!("this login expired {}, and its token is used up", end.relative_to(now));
+                Err(Diagnostic::new(why.code, message)
+                    .hint("put a new token into its source, or give the rule a longer --lifetime"))
+            }
+            joined => joined.map(drop),
+        },
         Some(source) => {
             if let Err(why) = renew(context, home, &source).await {
                 context.terminal.note(&format!(

@@ -137,7 +137,11 @@ fn report_text(node: &v1::NodeRecord, detail: &v1::NodeDetail, now: UnixTime) ->
     if let Some(refused) = &node.refused {
         line("refused", refusal(refused, now));
     }
-    if let Some(advice) = NodeState::of(node, now).advice(&node.identity) {
+    let advice = match detail.admission {
+        Some(_) => certus_client::view::node::next_step(detail, now),
+        None => NodeState::of(node, now).advice(&node.identity),
+    };
+    if let Some(advice) = advice {
         line("do", advice);
     }
     if let Some(copied) = &node.copied {

@@ -106,6 +106,7 @@ async fn worker(context: &Context, start: &Start) -> Result<Exit, Diagnostic> {
     let data_dir = start.data_dir.clone().or(config.data_dir.clone());
     let data_dir = context.data_dir(data_dir, "worker")?;
     let (succession, store) = succession(&data_dir, start).await?;
+    by_rule::require_source(start, succession.dir())?;
     let is_id_asked = start.id.is_some() || config.id.is_some();
     let crls = config.lists.crls.clone();
     let certificates = std::mem::take(&mut config.certificates);
@@ -117,7 +118,7 @@ async fn worker(context: &Context, start: &Start) -> Result<Exit, Diagnostic> {
     let mut signals = Signals::listen_with(store)?;
     let pin = start.pin.or(context.pin);
     if let Some(source) = by_rule::source(start) {
-        let admitted = by_rule::join(&mut options, succession.dir(), &source, pin, start.join_timeout);
+        let admitted = by_rule::join(&mut options, succession.dir(), &source, pin, start);
         match signals.unless_stopped(admitted).await {
             Some(Err(why)) if start.service_account_token.is_some() => {
                 return Err(by_rule::hint_for_pod(why));

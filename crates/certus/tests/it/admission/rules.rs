@@ -130,6 +130,10 @@ fn a_worker_renews_only_with_a_fresh_token_and_then_leaves_the_record() {
     assert_eq!(vm.end(), 0);
     until("it leaves the list", || nodes(world, &[]).is_empty(), String::new);
     assert!(!world.run(&["cluster", "status"]).ok().stdout.contains("ci-1"));
+    let forgetful = world.run(&["worker", "start", "--data-dir", "vm"]);
+    assert!(forgetful.code == 2 && forgetful.stderr.contains("add --oidc"), "{}", forgetful.stderr);
+    let audit = world.run(&["cluster", "audit", "--node", "ci-1"]).ok().stdout;
+    assert!(audit.lines().any(|line| line.contains("joined") && line.contains("127.0.0.1")), "{audit}");
     let vm = worker(world, "vm");
     vm.ready(&world.path("vm"));
     until("it is connected", || nodes(world, &["--connected"]) == "ci-1", || vm.log());
@@ -152,6 +156,7 @@ fn a_compromised_manager_suspends_the_rules_until_an_admin_confirms_them() {
     assert_ne!(world.run(&["--home", "before", "node", "list"]).code, 0);
     let refused = log_in(world, &url, "after", &issuer.token(&json!({})));
     assert!(format!("{}{}", refused.stdout, refused.stderr).contains("suspended"));
+    assert!(world.run(&["cluster", "status"]).stdout.contains("1 admission rule"));
     let confirm = || {
         world.run(&["admit", "confirm", "--unchanged-since", "1s", "--json"]).ok().json()["confirmed"] == 1
     };

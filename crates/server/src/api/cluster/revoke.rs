@@ -88,6 +88,16 @@ impl Cluster {
         }
         let name = &request.name;
         let on_record = self.revocation(request, by);
+        // A client whom a rule has admitted is deleted after its expiry, and can still be blocked.
+        let named = resolve_name::identity(&self.context.identity.cluster, name);
+        if let Some(node) = named.filter(|node| on_record.is_err() && node.role == certus_pki::Role::Client)
+            && matches!(self.context.state.read(|view| certus_ca::node(view, &node)), Ok(None))
+        {
+            let block = vec![Command::Revoke { target: Target::Node(node), reason, by: by.clone() }];
+            if self.context.state.preview(&block).await.is_ok() {
+                return Ok(block);
+            }
+        }
         let node = match &on_record {
             Ok(Command::Revoke { target: Target::Node(node), .. }) => Some(node.clone()),
             Ok(Command::Revoke { .. }) => return on_record.map(|command| vec![command]),

@@ -192,6 +192,11 @@ impl Judgement {
         if let Some(fault) = fault.filter(|_| !is_verified) {
             return fault;
         }
+        // Another rule has verified the token, but the one that matches may only lack its keys for the moment.
+        let mut matching = self.verdicts.iter().filter(|verdict| verdict.matched.is_ok());
+        if let Some(fault) = matching.find_map(|verdict| verdict.fault.clone()) {
+            return fault;
+        }
         if self.verdicts.is_empty() && self.pod.is_none() && is_of_pod(&self.claims) {
             return Diagnostic::new(error_code::PERMISSION_DENIED, "this manager admits no Kubernetes service account").hint("start each manager with --service-account-keys, or add a rule for the issuer of this Kubernetes: certus admit add --help");
         }

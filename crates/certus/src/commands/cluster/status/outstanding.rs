@@ -18,6 +18,7 @@ pub(super) struct OutstandingData {
     overdue_services: Names,
     suspended_accounts: Names,
     suspended_rules: Names,
+    suspended_admission_rules: Names,
     /// The certificates that a person must renew soon.
     due_by_hand: Names,
     retiring_issuers: Vec<Retiring>,
@@ -59,6 +60,7 @@ impl OutstandingData {
             overdue_services: names(&outstanding.overdue_services),
             suspended_accounts: names(&outstanding.suspended_accounts),
             suspended_rules: names(&outstanding.suspended_rules),
+            suspended_admission_rules: names(&outstanding.suspended_admission_rules),
             due_by_hand: Names {
                 count: outstanding.due_by_hand,
                 names: outstanding.first_due_by_hand.iter().map(format::service_name).collect(),
@@ -122,6 +124,13 @@ pub(super) fn text(outstanding: &v1::Outstanding) -> Vec<(&'static str, String)>
             "workload rule",
             "without new certificates",
             "certus workload list",
+        ),
+        line(
+            "suspended",
+            &outstanding.suspended_admission_rules,
+            "admission rule",
+            "by which nobody joins or renews",
+            "certus admit list",
         ),
         line("waiting", &outstanding.approvals, "request", "for approval", "certus approve"),
     ];

@@ -6,7 +6,7 @@ use certus_client::files::NodeDir;
 use certus_node::NodeOptions;
 use certus_pki::jwt::PodToken;
 use certus_pki::token::Pin;
-use certus_pki::{Diagnostic, Explain, KeyType, Lifetime, NodeId, error_code};
+use certus_pki::{Diagnostic, Explain, KeyType, NodeId, error_code};
 use certus_sources::oidc::{OidcSource, TokenSource};
 
 use super::approval;
@@ -20,6 +20,23 @@ use crate::output::format;
 pub(super) fn source(start: &Start) -> Option<OidcSource> {
     let source = start.oidc.clone().or_else(|| start.service_account_token.clone().map(TokenSource::File))?;
     Some(source_of(source, start.oidc_audience.as_ref(), start.rule.as_ref()))
+}
+
+/// Refuses to start a worker without the `--oidc` that it has joined with: it would run until its certificate expires.
+/// A join token is the way to leave the rule.
+pub(super) fn require_source(start: &Start, dir: &NodeDir) -> Result<(), Diagnostic> {
+    let Some(used) = dir.token_source().map_err(|error| error.explain())?.filter(|_| start.oidc.is_none())
+    else {
+        return Ok(());
+    };
+    if start.token.is_some() || start.token_file.is_some() {
+        return dir.keep_token_source("").map_err(|error| error.explain());
+    }
+    let why = Diagnostic::new(
+        error_code::USAGE,
+        "a rule has admitted this worker, and it renews only with a token",
+    );
+    Err(why.hint(format!("add --oidc {}", certus_pki::diagnostic::in_shell(&used))))
 }
 
 /// Returns the id that the token gives to this pod.
@@ -44,7 +61,7 @@ pub(super) fn hint_for_pod(why: Diagnostic) -> Diagnostic {
 }
 
 /// Joins, unless the worker has a valid certificate, and puts the id that it has into `options`. Waits for a manager
-/// that does not answer yet, for `limit` at most.
+/// that does not answer yet, for `--join-timeout` at most.
 ///
 /// # Errors
 /// There is no token, or the managers do not admit it.
@@ -53,8 +70,9 @@ pub(super) async fn join(
     dir: &NodeDir,
     source: &OidcSource,
     pin: Option<Pin>,
-    limit: Lifetime,
+    start: &Start,
 ) -> Result<(), Diagnostic> {
+    let limit = start.join_timeout;
     let enrolled = dir.enrolled(options.role).map_err(|error| error.explain())?;
     let Some(id) = options.id.clone().or_else(|| enrolled.first().cloned()) else { return Ok(()) };
     let files = dir.identity(options.role, &id);
@@ -63,6 +81,12 @@ pub(super) async fn join(
     if stored
         .is_some_and(|stored| !stored.removed && (pin.is_none() || format::now() <= stored.leaf.not_after))
     {
+        if start.oidc.is_some() && matches!(dir.token_source(), Ok(None)) {
+            tracing::warn!(
+                hint = "to join by a rule, start it with an empty data directory",
+                "this worker has joined without --oidc, and keeps its id and its terms"
+            );
+        }
         return Ok(());
     }
     let pin = pin.ok_or_else(|| no_pin("--manager "))?;
@@ -75,6 +99,9 @@ pub(super) async fn join(
     let (manager, joined) = Joining { managers: &managers, pin, role: options.role, key: &key, limit }
         .with_source(source)
         .await?;
+    if start.oidc.is_some() {
+        dir.keep_token_source(&source.source.to_string()).map_err(|error| error.explain())?;
+    }
     approval::store(&dir.identity(options.role, &joined.identity.id), &key, &joined, &manager)?;
     if joined.identity.id != id {
         files.forget().map_err(|error| error.explain())?;
