@@ -154,7 +154,7 @@ fn workload(
     let Some(template) = object.pointer_mut(place) else { return Ok(None) };
     let Some(wishes) = Wishes::read([&template["metadata"]["annotations"], &own])? else { return Ok(None) };
     let ports = sidecar::add(template, &wishes, options)?;
-    if !template["spec"]["serviceAccountName"].as_str().is_some_and(|account| account != "default") {
+    if template["spec"]["serviceAccountName"].as_str().is_none_or(|account| account == "default") {
         notes.push(format!("{name} has the service account `default`, so `allow` cannot tell it from other pods: set serviceAccountName"));
     }
     Ok(Some(Served {
