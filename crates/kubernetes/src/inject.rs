@@ -1,6 +1,7 @@
 //! Adds the sidecar to the workloads in a YAML stream, as their annotations say. A second run changes nothing.
 
 mod annotations;
+mod services;
 mod sidecar;
 #[cfg(test)]
 mod tests;
@@ -8,18 +9,20 @@ mod tests;
 use certus_pki::{Diagnostic, error_code};
 use serde_json::Value;
 
-use annotations::Wishes;
+use annotations::{CONFIG, Wishes};
+use services::Served;
 
-/// The settings of all sidecars.
+/// The settings of all sidecars. Each that is not given is that of a workload's earlier sidecar, or else the default.
+#[derive(Default)]
 pub struct Options {
     /// The image of Certus.
-    pub image: String,
+    pub image: Option<String>,
     /// The addresses of the managers.
     pub managers: Vec<String>,
     /// The ConfigMap with the pin.
-    pub roots: String,
+    pub roots: Option<String>,
     /// The audience of the pods' tokens.
-    pub audience: String,
+    pub audience: Option<String>,
 }
 
 /// The result of [`inject`].
@@ -32,22 +35,13 @@ pub struct Injected {
     pub notes: Vec<String>,
 }
 
-/// A pod template that serves ports, for the Services that select it.
-struct Served {
-    name: String,
-    namespace: Value,
-    labels: Value,
-    /// The sidecar's port, and each name or number by which a Service may mean the application's.
-    ports: Vec<(u16, Vec<Value>)>,
-}
-
 /// Adds the sidecar.
 ///
 /// # Errors
 /// The text is not YAML, or an annotation is not valid.
 pub fn inject(text: &str, options: &Options) -> Result<Injected, Diagnostic> {
     let texts = documents(text.trim_start_matches('\u{feff}'));
-    let before: Vec<Value> =
+    let mut before: Vec<Value> =
         texts.iter().enumerate().map(|(at, text)| parse(text, at + 1)).collect::<Result<_, _>>()?;
     let mut after = before.clone();
     let (mut served, mut notes) = (Vec::new(), Vec::new());
@@ -59,23 +53,21 @@ pub fn inject(text: &str, options: &Options) -> Result<Injected, Diagnostic> {
         );
         served.extend(workload(object, &name, options, &mut notes).map_err(|why| why.fact("in", &name))?);
     }
-    if served.is_empty() {
-        notes.push("no workload has an annotation certus/serve, certus/call or certus/inject, so nothing was changed".to_owned());
+    if served.is_empty() && notes.is_empty() {
+        notes.push(
+            "no annotation asks for a sidecar, so nothing was changed; see certus kubernetes inject --help"
+                .to_owned(),
+        );
     }
+    let bare: Vec<Value> = objects(&mut after)
+        .into_iter()
+        .filter_map(|object| {
+            object.pointer(template_place(object)?).map(|template| template["metadata"].clone())
+        })
+        .filter(|metadata| metadata["annotations"][CONFIG].is_null())
+        .collect();
     for one in &served {
-        for (port, targets) in &one.ports {
-            if objects(&mut after)
-                .into_iter()
-                .map(|service| retarget(service, one, *port, targets))
-                .sum::<usize>()
-                == 0
-            {
-                notes.push(format!(
-                    "{}: no Service in the input leads to port {}; give its Service `targetPort: {port}`",
-                    one.name, targets[0]
-                ));
-            }
-        }
+        notes.extend(services::lead_to(one, &objects(&mut before), objects(&mut after), &bare));
     }
     let mut output = String::new();
     for ((text, before), after) in texts.iter().zip(&before).zip(&after) {
@@ -110,9 +102,9 @@ fn documents(text: &str) -> Vec<String> {
     all
 }
 
-/// Reads a document as Kubernetes does, by YAML 1.1: `0644` is octal, and `yes` is true.
+/// Reads a document as Kubernetes does, by YAML 1.1: `0644` is octal, `yes` is true, and the last of equal keys counts.
 fn parse(text: &str, number: usize) -> Result<Value, Diagnostic> {
-    let options = serde_saphyr::options! { legacy_octal_numbers: true, with_snippet: false };
+    let options = serde_saphyr::options! { legacy_octal_numbers: true, duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins, with_snippet: false };
     let values = serde_saphyr::from_str_multiple_with_options::<Value, Vec<Value>>(text, options);
     let invalid = |error| {
         Diagnostic::new(error_code::CONFIGURATION, format!("document {number} is not valid YAML"))
@@ -136,55 +128,38 @@ fn objects(documents: &mut [Value]) -> Vec<&mut Value> {
     all
 }
 
+/// Returns the place of an object's pod template, if it has one.
+fn template_place(object: &Value) -> Option<&'static str> {
+    ["/spec/template", "/spec/jobTemplate/spec/template", ""]
+        .into_iter()
+        .find(|place| object.pointer(&format!("{place}/spec/containers/0")).is_some_and(Value::is_object))
+}
+
 fn workload(
     object: &mut Value,
     name: &str,
     options: &Options,
     notes: &mut Vec<String>,
 ) -> Result<Option<Served>, Diagnostic> {
-    let places = ["/spec/template", "/spec/jobTemplate/spec/template", ""];
-    let Some(place) = places
-        .into_iter()
-        .find(|place| object.pointer(&format!("{place}/spec/containers/0")).is_some_and(Value::is_object))
-    else {
+    let Some(place) = template_place(object) else { return Ok(None) };
+    let (own, of_job) = (object["metadata"].clone(), object["spec"]["jobTemplate"]["metadata"].clone());
+    let Some(template) = object.pointer_mut(place) else { return Ok(None) };
+    let annotations = &template["metadata"]["annotations"];
+    let earlier: Value =
+        annotations[CONFIG].as_str().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+    let Some(wishes) = Wishes::read([annotations, &of_job["annotations"], &own["annotations"]])? else {
+        if !earlier.is_null() {
+            notes.push(format!("{name} keeps its earlier sidecar and its callers; to remove it, apply the manifests from before the injection"));
+        }
         return Ok(None);
     };
-    let (own, namespace) =
-        (object["metadata"]["annotations"].clone(), object["metadata"]["namespace"].clone());
-    let Some(template) = object.pointer_mut(place) else { return Ok(None) };
-    let Some(wishes) = Wishes::read([&template["metadata"]["annotations"], &own])? else { return Ok(None) };
-    let ports = sidecar::add(template, &wishes, options)?;
-    if template["spec"]["serviceAccountName"].as_str().is_none_or(|account| account == "default") {
-        notes.push(format!("{name} has the service account `default`, so `allow` cannot tell it from other pods: set serviceAccountName"));
-    }
+    let ports = sidecar::add(template, &wishes, options, &earlier)?;
+    notes.extend(sidecar::doubts(&template["spec"], &ports).iter().map(|doubt| format!("{name} {doubt}")));
     Ok(Some(Served {
         name: name.to_owned(),
-        namespace,
+        namespace: own["namespace"].clone(),
         labels: template["metadata"]["labels"].clone(),
         ports,
+        earlier: annotations::served_in(&earlier),
     }))
-}
-
-/// Leads the ports of a Service that has one of `targets` to `port`. Returns the number of its ports that lead there.
-fn retarget(service: &mut Value, served: &Served, port: u16, targets: &[Value]) -> usize {
-    let selector = service["spec"]["selector"].as_object().filter(|selector| !selector.is_empty());
-    let selects =
-        selector.is_some_and(|selector| selector.iter().all(|(name, value)| served.labels[name] == *value));
-    if service["kind"] != "Service" || !selects || service["metadata"]["namespace"] != served.namespace {
-        return 0;
-    }
-    let mut count = 0;
-    for entry in service["spec"]["ports"]
-        .as_array_mut()
-        .into_iter()
-        .flatten()
-        .filter(|entry| entry.is_object() && entry["protocol"] != "UDP")
-    {
-        let target = entry.get("targetPort").unwrap_or(&entry["port"]);
-        if targets.contains(target) || *target == port {
-            entry["targetPort"] = port.into();
-            count += 1;
-        }
-    }
-    count
 }

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use certus_kubernetes::api::{SERVICE_ACCOUNT, SignerName};
 use certus_pki::{ClusterName, HostPort, NodeId};
 use certus_server::{AdmittedAccount, AuditLog};
+use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Subcommand};
 
 use super::node::HealthPort;
@@ -123,8 +124,8 @@ pub(crate) struct KubernetesManager {
   certus/inject: \"true\"           only an identity; \"false\" leaves a workload alone
 
 A Service in the input that leads to a served port gets the sidecar's port as its target. Other
-documents stay as they are. A second run changes nothing. --manager names the managers [default:
-certus.certus.svc:7443].
+documents stay as they are. A second run keeps the settings of the first, unless you give others.
+--manager or CERTUS_MANAGER names the managers [default: certus.certus.svc:7443].
 
 Examples:
   certus kubernetes inject web.yaml --image registry.example.com/certus:0.1.0 | kubectl apply -f -
@@ -133,15 +134,15 @@ pub(crate) struct KubernetesInject {
     /// YAML or JSON with Kubernetes objects; `-` reads standard input
     #[arg(value_name = "FILE|-", default_value = "-")]
     pub(crate) file: PathBuf,
-    /// Image of Certus
-    #[arg(long, value_name = "IMAGE", env = "CERTUS_IMAGE", default_value = concat!("localhost/certus:", env!("CARGO_PKG_VERSION")))]
-    pub(crate) image: String,
-    /// ConfigMap with the key `pin`, in the namespace of each workload
-    #[arg(long, value_name = "NAME", value_parser = object_name, default_value = "certus-root")]
-    pub(crate) roots: String,
-    /// Audience of the pods' tokens; spiffe://CLUSTER if several clusters admit pods of this Kubernetes
-    #[arg(long, value_name = "AUDIENCE", default_value = "certus")]
-    pub(crate) audience: String,
+    /// Image of Certus [env: CERTUS_IMAGE; default: localhost/certus:VERSION]
+    #[arg(long, value_name = "IMAGE", env = "CERTUS_IMAGE", hide_env = true, value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) image: Option<String>,
+    /// ConfigMap with the key `pin`, in the namespace of each workload [default: certus-root]
+    #[arg(long, value_name = "NAME", value_parser = object_name)]
+    pub(crate) roots: Option<String>,
+    /// Audience of the pods' tokens; spiffe://CLUSTER if several clusters admit pods of this Kubernetes [default: certus]
+    #[arg(long, value_name = "AUDIENCE", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) audience: Option<String>,
 }
 
 /// Checks the name of a Secret or ConfigMap, which becomes a part of a URL (RFC 1123 §2.1).

@@ -24,9 +24,9 @@ pub(super) struct Wishes {
 }
 
 impl Wishes {
-    /// Reads the annotations of the pod template and of the workload; the first take precedence. `None` if they ask
+    /// Reads the annotations of the pod template, of a job template and of the workload; the first take precedence. `None` if they ask
     /// for no sidecar.
-    pub(super) fn read(places: [&Value; 2]) -> Result<Option<Wishes>, Diagnostic> {
+    pub(super) fn read(places: [&Value; 3]) -> Result<Option<Wishes>, Diagnostic> {
         let mut names = places.iter().filter_map(|place| place.as_object()).flat_map(|all| all.keys());
         if let Some(name) = names.find(|name| name.starts_with("certus/") && !KNOWN.contains(&name.as_str()))
         {
@@ -66,7 +66,7 @@ impl Wishes {
     }
 
     /// Returns the content of `certus.yaml`.
-    pub(super) fn config(&self, managers: &[String]) -> Value {
+    pub(super) fn config(&self, managers: &Value) -> Value {
         let listener = |(outer, inner): &(u16, u16)| {
             json!({
                 "name": format!("port-{inner}"),
@@ -89,6 +89,15 @@ impl Wishes {
         let peers = Value::from_iter(self.called.iter().map(peer));
         json!({ "managers": managers, "listeners": listeners, "peers": peers })
     }
+}
+
+/// Returns the sidecar's port and the application's for each listener of a [`Wishes::config`].
+pub(super) fn served_in(config: &Value) -> Vec<(u16, u16)> {
+    let port_of = |address: &Value| port(address.as_str()?.rsplit_once(':')?.1);
+    let listeners = config["listeners"].as_array().into_iter().flatten();
+    listeners
+        .filter_map(|listener| port_of(&listener["address"]).zip(port_of(&listener["forward"])))
+        .collect()
 }
 
 pub(super) fn invalid(what: &str, expected: &str, actual: &str) -> Diagnostic {
@@ -130,6 +139,7 @@ fn called(text: &str) -> Result<(SocketAddr, String), Diagnostic> {
     let read = || {
         let (local, address) = text.split_once('=')?;
         let (host, remote) = address.trim().parse::<HostPort>().ok().and(address.trim().rsplit_once(':'))?;
+        port(remote)?;
         // Only the name with the namespace says whose Service it is.
         let address = if host.contains(['.', '[']) {
             address.trim().to_owned()

@@ -8,19 +8,64 @@ use super::annotations::{CONFIG, Wishes, invalid};
 use crate::probes::{self, Probe};
 
 const NAME: &str = "certus";
+const VOLUMES: [&str; 2] = ["certus-identity", "certus-start"];
 const HEALTH_PORT: u16 = 7445;
 /// Callers still send connections to a pod for a moment after its deletion has begun.
 const STOP_AFTER_SECS: u32 = 5;
 const PROBES: [&str; 3] = ["startupProbe", "readinessProbe", "livenessProbe"];
 
-/// Adds the sidecar, or replaces it. Returns each port of the sidecar, with the number and names of the application's.
+/// The [`Options`] for one sidecar.
+struct Settings {
+    image: Value,
+    managers: Value,
+    roots: Value,
+    audience: Value,
+}
+
+impl Settings {
+    fn of(options: &Options, spec: &Value, earlier: &Value) -> Settings {
+        let choose = |given: Option<Value>, earlier: &Value, default: Value| {
+            given.or_else(|| (!earlier.is_null()).then(|| earlier.clone())).unwrap_or(default)
+        };
+        let text = |given: &Option<String>| given.as_deref().map(Value::from);
+        let (sidecar, start) = (named(&spec["initContainers"], NAME), named(&spec["volumes"], VOLUMES[1]));
+        let managers = (!options.managers.is_empty()).then(|| options.managers.clone().into());
+        let image = concat!("localhost/certus:", env!("CARGO_PKG_VERSION"));
+        let roots = &named(&sidecar["env"], "PIN")["valueFrom"]["configMapKeyRef"]["name"];
+        let audience = &start["projected"]["sources"][0]["serviceAccountToken"]["audience"];
+        // The defaults are those of the chart, with the release and the namespace `certus`.
+        Settings {
+            image: choose(text(&options.image), &sidecar["image"], image.into()),
+            managers: choose(managers, &earlier["managers"], json!(["certus.certus.svc:7443"])),
+            roots: choose(text(&options.roots), roots, "certus-root".into()),
+            audience: choose(text(&options.audience), audience, "certus".into()),
+        }
+    }
+}
+
+/// Returns the item of a list with this name, or null.
+fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
+    list.as_array().into_iter().flatten().find(|one| one["name"] == name).unwrap_or(&Value::Null)
+}
+
+/// Adds the sidecar, or replaces that with the configuration `earlier`.
+///
+/// Returns each port of the sidecar, with the number and names of the application's.
 pub(super) fn add(
     template: &mut Value,
     wishes: &Wishes,
     options: &Options,
+    earlier: &Value,
 ) -> Result<Vec<(u16, Vec<Value>)>, Diagnostic> {
     check_shape(template)?;
     let spec = &mut template["spec"];
+    let own = [("initContainers", NAME), ("volumes", VOLUMES[0]), ("volumes", VOLUMES[1])];
+    if let Some((list, name)) =
+        own.into_iter().find(|(list, name)| earlier.is_null() && !named(&spec[*list], name).is_null())
+    {
+        return Err(invalid(&format!("a name in {list}"), "another one than the sidecar's", name));
+    }
+    let settings = Settings::of(options, spec, earlier);
     let containers = spec["containers"].as_array_mut().map(Vec::as_mut_slice).unwrap_or_default();
     check_ports(containers, wishes)?;
     let mut ports = Vec::new();
@@ -52,15 +97,38 @@ pub(super) fn add(
             );
         }
     }
-    let sidecar = container(spec, &relayed, wishes, options);
+    let sidecar = container(spec, &relayed, wishes, &settings);
     put(&mut spec["initContainers"], sidecar);
-    let token = json!({ "serviceAccountToken": { "audience": options.audience, "path": "token" } });
+    let token = json!({ "serviceAccountToken": { "audience": settings.audience, "path": "token" } });
     let field = json!({ "fieldPath": format!("metadata.annotations['{CONFIG}']") });
     let config = json!({ "downwardAPI": { "items": [{ "path": "certus.yaml", "fieldRef": field }] } });
-    put(&mut spec["volumes"], json!({ "name": "certus-identity", "emptyDir": { "medium": "Memory" } }));
-    put(&mut spec["volumes"], json!({ "name": "certus-start", "projected": { "sources": [token, config] } }));
-    template["metadata"]["annotations"][CONFIG] = wishes.config(&options.managers).to_string().into();
+    put(&mut spec["volumes"], json!({ "name": VOLUMES[0], "emptyDir": { "medium": "Memory" } }));
+    put(&mut spec["volumes"], json!({ "name": VOLUMES[1], "projected": { "sources": [token, config] } }));
+    template["metadata"]["annotations"][CONFIG] = wishes.config(&settings.managers).to_string().into();
     Ok(ports)
+}
+
+/// Returns the reasons why a pod with the sidecar may not work as its author expects.
+pub(super) fn doubts(spec: &Value, ports: &[(u16, Vec<Value>)]) -> Vec<String> {
+    let mut doubts = Vec::new();
+    if spec["serviceAccountName"].as_str().is_none_or(|account| account == "default") {
+        doubts.push("has the service account `default`, so `allow` cannot tell it from other pods: set serviceAccountName".to_owned());
+    }
+    if spec["hostNetwork"] == true {
+        doubts.push(
+            "has hostNetwork, so every program on its machine can use the sidecar's local ports".to_owned(),
+        );
+    }
+    for container in spec["containers"].as_array().into_iter().flatten() {
+        for name in PROBES {
+            let is_served =
+                |kind| ports.iter().any(|(_, targets)| targets.contains(&container[name][kind]["port"]));
+            if ["httpGet", "tcpSocket", "grpc"].into_iter().any(is_served) {
+                doubts.push(format!("has a {name} that the sidecar cannot relay; it fails if the application listens on loopback only"));
+            }
+        }
+    }
+    doubts
 }
 
 /// Checks the types of the fields that are written.
@@ -89,6 +157,12 @@ fn check_ports(containers: &[Value], wishes: &Wishes) -> Result<(), Diagnostic> 
     if containers.iter().any(|container| container["name"] == NAME) {
         return Err(invalid("the name of a container", "another one than the sidecar's", NAME));
     }
+    let served = &wishes.served;
+    if let Some((_, port)) =
+        served.iter().find(|(_, port)| served.iter().filter(|other| other.1 == *port).count() > 1)
+    {
+        return Err(invalid("certus/serve", "each port once", &port.to_string()));
+    }
     let of_application =
         containers.iter().flat_map(declared).filter_map(|port| port["containerPort"].as_u64());
     let mut taken: Vec<u64> =
@@ -103,7 +177,7 @@ fn check_ports(containers: &[Value], wishes: &Wishes) -> Result<(), Diagnostic> 
             let why =
                 invalid("a port of the sidecar", "one that nothing else in the pod has", &port.to_string());
             return Err(why
-                .hint("choose another one, as certus/serve: 9443=8443. The sidecar also has 7445 and 7446"));
+                .hint("choose another one in certus/serve (OWN_PORT=APPLICATION_PORT) or certus/call. The sidecar always has 7445 and 7446"));
         }
         taken.push(port);
     }
@@ -135,7 +209,7 @@ fn relay(probe: &mut Value, ports: &[(u16, Vec<Value>)]) -> Option<Probe> {
     Some(relayed)
 }
 
-fn container(spec: &Value, relayed: &[Probe], wishes: &Wishes, options: &Options) -> Value {
+fn container(spec: &Value, relayed: &[Probe], wishes: &Wishes, settings: &Settings) -> Value {
     let fixed = [
         "worker",
         "start",
@@ -147,19 +221,20 @@ fn container(spec: &Value, relayed: &[Probe], wishes: &Wishes, options: &Options
     ];
     let more = [format!("--health-listen=[::]:{HEALTH_PORT}")]
         .into_iter()
-        .chain(relayed.iter().map(|probe| format!("--probe={probe}")));
+        // Kubernetes expands `$(NAME)` in arguments.
+        .chain(relayed.iter().map(|probe| format!("--probe={probe}").replace('$', "$$")));
     let ports = wishes.served.iter().map(
         |(outer, _)| json!({ "name": format!("mtls-{outer}"), "containerPort": outer, "protocol": "TCP" }),
     );
     let ready = json!({ "path": "/ready", "port": HEALTH_PORT });
     let mut sidecar = json!({
         "name": NAME,
-        "image": options.image,
+        "image": settings.image,
         // Starts before the application, and stops after it.
         "restartPolicy": "Always",
         "args": fixed.map(str::to_owned).into_iter().chain(more).collect::<Vec<_>>(),
         "env": [
-            { "name": "PIN", "valueFrom": { "configMapKeyRef": { "name": options.roots, "key": "pin" } } },
+            { "name": "PIN", "valueFrom": { "configMapKeyRef": { "name": settings.roots, "key": "pin" } } },
             { "name": "POD_NAMESPACE", "valueFrom": { "fieldRef": { "fieldPath": "metadata.namespace" } } },
         ],
         "ports": Value::from_iter(ports),
@@ -174,13 +249,12 @@ fn container(spec: &Value, relayed: &[Probe], wishes: &Wishes, options: &Options
         },
         "resources": { "requests": { "cpu": "20m", "memory": "32Mi" } },
         "volumeMounts": [
-            { "name": "certus-start", "mountPath": "/run/certus", "readOnly": true },
-            { "name": "certus-identity", "mountPath": "/var/lib/certus" },
+            { "name": VOLUMES[1], "mountPath": "/run/certus", "readOnly": true },
+            { "name": VOLUMES[0], "mountPath": "/var/lib/certus" },
         ],
     });
     // The resources of an earlier sidecar may have been tuned.
-    let earlier = spec["initContainers"].as_array().into_iter().flatten().find(|one| one["name"] == NAME);
-    if let Some(resources) = earlier.and_then(|one| one.get("resources")) {
+    if let Some(resources) = named(&spec["initContainers"], NAME).get("resources") {
         sidecar["resources"] = resources.clone();
     }
     sidecar

@@ -28,11 +28,7 @@ spec: {selector: {app: web}, ports: [{port: 80, targetPort: http}, {port: 9090}]
 "#;
 
 fn injected(text: &str) -> Result<Injected, Diagnostic> {
-    let managers = vec!["certus.certus.svc:7443".to_owned()];
-    inject(
-        text,
-        &Options { image: "certus".into(), managers, roots: "certus-root".into(), audience: "certus".into() },
-    )
+    inject(text, &Options::default())
 }
 
 #[test]
@@ -81,7 +77,59 @@ fn a_wrong_annotation_is_an_error() {
         ("5432=db", "localhost:5432=db"),
         ("volumes: [{name: s, secret: {defaultMode: 0440}}]", "volumes: 3"),
         ("kind: Service", "kind: ["),
+        ("\"8080\"", "\"8080,8080\""),
+        ("db:5432", "db:0"),
+        ("name: s,", "name: certus-identity,"),
+        ("      containers:", "      initContainers: [{name: certus}]\n      containers:"),
     ] {
         assert!(injected(&WEB.replace(from, to)).is_err(), "{to}");
+    }
+}
+
+#[test]
+fn a_second_run_keeps_the_options_of_the_first() {
+    let given = |text: &str| Some(text.to_owned());
+    let options =
+        Options { image: given("i"), managers: vec!["m:1".into()], roots: given("r"), audience: given("a") };
+    let first = inject(WEB, &options).unwrap().text;
+    assert_eq!(injected(&first).unwrap().text, first);
+    let upgraded = inject(&first, &Options { image: given("j"), ..Options::default() }).unwrap();
+    assert_eq!(upgraded.objects[1]["spec"]["template"]["spec"]["initContainers"][0]["image"], "j");
+}
+
+#[test]
+fn services_follow_a_change_of_the_served_ports() {
+    let first = injected(&WEB.replace("\"8080\"", "\"8080,9090\"")).unwrap().objects;
+    for (serve, targets) in
+        [("9090,8080", [8444, 8443]), ("9090", [8080, 8443]), ("9443=8080,9090", [9443, 8444])]
+    {
+        let mut objects = first.clone();
+        objects[1]["metadata"]["annotations"]["certus/serve"] = serve.into();
+        let second = injected(&json!({ "kind": "List", "items": objects }).to_string()).unwrap();
+        let ports = &second.objects[2]["spec"]["ports"];
+        assert_eq!(
+            [&ports[0]["targetPort"], &ports[1]["targetPort"]],
+            targets.map(Value::from).each_ref(),
+            "{serve}"
+        );
+    }
+}
+
+#[test]
+fn a_pod_that_may_not_work_gets_a_note() {
+    let canary =
+        "---\nkind: Pod\nmetadata: {labels: {app: web, app: web}}\nspec: {containers: [{name: a}]}\n";
+    let policy = "---\nkind: NetworkPolicy\nspec: {ingress: [{ports: [{port: 8080}]}]}\n";
+    let disabled =
+        injected(WEB).unwrap().text.replace("certus/allow:", "certus/inject: 'false'\n    certus/allow:");
+    for (text, note) in [
+        (format!("{WEB}{canary}"), "without a sidecar"),
+        (format!("{WEB}{policy}"), "now need port 8443"),
+        (WEB.replace("{selector:", "{clusterIP: None, selector:"), "headless"),
+        (WEB.replace("port: http}, period", "port: http, scheme: HTTPS}, period"), "livenessProbe"),
+        (disabled, "keeps its earlier sidecar"),
+    ] {
+        let notes = injected(&text).unwrap().notes;
+        assert!(notes.len() == 1 && notes[0].contains(note), "{note}: {notes:?}");
     }
 }

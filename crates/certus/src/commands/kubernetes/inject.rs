@@ -1,23 +1,23 @@
 //! `certus kubernetes inject`: adds the sidecar to workloads, and prints the result.
 
 use certus_kubernetes::inject::{self, Options};
-use certus_pki::Diagnostic;
+use certus_pki::{Diagnostic, error_code};
 
 use crate::args::KubernetesInject;
 use crate::context::Context;
 use crate::output::terminal::Exit;
 
-/// The Service of the chart, with the release and the namespace `certus`.
-const MANAGERS: &str = "certus.certus.svc:7443";
-
 pub(crate) fn run(context: &Context, args: KubernetesInject) -> Result<Exit, Diagnostic> {
-    let managers = Some(context.global.manager.clone()).filter(|given| !given.is_empty());
-    let options = Options {
-        image: args.image,
-        managers: managers.unwrap_or_else(|| vec![MANAGERS.to_owned()]),
-        roots: args.roots,
-        audience: args.audience,
-    };
+    let managers = context.global.manager.clone();
+    let is_local =
+        |address: &&String| ["127.", "localhost:", "[::1]"].iter().any(|local| address.starts_with(local));
+    if let Some(address) = managers.iter().find(is_local) {
+        let why = Diagnostic::new(error_code::USAGE, "pods cannot reach the managers at a loopback address");
+        return Err(why
+            .fact("address", address)
+            .hint("unset CERTUS_MANAGER, or add --manager RELEASE.NAMESPACE.svc:7443"));
+    }
+    let options = Options { image: args.image, managers, roots: args.roots, audience: args.audience };
     let injected = inject::inject(&crate::files::read_text_file(&args.file)?, &options)?;
     injected.notes.iter().for_each(|note| context.terminal.note(note));
     match context.global.json {

@@ -1,0 +1,95 @@
+//! Leads the Services of a workload to its sidecar.
+
+use serde_json::Value;
+
+/// A pod template that serves ports, for the Services that select it.
+pub(super) struct Served {
+    pub(super) name: String,
+    pub(super) namespace: Value,
+    pub(super) labels: Value,
+    /// The sidecar's port, and each name or number by which a Service may mean the application's.
+    pub(super) ports: Vec<(u16, Vec<Value>)>,
+    /// The ports of the earlier sidecar, each with the application's.
+    pub(super) earlier: Vec<(u16, u16)>,
+}
+
+/// Changes the targets of the Services in `after`, which were those in `before`. `bare` has the metadata of the pod
+/// templates without a sidecar. Returns notes for the user.
+pub(super) fn lead_to(
+    served: &Served,
+    before: &[&mut Value],
+    after: Vec<&mut Value>,
+    bare: &[Value],
+) -> Vec<String> {
+    let (mut reached, mut notes) = (Vec::new(), Vec::new());
+    for (was, object) in before.iter().zip(after) {
+        if was["metadata"]["namespace"] != served.namespace {
+            continue;
+        }
+        let name = was["metadata"]["name"].as_str().unwrap_or_default();
+        if was["kind"] == "NetworkPolicy" {
+            let allowed: Vec<&Value> = items(&was["spec"]["ingress"])
+                .flat_map(|rule| items(&rule["ports"]))
+                .map(|port| &port["port"])
+                .collect();
+            for (port, targets) in &served.ports {
+                if allowed.iter().any(|one| targets.contains(one))
+                    && !allowed.iter().any(|one| **one == *port)
+                {
+                    notes.push(format!(
+                        "NetworkPolicy {name} allows port {}; callers of {} now need port {port}",
+                        targets[0], served.name
+                    ));
+                }
+            }
+        }
+        if was["kind"] != "Service" || !selects(was, &served.labels) {
+            continue;
+        }
+        for (at, entry) in items(&was["spec"]["ports"])
+            .enumerate()
+            .filter(|(_, entry)| entry.is_object() && entry["protocol"] != "UDP")
+        {
+            let target = entry.get("targetPort").unwrap_or(&entry["port"]);
+            let earlier = served
+                .earlier
+                .iter()
+                .find(|(outer, _)| *target == *outer)
+                .map(|(_, inner)| Value::from(*inner));
+            let meant = earlier.as_ref().unwrap_or(target);
+            let Some((port, _)) =
+                served.ports.iter().find(|(port, targets)| targets.contains(meant) || *meant == *port)
+            else {
+                if let Some(inner) = earlier {
+                    notes.push(format!("Service {name} leads to port {inner} without mutual TLS again"));
+                    object["spec"]["ports"][at]["targetPort"] = inner;
+                }
+                continue;
+            };
+            object["spec"]["ports"][at]["targetPort"] = (*port).into();
+            reached.push(*port);
+            if was["spec"]["clusterIP"] == "None" && entry["port"] != *port {
+                notes.push(format!("Service {name} is headless, so its callers must connect to port {port}"));
+            }
+            if bare.iter().any(|metadata| selects(was, &metadata["labels"])) {
+                notes.push(format!(
+                    "Service {name} also selects pods without a sidecar, which have no port {port}"
+                ));
+            }
+        }
+    }
+    let missing = served.ports.iter().filter(|(port, _)| !reached.contains(port));
+    notes.extend(missing.map(|(port, targets)| {
+        format!("{}: no Service with the same `namespace` in the input leads to port {}; give its Service `targetPort: {port}`", served.name, targets[0])
+    }));
+    notes
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn selects(service: &Value, labels: &Value) -> bool {
+    let selector = service["spec"]["selector"].as_object().filter(|selector| !selector.is_empty());
+    selector.is_some_and(|selector| selector.iter().all(|(name, value)| labels[name] == *value))
+}
