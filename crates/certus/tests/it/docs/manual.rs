@@ -339,7 +339,7 @@ fn every_command_in_the_manual_is_known() {
 
 /// Returns the commands of a page, in blocks and in the text, without shell syntax.
 fn commands(page: &Path) -> Vec<String> {
-    let text = fs::read_to_string(page).unwrap();
+    let text = fs::read_to_string(page).unwrap().replace("\\\n", " ");
     let mut found: Vec<&str> = Vec::new();
     for (place, part) in text.split("\n```").enumerate() {
         if place % 2 == 0 {
