@@ -5,9 +5,6 @@
 //! managers need none if the token says so (`--proven`), pebble accepts every proof (`PEBBLE_VA_ALWAYS_VALID`), and
 //! Caddy cannot leave it out. It asks this program at port 80, which usually only root can open. pebble records nothing
 //! on disk.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -22,10 +19,6 @@ use bytes::Bytes;
 use certus_pki::{AltName, Csr, Names, Subject};
 use certus_wire::v1;
 use certus_wire::v1::cluster_client::ClusterClient;
-use common::authority::{Authority, key};
-use common::child::{Child, free_port, is_installed};
-use common::cluster::{self, Cluster};
-use common::{Failure, long, median};
 use futures_util::future::try_join_all;
 use http::header::HOST;
 use http::{HeaderValue, Request};
@@ -43,6 +36,13 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_rustls::TlsConnector;
 
+use crate::common;
+use crate::common::authority::{Authority, key};
+use crate::common::child::{Child, free_port, is_installed};
+use crate::common::cluster::{self, Cluster};
+use crate::common::figure::Figure;
+use crate::common::{Failure, long, median};
+
 /// The name in all certificates.
 const NAME: Ipv4Addr = Ipv4Addr::LOCALHOST;
 /// Concurrent clients. Each has its own account, connection and address.
@@ -52,7 +52,7 @@ const ORDERS: u8 = 20;
 /// The pause before a client asks again for what is not ready.
 const AGAIN: Duration = Duration::from_millis(50);
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(drive())
 }
@@ -92,12 +92,12 @@ async fn drive() -> Result<(), Failure> {
     print_row("median", &medians.collect::<Vec<_>>());
     for (place, other) in servers.iter().enumerate().skip(2) {
         let ratio = |ours: usize| median(all.iter().map(|row| row[ours].order / row[place].order));
-        println!(
-            "CPU for each order over {}: one manager {:.2}x, three {:.2}x",
-            other.name,
-            ratio(0),
-            ratio(1)
-        );
+        for (ours, who, aim) in [(0, "one manager", 0.25), (1, "three managers", 0.5)] {
+            Figure::ratio(format!("an ACME order, {who}, over {}", other.name), ratio(ours))
+                .at_most((other.name == "pebble").then_some(aim))
+                .being(of(ours, |f| f.order), "ms")
+                .print();
+        }
     }
     Ok(())
 }

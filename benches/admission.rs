@@ -2,9 +2,6 @@
 //!
 //! The manager is the release binary. The tokens are signed with RSA 2048, as those of the large issuers are.
 //! `--jobs N` (10,000) for each of three waves.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::time::Duration;
 
@@ -13,10 +10,13 @@ use certus_pki::{Csr, KeyType, Lifetime, PrivateKey, Signer};
 use certus_wire::v1;
 use certus_wire::v1::bootstrap_client::BootstrapClient;
 use certus_wire::v1::cluster_client::ClusterClient;
-use common::cluster::{self, Cluster, Requests};
-use common::{Failure, median, number_of};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use tonic::transport::Channel;
+
+use crate::common;
+use crate::common::cluster::{self, Cluster, Requests};
+use crate::common::figure::Figure;
+use crate::common::{Failure, median, number_of};
 
 const ISSUER: &str = "https://ci.example.org";
 const CLIENTS: usize = 16;
@@ -25,7 +25,7 @@ const JOINS_A_ROUND: usize = 1_000;
 /// The shortest lifetime of a certificate.
 const JOB_SECS: u32 = 10;
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     tokio::runtime::Builder::new_multi_thread().enable_all().build()?.block_on(run())
 }
 
@@ -46,7 +46,12 @@ async fn run() -> Result<(), Failure> {
         {
             tokio::time::sleep(Duration::from_secs(2)).await;
         }
-        println!("{:.1} when {} jobs have left the record", manager.anonymous()? / 1024.0, wave * jobs);
+        Figure::new(
+            format!("a manager's heap after {} short jobs", wave * jobs),
+            manager.anonymous()? / 1024.0,
+            "MiB",
+        )
+        .print();
     }
 
     set_rule(&channels[0], &key, "worker", 0).await?;
@@ -62,10 +67,10 @@ async fn run() -> Result<(), Failure> {
         by_rule.push((cluster.cpu()? - middle) * 1e6 / JOINS_A_ROUND as f64);
     }
     let (by_token, by_rule) = (median(by_token), median(by_rule));
-    println!(
-        "CPU for a join: {by_rule:.0} µs by a rule, {by_token:.0} by token: {:.2} (at most 1.5)",
-        by_rule / by_token
-    );
+    Figure::ratio("a join by a rule, over one by token", by_rule / by_token)
+        .at_most(1.5)
+        .being(by_rule, "µs")
+        .print();
     Ok(())
 }
 

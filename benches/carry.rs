@@ -1,29 +1,29 @@
 //! Tunnel pairs: the CPU time of the two processes of a pair. Compares our pair on every transport with a
-//! bare rustls pair, bare pairs over `h2` and `quinn`, a plain relay, and pairs of nginx, haproxy and stunnel
+//! bare rustls pair, bare pairs over `h2` and `quinn`, a plain relay, and pairs of nginx, haproxy, stunnel and Envoy
 //! if they are installed.
 //!
 //! Measures four things for each pair in every round: bulk data over 1 stream and over 16, one connection for
 //! each request of 64 bytes, and requests of 64 bytes on 16 open connections. The client and the service run
 //! in this process and are not counted. `--only tcp,bare` selects pairs; `--long` measures longer.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use common::child::{self, Child};
-use common::foreign::Program;
-use common::{Failure, authority, carriers, long, number_of, quantile, service, value_of};
 use tokio::task::JoinSet;
+
+use crate::common;
+use crate::common::child::{self, Child};
+use crate::common::figure::Figure;
+use crate::common::foreign::Program;
+use crate::common::{Failure, authority, carriers, long, number_of, quantile, service, value_of};
 
 /// The number of concurrent streams or connections.
 const MANY: usize = 16;
 /// Work after the last response, such as closing connections, is counted too.
 const SETTLE: Duration = Duration::from_millis(100);
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     child::many_files();
     match child::role() {
         // One worker thread for each process, so that no program gains from a second core.
@@ -76,7 +76,9 @@ impl Pair {
 
 fn pairs(dir: &Path, backend: SocketAddr) -> Result<Vec<Pair>, Failure> {
     let only = value_of("--only");
-    let wanted = |name: &str| only.as_deref().is_none_or(|only| only.split(',').any(|one| one == name));
+    let wanted = |name: &str| {
+        only.as_deref().is_none_or(|only| only.split(',').any(|one| one.eq_ignore_ascii_case(name)))
+    };
     let mut pairs = Vec::new();
     for kind in carriers::BARE.into_iter().chain(carriers::OURS).filter(|kind| wanted(kind)) {
         let ends = carriers::pair(kind, dir, backend)?;
@@ -94,9 +96,9 @@ fn pairs(dir: &Path, backend: SocketAddr) -> Result<Vec<Pair>, Failure> {
 }
 
 async fn drive() -> Result<(), Failure> {
-    let rounds = number_of("--rounds", if long() { 15 } else { 7 })?;
-    let bytes = number_of("--megabytes", if long() { 500 } else { 200 })? * 1_000_000;
-    let slice = Duration::from_secs(if long() { 2 } else { 1 });
+    let rounds = number_of("--rounds", if long() { 15 } else { 5 })?;
+    let bytes = number_of("--megabytes", if long() { 1_000 } else { 400 })? * 1_000_000;
+    let slice = Duration::from_millis(if long() { 2_000 } else { 500 });
     let dir = tempfile::tempdir()?;
     let authority = authority::Authority::new()?;
     authority.write(dir.path(), "server")?;
@@ -126,6 +128,31 @@ async fn drive() -> Result<(), Failure> {
 /// Other load on the machine only increases the figures, so the lower quartile is reported, not the median.
 const QUARTILE: f64 = 0.25;
 
+/// The rows of the manual: our pair, the column, the baseline, and the aim.
+const FIGURES: [(&str, usize, &str, f64); 21] = [
+    ("tcp", 0, "bare", 0.8),
+    ("tcp", 1, "bare", 0.8),
+    ("h2", 0, "bare", 1.0),
+    ("h2", 1, "bare", 1.0),
+    ("ws", 0, "bare", 1.0),
+    ("ws", 1, "bare", 1.0),
+    ("quic", 0, "bare", 1.4),
+    ("quic", 1, "bare", 1.4),
+    ("tcp+e2e", 0, "bare", 1.6),
+    ("tcp+e2e", 1, "bare", 1.6),
+    ("tcp", 4, "bare", 1.15),
+    ("h2", 4, "bare", 1.15),
+    ("ws", 4, "bare", 1.15),
+    ("quic", 4, "bare-quic", 1.15),
+    ("tcp", 2, "nginx", 0.5),
+    ("h2", 3, "relay", 1.3),
+    ("quic", 3, "relay", 1.3),
+    ("tcp", 0, "Envoy", 1.0),
+    ("tcp", 1, "Envoy", 1.0),
+    ("tcp", 2, "Envoy", 1.0),
+    ("tcp", 4, "Envoy", 1.0),
+];
+
 fn print(pairs: &[Pair]) {
     print!("{:<10}", "quartile");
     for name in Row::NAMES {
@@ -147,6 +174,25 @@ fn print(pairs: &[Pair]) {
             print!("{:>30}", format!("{value:.2} ({}, {}, {})", over("bare"), over("relay"), over(&own)));
         }
         println!();
+    }
+    for (name, column, over, aim) in FIGURES {
+        let value = |name: &str| {
+            pairs.iter().find(|pair| pair.name == name).map_or(f64::NAN, |pair| of(pair, column))
+        };
+        let what =
+            ["bulk", "bulk in 16 streams", "a connection", "a connection, 16 at a time,", "small request"]
+                [column];
+        let baseline = match over {
+            "bare" => "a bare pair",
+            "bare-quic" => "a bare pair of quinn",
+            "relay" => "relays without TLS",
+            other => other,
+        };
+        let unit = if column < 2 { "s a GB" } else { "µs" };
+        Figure::ratio(format!("{what} on `{name}`, over {baseline}"), value(name) / value(over))
+            .at_most(aim)
+            .being(value(name), unit)
+            .print();
     }
 }
 

@@ -3,9 +3,6 @@
 //! The manager, the dashboard and the proxies are the release binary. The nodes are connections of this process; each
 //! reports ten links, two of them with a refusal. `--nodes N` (10,000), `--certs N` for each node (10). `--proxy` only
 //! measures the proxy. `--keep` prints the link of another dashboard, and waits.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -15,11 +12,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_wire::v1;
-use common::child::{self, Child};
-use common::cluster::{self, Cluster};
-use common::node::Node;
-use common::{Failure, has, median, number_of};
 use futures_util::{StreamExt, TryStreamExt, stream};
+
+use crate::common;
+use crate::common::child::{self, Child};
+use crate::common::cluster::{self, Cluster};
+use crate::common::figure::Figure;
+use crate::common::node::Node;
+use crate::common::{Failure, has, median, number_of};
 
 const SERVICES: [&str; 20] = [
     "edge-",
@@ -64,7 +64,7 @@ const SETTLE: Duration = Duration::from_secs(3);
 /// The proxies run through several reports.
 const PROXY_TIME: Duration = Duration::from_secs(35);
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     child::many_files();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let dir = cluster::on_disk()?;
@@ -122,6 +122,7 @@ async fn populate(cluster: &Arc<Cluster>, count: usize, certs: usize) -> Result<
         "{count} nodes, {} certificates; a report: {kib:.2} KiB (at most 4), {micros:.0} µs of CPU",
         count * certs
     );
+    Figure::new("a manager's memory for a report of ten rows", kib, "KiB").at_most(4.0).print();
     Ok(())
 }
 
@@ -199,6 +200,7 @@ fn pages(link: &str) -> Result<(), Failure> {
     let cookie =
         entered.split("set-cookie: ").nth(1).and_then(|rest| rest.split(';').next()).ok_or("no cookie")?;
     println!("milliseconds for a page, first and median of {TRIALS} (at most 200 for /, else 100):");
+    let mut slowest = 0.0_f64;
     for path in PAGES {
         let mut took = Vec::new();
         for _ in 0..TRIALS {
@@ -210,7 +212,12 @@ fn pages(link: &str) -> Result<(), Failure> {
             }
         }
         println!("{path:<22} {:>5.0} {:>5.0}", took[0], median(took.iter().copied()));
+        match path {
+            "/" => Figure::new("first page of the dashboard", took[0], "ms").at_most(200.0).print(),
+            _ => slowest = slowest.max(median(took)),
+        }
     }
+    Figure::new("its slowest other page", slowest, "ms").at_most(100.0).print();
     Ok(())
 }
 
@@ -253,10 +260,10 @@ fn proxy(cluster: &Cluster, dir: &Path) -> Result<(), Failure> {
         rounds += 2.0;
     }
     let [with, without] = [cpu(true)? - before[0], cpu(false)? - before[1]].map(|secs| secs * 1e6 / rounds);
-    println!(
-        "CPU for a new connection: {with:.0} µs with reports, {without:.0} without: {:.3} (at most 1.01)",
-        with / without
-    );
+    Figure::ratio("a connection with reports, over one without", with / without)
+        .at_most(1.01)
+        .being(with, "µs")
+        .print();
     Ok(())
 }
 

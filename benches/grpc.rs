@@ -3,9 +3,6 @@
 //! 16 clients keep one connection each, and send the next request as soon as they have the response:
 //! directly, and through a pair for each transport. The service and the pairs are separate processes with one
 //! thread each. `--only tcp,ws` selects transports.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -16,18 +13,21 @@ use certus_wire::v1::{
     AdmitRequest, Credentials, InfoReply, InfoRequest, JoinRequest, ListProvidersRequest, LoginReply,
     LoginRequest, ProviderList,
 };
-use common::child::{self, Child};
-use common::{Failure, authority, carriers, long, median, number_of, quantile, value_of};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
+
+use crate::common;
+use crate::common::child::{self, Child};
+use crate::common::figure::Figure;
+use crate::common::{Failure, authority, carriers, long, median, number_of, quantile, value_of};
 
 /// Open connections, one for each client.
 const CLIENTS: usize = 16;
 /// The time that the service takes for each response.
 const WORK: Duration = Duration::from_millis(20);
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     match child::role() {
         Some(role) if role[0] == "service" => common::runtime()?.block_on(serve()),
         Some(role) => common::runtime()?.block_on(carriers::run(&role)),
@@ -102,6 +102,14 @@ async fn drive() -> Result<(), Failure> {
     println!("{:<6}{:>9} {:>9} {:>9}   {:>9} {:>9}", "", "p50", "direct", "/direct", "p99", "direct");
     for (name, _, rows) in &ways {
         let of = |column: fn(&([f64; 2], [f64; 2])) -> f64| median(rows.iter().map(column));
+        if *name == "tcp" {
+            Figure::ratio(
+                "response time of a gRPC service that works 20 ms, over no proxy",
+                of(|row| row.0[0] / row.1[0]),
+            )
+            .at_most(1.05)
+            .print();
+        }
         println!(
             "{name:<6}{:>9.0} {:>9.0} {:>8.3}x   {:>9.0} {:>9.0}",
             of(|row| row.0[0]),

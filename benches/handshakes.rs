@@ -1,5 +1,5 @@
 //! Full and resumed mutual TLS 1.3 handshakes, each with a request and a response: the server's CPU time,
-//! compared with bare tokio-rustls, and with nginx, haproxy and stunnel if they are installed.
+//! compared with bare tokio-rustls, and with nginx, haproxy, stunnel and Envoy if they are installed.
 //!
 //! Each server is a separate process with one thread, on the first core if `taskset` is installed. One client
 //! program, bare rustls, connects to all of them in turn. It offers X25519 only, because some servers have no
@@ -7,9 +7,6 @@
 //! and longer rounds.
 //!
 //! The last lines are wall time: one client at a time, from its TCP connect to the end of the response.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -18,13 +15,16 @@ use std::time::{Duration, Instant};
 
 use certus_pki::{AcceptPolicy, Allow};
 use certus_tls::{Server, ServerOptions};
-use common::child::{self, Child};
-use common::foreign::Program;
-use common::{Failure, authority, bare, has, long, median, quantile};
 use rustls::{ClientConfig, HandshakeKind};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use crate::common;
+use crate::common::child::{self, Child};
+use crate::common::figure::Figure;
+use crate::common::foreign::Program;
+use crate::common::{Failure, authority, bare, has, long, median, quantile};
 
 /// Concurrent clients.
 const CLIENTS: usize = 8;
@@ -36,7 +36,7 @@ const ODD_MAX: f64 = 0.05;
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
 const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: close\r\n\r\n";
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     let runtime = common::runtime()?;
     match child::role() {
         Some(role) => runtime.block_on(serve(&role)),
@@ -195,6 +195,21 @@ async fn drive() -> Result<(), Failure> {
             ratio(1),
             ratio(2)
         );
+        let (name, aim) = match one.name {
+            "certus" => continue,
+            "bare" => ("bare rustls", 1.15),
+            "Envoy" => (one.name, 1.0),
+            "stunnel" => (one.name, 0.25),
+            name => (name, 0.4),
+        };
+        let kinds = if aim < 1.0 { &[(0, "full")][..] } else { &[(0, "full"), (2, "resumed")] };
+        for &(column, kind) in kinds {
+            let own = median(ours.iter().map(|round| round[column]));
+            Figure::ratio(format!("{kind} handshake, over {name}"), ratio(column))
+                .at_most(aim)
+                .being(own, "µs")
+                .print();
+        }
     }
     println!(
         "milliseconds for a connection with a full handshake and one request, new clients, one at a time"
@@ -204,6 +219,11 @@ async fn drive() -> Result<(), Failure> {
         let times = wall_times(one.server.address, &strangers).await?;
         let at = |share| quantile(times.iter().copied(), share);
         println!("{:<8} {:>9.2} {:>9.2}", one.name, at(0.5), at(0.99));
+        if one.name == "certus" {
+            Figure::new("wall time of a full handshake and one request, p99", at(0.99), "ms")
+                .at_most(5.0)
+                .print();
+        }
     }
     Ok(())
 }

@@ -4,9 +4,6 @@
 //! Bare rustls and our `Server` hold only the connection itself. Proxies also hold the connection to the
 //! service; over h2 and quic, a stream is measured on a connection that has no others. `--connections N`
 //! (1000), `--only "tcp listener"` for one row.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -15,14 +12,18 @@ use std::time::Duration;
 
 use certus_pki::{AcceptPolicy, Allow};
 use certus_tls::{Server, ServerOptions};
-use common::child::{self, Child};
-use common::direct::{Direct, Duplex, Held};
-use common::{Failure, authority, bare, carriers, number_of, service, value_of};
 use rustls::ClientConfig;
 use tokio::io::AsyncReadExt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use crate::common;
+use crate::common::child::{self, Child};
+use crate::common::direct::{Direct, Duplex, Held};
+use crate::common::figure::Figure;
+use crate::common::foreign::Program;
+use crate::common::{Failure, authority, bare, carriers, number_of, service, value_of};
 
 /// The proxies that are measured.
 const KINDS: [&str; 5] = ["bare", "tcp", "h2", "ws", "quic"];
@@ -33,7 +34,7 @@ const AT_ONCE: usize = 8;
 /// The time until idle buffers have shrunk.
 const SETTLE: Duration = Duration::from_secs(1);
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     child::many_files();
     match child::role() {
         Some(role) if role[0] == "server" => common::runtime()?.block_on(serve(&role)),
@@ -127,6 +128,7 @@ async fn drive() -> Result<(), Failure> {
         let dialer = Dialer::Bare(config.clone(), server.address);
         measure(&format!("{kind} server"), &server, dialer, count).await?;
     }
+    let mut on_tcp = f64::NAN;
     for kind in KINDS.into_iter().filter(|kind| wanted(format!("{kind} listener"))) {
         let listener = Child::start(&["listener", kind, place, &backend.to_string()])?;
         let dialer = match kind {
@@ -136,7 +138,23 @@ async fn drive() -> Result<(), Failure> {
                 Dialer::Ours(Box::new(Direct::new(client.credentials(), transport, listener.address)?))
             }
         };
-        measure(&format!("{kind} listener"), &listener, dialer, count).await?;
+        let each = measure(&format!("{kind} listener"), &listener, dialer, count).await?;
+        if kind == "tcp" {
+            on_tcp = each;
+        }
+        if kind != "bare" {
+            Figure::new(format!("memory of an idle connection on `{kind}`"), each, "KiB")
+                .at_most((kind == "tcp").then_some(16.0))
+                .print();
+        }
+    }
+    if only.is_none() && Program::Envoy.is_here() {
+        let ends = Program::Envoy.pair(dir.path(), backend)?;
+        let each = measure("Envoy listener", &ends[0], Dialer::Bare(config, ends[0].address), count).await?;
+        Figure::ratio("memory of an idle connection, over Envoy", on_tcp / each)
+            .at_most(1.0)
+            .being(on_tcp, "KiB")
+            .print();
     }
     // Here h2 and quic use one connection for up to 100 streams.
     for kind in KINDS.into_iter().filter(|kind| wanted(format!("{kind} dialer"))) {
@@ -147,7 +165,7 @@ async fn drive() -> Result<(), Failure> {
     Ok(())
 }
 
-async fn measure(name: &str, process: &Child, dialer: Dialer, count: usize) -> Result<(), Failure> {
+async fn measure(name: &str, process: &Child, dialer: Dialer, count: usize) -> Result<f64, Failure> {
     let dialer = Arc::new(dialer);
     let mut kept = hold(&dialer, WARM).await?;
     tokio::time::sleep(SETTLE).await;
@@ -159,8 +177,9 @@ async fn measure(name: &str, process: &Child, dialer: Dialer, count: usize) -> R
     for stream in &mut kept {
         service::echo(stream).await.map_err(|error| format!("{name}: {error}"))?;
     }
-    println!("{name:<24} {before:>8.0} {after:>8.0} {:>14.1}", (after - before) / count as f64);
-    Ok(())
+    let each = (after - before) / count as f64;
+    println!("{name:<24} {before:>8.0} {after:>8.0} {each:>14.1}");
+    Ok(each)
 }
 
 async fn hold(dialer: &Arc<Dialer>, count: usize) -> Result<Vec<Box<dyn Duplex>>, Failure> {

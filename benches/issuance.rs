@@ -3,7 +3,6 @@
 //! Measures three things in every round, in one process: the P-256 signatures of one core, issuance as
 //! managers do it, and issuance with one log entry, and therefore one fsync, for each certificate. The
 //! clients and the manager share the cores of the machine.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
 use std::error::Error;
 use std::net::SocketAddr;
@@ -24,6 +23,8 @@ use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
+use crate::common::figure::Figure;
+
 type Failure = Box<dyn Error + Send + Sync>;
 
 /// Concurrent clients, each with its own connection.
@@ -35,7 +36,7 @@ const SLICE: Duration = Duration::from_secs(3);
 /// Requests that are prepared for one slice: more than it can use.
 const REQUESTS: usize = 20_000;
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(run())
 }
@@ -53,6 +54,13 @@ async fn run() -> Result<(), Failure> {
         rounds.push([raw, group, each]);
     }
     print_row("median", [median(&rounds, 0), median(&rounds, 1), median(&rounds, 2)]);
+    Figure::new(
+        "certificates a second, of one core's raw P-256 signatures",
+        100.0 * median(&rounds, 1) / median(&rounds, 0),
+        "%",
+    )
+    .at_least(5.5)
+    .print();
     grouped.manager.shutdown().await?;
     single.manager.shutdown().await?;
     Ok(())

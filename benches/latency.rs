@@ -7,17 +7,17 @@
 //! the service without a proxy, `relay` a pair without TLS. The service and the pairs are separate processes
 //! with one thread each; `bare-h2` and `bare-quic` use the libraries without our code. `--only tcp,ws`
 //! selects transports.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use common::child::{self, Child};
-use common::{Failure, authority, carriers, long, median, number_of, quantile, value_of};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
+
+use crate::common;
+use crate::common::child::{self, Child};
+use crate::common::figure::Figure;
+use crate::common::{Failure, authority, carriers, long, median, number_of, quantile, value_of};
 
 /// Open connections.
 const CONNECTIONS: usize = 16;
@@ -26,7 +26,7 @@ const BODY_BYTES: usize = 64 << 10;
 
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: bench\r\n\r\n";
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     match child::role() {
         Some(role) if role[0] == "service" => common::runtime()?.block_on(serve()),
         Some(role) => common::runtime()?.block_on(carriers::run(&role)),
@@ -125,6 +125,15 @@ fn print(ours: &[(Way, Vec<Row>)]) {
     for (way, rows) in ours {
         let of = |other: usize, column: usize| median(rows.iter().map(|row| row.each[other][column]));
         let over = |other: usize| median(rows.iter().map(|row| row.each[0][0] / row.each[other][0]));
+        if ["tcp", "h2", "ws"].contains(&way.name) {
+            Figure::ratio(
+                format!("median time of a 64 KiB response on `{}`, over a bare pair", way.name),
+                over(3),
+            )
+            .at_most(1.05)
+            .being(of(0, 0), "µs")
+            .print();
+        }
         println!(
             "{:<10}{:>9.0} {:>8.0} {:>8.0} {:>8.0} {:>8.0}   {:>7.2}x {:>7.2}x   {:>8.0} {:>8.0}   {:>8.0} {:>8.0}",
             way.name,

@@ -5,9 +5,6 @@
 //! The server is a separate process, with our `Server` and an echo service on each connection. It publishes
 //! on its runtime, as a node does. Every connection has its own certificate. `--connections N` (10000),
 //! `--trials N` (200; one certificate expires each second), `--publishes N` (20).
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,9 +14,6 @@ use std::time::{Duration, Instant, SystemTime};
 
 use certus_pki::{AcceptPolicy, Allow, Change, Delta, Epoch, Serial, UnixTime};
 use certus_tls::{Publisher, Server, ServerOptions, sweep_each_second};
-use common::authority::{Authority, Made, Roots};
-use common::child::{self, Child};
-use common::{Failure, authority, bare, number_of, quantile, service};
 use parking_lot::Mutex;
 use rustls::{ClientConfig, HandshakeKind};
 use tempfile::TempDir;
@@ -28,6 +22,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+
+use crate::common;
+use crate::common::authority::{Authority, Made, Roots};
+use crate::common::child::{self, Child};
+use crate::common::figure::Figure;
+use crate::common::{Failure, authority, bare, number_of, quantile, service};
 
 /// Concurrent handshakes.
 const AT_ONCE: usize = 16;
@@ -42,7 +42,7 @@ const ENDS_WITHIN: Duration = Duration::from_secs(30);
 
 type Live = TlsStream<TcpStream>;
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     child::many_files();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     match child::role() {
@@ -315,6 +315,13 @@ impl Scene {
         let (untouched, broken) = self.left().await;
         let [at_once, later, never] = self.neighbours(&victims).await?;
         let of = |share| quantile(waits.iter().copied(), share);
+        Figure::new(
+            format!("one of {} connections is cut, p99: {}", self.clients.len(), ending.name()),
+            of(0.99),
+            "ms",
+        )
+        .at_most(250.0)
+        .print();
         println!(
             "{:<24} {:>6} {:>8.2} {:>8.2} {:>8.2} {:>11.2} {otherwise:>10} {refused:>8} {untouched:>11} {broken:>7} \
              {at_once:>8} {later:>6} {never:>6}",

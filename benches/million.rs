@@ -6,9 +6,6 @@
 //!
 //! Before that, `common::history` compares two managers that differ in what has ended: `--history N` (5,000) and ten
 //! times as much.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,9 +16,12 @@ use certus_pki::Lifetime;
 use certus_wire::v1;
 use certus_wire::v1::bootstrap_client::BootstrapClient;
 use certus_wire::v1::cluster_client::ClusterClient;
-use common::cluster::{self, Cluster, Requests};
-use common::{Failure, filled, history, median, number_of, quantile};
 use tonic::transport::Channel;
+
+use crate::common;
+use crate::common::cluster::{self, Cluster, Requests};
+use crate::common::figure::Figure;
+use crate::common::{Failure, filled, history, median, number_of, quantile};
 
 /// The number of certificates of the other manager.
 const FEW: usize = 1_000;
@@ -44,7 +44,7 @@ const BY_NODE: &str = "by node";
 /// How long issuance is measured before a manager joins.
 const QUIET: Duration = Duration::from_secs(20);
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(drive())
 }
@@ -163,7 +163,14 @@ async fn costs(few: &Cluster, many: &Cluster) -> Result<(), Failure> {
     }
     let ratio =
         |column: usize| median((0..ROUNDS).map(|round| all[1][round][column] / all[0][round][column]));
-    println!("many over few: issue {:.2}x, revoke {:.2}x", ratio(0), ratio(1));
+    for (column, what) in ["issuing", "revoking"].into_iter().enumerate() {
+        Figure::ratio(
+            format!("{what} with a million certificates on record, over a thousand"),
+            ratio(column),
+        )
+        .at_most(1.5)
+        .print();
+    }
     Ok(())
 }
 
@@ -183,7 +190,7 @@ async fn joins(cluster: &mut Cluster) -> Result<(), Failure> {
     cluster.join("m2").await?;
     println!("m2 is a member after {:.1} s", begin.elapsed().as_secs_f64());
     cluster.wait_voters(2).await?;
-    println!("m2 is a voter after {:.1} s", begin.elapsed().as_secs_f64());
+    Figure::new("until a manager that joins that cluster votes", begin.elapsed().as_secs_f64(), "s").print();
     issuing.end("while it joined").await?;
     memory("after the join", cluster)
 }

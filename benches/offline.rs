@@ -3,9 +3,7 @@
 //! Measures the user CPU time of whole processes, including their start and the creation of the CA. Rounds
 //! are interleaved. `--long` also fills one CA directory with 100,000 certificates and runs `cert check` on
 //! it. Then `ca import` is measured for two sizes; `--import` measures nothing else.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
 
-#[path = "offline/import.rs"]
 mod import;
 
 use std::error::Error;
@@ -14,6 +12,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+
+use crate::common::figure::Figure;
 
 type Failure = Box<dyn Error + Send + Sync>;
 
@@ -30,7 +30,7 @@ const CHECKS: usize = 5;
 
 const PYTHON: &str = include_str!("offline.py");
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     let bench = Bench::new()?;
     println!("certus    {}", bench.certus.display());
     println!("files in  {}", bench.dir.path().display());
@@ -91,6 +91,9 @@ impl Bench {
         }
         let rounds = f64::from(u32::try_from(ROUNDS)?);
         print_row("mean", ours / rounds, theirs / rounds, looped / rounds);
+        Figure::ratio("`tls init` for 1,000 hosts, times faster than Python", theirs / ours)
+            .at_least(3.0)
+            .print();
         println!(
             "\nstart and CA alone, user ms: certus {:.1}, python {:.1}",
             start / rounds,

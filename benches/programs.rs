@@ -1,23 +1,22 @@
 //! The cost of `certificates`: memory and idle CPU of a worker with 100 entries, beside one without any.
 //!
 //! `--entries N` (100), `--seconds N` of idle time (60).
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use common::child::{Child, free_port};
-use common::cluster::{Cluster, certus, on_disk};
-use common::{Failure, number_of};
+use crate::common;
+use crate::common::child::{Child, free_port};
+use crate::common::cluster::{Cluster, certus, on_disk};
+use crate::common::figure::Figure;
+use crate::common::{Failure, number_of};
 
 const DELIVERED_WITHIN: Duration = Duration::from_secs(120);
 /// The time until the threads for blocking calls have ended.
 const SETTLE: Duration = Duration::from_secs(15);
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     let entries = number_of("--entries", 100)?;
     let seconds = number_of("--seconds", 60)?;
     let dir = on_disk()?;
@@ -45,7 +44,9 @@ fn main() -> Result<(), Failure> {
         );
     }
     let more = (workers[1].anonymous()? - workers[0].anonymous()?) / 1024.0;
-    println!("{more:.1} MiB more; the aim is at most 5");
+    Figure::new(format!("more memory of a worker with {entries} entries in `certificates`"), more, "MiB")
+        .at_most(5.0)
+        .print();
     Ok(())
 }
 

@@ -1,37 +1,32 @@
-//! Issuance by one manager and by three, compared with one fsync for each certificate and with `cfssl serve`;
-//! and the time without a leader.
+//! Issuance by one manager and by three, compared with one fsync for each certificate and with `cfssl serve`.
 //!
 //! Managers are processes of the release binary on this machine: they share one disk, and the cores with the
-//! clients. `--gaps` measures the time without a leader instead: from `kill -9` until a request to another
-//! manager is committed. `--trials N` (50). If `CERTUS_BASELINE` names another build of `certus`, one manager of
+//! clients. If `CERTUS_BASELINE` names another build of `certus`, one manager of
 //! each build is compared instead.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use certus_raft::limits::Cadence;
 use certus_server::{Manager, ManagerOptions};
 use tonic::transport::Channel;
 
-use common::child::{self, Child};
-use common::cluster::{self, Cluster, Requests};
-use common::{Failure, cfssl, has, long, median, number_of, quantile};
+use crate::common;
+use crate::common::child::{self, Child};
+use crate::common::cluster::{self, Cluster, Requests};
+use crate::common::figure::Figure;
+use crate::common::{Failure, cfssl, long, median};
 
 /// Concurrent clients, each with its own connection.
 const CLIENTS: usize = 16;
 /// Requests that are prepared for one slice: more than it can use.
 const REQUESTS: usize = 20_000;
-/// The pause before a rejected client tries again.
-const AGAIN: Duration = Duration::from_millis(10);
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     match child::role() {
         Some(role) => runtime.block_on(serve(&role)),
-        None if has("--gaps") => runtime.block_on(gaps()),
+
         None => match std::env::var_os("CERTUS_BASELINE") {
             Some(baseline) => runtime.block_on(compare_builds(baseline.into())),
             None => runtime.block_on(drive()),
@@ -137,7 +132,14 @@ async fn drive() -> Result<(), Failure> {
     let cpu = |ours: usize| median(all.iter().map(|row| row[ours].cpu / row[3].cpu));
     println!("three managers over one: {:.2}x the certificates a second", rate(0));
     println!("three managers over one fsync each: {:.2}x the certificates a second", rate(2));
-    println!("CPU for each certificate over cfssl serve: one manager {:.2}x, three {:.2}x", cpu(0), cpu(1));
+    for (place, who, aim) in [(0, "one manager", 0.8), (1, "three managers", 2.0)] {
+        Figure::ratio(format!("a certificate, {who}, over `cfssl serve`"), cpu(place))
+            .at_most(aim)
+            .being(medians[place].cpu, "µs")
+            .print();
+        Figure::new(format!("certificates issued durably by {who}"), medians[place].a_second, "a second")
+            .print();
+    }
     Ok(())
 }
 
@@ -181,38 +183,4 @@ async fn foreign(server: Option<&Child>, slice: Duration) -> Result<Figures, Fai
     let before = server.cpu()?;
     let (made, took) = common::http_signer::issue(server.address, CLIENTS, &requests, slice).await?;
     Ok(Figures { a_second: made / took.as_secs_f64(), cpu: (server.cpu()? - before) * 1e6 / made })
-}
-
-/// Kills the leader again and again.
-async fn gaps() -> Result<(), Failure> {
-    let trials = number_of("--trials", 50)?;
-    let Issuing { mut cluster, channels, _dir } = Issuing::start(3).await?;
-    drop(channels);
-    println!("load {}, {trials} trials", common::load());
-    let mut gaps = Vec::new();
-    for _ in 0..trials {
-        let leader = cluster.leader().await?;
-        let other = (leader + 1) % cluster.members.len();
-        let channel = cluster.channel(cluster.members[other].address).await?;
-        // The connections are open before the time is measured.
-        cluster::token(channel.clone(), "worker", None, 1).await?;
-        let begin = Instant::now();
-        // A child that is another program is killed when it is dropped.
-        cluster.members[leader].process = None;
-        while cluster::token(channel.clone(), "worker", None, 1).await.is_err() {
-            tokio::time::sleep(AGAIN).await;
-        }
-        gaps.push(begin.elapsed().as_secs_f64());
-        cluster.run(leader)?;
-        cluster.wait_voters(3).await?;
-    }
-    let of = |share: f64| quantile(gaps.iter().copied(), share);
-    println!(
-        "from kill -9 of the leader to the next commit, seconds: least {:.2}, median {:.2}, p99 {:.2}, most {:.2}",
-        of(0.0),
-        of(0.5),
-        of(0.99),
-        of(1.0)
-    );
-    Ok(())
 }

@@ -3,27 +3,27 @@
 //!
 //! The manager is the release binary. A node connects with its expired certificate, renews, connects with the new one
 //! and watches. `--nodes N` (10,000), `--at-once N` (256): the connections that are opened at the same time.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_node::system_clock;
 use certus_pki::Lifetime;
-use common::cluster::{self, Cluster};
-use common::node::Node;
-use common::{Failure, child, number_of, quantile};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+
+use crate::common;
+use crate::common::cluster::{self, Cluster};
+use crate::common::figure::Figure;
+use crate::common::node::Node;
+use crate::common::{Failure, child, number_of, quantile};
 
 /// The lifetime of the certificates: longer than it takes to issue them all and to renew them all.
 const LIFETIME_SECS: u32 = 120;
 /// Concurrent joins.
 const JOINING: usize = 32;
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     println!("limit of open files: {}", child::many_files());
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(drive())
@@ -69,6 +69,9 @@ async fn drive() -> Result<(), Failure> {
     .await?;
     let took = begin.elapsed().as_secs_f64();
     let cpu = manager.cpu()? - cpu;
+    Figure::new(format!("{count} nodes return with expired certificates"), took, "s")
+        .being(cpu * 1e3 / count as f64, "ms of CPU each")
+        .print();
     let each = |share| quantile(back.iter().map(|(_, took)| *took), share);
     println!(
         "{count} expired nodes came back in {took:.1} s, {at_once} at a time; one took p50 {:.2} s, p99 {:.2} s",

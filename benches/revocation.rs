@@ -3,9 +3,6 @@
 //! One port of nginx asks the manager about each caller (`ssl_ocsp`). Another one has the revocation lists. A worker on
 //! the same machine keeps them current, and makes nginx load them again (`publish`). `--rounds N` (10): each revokes
 //! another worker.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -15,20 +12,23 @@ use std::time::{Duration, Instant};
 use certus_pki::{Csr, pem};
 use certus_wire::v1;
 use certus_wire::v1::bootstrap_client::BootstrapClient;
-use common::authority::{Authority, Made, key};
-use common::child::{Child, free_port, is_installed};
-use common::cluster::{self, Cluster};
-use common::{Failure, bare, number_of, quantile};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+
+use crate::common;
+use crate::common::authority::{Authority, Made, key};
+use crate::common::child::{Child, free_port, is_installed};
+use crate::common::cluster::{self, Cluster};
+use crate::common::figure::Figure;
+use crate::common::{Failure, bare, number_of, quantile};
 
 /// The pause between two requests to a port.
 const AGAIN: Duration = Duration::from_millis(5);
 /// Longer than anything here takes.
 const LIMIT: Duration = Duration::from_secs(60);
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     if !is_installed("nginx") {
         println!("nginx is not installed");
         return Ok(());
@@ -64,6 +64,9 @@ async fn drive() -> Result<(), Failure> {
     for (how, took) in ["OCSP", "a list"].iter().zip(&took) {
         let of = |share| quantile(took.iter().copied(), share);
         println!("revoked until refused by {how}, ms: median {:.0}, p99 {:.0}", of(0.5), of(0.99));
+        Figure::new(format!("nginx refuses a revoked worker by {how}, p99"), of(0.99) / 1e3, "s")
+            .at_most(3.0)
+            .print();
     }
     Ok(())
 }

@@ -9,9 +9,6 @@
 //! peer uses one connection for many streams, so requests are counted, and the failures that both ends
 //! record. `--rotations N` for each transport: 300, with `--long` 10000. `--transports tcp,quic` selects
 //! transports.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -22,12 +19,15 @@ use std::time::{Duration, Instant};
 use certus_node::{Metrics, Proxy, ProxyContext, Transport};
 use certus_pki::PrivateKey;
 use certus_tls::{Identity, Publisher, Snapshot};
-use common::authority::{Authority, bundle};
-use common::direct::Direct;
-use common::{Failure, authority, carriers, child, has, long, number_of, service, value_of};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
+
+use crate::common;
+use crate::common::authority::{Authority, bundle};
+use crate::common::direct::Direct;
+use crate::common::figure::Figure;
+use crate::common::{Failure, authority, carriers, child, has, long, number_of, service, value_of};
 
 /// Concurrent clients.
 const DIALERS: usize = 8;
@@ -38,7 +38,7 @@ const NOTED_MAX: usize = 5;
 /// The number of failures that are printed in detail.
 const PRINTED_MAX: u64 = 5;
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     child::many_files();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.block_on(drive())
@@ -51,6 +51,7 @@ async fn drive() -> Result<(), Failure> {
     let made = if has("--peers") { "requests" } else { "handshakes" };
     println!("load {}", common::load());
     println!("transport   rotations   {made:>10}   resumed   failed   mixed   seconds");
+    let (mut all, mut bad) = (0, 0);
     for transport in Transport::ALL {
         let name = transport.as_str();
         if only.as_deref().is_some_and(|only| !only.split(',').any(|one| one == name)) {
@@ -65,7 +66,13 @@ async fn drive() -> Result<(), Failure> {
         println!(
             "{name:<9} {rotations:>11} {handshakes:>12} {resumed:>9} {failed:>8} {mixed:>7} {seconds:>9.1}"
         );
+        all += handshakes;
+        bad += failed + mixed;
     }
+    Figure::ratio(format!("failures in {rotations} rotations on each transport"), bad as f64)
+        .at_most(0.0)
+        .being(all as f64, made)
+        .print();
     Ok(())
 }
 

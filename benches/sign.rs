@@ -3,9 +3,6 @@
 //!
 //! Both sign P-256 requests with a P-256 key, authenticate the client, and record each certificate durably. The manager
 //! also speaks TLS and writes an audit record; OpenBao does neither here.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::path::Path;
 use std::process::Command;
@@ -14,12 +11,15 @@ use std::time::Duration;
 use certus_pki::{Csr, Subject};
 use certus_wire::v1;
 use certus_wire::v1::cluster_client::ClusterClient;
-use common::authority::key;
-use common::child::{Child, free_port, is_installed};
-use common::cluster::{self, Cluster};
-use common::http_signer::{self, Requests};
-use common::{Failure, median};
 use futures_util::future::try_join_all;
+
+use crate::common;
+use crate::common::authority::key;
+use crate::common::child::{Child, free_port, is_installed};
+use crate::common::cluster::{self, Cluster};
+use crate::common::figure::Figure;
+use crate::common::http_signer::{self, Requests};
+use crate::common::{Failure, median};
 
 /// The certificates of one round: enough for the clock of CPU time, which counts in 10 ms.
 const CERTIFICATES: usize = 1_600;
@@ -27,7 +27,7 @@ const ROUNDS: usize = 3;
 /// One person at a time, and a script.
 const CLIENTS: [usize; 2] = [1, 16];
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     if !is_installed("bao") {
         return Err("OpenBao is not installed".into());
     }
@@ -53,6 +53,10 @@ async fn compare() -> Result<(), Failure> {
         let other = median(rounds.iter().map(|round| micros(round.1)));
         let ratio = median(rounds.iter().map(|(own, other)| own / other));
         println!("{clients:>7} {own:>8.0} {other:>8.0} {ratio:>6.2}");
+        Figure::ratio(format!("a certificate, {clients} at a time, over OpenBao"), ratio)
+            .at_most(if clients == 1 { 0.5 } else { 0.25 })
+            .being(own, "µs")
+            .print();
     }
     Ok(())
 }

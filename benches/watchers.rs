@@ -4,10 +4,7 @@
 //! The manager is the release binary. The nodes are connections of this process. Each has its own identity
 //! and mutual TLS connection, and reports an update as enforced as soon as it has read it. A real node also
 //! publishes the update and stores it on its disk, which is not measured. `--nodes N` (10,000), `--trials N`
-//! (200; a tenth of them replace the root).
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
+//! (40; half as many replace the root).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,14 +14,19 @@ use certus_pki::Explain;
 use certus_wire::v1;
 use certus_wire::v1::cluster_client::ClusterClient;
 use certus_wire::v1::rotate_root_request::Step;
-use common::child;
-use common::cluster::{self, Cluster, Requests};
-use common::node::{Node, RECEIVED};
-use common::{Failure, median, number_of, quantile};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tonic::transport::Channel;
 
+use crate::common;
+use crate::common::child;
+use crate::common::cluster::{self, Cluster, Requests};
+use crate::common::figure::Figure;
+use crate::common::node::{Node, RECEIVED};
+use crate::common::{Failure, median, number_of, quantile};
+
+/// The number of nodes that the aims are for.
+const AIMED_AT: usize = 10_000;
 /// Concurrent joins and handshakes.
 const AT_ONCE: usize = 32;
 /// The time until idle buffers have shrunk.
@@ -32,11 +34,11 @@ const SETTLE: Duration = Duration::from_secs(3);
 /// Concurrent callers that make handshakes during a root rotation.
 const CALLERS: usize = 4;
 /// How long their handshakes are counted while nothing changes.
-const CALM: Duration = Duration::from_secs(3);
+const CALM: Duration = Duration::from_millis(500);
 /// The limit for one trial.
 const PATIENCE_MS: u32 = 60_000;
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     let files = child::many_files();
     println!("limit of open files: {files}");
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
@@ -44,7 +46,7 @@ fn main() -> Result<(), Failure> {
 }
 
 async fn drive() -> Result<(), Failure> {
-    let (count, trials) = (number_of("--nodes", 10_000)?, number_of("--trials", 200)?);
+    let (count, trials) = (number_of("--nodes", AIMED_AT)?, number_of("--trials", 40)?);
     let dir = cluster::on_disk()?;
     let cluster = Arc::new(Cluster::start(dir.path(), 1).await?);
     let channel = cluster.channel(cluster.members[0].address).await?;
@@ -80,13 +82,27 @@ async fn drive() -> Result<(), Failure> {
         (pss - before.0) / count as f64,
         (cpu - before.1) * 1e3 / count as f64
     );
+    let memory = |when: &str| -> Result<(), Failure> {
+        let pss = manager.pss()?;
+        // With fewer nodes, the store's caches are a large part of the growth.
+        Figure::new(
+            format!("{count} nodes: {when}a manager's memory for each"),
+            (pss - before.0) / count as f64,
+            "KiB",
+        )
+        .at_most((count >= AIMED_AT).then_some(60.0))
+        .being(pss / 1024.0, "MiB")
+        .print();
+        Ok(())
+    };
+    memory("")?;
     revoke(&cluster, channel.clone(), count, trials).await?;
     let token = cluster::token(channel.clone(), "worker", None, 1).await?;
     let caller = Node::join(&cluster, channel.clone(), token.secret().to_vec(), count).await?;
-    rotate(&cluster, channel, caller, count, trials.div_ceil(10)).await?;
+    rotate(&cluster, channel, caller, count, trials.div_ceil(2)).await?;
     let ended = watching.iter().filter(|one| one.is_finished()).count();
-    println!("closed streams: {ended}; manager {:.1} MiB at the end", manager.pss()? / 1024.0);
-    Ok(())
+    println!("closed streams: {ended}");
+    memory("after the new roots, ")
 }
 
 async fn revoke(cluster: &Cluster, channel: Channel, count: usize, trials: usize) -> Result<(), Failure> {
@@ -116,7 +132,10 @@ async fn revoke(cluster: &Cluster, channel: Channel, count: usize, trials: usize
             of(1.0)
         );
     }
-    println!("manager's CPU for one revocation: {cpu:.0} ms");
+    Figure::new(format!("{count} nodes: a revocation reaches all, p99"), quantile(took, 0.99), "s")
+        .at_most((count == AIMED_AT).then_some(2.0))
+        .being(cpu * 1e3 / count as f64, "µs of CPU each")
+        .print();
     Ok(())
 }
 
@@ -161,6 +180,15 @@ async fn rotate(
         of(0.99),
         of(1.0)
     );
+    Figure::new(format!("{count} nodes: a new root reaches all, p99"), of(0.99), "s")
+        .at_most((count == AIMED_AT).then_some(1.5))
+        .print();
+    if count == AIMED_AT {
+        Figure::ratio("rate of handshakes while a new root spreads, over the rate before", rate(1) / rate(0))
+            .at_least(0.7)
+            .being(rate(1), "a second")
+            .print();
+    }
     Ok(())
 }
 

@@ -3,21 +3,21 @@
 //!
 //! All with the release binary, except for the handshakes, whose ends are child processes with one worker
 //! thread each.
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use certus_node::Transport;
-use common::child::{self, Child};
-use common::cluster::{self, Cluster};
-use common::direct::Direct;
-use common::{Failure, authority, bare, carriers, number_of, quantile, service};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+
+use crate::common;
+use crate::common::child::{self, Child};
+use crate::common::cluster::{self, Cluster};
+use crate::common::direct::Direct;
+use crate::common::figure::Figure;
+use crate::common::{Failure, authority, bare, carriers, number_of, quantile, service};
 
 /// Runs of `certus --version`.
 const VERSIONS: usize = 50;
@@ -29,7 +29,7 @@ const IDLE: Duration = Duration::from_secs(15);
 /// The limit for a worker to join.
 const JOINS_WITHIN: Duration = Duration::from_secs(20);
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     match child::role() {
         Some(role) => common::runtime()?.block_on(carriers::run(&role)),
         None => common::runtime()?.block_on(drive()),
@@ -63,6 +63,7 @@ fn version(certus: &Path) -> Result<(), Failure> {
         of(0.5),
         of(0.99)
     );
+    Figure::new("`certus --version`", of(0.5), "ms").at_most(15.0).print();
     Ok(())
 }
 
@@ -102,6 +103,9 @@ async fn idle(certus: &Path) -> Result<(), Failure> {
             anonymous / 1024.0,
             peak / 1024.0
         );
+        Figure::new(format!("memory of an idle {name}"), pss / 1024.0, "MiB")
+            .at_most(if name == "manager" { 20.0 } else { 15.0 })
+            .print();
     }
     Ok(())
 }

@@ -2,9 +2,6 @@
 //!
 //! Each round runs `certus cert rotate` for a workload. The time from its start includes the command, two commits of
 //! the manager, the new key and its certificate; the worker begins before the command ends. `--rounds N` (30).
-#![allow(clippy::print_stdout, reason = "a benchmark prints its figures")]
-
-mod common;
 
 use std::fs::{DirBuilder, Permissions};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -15,16 +12,19 @@ use std::time::{Duration, Instant};
 use certus_wire::rpc::Incoming;
 use certus_wire::spiffe::spiffe_workload_api_client::SpiffeWorkloadApiClient;
 use certus_wire::spiffe::{X509svidRequest, X509svidResponse};
-use common::child::Child;
-use common::cluster::{self, Cluster};
-use common::{Failure, number_of, quantile};
 use tokio::time::{sleep, timeout};
 use tonic::transport::Endpoint;
+
+use crate::common;
+use crate::common::child::Child;
+use crate::common::cluster::{self, Cluster};
+use crate::common::figure::Figure;
+use crate::common::{Failure, number_of, quantile};
 
 /// Longer than anything here takes.
 const LIMIT: Duration = Duration::from_secs(60);
 
-fn main() -> Result<(), Failure> {
+pub(crate) fn main() -> Result<(), Failure> {
     common::runtime()?.block_on(drive())
 }
 
@@ -74,6 +74,13 @@ async fn drive() -> Result<(), Failure> {
             of(0.5),
             of(0.99)
         );
+        Figure::new(
+            format!("from the {since} of `cert rotate` to a workload's new certificate, p99"),
+            of(0.99),
+            "ms",
+        )
+        .at_most((*since == "end").then_some(100.0))
+        .print();
     }
     Ok(())
 }

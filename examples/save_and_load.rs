@@ -13,6 +13,7 @@ use certus_pki::{KeyType, Lifetime, NameConstraints, Names, PrivateKey, Serial, 
 /// Creates a CA, and saves it as `ca.crt` and `ca.key` in `path`.
 pub fn save(path: &Path, now: UnixTime) -> Result<(), Box<dyn Error>> {
     let root = NewAuthority {
+        place: None,
         subject: "CN=Example Root".parse()?,
         key_type: KeyType::P384,
         lifetime: Lifetime::from_days(3650),

@@ -82,8 +82,12 @@ impl Child {
     }
 
     fn launch(mut command: Command, role: &[&str]) -> Result<Child, Failure> {
-        let mut process =
-            command.env(ROLE, role.join("\t")).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let mut process = command
+            .arg(super::name())
+            .env(ROLE, role.join("\t"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()?;
         let mut line = String::new();
         let mut answers = BufReader::new(process.stdout.take().ok_or("the child has no standard output")?);
         answers.read_line(&mut line)?;

@@ -1,4 +1,4 @@
-//! nginx, haproxy and stunnel with the same certificates, as servers and as tunnel pairs.
+//! nginx, haproxy, stunnel and Envoy with the same certificates, as servers and as tunnel pairs.
 //!
 //! Each is one process with one thread (stunnel: one for each connection), configured for TLS 1.3 with client
 //! certificates, with default settings otherwise. Programs that are not installed are omitted.
@@ -19,6 +19,7 @@ pub(crate) enum Program {
     Nginx,
     Haproxy,
     Stunnel,
+    Envoy,
 }
 
 /// What it does.
@@ -33,18 +34,19 @@ enum Job {
 }
 
 impl Program {
-    pub(crate) const ALL: [Program; 3] = [Program::Nginx, Program::Haproxy, Program::Stunnel];
+    pub(crate) const ALL: [Program; 4] = [Program::Nginx, Program::Haproxy, Program::Stunnel, Program::Envoy];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Program::Nginx => "nginx",
             Program::Haproxy => "haproxy",
             Program::Stunnel => "stunnel",
+            Program::Envoy => "Envoy",
         }
     }
 
     pub(crate) fn is_here(self) -> bool {
-        is_installed(self.name())
+        is_installed(&self.name().to_lowercase())
     }
 
     /// An HTTPS server. stunnel forwards the requests to `backend`.
@@ -64,18 +66,21 @@ impl Program {
         let address = free_port()?;
         let place = dir.join(format!("{}-{}", self.name(), address.port()));
         std::fs::create_dir_all(&place)?;
-        let file = place.join("config");
+        let file = place.join(if self == Program::Envoy { "config.yaml" } else { "config" });
         let text = match self {
             Program::Nginx => nginx(dir, &place, address, job),
             Program::Haproxy => haproxy(dir, address, job),
             Program::Stunnel => stunnel(dir, address, job),
+            Program::Envoy => envoy(dir, address, job),
         };
         std::fs::write(&file, text)?;
-        let mut command = if pinned { on_first_core(self.name()) } else { Command::new(self.name()) };
+        let program = self.name().to_lowercase();
+        let mut command = if pinned { on_first_core(program) } else { Command::new(program) };
         match self {
             Program::Nginx => command.arg("-p").arg(&place).arg("-e").arg("stderr").arg("-c").arg(&file),
             Program::Haproxy => command.arg("-q").arg("-db").arg("-f").arg(&file),
             Program::Stunnel => command.arg(&file),
+            Program::Envoy => command.args(["--concurrency", "1", "--disable-hot-restart", "-c"]).arg(&file),
         };
         Child::program(command, address)
     }
@@ -148,5 +153,49 @@ fn stunnel(dir: &Path, address: SocketAddr, job: Job) -> String {
         "foreground = yes\npid =\ndebug = 2\n[s]\naccept = {address}\nconnect = {to}\n\
          client = {client}\ncert = {dir}/{name}.both.pem\nCAfile = {dir}/root.pem\n\
          verifyChain = yes\nsslVersionMin = TLSv1.3\n"
+    )
+}
+
+fn envoy(dir: &Path, address: SocketAddr, job: Job) -> String {
+    let dir = dir.display();
+    let typed = |name: &str, fields: &str| {
+        format!(
+            "{{name: x, typed_config: {{'@type': type.googleapis.com/envoy.extensions.{name}, {fields}}}}}"
+        )
+    };
+    let socket = |at: SocketAddr| {
+        format!("address: {{socket_address: {{address: {}, port_value: {}}}}}", at.ip(), at.port())
+    };
+    let tls = |side: &str, name: &str, field: &str| {
+        let fields = format!(
+            "{field}, common_tls_context: {{validation_context: {{trusted_ca: {{filename: {dir}/root.pem}}}},
+             tls_params: {{tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}},
+             tls_certificates: [{{certificate_chain: {{filename: {dir}/{name}.chain.pem}},
+                                  private_key: {{filename: {dir}/{name}.key.pem}}}}]}}"
+        );
+        format!(
+            "transport_socket: {},",
+            typed(&format!("transport_sockets.tls.v3.{side}TlsContext"), &fields)
+        )
+    };
+    let ends_tls = tls("Downstream", "server", "require_client_certificate: true");
+    let forward = typed("filters.network.tcp_proxy.v3.TcpProxy", "stat_prefix: x, cluster: x");
+    let respond = format!(
+        "stat_prefix: x, http_filters: [{}], delayed_close_timeout: 0s, route_config: {{virtual_hosts: [{{name: x,
+         domains: ['*'], routes: [{{match: {{prefix: /}}, direct_response: {{status: 200}}}}]}}]}}",
+        typed("filters.http.router.v3.Router", "")
+    );
+    let respond = typed("filters.network.http_connection_manager.v3.HttpConnectionManager", &respond);
+    let (near, filter, far, to) = match job {
+        Job::Serve => (ends_tls, respond, String::new(), address),
+        Job::Listen(to) => (ends_tls, forward, String::new(), to),
+        Job::Dial(to) => (String::new(), forward, tls("Upstream", "client", "sni: localhost"), to),
+    };
+    format!(
+        "{{static_resources: {{listeners: [{{{}, filter_chains: [{{{near} filters: [{filter}]}}]}}],
+         clusters: [{{name: x, {far} circuit_breakers: {{thresholds: [{{max_connections: 20000}}]}},
+         load_assignment: {{cluster_name: x, endpoints: [{{lb_endpoints: [{{endpoint: {{{}}}}}]}}]}}}}]}}}}",
+        socket(address),
+        socket(to)
     )
 }

@@ -21,6 +21,7 @@ use tokio::net::TcpStream;
 
 use super::authority::key;
 use super::cluster::Cluster;
+use super::figure::Figure;
 use super::filled::Filler;
 use super::{Failure, median};
 
@@ -54,7 +55,9 @@ pub(crate) async fn compare(dir: &Path, count: usize) -> Result<(), Failure> {
     }
     for (column, what) in MEASURED.iter().enumerate() {
         let ratio = median(rounds.iter().map(|[short, long]| long[column] / short[column]));
-        println!("long over short history, {what}: {ratio:.2}x (at most 1.5)");
+        Figure::ratio(format!("{what} with {} ended records, over {count}", count * TIMES), ratio)
+            .at_most(1.5)
+            .print();
     }
     Ok(())
 }

@@ -1,7 +1,6 @@
 //! What the benchmarks share: a CA in memory, child processes and their CPU time, an echo service.
 //!
 //! None of this is measured itself.
-#![allow(dead_code, reason = "each bench uses a part")]
 
 pub(crate) mod authority;
 pub(crate) mod bare;
@@ -10,6 +9,7 @@ pub(crate) mod cfssl;
 pub(crate) mod child;
 pub(crate) mod cluster;
 pub(crate) mod direct;
+pub(crate) mod figure;
 pub(crate) mod filled;
 pub(crate) mod foreign;
 pub(crate) mod history;
@@ -21,6 +21,11 @@ pub(crate) mod service;
 use std::error::Error;
 
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
+
+/// The name of the running benchmark.
+pub(crate) fn name() -> String {
+    std::env::args().nth(1).unwrap_or_default()
+}
 
 /// Whether the long run was selected: `cargo bench … -- --long`.
 pub(crate) fn long() -> bool {

@@ -12,6 +12,7 @@ use certus_pki::{
 };
 
 use super::{Bench, Failure, remove};
+use crate::common::figure::Figure;
 
 const ROWS: [u32; 2] = [10_000, 100_000];
 /// The fastest run is reported.
@@ -32,7 +33,13 @@ impl Bench {
             times.push(time.as_secs_f64());
             remove(&source)?;
         }
-        println!("{} rows over {}: {:.1}x", ROWS[1], ROWS[0], times[1] / times[0]);
+        Figure::ratio(
+            format!("wall time of `ca import` for {} certificates, over {}", ROWS[1], ROWS[0]),
+            times[1] / times[0],
+        )
+        .at_most(12.0)
+        .being(times[1], "s")
+        .print();
         Ok(())
     }
 

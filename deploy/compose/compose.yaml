@@ -13,6 +13,8 @@ services:
   manager:
     <<: *certus
     command: manager start
+    environment:
+      MALLOC_ARENA_MAX: "1"  # glibc reuses freed memory in all threads
     volumes: ["manager:/var/lib/certus"]
     healthcheck:
       test: [CMD, certus, cluster, status]

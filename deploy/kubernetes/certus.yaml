@@ -262,6 +262,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            # Otherwise glibc keeps freed memory in each thread's heap, and the manager grows with every burst of joins.
+            - name: MALLOC_ARENA_MAX
+              value: "1"
           ports:
             - name: managers
               containerPort: 7443

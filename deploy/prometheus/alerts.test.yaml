@@ -804,3 +804,51 @@ tests:
             exp_annotations:
               summary: 'Admission rules wait for a confirmation: nobody joins or renews by them'
               description: 'certus cluster status says what to do.'
+  - interval: 1m
+    input_series:
+      - series: 'certus_manager_company_signature_expiry_timestamp_seconds{instance="m1:9743"}'
+        values: '1000000x20'
+      - series: 'certus_manager_company_signature_expiry_timestamp_seconds{instance="m2:9743"}'
+        values: '0x20'
+    alert_rule_test:
+      - alertname: CertusCompanySignatureExpires
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: 'm1:9743'
+            exp_annotations:
+              summary: 'The signature of the company expires within half a year'
+              description: 'certus cluster status says what to do.'
+  - interval: 1m
+    input_series:
+      - series: 'certus_manager_company_signature_expiry_timestamp_seconds{instance="m1:9743"}'
+        values: '1x20'
+      - series: 'certus_manager_company_signature_expiry_timestamp_seconds{instance="m2:9743"}'
+        values: '0x20'
+    alert_rule_test:
+      - alertname: CertusCompanySignatureMissing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: 'm1:9743'
+            exp_annotations:
+              summary: 'Programs that trust only the company refuse the cluster'
+              description: 'certus cluster status says what to do.'
+  - interval: 1m
+    input_series:
+      - series: 'certus_manager_hardware_failing{instance="m1:9743"}'
+        values: '1x20'
+      - series: 'certus_manager_hardware_failing{instance="m2:9743"}'
+        values: '0x20'
+    alert_rule_test:
+      - alertname: CertusHardwareFails
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: 'm1:9743'
+            exp_annotations:
+              summary: 'A manager cannot use its PKCS#11 token'
+              description: 'certus cluster status says what to do.'

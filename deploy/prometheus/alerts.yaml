@@ -343,3 +343,27 @@ groups:
         annotations:
           summary: 'Admission rules wait for a confirmation: nobody joins or renews by them'
           description: 'certus cluster status says what to do.'
+      - alert: CertusCompanySignatureExpires
+        expr: '(certus_manager_company_signature_expiry_timestamp_seconds > time()) - time() < 183 * 86400'
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The signature of the company expires within half a year'
+          description: 'certus cluster status says what to do.'
+      - alert: CertusCompanySignatureMissing
+        expr: '(certus_manager_company_signature_expiry_timestamp_seconds > 0) <= time()'
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'Programs that trust only the company refuse the cluster'
+          description: 'certus cluster status says what to do.'
+      - alert: CertusHardwareFails
+        expr: 'certus_manager_hardware_failing > 0'
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: 'A manager cannot use its PKCS#11 token'
+          description: 'certus cluster status says what to do.'

@@ -42,6 +42,10 @@ pub use plan::{
     ServiceDecision, check_chain, distrust_unknown, open_service_account, plan_by_rule, plan_join,
     plan_renew, plan_service, plan_token, service_lifetime, unconfirmed,
 };
+pub use read::company::{
+    Company, CompanyState, NameLimits, company, current_roots, name_limits, names_outside, root_signatures,
+    valid_signatures,
+};
 pub use read::{
     AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit, all_issuers,
     compromise, grant_to_admit, holders, node_holder, open_tokens, permits, terms, workload_rules,
@@ -53,8 +57,8 @@ pub use read::{
     deltas_since, due, epoch, features, find_adopted_certs, find_node, is_forgotten, issuer, issuer_chain,
     issuers, last_backup, last_certs, latest_cert, listing_cas, live_certs, manager, managers, node, nodes,
     outdated_tokens, policy, public_url, recovery_window, restored_copy, revision, revocation, root,
-    root_rotation, roots, roots_changed_since, signing_root, state_hash, successor, token, tokens,
-    tokens_before_revocation, webhook,
+    root_place, root_rotation, roots, roots_changed_since, signing_root, state_hash, successor, token,
+    tokens, tokens_before_revocation, webhook,
 };
 pub use read::{
     ServiceCertFilter, authorization, find_service_certs, is_revoked_service_key, name_proof, proven_by,
@@ -73,7 +77,8 @@ pub use record::{
     ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
 };
 pub use record::{
-    Compromise, LifeCycleEvent, LifeCycleState, RuleId, Selection, Terms, Webhook, WorkloadRule,
+    Compromise, LifeCycleEvent, LifeCycleState, RootPlace, RootSignature, RuleId, Selection, Terms, Webhook,
+    WorkloadRule,
 };
 pub use record::{IpRange, TokenName, TokenNameError, TokenOptions};
 pub use refusal::{Refusal, RenewalDenied, RuleRefusal, ServiceRefusal};

@@ -51,6 +51,11 @@ pub fn plan_join(
         }
         let join = join(view, &cluster, at, at, request)?;
         if let Join::New(new) = &join
+            && token.role != Role::Manager
+        {
+            check_company_names(view, at, &new.plan.sans)?;
+        }
+        if let Join::New(new) = &join
             && let Some(holder) = &new.replaces
         {
             grants::check_replaced(view, holder, new.grant, &new.token.by)?;
@@ -388,4 +393,14 @@ pub(crate) fn separate_refusal<T>(result: Result<T, Abort>) -> Result<Result<T, 
         Err(Abort::Refused(refusal)) => Ok(Err(*refusal)),
         Err(Abort::Damaged(fault)) => Err(fault),
     }
+}
+
+/// Refuses names that the company above the cluster excludes. One such name makes a certificate invalid for the
+/// company's programs, and no node would notice.
+pub(crate) fn check_company_names(view: &dyn View, at: UnixTime, names: &[San]) -> Result<(), Abort> {
+    if names.is_empty() {
+        return Ok(());
+    }
+    let limits = read::company::name_limits(view, at)?;
+    Ok(names.iter().try_for_each(|name| limits.check(name))?)
 }

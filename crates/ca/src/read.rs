@@ -4,6 +4,7 @@
 
 mod admission;
 mod adopted;
+pub(crate) mod company;
 mod credential;
 mod crl;
 mod dependents;
@@ -20,7 +21,7 @@ pub use adopted::{adopted_ca, adopted_cert, adopted_certs, find_adopted_certs};
 pub use credential::{AnyToken, Credential, Permit, grant_to_admit, open_tokens, permits, terms};
 pub(crate) use credential::{grant_of, origin, suspended_accounts, suspended_since};
 pub use crl::{ListingCa, active_issuers, issuer_chain, listing_cas, revocation};
-pub(crate) use crl::{above_undone, former_roots, has_unlisted_chain};
+pub(crate) use crl::{above_undone, chain_root, former_roots, has_unlisted_chain};
 pub use dependents::workload_rules;
 pub(crate) use dependents::{active_parent, dependent_ids, dependents, workload_permit};
 pub use holder::{Successor, successor};
@@ -55,13 +56,13 @@ use crate::limits::CHUNK;
 use crate::record::meta::{ClusterConstants, Counters, FeaturesInUse};
 use crate::record::{
     AuditRecord, CertRecord, ClusterState, Compromise, IssuerRecord, ManagerRecord, NodeRecord, NodeState,
-    Policy, PublicUrls, RootRecord, RootRotation, Since, TokenRecord, Webhook,
+    Policy, PublicUrls, RootPlace, RootRecord, RootRotation, Since, TokenRecord, Webhook,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
     META_CONSTANTS, META_COUNTERS, META_FEATURES, META_LAST_BACKUP, META_LIFE_CYCLE, META_POLICY,
-    META_PUBLIC_URLS, META_RESUMED, META_REVOCATION, META_ROOT_ROTATION, META_WEBHOOK, decode, get,
-    get_required, key, walk, walk_meta,
+    META_PUBLIC_URLS, META_RESUMED, META_REVOCATION, META_ROOT_PLACE, META_ROOT_ROTATION, META_WEBHOOK,
+    decode, get, get_required, key, walk, walk_meta,
 };
 
 /// Returns the cluster; `None` before it is initialised.
@@ -117,6 +118,12 @@ pub fn webhook(view: &dyn View) -> Result<Option<Webhook>, StoreError> {
     get(view, Table::Meta, META_WEBHOOK)
 }
 
+/// Returns the URI of the PKCS#11 token to which the key of `root` was taken offline.
+pub fn root_place(view: &dyn View, root: &Sha256) -> Result<Option<String>, StoreError> {
+    let place = get::<RootPlace>(view, Table::Meta, META_ROOT_PLACE)?;
+    Ok(place.filter(|place| place.root == *root).map(|place| place.uri))
+}
+
 /// Returns the cluster's policy.
 pub fn policy(view: &dyn View) -> Result<Policy, StoreError> {
     Ok(get(view, Table::Meta, META_POLICY)?.unwrap_or_default())
@@ -141,7 +148,7 @@ pub(crate) fn uses(view: &dyn View, feature: Feature) -> Result<bool, StoreError
 /// certificates are omitted, and so are expired CA certificates that lead to the roots.
 pub fn bundle(view: &dyn View) -> Result<Option<Bundle>, StoreError> {
     let Some(cluster) = cluster(view)? else { return Ok(None) };
-    let trusted = trusted_roots(view)?.without_expired(cluster.last_at);
+    let trusted = company::current_roots(view, cluster.last_at)?.without_expired(cluster.last_at);
     let (active, inactive): (Vec<_>, Vec<_>) = issuers(view)?.into_iter().partition(|issuer| issuer.active);
     let reference =
         |issuer: IssuerRecord| IssuerRef { key_hash: issuer.key_hash, not_after: issuer.not_after };
@@ -182,7 +189,7 @@ pub fn compromise(view: &dyn View, node: &SpiffeId) -> Result<Option<Compromise>
 }
 
 /// Returns the roots that nodes trust.
-fn trusted_roots(view: &dyn View) -> Result<TrustedRoots, StoreError> {
+pub(crate) fn trusted_roots(view: &dyn View) -> Result<TrustedRoots, StoreError> {
     if let Some(rotation) = root_rotation(view)? {
         return Ok(rotation.trusted);
     }

@@ -11,6 +11,7 @@ use crate::command::Settings;
 
 mod admission;
 mod authorization;
+mod company;
 mod life_cycle;
 pub(crate) mod meta;
 mod service;
@@ -21,8 +22,10 @@ mod workload;
 pub(crate) use admission::UsedToken;
 pub use admission::{Admission, AdmissionRule, Login, RuleRecord, TokenSubject};
 pub use authorization::{AuthorizationId, AuthorizationOutcome};
+pub use company::RootSignature;
+pub(crate) use company::RootSignatures;
 pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since};
-pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, Selection, Terms, Webhook};
+pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, RootPlace, Selection, Terms, Webhook};
 pub use service::{
     AccountId, AccountIdError, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent,
     ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
@@ -134,6 +137,12 @@ impl RootRecord {
     /// Returns true if the root's key is stored outside the cluster.
     pub fn is_offline(&self) -> bool {
         self.key_sealed.is_empty()
+    }
+
+    /// Returns the identifier by which the certificates that the root signs name its key.
+    pub fn key_id(&self) -> Vec<u8> {
+        certus_pki::Certificate::from_der(&self.der)
+            .map_or_else(|_| self.key_hash.key_id().to_vec(), |root| root.key_id())
     }
 }
 

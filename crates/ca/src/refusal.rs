@@ -239,6 +239,14 @@ pub enum Refusal {
         /// The actual state.
         actual: String,
     },
+    /// A name is outside the constraints of the company that has signed the root.
+    #[error("the name constraints of the company's CA exclude {name}")]
+    OutsideCompany {
+        /// The name.
+        name: String,
+        /// The names that the constraints permit.
+        expected: String,
+    },
     /// The root's key is online.
     #[error("the key of root {} is not offline", .root.short())]
     RootOnline {
@@ -365,6 +373,7 @@ impl Refusal {
             Refusal::RootOffline { .. } => error_code::ROOT_OFFLINE,
             Refusal::RootOnline { .. } => error_code::ROOT_ONLINE,
             Refusal::RotationState { .. } => error_code::ROOT_ROTATION,
+            Refusal::OutsideCompany { .. } => error_code::OUTSIDE_CONSTRAINTS,
             Refusal::Service(refusal) => refusal.code(),
             Refusal::Rule(refusal) => refusal.code(),
         }
@@ -445,6 +454,10 @@ impl Refusal {
                 .hint("try again; if it persists, compare the managers' clocks: date -u"),
             Refusal::AlreadyRevoked { since, .. } => new.fact("revoked", since),
             Refusal::OutOfBounds { allowed, actual, .. } => new.compared(allowed, actual),
+            Refusal::OutsideCompany { name, expected } => new.compared(expected, name).hint(
+                "use another name, or ask the company for wider constraints. If its programs need not accept this \
+                 certificate: certus cluster root complete FILE --allow-other-names",
+            ),
             Refusal::RotationState { expected, actual } => new
                 .compared(expected, actual)
                 .hint("certus cluster status shows whether a rotation is under way; only such a one can be ended by --finish or --undo"),

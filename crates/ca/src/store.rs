@@ -110,6 +110,53 @@ pub trait Store: View {
     fn delete(&mut self, table: Table, key: &[u8]) -> Result<(), StoreError>;
 }
 
+/// Writes on top of a view, in key order; `None` is a deletion.
+pub type Writes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+
+/// Copies those of the ordered writes in a range that can affect its first `limit` rows.
+pub fn first_writes<'a>(writes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>, limit: usize) -> Writes {
+    let mut rows = 0;
+    let first = writes.take_while(|(_, value)| {
+        rows += usize::from(value.is_some());
+        rows <= limit
+    });
+    first.map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec))).collect()
+}
+
+/// Scans `below` as it would be after the [`first_writes`] of the range.
+pub fn scan_below(
+    below: &dyn View,
+    writes: Writes,
+    table: Table,
+    (from, to): (Bound<&[u8]>, Bound<&[u8]>),
+    limit: usize,
+) -> Result<Vec<Row>, StoreError> {
+    let deleted = writes.iter().filter(|(_, value)| value.is_none()).count();
+    let stored = below.scan(table, from, to, limit.saturating_add(deleted))?;
+    if writes.is_empty() {
+        return Ok(stored);
+    }
+    let mut rows: BTreeMap<_, _> = stored.into_iter().collect();
+    for (key, value) in writes {
+        match value {
+            Some(value) => rows.insert(key, value),
+            None => rows.remove(&key),
+        };
+    }
+    Ok(rows.into_iter().take(limit).collect())
+}
+
+/// Counts the rows of `below` as they would be after `writes`, one for each key.
+pub fn count_below<'a>(
+    below: &dyn View,
+    mut writes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+    table: Table,
+) -> Result<u64, StoreError> {
+    writes.try_fold(below.rows(table)?, |count, (key, value)| {
+        Ok(count + u64::from(value.is_some()) - u64::from(below.get(table, key)?.is_some()))
+    })
+}
+
 /// The store failed or contains invalid data: the replica stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreError {

@@ -30,6 +30,10 @@ pub(crate) const META_FORGOTTEN: &[u8] = b"forgotten/";
 pub(crate) const META_LAST_BACKUP: &[u8] = b"last backup";
 /// The webhook for alarms.
 pub(crate) const META_WEBHOOK: &[u8] = b"webhook";
+/// A company's certificates for the roots.
+pub(crate) const META_ROOT_SIGNATURES: &[u8] = b"root signatures";
+/// The PKCS#11 token of an offline root.
+pub(crate) const META_ROOT_PLACE: &[u8] = b"root place";
 /// Followed by the key of a distrusted issuer whose certificate was lost with a restore.
 pub(crate) const META_UNRECORDED_DISTRUSTED: &[u8] = b"unrecorded distrusted/";
 
@@ -286,6 +290,16 @@ pub(crate) mod key {
 
     pub(crate) fn undone_root(root_id: &[u8]) -> Vec<u8> {
         [META_UNDONE_ROOT, root_id].concat()
+    }
+
+    /// Returns the key of the time at which a manager gave up an issuer.
+    pub(crate) fn abandoned_issuer(issuer: &Sha256) -> Vec<u8> {
+        [b"abandoned issuer/", &issuer.as_bytes()[..]].concat()
+    }
+
+    /// Returns the key of the mark that such an issuer still signs its revocation lists.
+    pub(crate) fn listing_issuer(issuer: &Sha256) -> Vec<u8> {
+        [b"listing issuer/", &issuer.as_bytes()[..]].concat()
     }
 
     pub(crate) fn suspended(account: &AccountId) -> Vec<u8> {

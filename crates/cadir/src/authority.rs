@@ -4,6 +4,7 @@ pub(crate) mod certificate;
 
 use std::path::{Path, PathBuf};
 
+use certus_hsm::{CaKey, KeyPlace};
 use certus_pki::{
     AuthorityPlan, Certificate, Issuer, KeyType, Lifetime, NameConstraints, PrivateKey, Serial, Signer,
     Subject, UnixTime, Validity,
@@ -12,7 +13,7 @@ use certus_pki::{
 use crate::dir::CaDir;
 use crate::error::CaDirError;
 use crate::inventory::Inventory;
-use crate::keys::Secrets;
+use crate::keys::{Secrets, key_in_use, names_key};
 use crate::layout::{ALL_LISTS, Pair, Role};
 use crate::ledger::Record;
 use crate::read::read_certificates;
@@ -27,6 +28,8 @@ pub struct NewAuthority {
     pub subject: Subject,
     /// The type of its key.
     pub key_type: KeyType,
+    /// The place of its key. By default a file, or the token of the issuer that it follows.
+    pub place: Option<KeyPlace>,
     /// The lifetime. An issuer never outlives its root.
     pub lifetime: Lifetime,
     /// The path length constraint: how many CA certificates may follow below it.
@@ -48,7 +51,7 @@ pub struct MadeAuthority {
 /// A CA with its key, ready to sign.
 pub struct Signing {
     pub(crate) issuer: Issuer,
-    pub(crate) key: PrivateKey,
+    pub(crate) key: CaKey,
     /// The certificates above a leaf that its holder must send, without the root.
     pub(crate) chain: Vec<Certificate>,
 }
@@ -73,7 +76,7 @@ impl Signing {
         let mut chain = read_certificates(cert)?;
         let first = chain.remove(0);
         let issuer = Issuer::from_der(&first.der).map_err(|error| wrong(&error))?;
-        if !key.exists() {
+        if !names_key(key) {
             return Err(CaDirError::KeyAbsent { subject: first.subject, path: key.to_owned() });
         }
         let key = secrets.open(key)?;
@@ -102,7 +105,7 @@ impl CaDir {
     ) -> Result<Vec<MadeAuthority>, CaDirError> {
         let mut transaction = Transaction::default();
         let files = self.layout().root();
-        let key = generate(root.key_type)?;
+        let key = self.create_key(&root.place.clone().unwrap_or_default(), root.key_type)?;
         let plan = plan(root, Validity::starting(at, root.lifetime));
         let made = Issuer::new_root(&plan, serial(), &key).map_err(|error| CaDirError::pki(&error))?;
         let certificate = made.certificate().clone();
@@ -281,7 +284,7 @@ impl CaDir {
     /// Returns the path of the root's key.
     fn key_path(&self, files: &Pair, secrets: &Secrets) -> Result<PathBuf, CaDirError> {
         let path = secrets.ca_key.clone().unwrap_or_else(|| self.file(&files.key));
-        if path.exists() {
+        if names_key(&path) {
             return Ok(path);
         }
         Err(CaDirError::KeyAbsent { subject: self.root()?.subject, path })
@@ -307,13 +310,16 @@ impl CaDir {
         number: usize,
         new: &NewAuthority,
         root: &Issuer,
-        root_key: &PrivateKey,
+        root_key: &CaKey,
         secrets: &Secrets,
         at: UnixTime,
         serial: &mut dyn FnMut() -> Serial,
     ) -> Result<MadeAuthority, CaDirError> {
         let files = self.layout().issuer(number);
-        let key = generate(new.key_type)?;
+        let key = self.create_key(&self.issuer_place(new.place.as_ref()), new.key_type)?;
+        if key.public_key() == root_key.public_key() {
+            return Err(key_in_use());
+        }
         let requested = Validity::starting(at, new.lifetime);
         let validity = requested.capped(root);
         let made = root
@@ -335,7 +341,7 @@ impl CaDir {
         transaction: &mut Transaction,
         files: &Pair,
         certificate: &Certificate,
-        key: &PrivateKey,
+        key: &CaKey,
         secrets: &Secrets,
     ) -> Result<(), CaDirError> {
         transaction.secret(self.file(&files.key), &secrets.close(key)?);
@@ -355,7 +361,7 @@ pub(crate) fn plan(new: &NewAuthority, validity: Validity) -> AuthorityPlan {
     }
 }
 
-fn check_key_matches(issuer: &Issuer, key: &PrivateKey, cert: &Path) -> Result<(), CaDirError> {
+fn check_key_matches(issuer: &Issuer, key: &CaKey, cert: &Path) -> Result<(), CaDirError> {
     let expected = issuer.key_hash();
     let actual = key.public_key().hash();
     if expected == actual {

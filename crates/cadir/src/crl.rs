@@ -1,10 +1,9 @@
 //! CRLs. Verifiers need a current CRL from every CA in a chain, also of a root whose key is offline.
 
+use certus_hsm::CaKey;
 use certus_pki::crl::{Crl, CrlError, CrlPlan, RevokedCert};
 use certus_pki::diagnostic::in_shell;
-use certus_pki::{
-    Certificate, Diagnostic, Issuer, Lifetime, PrivateKey, Signer, UnixTime, Validity, error_code,
-};
+use certus_pki::{Certificate, Diagnostic, Issuer, Lifetime, Signer, UnixTime, Validity, error_code};
 
 use crate::dir::CaDir;
 use crate::error::CaDirError;
@@ -81,7 +80,7 @@ pub struct LatestCrl {
 /// A CA with its key, and the file of its CRL.
 struct ListSigner<'a> {
     ca: &'a Certificate,
-    key: &'a PrivateKey,
+    key: &'a CaKey,
     file: String,
 }
 
@@ -131,8 +130,21 @@ impl CaDir {
                     locked = Some(error);
                     None
                 }
+                // One key that its token has lost must not hold up the lists of the others.
+                Err(error) if self.key_uri(&files.key).is_some() => {
+                    let why = error.explain();
+                    let hint = format!(
+                        "{}. If the key is lost, move {} away",
+                        why.hint.as_deref().unwrap_or_default(),
+                        files.key
+                    );
+                    lists.gaps.push(ListGap { why: why.hint(hint), stops_all: false, is_new: false });
+                    locked = Some(error);
+                    None
+                }
                 own => own?,
             };
+
             let Some(key) = given.or(own.as_ref()) else {
                 lists.without_key.push(files.cert);
                 self.use_stored_crl(&mut lists, &inventory, ca, file, at.plus(lifetimes.usual), at);
@@ -185,7 +197,7 @@ impl CaDir {
         transaction: &mut Transaction,
         inventory: &Inventory,
         root: &Certificate,
-        key: &PrivateKey,
+        key: &CaKey,
         until: UnixTime,
         at: UnixTime,
     ) -> Result<(), CaDirError> {

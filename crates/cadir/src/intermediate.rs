@@ -3,15 +3,16 @@
 
 use std::path::{Path, PathBuf};
 
+use certus_hsm::KeyPlace;
 use certus_pki::chain::{ChainQuery, accept_chain};
 use certus_pki::csr_policy::Request;
 use certus_pki::issue::IssueError;
 use certus_pki::{
-    AuthorityPlan, Certificate, Csr, Issuer, KeyType, Lifetime, NameConstraints, PublicKey, Serial, Subject,
-    UnixTime, Validity, pem,
+    AuthorityPlan, Certificate, Csr, Explain, Issuer, KeyType, Lifetime, NameConstraints, PublicKey, Serial,
+    Subject, UnixTime, Validity, error_code, pem,
 };
 
-use crate::authority::{MadeAuthority, Signing, generate};
+use crate::authority::{MadeAuthority, Signing};
 use crate::dir::CaDir;
 use crate::error::CaDirError;
 use crate::issue::{Existing, MadeLeaf, is_der_name};
@@ -28,6 +29,8 @@ pub struct NewIntermediate {
     pub subject: Subject,
     /// The intermediate's public key.
     pub key: PublicKey,
+    /// Its subject key identifier, unless that is derived as usual.
+    pub key_id: Option<Vec<u8>>,
     /// The lifetime. It never outlives the CA that signs.
     pub lifetime: Lifetime,
     /// The path length constraint, which must be lower than that of the CA that signs.
@@ -58,6 +61,8 @@ impl CaDir {
         let has_room = |signing: &Signing| signing.certificate().path_len != Some(0);
         match self.signing(secrets, at) {
             Ok(signing) if has_room(&signing) => Ok(signing),
+            // A second attempt could lock the token.
+            Err(error) if error.explain().code == error_code::HARDWARE_PIN => Err(error),
             _ => self.root_signing(secrets),
         }
     }
@@ -94,7 +99,13 @@ impl CaDir {
         };
         let made = signing
             .issuer
-            .sign_authority(&plan, &new.key, serial, &signing.key)
+            .sign_authority_as(
+                &plan,
+                &new.key,
+                new.key_id.as_deref().unwrap_or(new.key.hash().key_id()),
+                serial,
+                &signing.key,
+            )
             .map_err(|error| CaDirError::pki(&error))?;
         let certificate = made.certificate().clone();
         let chain: String =
@@ -138,6 +149,7 @@ impl CaDir {
         &mut self,
         subject: &Subject,
         key_type: KeyType,
+        place: Option<&KeyPlace>,
         secrets: &Secrets,
         force: bool,
         at: UnixTime,
@@ -146,7 +158,7 @@ impl CaDir {
             return Err(CaDirError::pki(&IssueError::Nameless));
         }
         let requested = self.next_request();
-        let key = generate(key_type)?;
+        let key = self.create_key(&self.issuer_place(place), key_type)?;
         let der = Csr::make_for_authority(&key, subject).map_err(|error| CaDirError::pki(&error))?;
         let mut transaction = Transaction::default();
         transaction.secret(self.file(&requested.files.key), &secrets.close(&key)?);

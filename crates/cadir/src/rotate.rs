@@ -4,12 +4,13 @@
 //! Between the steps, operators distribute the new bundle. Peers accept each other, regardless of which root
 //! they trust.
 
+use certus_hsm::{CaKey, KeyPlace, KeyUri};
 use certus_pki::key::KeyError;
 use certus_pki::{
     Certificate, Issuer, KeyType, Lifetime, NameConstraints, Serial, Signer, Subject, UnixTime, Validity,
 };
 
-use crate::authority::{MadeAuthority, NewAuthority, generate, plan};
+use crate::authority::{MadeAuthority, NewAuthority, plan};
 use crate::dir::CaDir;
 use crate::error::CaDirError;
 use crate::inventory::CertStatus;
@@ -26,6 +27,10 @@ pub struct NextRoot {
     pub key_type: Option<KeyType>,
     /// The next root's lifetime. By default, that of the layout.
     pub lifetime: Option<Lifetime>,
+    /// The place of the next root's key. By default, that of the current root.
+    pub place: Option<KeyPlace>,
+    /// The place of its issuer's key. By default, that of the newest issuer.
+    pub issuer_place: Option<KeyPlace>,
 }
 
 impl CaDir {
@@ -47,7 +52,7 @@ impl CaDir {
         let layout = self.layout();
         let old = self.root_signing(secrets)?;
         let old_root = old.certificate().clone();
-        let (new, key, _) = self.next_root(next, &old_root, at, serial)?;
+        let (new, key, _) = self.next_root(next, &old_root, secrets, at, serial)?;
         let bridge = |signer: &Issuer, of: &Certificate, signing: &dyn Signer, serial: Serial| {
             let not_after = of.not_after.min(signer.certificate().not_after);
             let not_before = Validity::starting(at, Lifetime::from_secs(1)).not_before;
@@ -80,6 +85,7 @@ impl CaDir {
     /// with the cross-certificate, so that peers that trust only the old root accept them.
     pub fn activate_rotation(
         &mut self,
+        issuer_place: Option<&KeyPlace>,
         secrets: &Secrets,
         at: UnixTime,
         serial: &mut dyn FnMut() -> Serial,
@@ -110,7 +116,8 @@ impl CaDir {
             // The key is not at its final path yet.
             let key = Secrets { passphrase: secrets.passphrase.clone(), ca_key: None }
                 .open(&self.file(&next.key))?;
-            let new = self.issuer_like(*number, &certificate)?;
+            let new =
+                NewAuthority { place: issuer_place.cloned(), ..self.issuer_like(*number, &certificate)? };
             made.push(self.sign_issuer(
                 &mut transaction,
                 self.next_issuer_number(),
@@ -166,7 +173,7 @@ impl CaDir {
         self.check_own_root()?;
         let layout = self.layout();
         let old_root = self.root()?;
-        let (new, key, key_type) = self.next_root(next, &old_root, at, serial)?;
+        let (new, key, key_type) = self.next_root(next, &old_root, secrets, at, serial)?;
         let certificate = new.certificate().clone();
         let files = self.root_files();
         let old = layout.old_root();
@@ -176,7 +183,11 @@ impl CaDir {
         transaction.record(Record::authority(Role::Root, &certificate, new.key_hash(), &files, at));
         let mut made = vec![MadeAuthority { certificate: certificate.clone(), files, shortened: false }];
         if let Some((number, _)) = self.issuers().last() {
-            let issuer = NewAuthority { key_type, ..self.issuer_like(*number, &certificate)? };
+            let issuer = NewAuthority {
+                key_type,
+                place: next.issuer_place.clone(),
+                ..self.issuer_like(*number, &certificate)?
+            };
             made.push(self.sign_issuer(
                 &mut transaction,
                 self.next_issuer_number(),
@@ -258,18 +269,22 @@ impl CaDir {
         &self,
         next: &NextRoot,
         old: &Certificate,
+        secrets: &Secrets,
         at: UnixTime,
         serial: &mut dyn FnMut() -> Serial,
-    ) -> Result<(Issuer, certus_pki::PrivateKey, KeyType), CaDirError> {
+    ) -> Result<(Issuer, CaKey, KeyType), CaDirError> {
         let key_type = next.key_type.unwrap_or(old.public_key.key_type());
+        let given = secrets.ca_key.as_deref().and_then(|key| KeyUri::of_path(key).ok()?);
+        let token = given.or_else(|| self.key_uri(&self.root_files().key));
         let new = NewAuthority {
+            place: next.place.clone().or(token.map(KeyPlace::Beside)),
             subject: Subject::from_der(&old.subject_der).map_err(|error| CaDirError::pki(&error))?,
             key_type,
             lifetime: next.lifetime.unwrap_or(self.layout().root_lifetime()),
             path_len: old.path_len,
             constraints: NameConstraints::of(old).map_err(|error| CaDirError::pki(&error))?,
         };
-        let key = generate(key_type)?;
+        let key = self.create_key(&new.place.clone().unwrap_or_default(), key_type)?;
         let plan = plan(&new, Validity::starting(at, new.lifetime));
         let made = Issuer::new_root(&plan, serial(), &key).map_err(|error| CaDirError::pki(&error))?;
         Ok((made, key, key_type))
@@ -282,6 +297,7 @@ impl CaDir {
         Ok(NewAuthority {
             subject: Subject::common_name(&name).map_err(|error| CaDirError::pki(&error))?,
             key_type: old.public_key.key_type(),
+            place: None,
             lifetime: self.layout().issuer_lifetime(),
             path_len: old.path_len,
             constraints: NameConstraints::of(&old).map_err(|error| CaDirError::pki(&error))?,

@@ -66,6 +66,7 @@ pub(crate) use node::deliver::Deliver;
 pub(crate) use node::{
     Audit, Failures, ListNodes, LocalNode, MTLS_REQUIRED, NodeCommand, NodeRole, RemoveNode, Shadow, Start,
 };
+pub(crate) use options::company::{CompleteRoot, RemoveSignature, RequestRoot};
 pub(crate) use options::files::CaSelection;
 pub(crate) use options::keys::{
     AutolockCommand, BringOnline, DistrustAdopted, LocalManagerArgs, RootCommand, RotateRoot, TakeOffline,
@@ -225,7 +226,14 @@ pub(crate) enum ParseExit {
 pub(crate) fn parse(argv: impl IntoIterator<Item = OsString>) -> Result<Cli, ParseExit> {
     let typed: Vec<OsString> = argv.into_iter().collect();
     let expanded = parsing::alias::expanded(typed.clone());
-    let error = match read(Cli::command(), expanded).and_then(|matches| Cli::from_arg_matches(&matches)) {
+    let has_uri = parsing::uris::check_syntax(&typed).map_err(ParseExit::Invalid)?;
+    let matches = read(Cli::command(), expanded);
+    if has_uri && let Ok(matches) = &matches {
+        let mut tree = Cli::command();
+        tree.build();
+        parsing::uris::check_places(&tree, matches).map_err(ParseExit::Invalid)?;
+    }
+    let error = match matches.and_then(|matches| Cli::from_arg_matches(&matches)) {
         Ok(cli) => return Ok(cli),
         Err(error) => error,
     };

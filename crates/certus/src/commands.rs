@@ -43,6 +43,10 @@ pub(crate) async fn run(cli: Cli, terminal: Terminal) -> Result<Exit, Diagnostic
         certus_os::harden::daemon();
     }
     let context = Context::new(cli.global, terminal)?;
+    certus_hsm::configure(|settings| {
+        settings.state_dir = context.home().ok().map(|home| home.dir().to_owned());
+        settings.prompt = terminal.can_ask().then_some(crate::files::secret::prompt_pin);
+    });
     let ca_args = ca_selection(&cli.command).cloned();
     // The future has the size of the largest command, which is too much for the stack.
     let exit = Box::pin(dispatch(&context, cli.command)).await.map_err(|mut diagnostic| {

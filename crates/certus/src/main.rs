@@ -30,6 +30,8 @@ fn main() -> ExitCode {
     let json = args::wants_json(&argv);
     let log = args::wanted_log(&argv);
     let shows_token = argv.iter().filter_map(|word| word.to_str()).any(certus_pki::endpoint_url::shows_token);
+    let module = std::env::var_os("CERTUS_PKCS11_MODULE").filter(|path| !path.is_empty());
+    certus_hsm::configure(|settings| settings.module = module.map(Into::into));
     let cli = match args::parse(argv) {
         Ok(cli) => cli,
         Err(ParseExit::Requested(text)) => {

@@ -152,6 +152,12 @@ impl ManagerClient {
         self.map_change(answer, || "run `certus cluster status` to see whether a new root signs".into())
     }
 
+    /// Requests, checks, records or removes a company's signature of the root.
+    pub async fn company_root(&self, request: v1::CompanyRootRequest) -> CallResult<v1::CompanyRootReply> {
+        let answer = self.api.cluster(async |mut c| c.company_root(request).await).await;
+        self.map_change(answer, || "run the command again".into()).map_err(events::explain_older)
+    }
+
     /// Returns the trust bundle. Its roots must follow from those that this user trusts.
     pub async fn bundle(&self) -> CallResult<Bundle> {
         let bundle =

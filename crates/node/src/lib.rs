@@ -64,7 +64,7 @@ mod workloads;
 
 pub use certus_runtime::clock::system_clock;
 pub use certus_runtime::metrics::{Metrics, Side};
-pub use certus_runtime::net::connect::connect;
+pub use certus_runtime::net::connect::connect_once as connect;
 pub use certus_runtime::net::listen::{listen, listen_hint};
 pub use compat::root::*;
 pub use embed::{Endpoint, EndpointBuilder, TlsOptions, TlsSource};

@@ -13,6 +13,7 @@
 //! | RFC 5280 7.1: comparison of directory names | `chain/directory_names.rs` |
 //! | RFC 5280 4.2.1.4 and others: policies | `chain/policies.rs` |
 //! | RFC 9525: the required names | `chain/server_names.rs` |
+//! | what common verifiers need of another CA's certificate for a cluster's root | `chain/signed_root.rs` |
 //! | RFC 5280 4: rules for issuers, which cause remarks | `chain/conformance.rs` |
 //! | RFC 5280 4.2 and 5.2, CA/Browser Forum: remarks, and rejections on request | `chain/lint.rs` |
 
@@ -30,12 +31,14 @@ mod path;
 mod policies;
 mod query;
 mod server_names;
+mod signed_root;
 pub(crate) mod validation;
 pub(crate) mod webpki_check;
 
 pub use error::{BrokenRule, ChainRejection};
 pub use lint::is_crl_url;
 pub use query::{CERTIFICATES_MAX, CHAIN_MAX, ChainQuery, INTERMEDIATES_PER_PATH_MAX, NAMES_MAX, Purpose};
+pub use signed_root::{SignedRoot, check_signed_root};
 
 pub(crate) use name_constraints::check_name_constraints;
 pub(crate) use parsed_certificate::ParsedCertificate;

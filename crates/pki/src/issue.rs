@@ -53,13 +53,37 @@ pub struct Issuer {
 impl Issuer {
     /// Creates a cluster's self-signed root.
     pub fn self_signed(plan: &CaPlan, serial: Serial, key: &dyn Signer) -> Result<Issuer, IssueError> {
-        let subject = common_name(&plan.common_name)?;
+        Issuer::root_of(&common_name(&plan.common_name)?, key.public_key().hash().key_id(), plan, serial, key)
+    }
+
+    /// Creates a cluster's root that another CA can sign without changing its name or its key identifier. Most CAs
+    /// compute the identifier with SHA-1, and those written in Go encode the name again, with PrintableStrings.
+    ///
+    /// `subject` replaces the common name of `plan`.
+    pub fn cluster_root(
+        plan: &CaPlan,
+        subject: Option<&Subject>,
+        serial: Serial,
+        key: &dyn Signer,
+    ) -> Result<Issuer, IssueError> {
+        let subject = subject.cloned().map_or_else(|| Subject::common_name(&plan.common_name), Ok);
+        let subject = subject.and_then(|subject| subject.printable()).map_err(IssueError::Subject)?;
+        Issuer::root_of(subject.der(), &key.public_key().sha1_key_id(), plan, serial, key)
+    }
+
+    fn root_of(
+        subject: &[u8],
+        key_id: &[u8],
+        plan: &CaPlan,
+        serial: Serial,
+        key: &dyn Signer,
+    ) -> Result<Issuer, IssueError> {
         let public_key = key.public_key();
-        let extensions = ca_extensions(plan, &subject, public_key, public_key.hash().key_id(), None)?;
+        let extensions = ca_extensions(plan, subject, key_id, key_id, None)?;
         let content = Content {
             serial: &serial,
-            issuer: &subject,
-            subject: &subject,
+            issuer: subject,
+            subject,
             validity: plan.validity,
             public_key,
             extensions,
@@ -117,7 +141,8 @@ impl Issuer {
         key: &dyn Signer,
     ) -> Result<Issuer, IssueError> {
         self.check_key_and_expiry(plan.validity, key)?;
-        let extensions = ca_extensions(plan, subject, public_key, &self.key_id(), self.url.as_ref())?;
+        let extensions =
+            ca_extensions(plan, subject, public_key.hash().key_id(), &self.key_id(), self.url.as_ref())?;
         Issuer::from_der(&self.content(&serial, subject, plan.validity, public_key, extensions).sign(key)?)
     }
 
@@ -166,7 +191,7 @@ impl Issuer {
 
     /// Returns the authority key identifier of the certificates and CRLs that this CA signs.
     pub(crate) fn key_id(&self) -> Vec<u8> {
-        self.certificate.subject_key_id.clone().unwrap_or_else(|| self.key_hash().key_id().to_vec())
+        self.certificate.key_id()
     }
 
     /// Checks that `key` is this CA's.
@@ -192,7 +217,7 @@ impl Issuer {
 fn ca_extensions(
     plan: &CaPlan,
     subject: &[u8],
-    public_key: &PublicKey,
+    key_id: &[u8],
     authority: &[u8],
     url: Option<&PublicUrl>,
 ) -> Result<Vec<Extension>, IssueError> {
@@ -201,7 +226,7 @@ fn ca_extensions(
     add(&mut list, true, &KeyUsage(KeyUsages::KeyCertSign | KeyUsages::CRLSign))?;
     // RFC 5280 4.2.1.6: critical if the subject is empty.
     add(&mut list, subject == Subject::empty().der(), &SubjectAltName(vec![uri_name(&plan.cluster.uri())?]))?;
-    add_key_ids(&mut list, public_key.hash().key_id(), authority)?;
+    add_key_ids(&mut list, key_id, authority)?;
     CertUrls::of_ca(url, authority).add_to(&mut list)?;
     Ok(list)
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use aws_lc_rs::encoding::{AsDer, Pkcs8V1Der, PublicKeyX509Der};
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::rsa::{self, KeySize};
@@ -213,6 +214,13 @@ impl PublicKey {
     /// Returns the SHA-256 of the SubjectPublicKeyInfo, which identifies the key.
     pub fn hash(&self) -> Sha256 {
         self.hash
+    }
+
+    /// Returns the key identifier that most CAs compute: the SHA-1 of the key's bits (RFC 5280 4.2.1.2, method 1).
+    /// It only selects a certificate; no trust depends on it.
+    pub fn sha1_key_id(&self) -> Vec<u8> {
+        let info = SubjectPublicKeyInfoRef::from_der(&self.spki).expect("`from_spki_der` has parsed it");
+        digest(&SHA1_FOR_LEGACY_USE_ONLY, info.subject_public_key.raw_bytes()).as_ref().to_vec()
     }
 
     /// Returns the type.

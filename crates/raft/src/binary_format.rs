@@ -175,3 +175,5 @@ pub(super) const KIND_VOTE_REQUEST: u8 = 11;
 pub(super) const KIND_VOTE_ANSWER: u8 = 12;
 pub(super) const KIND_SNAPSHOT_HEAD: u8 = 13;
 pub(super) const KIND_SNAPSHOT_ANSWER: u8 = 14;
+pub(super) const KIND_STAND: u8 = 15;
+pub(super) const KIND_STAND_ANSWER: u8 = 16;

@@ -1,8 +1,7 @@
 //! The periodic tasks of every member: checking its clock, starting due elections, and finishing
 //! interrupted membership changes.
 //!
-//! openraft 0.9 cannot transfer the leadership. A leader that must not propose stops its heartbeats instead,
-//! so that the others elect a new one.
+//! A leader that must not propose stops its heartbeats, so that the others elect a new one.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -41,15 +40,7 @@ impl<M: Machine> Replica<M> {
     /// voters', alternates between pausing heartbeats and elections and resuming them to compare the clocks again.
     fn check_clock(&self, off_since: Option<Instant>) -> Option<Instant> {
         let raft = &self.inner.raft;
-        let off = {
-            let metrics = raft.metrics();
-            let now = metrics.borrow();
-            let clocks = &self.inner.clocks;
-            let checked = clocks.check(clocks.now(), now.id, now.membership_config.membership());
-            checked.err().filter(|error| {
-                matches!(error, ProposeError::ClockError { .. } | ProposeError::ClockJumped { .. })
-            })
-        };
+        let off = self.clock_error();
         let since = off.as_ref().map(|_| off_since.unwrap_or_else(Instant::now));
         if let (Some(error), None) = (&off, off_since) {
             tracing::error!(%error, "this manager proposes nothing until its clock is corrected");
@@ -64,6 +55,17 @@ impl<M: Machine> Replica<M> {
         raft.runtime_config().heartbeat(!is_paused);
         raft.runtime_config().elect(!is_paused && self.may_be_candidate());
         since
+    }
+
+    /// Returns an error if our clock differs from the other voters', or has jumped.
+    pub(crate) fn clock_error(&self) -> Option<ProposeError> {
+        let metrics = self.inner.raft.metrics();
+        let now = metrics.borrow();
+        let clocks = &self.inner.clocks;
+        let checked = clocks.check(clocks.now(), now.id, now.membership_config.membership());
+        checked.err().filter(|error| {
+            matches!(error, ProposeError::ClockError { .. } | ProposeError::ClockJumped { .. })
+        })
     }
 
     fn may_be_candidate(&self) -> bool {

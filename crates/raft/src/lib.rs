@@ -16,6 +16,7 @@ mod state_machine;
 mod types;
 
 // Proposing commands, and the leader's other work.
+mod batches;
 mod clocks;
 mod leader_tasks;
 mod members;
@@ -33,6 +34,7 @@ mod binary_format;
 mod codec;
 pub mod storage;
 
+pub use self::batches::{Batches, Queued};
 pub use self::binary_format::DecodeError;
 pub use self::clocks::Clock;
 pub use self::error::{AnswerError, InitializeReplicaError, MembershipError, OpenError, ProposeError};
@@ -69,7 +71,7 @@ use self::persistence::log::LogStore;
 use self::persistence::log_retention::LogRetention;
 use self::persistence::state::{Progress, StateMachine};
 use self::probation::Probation;
-use self::proposer::{Proposal, Proposer};
+use self::proposer::{Proposed, Proposer};
 use self::rpc::election_workaround::ElectionTracker;
 use self::rpc::network::NetworkFactory;
 use self::rpc::reversion::KnownEntries;
@@ -85,12 +87,15 @@ struct Inner<M: Machine> {
     member: MemberId,
     raft: Raft<Types<M>>,
     storage: Arc<Storage>,
-    queue: mpsc::Sender<Proposal<M::Reply>>,
+    queue: mpsc::Sender<Queued<Proposed<M::Reply>>>,
     progress: Progress,
     clocks: Clocks,
     failures: Failures,
     /// Locked during a membership change.
     changing: Mutex<()>,
+    /// Locked while an entry is written, and during a leadership transfer.
+    proposing: Arc<Mutex<()>>,
+    network: NetworkFactory,
     elections: ElectionTracker,
     /// The result of the latest pre-vote; false while there is a leader.
     can_win: AtomicBool,
@@ -158,13 +163,14 @@ impl<M: Machine> Replica<M> {
             .map_err(|fatal| stopped(&failures, fatal))?;
 
         let (queue, waiting) = mpsc::channel(limits::QUEUE_COMMANDS);
+        let proposing = Arc::new(Mutex::new(()));
         let proposer = Proposer {
+            proposing: proposing.clone(),
             raft: raft.clone(),
             clocks: clocks.clone(),
             failures: failures.clone(),
-            commands_max: cadence.commands.max(1),
         };
-        tokio::spawn(proposer.run(waiting));
+        tokio::spawn(proposer.run(Batches::new(waiting, cadence.commands)));
         tokio::spawn(watch_core(raft.server_metrics(), raft.metrics(), failures.clone()));
         let changing = Mutex::new(());
         let inner = Arc::new(Inner {
@@ -176,6 +182,8 @@ impl<M: Machine> Replica<M> {
             clocks,
             failures,
             changing,
+            proposing,
+            network: network.clone(),
             elections,
             can_win: AtomicBool::new(false),
             probation,
@@ -221,8 +229,13 @@ impl<M: Machine> Replica<M> {
         if command.len() > limits::COMMAND_BYTES {
             return Err(ProposeError::TooLarge { found: command.len(), expected: limits::COMMAND_BYTES });
         }
+        // A follower's caller forwards the command, and need not wait for a batch here.
+        let leads = proposer::leads(&self.inner.raft.metrics().borrow());
+        if !self.inner.failures.stopping() {
+            leads.map_err(|error| self.with_known_leader(error))?;
+        }
         let (answer, reply) = oneshot::channel();
-        let proposal = Proposal { command, answer };
+        let proposal = Queued { command, answer };
         let settled = timeout(limits::PROPOSE, async {
             self.inner.queue.send(proposal).await.map_err(|_| self.stop_reason())?;
             reply.await.map_err(|_| self.stop_reason())?
@@ -322,6 +335,11 @@ impl<M: Machine> Replica<M> {
             true => status.quorum_silence.is_some_and(|silence| silence < limits::QUORUM_SILENCE),
             false => status.leader.is_some(),
         }
+    }
+
+    /// Returns true while this member refuses to vote: after a start or a snapshot, until it has every committed entry.
+    pub fn is_on_probation(&self) -> bool {
+        self.inner.probation.is_active()
     }
 
     /// Returns the replica's current status.

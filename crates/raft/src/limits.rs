@@ -12,6 +12,9 @@ pub const BATCH_COMMANDS: usize = 256;
 /// Bytes of commands in one entry, so that an entry stays below gRPC's usual 4 MiB message.
 pub const BATCH_BYTES: usize = 512 << 10;
 
+/// How long after an entry the next one waits for as many callers. An entry costs more CPU than a certificate.
+pub const BATCH_WAIT: Duration = Duration::from_millis(10);
+
 /// Bytes of one command. A certificate and its record take about 2 KiB; sealed roots a little more.
 pub const COMMAND_BYTES: usize = 256 << 10;
 
@@ -66,12 +69,12 @@ pub const HEARTBEAT: Duration = Duration::from_millis(300);
 pub const ELECTION_MIN: Duration = Duration::from_millis(600);
 
 /// The longest wait before a manager becomes a candidate, and also the length of the leader's lease, during which
-/// members vote for no other candidate. The random wait keeps two managers from becoming candidates at once. A dead
-/// leader is replaced after two to three seconds; a live leader only after five lost heartbeats.
+/// members vote for no other candidate. The random wait keeps two managers from becoming candidates at once. The first
+/// election after a lost leader waits only for the lease, and for a majority that has lost it too.
 pub const ELECTION_MAX: Duration = Duration::from_millis(1_200);
 
 /// How long a restarted member neither votes nor becomes a candidate. The probation ends early once the member has
-/// every committed entry. Meanwhile the other members elect a leader: a lost leader is replaced in three seconds, or in
+/// every committed entry. Meanwhile the other members elect a leader: a lost leader is replaced in two seconds, or in
 /// five if the first election fails.
 pub const PROBATION: Duration = Duration::from_secs(5);
 
@@ -79,8 +82,20 @@ pub const PROBATION: Duration = Duration::from_secs(5);
 /// candidate every seven seconds ([`HEARTBEAT_PAUSE`], [`HEARTBEAT_RESUME`]), so it has a turn after the probation.
 pub const LONGEST_LOG_FIRST: Duration = Duration::from_secs(15);
 
-/// The delay between elections that `election_workaround` starts on members with consecutive numbers.
+/// The delay between elections that this crate starts on members with consecutive numbers.
 pub const ELECTION_STAGGER: Duration = Duration::from_millis(100);
+
+/// The first election starts this long after the lease, so that the other members' leases have ended too.
+pub const ELECTION_MARGIN: Duration = Duration::from_millis(100);
+
+/// The time limit for a leadership transfer. After it, the lease has nearly ended anyway.
+pub const TRANSFER: Duration = Duration::from_secs(1);
+
+/// How long a transfer waits for the last voter to have the whole log.
+pub const TRANSFER_CATCH_UP: Duration = Duration::from_millis(50);
+
+/// How long a transfer waits for a follower's answer before it asks the next: the longest supported round trip.
+pub const TRANSFER_STEP: Duration = Duration::from_millis(250);
 
 /// Without contact to a majority for this long, a leader accepts no proposals: another member may lead by
 /// now.

@@ -265,7 +265,7 @@ fn is_caught_up(now: &RaftMetrics<MemberId, Member>, id: MemberId, target: u64) 
     matched(now, id).is_some_and(|matched| matched >= near)
 }
 
-fn matched(now: &RaftMetrics<MemberId, Member>, id: MemberId) -> Option<u64> {
+pub(crate) fn matched(now: &RaftMetrics<MemberId, Member>, id: MemberId) -> Option<u64> {
     let log_id = now.replication.as_ref()?.get(&id)?.as_ref()?;
     Some(log_id.index)
 }

@@ -1,27 +1,26 @@
 //! The proposer: combines queued commands into one log entry, and writes one entry at a time.
 //!
-//! This is the group commit: while one entry is being written, the next one fills. The only timer is the time
-//! limit for an entry that gets no majority.
+//! This is the group commit: while one entry is being written, the next one fills.
+
+use std::sync::Arc;
 
 use openraft::error::{ClientWriteError, Fatal, RaftError};
 use openraft::metrics::RaftServerMetrics;
 use openraft::raft::ClientWriteResponse;
 use openraft::{Raft, RaftMetrics, ServerState};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
+use super::batches::{Batches, Queued};
 use super::clocks::Clocks;
 use super::error::ProposeError;
 use super::failure::{Failure, Failures};
-use super::limits::{self, BATCH_BYTES};
+use super::limits;
 use super::state_machine::Machine;
 use super::types::{Batch, Member, MemberId, Types};
 
-/// A queued command, and the channel for its result.
-pub(super) struct Proposal<R> {
-    pub(super) command: Vec<u8>,
-    pub(super) answer: Answer<R>,
-}
+/// The result of a proposal.
+pub(super) type Proposed<R> = Result<Committed<R>, ProposeError>;
 
 /// The result of a committed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,21 +36,18 @@ pub(super) struct Proposer<M: Machine> {
     pub(super) raft: Raft<Types<M>>,
     pub(super) clocks: Clocks,
     pub(super) failures: Failures,
-    /// The largest number of commands in an entry.
-    pub(super) commands_max: usize,
+    pub(super) proposing: Arc<Mutex<()>>,
 }
 
 type Written<M> = Result<ClientWriteResponse<Types<M>>, WriteError>;
 type WriteError = RaftError<MemberId, ClientWriteError<MemberId, Member>>;
-type Answer<R> = oneshot::Sender<Result<Committed<R>, ProposeError>>;
 
 impl<M: Machine> Proposer<M> {
     /// Runs until every sender of the queue is dropped.
-    pub(super) async fn run(self, mut queue: mpsc::Receiver<Proposal<M::Reply>>) {
-        while let Some(first) = queue.recv().await {
-            // Other ready tasks may queue their commands first: all commands of an entry share its cost.
-            tokio::task::yield_now().await;
-            let (commands, answers) = self.gather(first, &mut queue);
+    pub(super) async fn run(self, mut batches: Batches<Proposed<M::Reply>>) {
+        while let Some(batch) = batches.next().await {
+            let _proposing = self.proposing.lock().await;
+            let (commands, answers) = Queued::split(batch);
             if commands.is_empty() {
                 continue;
             }
@@ -72,29 +68,6 @@ impl<M: Machine> Proposer<M> {
                 }
             }
         }
-    }
-
-    /// Takes queued commands up to the limits of one entry, except those whose callers were cancelled.
-    fn gather(
-        &self,
-        first: Proposal<M::Reply>,
-        queue: &mut mpsc::Receiver<Proposal<M::Reply>>,
-    ) -> (Vec<Vec<u8>>, Vec<Answer<M::Reply>>) {
-        let mut bytes = 0;
-        let mut commands = Vec::new();
-        let mut answers = Vec::new();
-        let mut next = Some(first);
-        while let Some(Proposal { command, answer }) = next.take() {
-            if !answer.is_closed() {
-                bytes += command.len();
-                commands.push(command);
-                answers.push(answer);
-            }
-            if commands.len() < self.commands_max && bytes < BATCH_BYTES {
-                next = queue.try_recv().ok();
-            }
-        }
-        (commands, answers)
     }
 
     async fn write(&self, commands: Vec<Vec<u8>>) -> Result<ClientWriteResponse<Types<M>>, ProposeError> {

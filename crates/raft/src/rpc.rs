@@ -9,3 +9,4 @@ pub(crate) mod network;
 pub(crate) mod pre_vote;
 pub(crate) mod reversion;
 pub(crate) mod rpc_server;
+mod transfer;

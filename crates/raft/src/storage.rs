@@ -7,10 +7,12 @@
 mod integrity;
 pub(crate) mod log;
 mod open;
+mod recent;
 mod tables;
 
-pub use self::tables::MetaRow;
-pub use self::tables::{Pending, StateView};
+pub(crate) use self::recent::Applying;
+pub use self::recent::StateView;
+pub use self::tables::{MetaRow, Pending};
 
 use std::error::Error;
 use std::io;
@@ -30,6 +32,10 @@ use redb::{Database, ReadableDatabase};
 /// Dropping it closes both files without a barrier; call [`Storage::barrier`] to make the state durable.
 #[derive(Debug)]
 pub struct Storage {
+    /// The newest state; `None` once it is closed. Dropped before the database that it reads.
+    current: Mutex<Option<StateView>>,
+    /// Locked while the state changes.
+    writing: Mutex<()>,
     log: Slot,
     state: Slot,
     /// One more than the highest log index whose effects are durable in the state; 0 if there is none.
@@ -57,21 +63,41 @@ impl Storage {
     ///
     /// A view keeps old pages from being reused: hold it for one request, not for a connection's lifetime.
     pub fn view(&self) -> Result<StateView, StorageError> {
-        let database = self.state.database()?;
-        let txn = database.begin_read().map_err(|error| self.state.failed("starting to read", error))?;
-        Ok(StateView::new(txn, self.state.file.clone()))
+        self.current.lock().clone().ok_or_else(|| StorageError::Closed { file: self.state.file.clone() })
     }
 
-    /// Runs `change` in one write transaction, which is discarded if it fails.
+    /// Runs `change` on the state in memory. It is discarded if it fails.
+    pub(crate) fn apply<T, E: From<StorageError>>(
+        &self,
+        change: impl FnOnce(&mut Applying) -> Result<T, E>,
+    ) -> Result<T, E> {
+        if self.view()?.recent_bytes() >= RECENT_BYTES {
+            blocking(|| self.write_state(|_| Ok::<_, StorageError>(((), Durability::None))))?;
+        }
+        // A barrier of another task holds the lock during its fsync.
+        let _writing = self.writing.try_lock().unwrap_or_else(|| blocking(|| self.writing.lock()));
+        let (next, out) = self.view()?.changed(change)?;
+        self.publish(next);
+        Ok(out)
+    }
+
+    fn publish(&self, next: StateView) {
+        let former = self.current.lock().as_mut().map(|current| std::mem::replace(current, next));
+        drop(former);
+    }
+
+    /// Runs `change` in one write transaction of the file, after the rows in memory. It is discarded if it fails.
     pub fn write_state<T, E: From<StorageError>>(
         &self,
         change: impl FnOnce(&mut Pending<'_>) -> Result<(T, Durability), E>,
     ) -> Result<T, E> {
+        let _writing = self.writing.lock();
         let database = self.state.database()?;
         let mut txn =
             database.begin_write().map_err(|error| self.state.failed("starting to write", error))?;
         let (out, durability, applied_next) = {
             let mut pending = Pending::new(&txn, &self.state.file);
+            self.view()?.copy_to(&mut pending)?;
             let (out, durability) = change(&mut pending)?;
             let applied_next = pending.applied_next()?;
             if matches!(durability, Durability::Immediate) {
@@ -84,6 +110,7 @@ impl Storage {
         // Measured on 1 M records: opening after a crash takes 0.21 s with quick repair, 7 s without.
         txn.set_quick_repair(matches!(durability, Durability::Immediate));
         txn.commit().map_err(|error| self.state.failed("committing", error))?;
+        self.publish(self.state.view()?);
         if matches!(durability, Durability::Immediate) {
             self.durable_next.fetch_max(applied_next, Ordering::AcqRel);
         }
@@ -95,9 +122,14 @@ impl Storage {
         &self,
         change: impl FnOnce(&mut Pending<'_>) -> Result<T, E>,
     ) -> Result<T, E> {
+        let _writing = self.writing.lock();
         let database = self.state.database()?;
         let txn = database.begin_write().map_err(|error| self.state.failed("starting to write", error))?;
-        let out = change(&mut Pending::new(&txn, &self.state.file));
+        let out = {
+            let mut pending = Pending::new(&txn, &self.state.file);
+            self.view()?.copy_to(&mut pending)?;
+            change(&mut pending)
+        };
         txn.abort().map_err(|error| self.state.failed("discarding a write to", error))?;
         out
     }
@@ -130,8 +162,9 @@ impl Storage {
         StorageError::Damaged { file: self.state.file.clone(), what: what.into() }
     }
 
-    /// Closes both files. Views that still exist return errors from now on.
+    /// Closes both files. Views that still exist cannot read them any more.
     pub fn close(&self) {
+        drop(self.current.lock().take());
         self.log.close();
         self.state.close();
     }
@@ -148,6 +181,11 @@ impl Slot {
     fn database(&self) -> Result<Arc<Database>, StorageError> {
         let slot = self.database.lock();
         slot.clone().ok_or_else(|| StorageError::Closed { file: self.file.clone() })
+    }
+
+    fn view(&self) -> Result<StateView, StorageError> {
+        let txn = self.database()?.begin_read().map_err(|error| self.failed("starting to read", error))?;
+        Ok(StateView::new(tables::FileView::new(txn, self.file.clone())))
     }
 
     fn close(&self) {
@@ -317,6 +355,9 @@ pub fn blocking<T>(call: impl FnOnce() -> T) -> T {
         _ => call(),
     }
 }
+
+/// The bytes of rows that collect in memory before they go to the file: about 500 certificates.
+const RECENT_BYTES: usize = 1 << 20;
 
 /// The hint on how to replace a lost store.
 const REPLACE_STORE: &str = "with other managers running: certus manager remove ID, certus token create \

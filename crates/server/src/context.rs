@@ -32,6 +32,7 @@ use crate::root::offline::OfflineRoot;
 use crate::root::rotation::RootRotator;
 use crate::state::contact::Contact;
 use crate::state::copies::Copies;
+use crate::state::fan_out::FanOut;
 use crate::state::group::Managers;
 use crate::state::older_data::OlderData;
 use crate::state::presence::Presence;
@@ -59,6 +60,7 @@ pub(crate) struct ManagerContext {
     pub(crate) older_data: OlderData,
     pub(crate) presence: Arc<Presence>,
     pub(crate) reports: Reports,
+    pub(crate) fan_out: FanOut,
     pub(crate) trust: Arc<TrustUpdates>,
 
     pub(crate) issuance: Arc<Issuance>,

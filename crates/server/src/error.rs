@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use certus_node::admin::AdminError;
 use certus_os::files::FileError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::error_code;
+use certus_pki::{Epoch, error_code};
 use certus_raft::OpenError;
 use certus_raft::storage::StorageError;
 use certus_tls::{IdentityError, PublishError};
@@ -40,6 +40,14 @@ pub enum StartError {
     /// The store cannot be opened.
     #[error("the manager's store cannot be opened")]
     Storage(#[source] StorageError),
+    /// The store of the only manager lacks its issuer.
+    #[error("the manager's store is older than its certificate")]
+    OlderStore {
+        /// The epoch of the store.
+        applied: Epoch,
+        /// The epoch of the certificate's bundle.
+        trusted: Epoch,
+    },
     /// The start panicked, most likely because of a damaged store.
     #[error("the manager's store holds impossible data: it is damaged, or this is a bug")]
     Panicked {
@@ -97,6 +105,9 @@ impl Explain for StartError {
             StartError::Files(error) => error.explain(),
             StartError::Keys(error) => error.explain(),
             StartError::Storage(error) => error.explain(),
+            StartError::OlderStore { applied, trusted } => Diagnostic::new(error_code::OWN_CERTIFICATE, self.to_string())
+                .compared(format!("epoch {trusted}"), format!("epoch {applied}"))
+                .hint("put back the whole data directory of one moment; otherwise certus cluster restore FILE --data-dir NEW_DIR"),
             StartError::Panicked { message } => Diagnostic::new(error_code::STORE, self.to_string())
                 .fact("because", message)
                 .hint("restore the files; otherwise certus cluster restore FILE --data-dir NEW_DIR"),

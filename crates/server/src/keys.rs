@@ -10,7 +10,9 @@ mod issuer_files;
 pub(crate) mod key_wrap;
 mod root_data_key;
 pub(crate) mod sealing;
+pub(crate) mod signing_key;
 pub(crate) mod signing_root;
+pub(crate) mod tokens;
 
 use std::fs;
 use std::io::Write;
@@ -27,12 +29,13 @@ use certus_os::files::replace::{Replacement, SECRET_MODE, sync_dir};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::issue::IssueError;
 use certus_pki::key::{KeyError, Passphrase};
-use certus_pki::{ClusterName, Issuer, LeafPlan, PrivateKey, PublicUrl, Serial, Sha256, error_code};
+use certus_pki::{ClusterName, Issuer, LeafPlan, PublicUrl, Serial, Sha256, error_code};
 use tracing::warn;
 use zeroize::Zeroizing;
 
 use crate::keys::key_wrap::{Argon2Cost, LockError, WrappedKey};
 use crate::keys::sealing::{SealError, SealingKey};
+use crate::keys::signing_key::SigningKey;
 
 pub(crate) const CLUSTER_KEY: &str = "cluster.key";
 const ROOT_DATA_KEY: &str = "root-data-key.sealed";
@@ -53,6 +56,7 @@ pub(crate) struct ManagerDir {
     cluster_key: Arc<OnceLock<SealingKey>>,
     /// True if the cluster key's file is encrypted with an unlock key.
     autolock: Arc<AtomicBool>,
+    pub(crate) tokens: Arc<tokens::Tokens>,
 }
 
 /// The cluster key as its file contains it.
@@ -75,7 +79,7 @@ impl ManagerDir {
     }
 
     fn at(path: PathBuf) -> ManagerDir {
-        ManagerDir { path, cluster_key: Arc::default(), autolock: Arc::default() }
+        ManagerDir { path, cluster_key: Arc::default(), autolock: Arc::default(), tokens: Arc::default() }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -187,6 +191,16 @@ impl ManagerDir {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Returns the hashes that precede `suffix` in the names of files.
+    fn key_hashes(&self, suffix: &str) -> Result<Vec<Sha256>, KeysError> {
+        let entries = fs::read_dir(&self.path).map_err(|error| KeysError::file("read", &self.path, error))?;
+        Ok(entries
+            .filter_map(|entry| {
+                entry.ok()?.file_name().to_str()?.strip_suffix(suffix)?.strip_suffix('.')?.parse().ok()
+            })
+            .collect())
     }
 
     /// Removes the whole directory, the keys first.
@@ -303,7 +317,7 @@ fn overwrite(mut old: fs::File) -> std::io::Result<()> {
 /// A CA certificate with its private key. No `Debug` (I7).
 pub(crate) struct IssuingKey {
     pub(crate) issuer: Issuer,
-    pub(crate) key: PrivateKey,
+    pub(crate) key: SigningKey,
 }
 
 impl IssuingKey {
@@ -311,7 +325,8 @@ impl IssuingKey {
     /// publishes its revocation lists.
     pub(crate) fn sign(&self, plan: &LeafPlan, url: Option<PublicUrl>) -> Result<Vec<u8>, KeysError> {
         let issuer = self.issuer.clone().published_at(url);
-        issuer.sign_leaf(plan, fresh_serial()?, &self.key).map_err(KeysError::Issuer)
+        let serial = fresh_serial()?;
+        self.key.sign(|key| issuer.sign_leaf(plan, serial, key))
     }
 }
 
@@ -389,6 +404,9 @@ pub enum KeysError {
     /// A certificate was not issued, or the issuer's certificate is malformed.
     #[error(transparent)]
     Issuer(IssueError),
+    /// A key could not be made, read or used, for example because its PKCS#11 token is absent.
+    #[error("{}", .0.message)]
+    Explained(Diagnostic),
 }
 
 impl KeysError {
@@ -417,7 +435,7 @@ impl Explain for KeysError {
             KeysError::Locked { .. } => Diagnostic::new(error_code::LOCKED, self.to_string())
                 .hint("certus node unlock --data-dir DIR"),
             KeysError::RootOffline { .. } => Diagnostic::new(error_code::ROOT_OFFLINE, self.to_string())
-                .hint("on a manager's machine: certus cluster root bring-online FILE --data-dir DIR"),
+                .hint("on a manager's machine: certus cluster root bring-online FILE|URI --data-dir DIR"),
             KeysError::RootNotHere { .. } => Diagnostic::new(error_code::ROOT_OFFLINE, self.to_string())
                 .hint(
                     "the managers copy it within seconds: try again then, or at the manager where it was \
@@ -425,6 +443,7 @@ impl Explain for KeysError {
                 ),
             KeysError::Key(error) => error.explain(),
             KeysError::Issuer(error) => error.explain(),
+            KeysError::Explained(why) => why.clone(),
         }
     }
 }

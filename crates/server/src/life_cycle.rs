@@ -1,6 +1,8 @@
 //! Proposes the steps of the life cycle that are due: renewals after a removal, the end of issuers and
 //! rotations, and forgetting. [`certus_ca::next_steps`] decides on them.
 
+pub(crate) mod key_places;
+
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
 

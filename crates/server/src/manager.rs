@@ -60,6 +60,8 @@ pub struct ManagerOptions {
     /// The address, `host:port`, at which other managers, workers and operators reach this manager; by
     /// default that of the last start, or the listen address.
     pub advertise: Option<String>,
+    /// The place of its issuers' keys; by default that of the last start. Issuers in another place are replaced.
+    pub issuer_key: Option<certus_hsm::KeyPlace>,
     /// Possible addresses of the other managers, `host:port`, beside those on record: needed if several
     /// managers got new addresses at once.
     pub managers: Vec<String>,
@@ -88,6 +90,7 @@ impl ManagerOptions {
             data_dir,
             listen: None,
             advertise: None,
+            issuer_key: None,
             managers: Vec::new(),
             clock: system_clock(),
             cadence: Cadence::default(),
@@ -143,6 +146,7 @@ impl Manager {
         let node_dir = NodeDir::open(&options.data_dir).map_err(StartError::Files)?;
         dir.remove_unfinished().map_err(StartError::Keys)?;
         let autolock = autolock::open_cluster_key(&dir, &node_dir, options.passphrase.as_deref()).await?;
+        dir.load_issuer_place(options.issuer_key.as_ref()).map_err(StartError::Keys)?;
         // A missing address is an error: any default could expose every interface.
         let listen = options.listen.map_or_else(|| dir.listen(), Ok).map_err(StartError::Keys)?;
         let listener = certus_runtime::net::listen::listen(listen).await;
@@ -161,7 +165,8 @@ impl Manager {
         let metrics = ManagerMetrics::default();
         let clients = ManagerClients::new(publisher.credentials(), node_metrics.clone(), metrics.clone());
         let state = open_state(storage, &dir, &options, clients).await?;
-        if let Err(wrong) = crate::manager::startup::check(&state, options.accept_clock) {
+        let complete = startup::check_complete(&state, publisher.current().epoch());
+        if let Err(wrong) = complete.and_then(|()| startup::check(&state, options.accept_clock)) {
             // An orderly shutdown: the store needs no repair at the next start.
             let _ = state.replica.shutdown().await;
             return Err(wrong);
@@ -284,7 +289,7 @@ impl Manager {
         }
     }
 
-    /// Waits until the manager has left the cluster on request. Then call [`Manager::forget`].
+    /// Waits until the manager has left the cluster on request. Then call [`Manager::stop`].
     pub async fn left(&self) {
         let mut left = self.left.clone();
         if left.wait_for(|left| *left).await.is_err() {
@@ -292,28 +297,50 @@ impl Manager {
         }
     }
 
-    /// Stops, and deletes the keys, the certificate and the copy of the state.
+    /// Shuts down. If the manager has left the cluster, even meanwhile, deletes its keys, its certificate and its copy
+    /// of the state.
     ///
     /// # Errors
-    /// Files that cannot be deleted. They are useless now, and should be deleted by hand.
-    pub async fn forget(self) -> Result<(), FileError> {
-        let dir = self.context.dir.clone();
-        let files = self.files.clone();
-        // The store is deleted next, so an error of its shutdown does not matter.
-        let _ = self.shutdown().await;
-        files.forget()?;
+    /// The store cannot be closed, or files cannot be deleted. Those are useless now, and should be deleted by hand.
+    pub async fn stop(self) -> Result<(), Diagnostic> {
+        let closed = self.close().await;
+        if *self.left.borrow() {
+            info!("the manager has left the cluster; its keys are deleted");
+            return self.forget().map_err(|error| error.explain());
+        }
+        closed.map_err(|error| {
+            Diagnostic::new(error_code::STORE, "could not close the manager's store").fact("because", error)
+        })
+    }
+
+    fn forget(&self) -> Result<(), FileError> {
+        let dir = &self.context.dir;
+        self.files.forget()?;
+        for purpose in [certus_ca::IssuerPurpose::Nodes, certus_ca::IssuerPurpose::Services] {
+            // This is for keys in a token. The next step reports files that stay.
+            let _ = dir.delete_issuer_keys(purpose, &self.context.identity.cluster, |_| true);
+        }
         let removed = dir.remove();
         removed.map_err(|error| FileError::Io { verb: "remove", path: dir.path().to_owned(), error })
     }
 
-    /// Stops serving, makes the state durable, and closes it.
+    /// Transfers the leadership, stops serving, makes the state durable, and closes it.
     pub async fn shutdown(self) -> Result<(), StorageError> {
+        self.close().await
+    }
+
+    async fn close(&self) -> Result<(), StorageError> {
+        if self.context.state.replica.transfer_before_stop().await {
+            info!("another manager has taken over as the leader");
+        }
+        let nodes = self.context.presence.connected().into_iter().map(|present| present.node).collect();
         self.context.stopping.cancel();
         // Calls under way finish by themselves. Streams end with `stopping`.
         let drained = tokio::time::timeout(DRAIN, self.tasks.wait()).await;
         if drained.is_err() {
             info!("calls were still under way when the manager stopped");
         }
+        self.context.managers.announce_stop(nodes).await;
         self.context.state.replica.shutdown().await
     }
 }
@@ -366,7 +393,7 @@ async fn serve_admin(
         .merge(operator_token::router(context.clone()))
         .merge(leave::router(context.removal.clone(), leaving))
         .merge(autolock::router(autolock))
-        .merge(offline::router(context.offline_root.clone()))
+        .merge(offline::routes::router(context.offline_root.clone()))
         .merge(crate::backup::router(context.clone()))
         .merge(own_renewal(context.clone()));
     let serving = admin::serve_unix(&node_dir.admin_socket(), router, stop).await;

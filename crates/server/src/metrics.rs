@@ -44,6 +44,8 @@ struct Values {
     tokens: Gauge,
     root_offline: Gauge,
     issuing_until: Gauge,
+    signed_until: Gauge,
+    token_fails: Gauge,
     last_backup: Gauge,
     outstanding: outstanding::OutstandingValues,
     revocation_lists_incomplete: Gauge,
@@ -137,6 +139,8 @@ impl Default for Values {
             tokens: Gauge::default(),
             root_offline: Gauge::default(),
             issuing_until: Gauge::default(),
+            signed_until: Gauge::default(),
+            token_fails: Gauge::default(),
             last_backup: Gauge::default(),
             outstanding: outstanding::OutstandingValues::default(),
             revocation_lists_incomplete: Gauge::default(),
@@ -185,6 +189,16 @@ impl ManagerMetrics {
             "issuing_until_timestamp_seconds",
             "Until when every manager can issue with the issuers signed so far",
             n.issuing_until.clone(),
+        );
+        registry.register(
+            "company_signature_expiry_timestamp_seconds",
+            "Until when chains lead to the company's root; 0 without a company",
+            n.signed_until.clone(),
+        );
+        registry.register(
+            "hardware_failing",
+            "1 while a PKCS#11 token of this manager cannot be used",
+            n.token_fails.clone(),
         );
         registry.register(
             "last_backup_timestamp_seconds",
@@ -312,6 +326,14 @@ impl ManagerMetrics {
     pub(crate) fn root(&self, offline: bool, issuing_until: UnixTime) {
         self.0.root_offline.set(offline.into());
         self.0.issuing_until.set(issuing_until.secs());
+    }
+
+    pub(crate) fn signed_until(&self, until: Option<UnixTime>) {
+        self.0.signed_until.set(until.map_or(0, UnixTime::secs));
+    }
+
+    pub(crate) fn token_fails(&self, fails: bool) {
+        self.0.token_fails.set(fails.into());
     }
 
     pub(crate) fn last_backup(&self, at: Option<UnixTime>) {

@@ -3,8 +3,10 @@
 //!
 //! The root's keys on disk are in `keys`.
 
+pub(crate) mod company;
 pub(crate) mod data_key;
 pub(crate) mod followers;
 pub(crate) mod forecast;
 pub(crate) mod offline;
 pub(crate) mod rotation;
+pub(crate) mod token;

@@ -1,7 +1,7 @@
 //! The cluster's state as this manager sees it.
 //!
 //! - Reading the tables and proposing commands: `replicated_state`, `forward`, `changes`, `features`,
-//!   `requester`.
+//!   `requester`, `fan_out`.
 //! - The other managers: `group`, `manager_clients`, `poll`, `contact`.
 //! - The connected nodes, which are never replicated: `presence`, `copies`, `rejected_nodes`, `reports`, `view`.
 //! - Checks of a single manager's clock and data: `clock_check`, `older_data`.
@@ -10,6 +10,7 @@ mod changes;
 pub(crate) mod clock_check;
 pub(crate) mod contact;
 pub(crate) mod copies;
+pub(crate) mod fan_out;
 pub(crate) mod features;
 pub(crate) mod forward;
 pub(crate) mod group;

@@ -146,6 +146,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/SetRule",
     "/certus.v1.Cluster/ListRules",
     "/certus.v1.Cluster/TestRules",
+    "/certus.v1.Cluster/CompanyRoot",
     "/certus.v1.Quorum/Replicate",
     "/certus.v1.Quorum/Snapshot",
     "/certus.v1.Quorum/Propose",
@@ -162,6 +163,8 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Quorum/FlowsHere",
     "/certus.v1.Quorum/ReportHere",
     "/certus.v1.Quorum/Outbox",
+    "/certus.v1.Quorum/UseRootKey",
+    "/certus.v1.Quorum/Stopping",
 ];
 
 #[cfg(test)]

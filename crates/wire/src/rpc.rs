@@ -5,6 +5,7 @@
 
 mod client;
 mod codec;
+mod replies;
 mod server;
 
 use std::pin::Pin;

@@ -96,6 +96,7 @@ pub fn is_passing(explanation: &Diagnostic) -> bool {
             | error_code::DEADLINE
             | error_code::RATE_LIMITED
             | error_code::HANDSHAKE_TIMEOUT
+            | error_code::HARDWARE_UNAVAILABLE
             | error_code::HANDSHAKE_FAILED
     )
 }
@@ -115,7 +116,7 @@ fn grpc_code(code: ErrorCode) -> tonic::Code {
         error_code::UNKNOWN_NODE | error_code::UNKNOWN_CERTIFICATE => tonic::Code::NotFound,
         error_code::ID_IN_USE | error_code::ALREADY_REVOKED => tonic::Code::AlreadyExists,
         error_code::RATE_LIMITED => tonic::Code::ResourceExhausted,
-        error_code::UNAVAILABLE => tonic::Code::Unavailable,
+        error_code::UNAVAILABLE | error_code::HARDWARE_UNAVAILABLE => tonic::Code::Unavailable,
         error_code::BAD_MESSAGE
         | error_code::BAD_REQUEST
         | error_code::BAD_NAME

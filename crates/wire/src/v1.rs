@@ -826,6 +826,18 @@ pub struct RotateRootRequest {
     /// The key type of the new root, such as `p384`; empty for that of the current one.
     #[prost(string, tag = "6")]
     pub root_key_type: ::prost::alloc::string::String,
+    /// The subject of the new root, DER; empty for one from the cluster's name.
+    #[prost(bytes = "vec", tag = "7")]
+    pub subject: ::prost::alloc::vec::Vec<u8>,
+    /// The key of the new root, if a manager has it in a PKCS#11 token.
+    #[prost(message, optional, tag = "8")]
+    pub token_key: ::core::option::Option<TokenKey>,
+    /// True if the managers keep the new key in their files, although the current one is in a token.
+    #[prost(bool, tag = "9")]
+    pub in_files: bool,
+    /// For STEP_PREPARE: true if the caller copies the subject and the key identifier of the root that it signs.
+    #[prost(bool, tag = "10")]
+    pub copies_root: bool,
 }
 /// Nested message and enum types in `RotateRootRequest`.
 pub mod rotate_root_request {
@@ -914,6 +926,14 @@ pub struct RotateRootReply {
     /// STEP_FINISH: the rotation is not finished yet, because so many certificates need the former root.
     #[prost(uint64, tag = "9")]
     pub waits_for: u64,
+    /// The company's signature after the step.
+    #[prost(message, optional, tag = "10")]
+    pub company: ::core::option::Option<CompanySignature>,
+    /// The PKCS#11 URIs of the keys of both roots; empty for a key that is in no token.
+    #[prost(string, tag = "11")]
+    pub key_uri: ::prost::alloc::string::String,
+    #[prost(string, tag = "12")]
+    pub former_key_uri: ::prost::alloc::string::String,
 }
 /// A node on record whose certificate a manager rejects.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1009,6 +1029,15 @@ pub struct RootState {
     /// offline.
     #[prost(message, repeated, tag = "10")]
     pub unconfirmed: ::prost::alloc::vec::Vec<Unconfirmed>,
+    /// The PKCS#11 URI of the root's key; empty if it is in no token.
+    #[prost(string, tag = "11")]
+    pub key_uri: ::prost::alloc::string::String,
+    /// The keys of each manager that responds.
+    #[prost(message, repeated, tag = "12")]
+    pub keys: ::prost::alloc::vec::Vec<ManagerKeys>,
+    /// Set if a company has signed a root of the cluster.
+    #[prost(message, optional, tag = "13")]
+    pub company: ::core::option::Option<CompanySignature>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Unconfirmed {
@@ -1808,7 +1837,7 @@ pub struct EnforcementReply {
     /// The time from the commit to the last connected node's report.
     #[prost(uint32, optional, tag = "7")]
     pub took_us: ::core::option::Option<u32>,
-    /// Nodes in `pending` whose manager was removed and that have not connected to another one yet.
+    /// Nodes in `pending` that may have used a removed or silent manager, and have no other one yet.
     #[prost(string, repeated, tag = "8")]
     pub moving: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Nodes in `pending` that are in a later generation, and so ignore every change of trust.
@@ -2072,6 +2101,13 @@ pub struct RetireReply {
     #[prost(uint64, tag = "3")]
     pub index: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoppingRequest {
+    #[prost(string, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StoppingReply {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RevocationListsRequest {
     /// The lists that the caller has. Only newer ones are returned.
@@ -2173,6 +2209,8 @@ pub struct RollCallReply {
     /// The features that it supports beyond the first version.
     #[prost(string, repeated, tag = "5")]
     pub understands: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "6")]
+    pub keys: ::core::option::Option<ManagerKeys>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heard {
@@ -2680,6 +2718,178 @@ pub struct Admission {
     /// False if the rule was removed or suspended.
     #[prost(bool, tag = "4")]
     pub may_renew: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CompanyRootRequest {
+    #[prost(enumeration = "company_root_request::Step", tag = "1")]
+    pub step: i32,
+    /// The answer, the company's intermediates and its root, in any order.
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    pub certificates: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// True if the cluster may have names outside the company's name constraints.
+    #[prost(bool, tag = "3")]
+    pub allow_other_names: bool,
+}
+/// Nested message and enum types in `CompanyRootRequest`.
+pub mod company_root_request {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Step {
+        Unspecified = 0,
+        /// Returns the root, and a request for it unless its key is offline. Changes nothing.
+        Request = 1,
+        /// Checks the company's answer. Changes nothing.
+        Check = 2,
+        /// Checks and records the answer.
+        Complete = 3,
+        /// Removes all signatures.
+        Remove = 4,
+    }
+    impl Step {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "STEP_UNSPECIFIED",
+                Self::Request => "STEP_REQUEST",
+                Self::Check => "STEP_CHECK",
+                Self::Complete => "STEP_COMPLETE",
+                Self::Remove => "STEP_REMOVE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "STEP_UNSPECIFIED" => Some(Self::Unspecified),
+                "STEP_REQUEST" => Some(Self::Request),
+                "STEP_CHECK" => Some(Self::Check),
+                "STEP_COMPLETE" => Some(Self::Complete),
+                "STEP_REMOVE" => Some(Self::Remove),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CompanyRootReply {
+    /// The root that signs.
+    #[prost(bytes = "vec", tag = "1")]
+    pub root: ::prost::alloc::vec::Vec<u8>,
+    /// PKCS#10.
+    #[prost(bytes = "vec", tag = "2")]
+    pub request: ::prost::alloc::vec::Vec<u8>,
+    /// The new signature, or the removed one.
+    #[prost(message, optional, tag = "3")]
+    pub company: ::core::option::Option<CompanySignature>,
+    /// The epoch from which on nodes present other chains.
+    #[prost(message, optional, tag = "4")]
+    pub epoch: ::core::option::Option<Epoch>,
+    /// The subjects of the roots to which chains no longer lead.
+    #[prost(string, repeated, tag = "5")]
+    pub unreachable_roots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "6")]
+    pub effects: ::prost::alloc::vec::Vec<Effect>,
+}
+/// A company's certificate for a root of the cluster.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CompanySignature {
+    /// `signed`, `awaited`, `through_former_root`, `missing` or `expired`.
+    #[prost(string, tag = "1")]
+    pub state: ::prost::alloc::string::String,
+    /// The certificate, the company's intermediates, and its root.
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    pub path: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The earliest expiry in the path.
+    #[prost(int64, tag = "3")]
+    pub not_after: i64,
+    /// True if the managers refuse names outside the name constraints.
+    #[prost(bool, tag = "4")]
+    pub limits_names: bool,
+    /// The first names outside them, each with its holder.
+    #[prost(string, repeated, tag = "5")]
+    pub outside: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Set if a new signature is needed.
+    #[prost(message, optional, tag = "6")]
+    pub alert: ::core::option::Option<Explanation>,
+    /// The serials of all valid certificates of the company that are on record.
+    #[prost(string, repeated, tag = "7")]
+    pub serials: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A key in a PKCS#11 token. The URI is for people: no manager opens one that it has received.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TokenKey {
+    #[prost(string, tag = "1")]
+    pub uri: ::prost::alloc::string::String,
+    /// SubjectPublicKeyInfo.
+    #[prost(bytes = "vec", tag = "2")]
+    pub public_key: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RootKeyRequest {
+    /// The hash of the root's key.
+    #[prost(bytes = "vec", tag = "1")]
+    pub root: ::prost::alloc::vec::Vec<u8>,
+    #[prost(oneof = "root_key_request::Action", tags = "2, 3")]
+    pub action: ::core::option::Option<root_key_request::Action>,
+}
+/// Nested message and enum types in `RootKeyRequest`.
+pub mod root_key_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Action {
+        /// Signs these bytes.
+        #[prost(bytes, tag = "2")]
+        Sign(::prost::alloc::vec::Vec<u8>),
+        /// Generates a key of this type for the next root, in the same token.
+        #[prost(string, tag = "3")]
+        Generate(::prost::alloc::string::String),
+    }
+}
+/// Empty if the manager does not have the token.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RootKeyReply {
+    #[prost(bytes = "vec", tag = "1")]
+    pub signature: ::prost::alloc::vec::Vec<u8>,
+    #[prost(message, optional, tag = "2")]
+    pub generated: ::core::option::Option<TokenKey>,
+}
+/// Where one manager has its keys.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ManagerKeys {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub issuers: ::prost::alloc::vec::Vec<IssuerKey>,
+    /// True if the manager has the token with the root's key.
+    #[prost(bool, tag = "3")]
+    pub has_root_token: bool,
+    /// Set if one of its tokens cannot sign.
+    #[prost(message, optional, tag = "4")]
+    pub fault: ::core::option::Option<Explanation>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IssuerKey {
+    #[prost(bytes = "vec", tag = "1")]
+    pub key_hash: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bool, tag = "2")]
+    pub for_services: bool,
+    /// The PKCS#11 URI; empty for a file.
+    #[prost(string, tag = "3")]
+    pub uri: ::prost::alloc::string::String,
+    /// True for a key in a former place, which signs only revocation lists.
+    #[prost(bool, tag = "4")]
+    pub retiring: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -3284,6 +3494,13 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::RuleTest> {
             self.0.unary("/certus.v1.Cluster/TestRules", request.into_request())
         }
+        /// Requests, records or removes a company's signature of the root.
+        pub fn company_root(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CompanyRootRequest>,
+        ) -> rpc::Reply<'_, super::CompanyRootReply> {
+            self.0.unary("/certus.v1.Cluster/CompanyRoot", request.into_request())
+        }
     }
 }
 pub mod cluster_server {
@@ -3485,6 +3702,11 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::TestRulesRequest>,
         ) -> Result<tonic::Response<super::RuleTest>, tonic::Status>;
+        /// Requests, records or removes a company's signature of the root.
+        async fn company_root(
+            &self,
+            request: tonic::Request<super::CompanyRootRequest>,
+        ) -> Result<tonic::Response<super::CompanyRootReply>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct ClusterServer {
@@ -3677,6 +3899,9 @@ pub mod cluster_server {
                 "/certus.v1.Cluster/TestRules" => {
                     call.unary(service, |service, request| service.test_rules(request))
                 }
+                "/certus.v1.Cluster/CompanyRoot" => {
+                    call.unary(service, |service, request| service.company_root(request))
+                }
                 _ => call.unimplemented(),
             }
         }
@@ -3825,6 +4050,20 @@ pub mod quorum_client {
         ) -> rpc::Reply<'_, super::WebhookOutbox> {
             self.0.unary("/certus.v1.Quorum/Outbox", request.into_request())
         }
+        /// Uses a root's key in this manager's PKCS#11 token, for a manager without that token.
+        pub fn use_root_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RootKeyRequest>,
+        ) -> rpc::Reply<'_, super::RootKeyReply> {
+            self.0.unary("/certus.v1.Quorum/UseRootKey", request.into_request())
+        }
+        /// The caller stops, and names its nodes: they will connect to other managers.
+        pub fn stopping(
+            &mut self,
+            request: impl tonic::IntoRequest<super::StoppingRequest>,
+        ) -> rpc::Reply<'_, super::StoppingReply> {
+            self.0.unary("/certus.v1.Quorum/Stopping", request.into_request())
+        }
     }
 }
 pub mod quorum_server {
@@ -3918,6 +4157,16 @@ pub mod quorum_server {
             &self,
             request: tonic::Request<super::OutboxRequest>,
         ) -> Result<tonic::Response<super::WebhookOutbox>, tonic::Status>;
+        /// Uses a root's key in this manager's PKCS#11 token, for a manager without that token.
+        async fn use_root_key(
+            &self,
+            request: tonic::Request<super::RootKeyRequest>,
+        ) -> Result<tonic::Response<super::RootKeyReply>, tonic::Status>;
+        /// The caller stops, and names its nodes: they will connect to other managers.
+        async fn stopping(
+            &self,
+            request: tonic::Request<super::StoppingRequest>,
+        ) -> Result<tonic::Response<super::StoppingReply>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct QuorumServer {
@@ -4010,6 +4259,12 @@ pub mod quorum_server {
                 }
                 "/certus.v1.Quorum/Outbox" => {
                     call.unary(service, |service, request| service.outbox(request))
+                }
+                "/certus.v1.Quorum/UseRootKey" => {
+                    call.unary(service, |service, request| service.use_root_key(request))
+                }
+                "/certus.v1.Quorum/Stopping" => {
+                    call.unary(service, |service, request| service.stopping(request))
                 }
                 _ => call.unimplemented(),
             }

@@ -6,7 +6,9 @@ use certus_pki::{
 };
 
 use super::{Command, CreateToken, Settings};
-use crate::record::{AccountId, AdmissionRule, IpRange, Selection, Terms, TokenSubject};
+use crate::record::{
+    AccountId, AdmissionRule, IpRange, RootPlace, RootSignature, Selection, Terms, TokenSubject,
+};
 
 /// An event in the life of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -217,6 +219,29 @@ pub enum LifeCycleCommand {
         /// That manager.
         by: SpiffeId,
     },
+    /// Records a company's certificate for the signing root. The proposing manager has validated its path.
+    SetRootSignature {
+        /// The certificate. `None` removes those of all roots.
+        signature: Option<RootSignature>,
+        /// An admin.
+        by: SpiffeId,
+    },
+    /// Records the PKCS#11 token that has a root's key while it is offline.
+    PlaceRoot {
+        /// The root and the token.
+        place: RootPlace,
+        /// A manager.
+        by: SpiffeId,
+    },
+    /// Lets an issuer retire although its manager stays, because that manager now keeps its keys elsewhere.
+    AbandonIssuer {
+        /// The issuer's key.
+        issuer: Sha256,
+        /// True if the manager can still use the key, and signs its revocation lists to the end.
+        signs_lists: bool,
+        /// The manager.
+        by: SpiffeId,
+    },
 }
 
 impl LifeCycleCommand {
@@ -227,6 +252,10 @@ impl LifeCycleCommand {
             LifeCycleCommand::BeginGeneration(_) => None,
             LifeCycleCommand::SetTermsAndRanges { .. } => Some(Feature::OtherPrograms),
             LifeCycleCommand::SetWebhook { .. } => Some(Feature::Reports),
+            LifeCycleCommand::SetRootSignature { .. } => Some(Feature::CompanyRoot),
+            LifeCycleCommand::PlaceRoot { .. } | LifeCycleCommand::AbandonIssuer { .. } => {
+                Some(Feature::HardwareKeys)
+            }
             LifeCycleCommand::SetRule { .. }
             | LifeCycleCommand::RemoveRule { .. }
             | LifeCycleCommand::ConfirmRules { .. }
@@ -262,6 +291,9 @@ impl LifeCycleCommand {
             | LifeCycleCommand::RemoveRule { by, .. }
             | LifeCycleCommand::ConfirmRules { by, .. }
             | LifeCycleCommand::AdmitByRule { by, .. }
+            | LifeCycleCommand::SetRootSignature { by, .. }
+            | LifeCycleCommand::PlaceRoot { by, .. }
+            | LifeCycleCommand::AbandonIssuer { by, .. }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }

@@ -9,6 +9,7 @@ use certus_pki::{CertId, Certificate, Change, Reason, Revocation, Root, Sha256, 
 
 use super::ChangeSet;
 use super::admit::parse_certificate;
+use super::root_rotation::put_rotation;
 use crate::command::{AdoptCa, Reply};
 use crate::limits::{ADOPTED_CERTS_AT_ONCE, CHUNK};
 use crate::plan::Abort;
@@ -16,7 +17,7 @@ use crate::read;
 use crate::record::{AdoptedCa, AdoptedCert, Event, RootRecord, RootRotation};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table};
-use crate::tables::{META_ADOPTED_CA, META_ADOPTED_CERT, META_ROOT_ROTATION, key, walk};
+use crate::tables::{META_ADOPTED_CA, META_ADOPTED_CERT, key, walk};
 
 pub(super) fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<Reply, Abort> {
     change_set.require_active(&adopt.by)?;
@@ -84,7 +85,7 @@ pub(super) fn distrust(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<
         if let Some(before) = &mut rotation.before {
             before.intermediates.retain(others);
         }
-        put_rotation(change_set, &rotation);
+        put_rotation(change_set, &rotation)?;
     }
     let event = Event::AdoptedCaDistrusted { root: Some(root.key_hash()) };
     change_set.audit(Some(by.clone()), event, None);
@@ -189,11 +190,5 @@ fn add_cross_certificate(
         },
     };
     rotation.trusted.intermediates.push(cross);
-    put_rotation(change_set, &rotation);
-    Ok(())
-}
-
-fn put_rotation(change_set: &mut ChangeSet<'_>, rotation: &RootRotation) {
-    change_set.put(Table::Meta, META_ROOT_ROTATION.to_vec(), rotation);
-    change_set.change(Change::RootsReplaced(rotation.trusted.clone()));
+    put_rotation(change_set, &rotation)
 }

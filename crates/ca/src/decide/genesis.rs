@@ -176,7 +176,7 @@ pub(super) fn acceptable_issuer(change_set: &ChangeSet<'_>, der: &[u8]) -> Resul
     let issuer = parse_certificate("issuer", der)?;
     let authority = issuer.authority_key_id.as_deref().unwrap_or_default();
     let root = read::signing_root(change_set.view)?;
-    let root = root.filter(|root| root.key_hash.key_id() == authority);
+    let root = root.filter(|root| root.key_id() == authority);
     let root = root.ok_or_else(|| Refusal::mismatch("issuer's root", "the active root", &issuer.issuer))?;
     check_issuer(&issuer, &parse_certificate("root", &root.der)?)?;
     let leaf_lifetime = change_set.cluster.settings.leaf_lifetime;

@@ -1,5 +1,6 @@
 //! Decides on the commands of the feature `life-cycle`.
 
+mod company;
 mod compromise;
 mod restored;
 pub(super) mod rules;
@@ -15,7 +16,7 @@ use crate::read::{self, Holder, IssuerState, IssuerView};
 use crate::record::{Event, LifeCycleEvent, NodeState, Origin, Since};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_LAST_BACKUP, key};
+use crate::tables::{META_LAST_BACKUP, META_ROOT_PLACE, key};
 
 pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand) -> Result<Reply, Abort> {
     let by = command.by();
@@ -81,6 +82,14 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::AdmitByRule { request, planned_at, der, .. } => {
             return rules::admit(change_set, request, *planned_at, der, by);
         }
+        LifeCycleCommand::SetRootSignature { signature, .. } => company::set(change_set, signature.as_ref())?,
+        LifeCycleCommand::PlaceRoot { place, .. } => {
+            change_set.require_manager(by)?;
+            change_set.put(Table::Meta, META_ROOT_PLACE.to_vec(), place);
+        }
+        LifeCycleCommand::AbandonIssuer { issuer, signs_lists, .. } => {
+            abandon_issuer(change_set, issuer, *signs_lists, by)?
+        }
         LifeCycleCommand::FinishSoon { signing, .. } => root_rotation::finish_soon(change_set, signing)?,
     }
     change_set.audit(Some(by.clone()), event, refused);
@@ -135,6 +144,9 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
             issuers: distrusted.iter().map(|issuer| issuer.key_hash).collect(),
         },
         Command::SetWebhook { sealed, .. } => LifeCycleEvent::WebhookChanged { is_set: sealed.is_some() },
+        Command::SetRootSignature { signature, .. } => company::event(signature.as_ref()),
+        Command::PlaceRoot { place, .. } => LifeCycleEvent::RootPlaced { place },
+        Command::AbandonIssuer { issuer, .. } => LifeCycleEvent::IssuerAbandoned { issuer },
         Command::RecordBackup { .. } => LifeCycleEvent::BackupMade,
         Command::RecordRefusal { call, why, .. } => LifeCycleEvent::CallRefused { call, why },
         Command::RefuseApproval { node, key, .. } => LifeCycleEvent::ApprovalRefused { node, key },
@@ -179,10 +191,29 @@ fn retire_issuer(change_set: &mut ChangeSet<'_>, key_hash: &Sha256) -> Result<()
 }
 
 fn disown_issuer(change_set: &mut ChangeSet<'_>, key_hash: &Sha256, by: &SpiffeId) -> Result<(), Abort> {
-    let is_own =
-        |issuer: &IssuerView| issuer.state == IssuerState::Signing && issuer.manager.as_ref() == Some(by);
-    let issuer = find_issuer(change_set, key_hash, is_own)?;
+    let issuer = own_issuer(change_set, key_hash, by)?;
     withdraw::issuer(change_set, &issuer, true)
+}
+
+fn abandon_issuer(
+    change_set: &mut ChangeSet<'_>,
+    key_hash: &Sha256,
+    signs_lists: bool,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    own_issuer(change_set, key_hash, by)?;
+    change_set.put(Table::Meta, key::abandoned_issuer(key_hash), &Since { at: change_set.at });
+    if signs_lists {
+        change_set.put(Table::Meta, key::listing_issuer(key_hash), &Since { at: change_set.at });
+    }
+    change_set.wake_watchers();
+    Ok(())
+}
+
+fn own_issuer(change_set: &ChangeSet<'_>, key_hash: &Sha256, by: &SpiffeId) -> Result<IssuerView, Abort> {
+    find_issuer(change_set, key_hash, |issuer| {
+        issuer.state == IssuerState::Signing && issuer.manager.as_ref() == Some(by)
+    })
 }
 
 fn find_issuer(

@@ -32,23 +32,25 @@ pub(super) fn take_offline(
         return Err(Refusal::RootOffline { root: *root }.into());
     }
     if change_set.has_life_cycle() {
-        require_service_issuers_below(change_set, root)?;
+        require_service_issuers_below(change_set, &record.key_id())?;
     }
     put(change_set, RootRecord { key_sealed: Vec::new(), ..record });
     change_set.audit(Some(by.clone()), Event::RootTakenOffline { root: *root }, None);
     Ok(Reply::RootTakenOffline { root: *root })
 }
 
-/// Checks that the issuers for services are signed by `root`. Each manager has its issuer for services signed
+/// Checks that the issuers for services are signed by the root with this key identifier.
+///
+/// Each manager has its issuer for services signed
 /// again after a rotation. Without the root's key, one that has not done so yet would go on issuing below a
 /// root that nobody trusts.
-fn require_service_issuers_below(change_set: &ChangeSet<'_>, root: &Sha256) -> Result<(), Abort> {
+fn require_service_issuers_below(change_set: &ChangeSet<'_>, root: &[u8]) -> Result<(), Abort> {
     let mut issuers = read::all_issuers(change_set.view, change_set.at)?;
     issuers
         .retain(|issuer| issuer.purpose == IssuerPurpose::Services && issuer.state == IssuerState::Signing);
     let is_below = |issuer: &IssuerView| {
         let root_id = Certificate::from_der(&issuer.der).ok().and_then(|issuer| issuer.authority_key_id);
-        root_id.as_deref() == Some(root.key_id())
+        root_id.as_deref() == Some(root)
     };
     let has_none = |manager: &&SpiffeId| {
         !issuers.iter().any(|issuer| issuer.manager.as_ref() == Some(manager) && is_below(issuer))

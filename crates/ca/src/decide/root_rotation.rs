@@ -10,7 +10,7 @@ use super::{ChangeSet, withdraw};
 use crate::command::{Reply, RotateRoot};
 use crate::limits::{CROSS_CERTIFICATES_MAX, FORMER_ROOTS_MAX, ROOT_KEY_SEALED_MAX};
 use crate::plan::Abort;
-use crate::read::{self, AnyToken};
+use crate::read::{self, AnyToken, company};
 use crate::record::{ChainRoot, Event, IssuerRecord, RootRecord, RootRotation};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table};
@@ -107,7 +107,7 @@ pub(super) fn begin(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Resu
         true => revoke_tokens(change_set, |pinned| *pinned != signing)?,
         false => 0,
     };
-    put_rotation(change_set, rotation);
+    put_rotation(change_set, &rotation)?;
     let event = Event::RootReplaced { from: former.key_hash, to: signing, compromised };
     change_set.audit(Some(rotate.by.clone()), event, None);
     Ok(Reply::RootsReplaced { signing, revision: change_set.next_revision(), tokens })
@@ -128,7 +128,7 @@ pub(super) fn finish(
     rotation.replaced = None;
     rotation.before = None;
     retire_by_plan(change_set, former);
-    put_rotation(change_set, rotation);
+    put_rotation(change_set, &rotation)?;
     change_set.audit(Some(by.clone()), Event::RootRotationFinished { root: signing }, None);
     Ok(Reply::RootsReplaced { signing, revision: change_set.next_revision(), tokens: 0 })
 }
@@ -161,12 +161,18 @@ pub(super) fn undo(change_set: &mut ChangeSet<'_>, signing: &Sha256, by: &Spiffe
     let from = std::mem::replace(&mut rotation.signing, former.key_hash);
     rotation.replaced = None;
     let tokens = revoke_tokens(change_set, |pinned| *pinned == from)?;
-    undone.into_iter().for_each(|root| retire_by_plan(change_set, root));
-    if change_set.has_life_cycle() {
-        let above = ChainRoot { root_id: former.key_hash.key_id().to_vec() };
-        change_set.put(Table::Meta, key::undone_root(from.key_id()), &above);
+    if let Some(undone) = undone {
+        let undone_id = undone.key_id();
+        retire_by_plan(change_set, undone);
+        if change_set.has_life_cycle() {
+            change_set.put(
+                Table::Meta,
+                key::undone_root(&undone_id),
+                &ChainRoot { root_id: former.key_id() },
+            );
+        }
     }
-    put_rotation(change_set, rotation);
+    put_rotation(change_set, &rotation)?;
     change_set.audit(Some(by.clone()), Event::RootRotationUndone { root: from }, None);
     Ok(Reply::RootsReplaced { signing: former.key_hash, revision: change_set.next_revision(), tokens })
 }
@@ -338,9 +344,13 @@ pub(super) fn set_data_key(change_set: &mut ChangeSet<'_>, root: &Sha256) -> Res
     Ok(())
 }
 
-fn put_rotation(change_set: &mut ChangeSet<'_>, rotation: RootRotation) {
-    change_set.put(Table::Meta, META_ROOT_ROTATION.to_vec(), &rotation);
-    change_set.change(Change::RootsReplaced(rotation.trusted));
+/// Records the roots, and sends them to the nodes.
+pub(super) fn put_rotation(change_set: &mut ChangeSet<'_>, rotation: &RootRotation) -> Result<(), Abort> {
+    let signatures = company::root_signatures(change_set.view)?;
+    let roots = company::distributed_roots(change_set.view, &signatures, Some(rotation), change_set.at)?;
+    change_set.put(Table::Meta, META_ROOT_ROTATION.to_vec(), rotation);
+    change_set.change(Change::RootsReplaced(roots));
+    Ok(())
 }
 
 /// Closes the tokens for nodes whose pinned root matches. Returns their number.

@@ -167,6 +167,9 @@ fn create_token(
         let allowed = format!("1 to {}", San::PER_CERTIFICATE_MAX);
         return refuse("number of names", allowed, &names);
     }
+    let hosts = options.ranges.iter().map(|range| San::Ip(range.first_host()));
+    let checked: Vec<San> = create.names.iter().cloned().chain(hosts).collect();
+    crate::plan::check_company_names(change_set.view, change_set.at, &checked)?;
     let token = create.token;
     if read::service_token(change_set.view, &token)?.is_some()
         || read::token(change_set.view, &token)?.is_some()

@@ -5,7 +5,7 @@ use certus_pki::{Feature, Grant, Role, San, SpiffeId, TokenId};
 
 use super::{ChangeSet, service};
 use crate::command::{CreateToken, Reply};
-use crate::plan::{Abort, require_grant};
+use crate::plan::{Abort, check_company_names, require_grant};
 use crate::read;
 use crate::record::{Event, LifeCycleEvent, NodeRecord, TokenRecord};
 use crate::refusal::Refusal;
@@ -18,6 +18,9 @@ pub(super) fn create(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Re
         require_grant(change_set.view, &create.by, read::grant_to_admit(create.role))?;
     }
     check_bounds(create)?;
+    if create.role != Role::Manager {
+        check_company_names(change_set.view, change_set.at, &create.sans)?;
+    }
     if !read::root(change_set.view, &create.root)?.is_some_and(|root| root.active) {
         return Err(Refusal::RootNotActive { actual: create.root }.into());
     }

@@ -114,6 +114,7 @@ persist_enum!(Refusal, "refusal" {
     40 = RootOffline { root };
     41 = RootOnline { root };
     42 = RotationState { expected, actual };
+    43 = OutsideCompany { name, expected };
     60 = FeatureUnknown { node, feature };
     80 = Service(refusal);
     81 = Rule(refusal);

@@ -6,7 +6,8 @@ use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist
 use crate::command::{BeginGeneration, LifeCycleCommand, RuleRequest};
 use crate::record::{
     Admission, AdmissionRule, ChainRoot, Compromise, IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState,
-    Login, Origin, RuleRecord, Selection, Since, Terms, TokenSubject, UsedToken, Webhook,
+    Login, Origin, RootPlace, RootSignature, RootSignatures, RuleRecord, Selection, Since, Terms,
+    TokenSubject, UsedToken, Webhook,
 };
 
 persist_enum!(LifeCycleCommand, "command of the life cycle" {
@@ -35,6 +36,9 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     41 = RemoveRule { name, revoke, by };
     42 = ConfirmRules { unchanged_since, by };
     43 = AdmitByRule { request, planned_at, der, by };
+    50 = SetRootSignature { signature, by };
+    51 = PlaceRoot { place, by };
+    52 = AbandonIssuer { issuer, signs_lists, by };
 });
 
 persist_enum!(LifeCycleEvent, "event of the life cycle" {
@@ -60,6 +64,10 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     41 = RuleRemoved { name, revoke };
     42 = RulesConfirmed { unchanged_since };
     43 = AdmittedByRule { node, rule, subject, serial, is_renewal };
+    50 = RootSigned { root, signer, serial };
+    51 = RootSignatureRemoved;
+    52 = RootPlaced { place };
+    53 = IssuerAbandoned { issuer };
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });
@@ -81,6 +89,9 @@ persist_struct! {
     TokenSubject { issuer, sub }
     Admission { rule, subject, is_released }
     UsedToken { cert }
+    RootSignature { root, path, not_after, room, limits_names }
+    RootSignatures { all, removed }
+    RootPlace { root, uri }
     RuleRequest { rule, subject, token, token_expires_at, node, names, public_key, from }
 }
 
@@ -121,5 +132,7 @@ documents! {
     RuleRecord = 0x59;
     Admission = 0x5a;
     UsedToken = 0x5b;
+    RootSignatures = 0x5c;
+    RootPlace = 0x5d;
     IssuerRef = 0x60;
 }

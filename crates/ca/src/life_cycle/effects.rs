@@ -17,9 +17,9 @@ use crate::record::{AdmissionRule, NodeRecord, Selection, ServiceToken, TokenRec
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
-    META_ADMISSION_RULE, META_ADOPTED_CA, META_ADOPTED_CERT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT,
-    META_SERVICE_CERT, META_SERVICE_ISSUER, META_SERVICE_TOKEN, META_SUSPENDED, META_UNRECORDED_DISTRUSTED,
-    META_WORKLOAD_RULE, decode,
+    META_ADMISSION_RULE, META_ADOPTED_CA, META_ADOPTED_CERT, META_ROOT_ROTATION, META_ROOT_SIGNATURES,
+    META_SERVICE_ACCOUNT, META_SERVICE_CERT, META_SERVICE_ISSUER, META_SERVICE_TOKEN, META_SUSPENDED,
+    META_UNRECORDED_DISTRUSTED, META_WORKLOAD_RULE, decode,
 };
 
 /// Returns the effects of `commands` at `now`, in their order, or the first refusal. Changes nothing.
@@ -70,7 +70,7 @@ impl Comparison<'_> {
         let is_written = |table, prefix| self.after.written(table, prefix).next().is_some();
         let concerns_all =
             [Table::Issuers, Table::Roots, Table::Managers].into_iter().any(|table| is_written(table, &[]))
-                || [META_ROOT_ROTATION, META_SERVICE_ISSUER, META_ADOPTED_CA]
+                || [META_ROOT_ROTATION, META_ROOT_SIGNATURES, META_SERVICE_ISSUER, META_ADOPTED_CA]
                     .into_iter()
                     .any(|row| is_written(Table::Meta, row))
                 || suspects.since.is_some();
@@ -391,6 +391,7 @@ impl Comparison<'_> {
             let issuer = after.iter().find(|issuer| issuer.key_hash == revocation.cert.issuer);
             verifiers.extend(match issuer.map(|issuer| issuer.state) {
                 Some(IssuerState::Signing) => Some(Outcome::Revoked),
+                _ if issuer.is_some_and(|issuer| issuer.signs_lists) => Some(Outcome::Revoked),
                 Some(IssuerState::Retiring { .. }) => Some(Outcome::ListCannotGrow),
                 Some(IssuerState::Retired | IssuerState::Distrusted) => None,
                 None => Some(Outcome::NoList),
@@ -425,8 +426,8 @@ impl Comparison<'_> {
     fn lost_roots(&mut self) -> Result<(), StoreError> {
         let now = self.now;
         let leading = |view: &dyn View| {
-            let Some(rotation) = read::root_rotation(view)? else { return Ok(Vec::new()) };
-            let trusted = rotation.trusted.without_expired(now);
+            let trusted = read::company::current_roots(view, now)?.without_expired(now);
+
             // From each trusted root, because a preview has no real cross-certificate for the new one.
             let mut names: Vec<String> = Vec::new();
             for root in &trusted.roots {
@@ -437,7 +438,8 @@ impl Comparison<'_> {
             names.dedup();
             Ok::<_, StoreError>(names)
         };
-        if self.after_new_roots()? == Some(Outcome::Follows) {
+        let has_other_signature = self.after.written(Table::Meta, META_ROOT_SIGNATURES).next().is_some();
+        if has_other_signature || self.after_new_roots()? == Some(Outcome::Follows) {
             let remaining = leading(self.after)?;
             for root in leading(self.before)?.into_iter().filter(|root| !remaining.contains(root)) {
                 self.report.add(Subject::Verifier, Outcome::LosesRoot, root, now);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 
 use crate::decide::Write;
-use crate::store::{Row, StoreError, Table, View};
+use crate::store::{Row, StoreError, Table, View, count_below, first_writes, scan_below};
 
 /// A view with writes on top.
 pub(super) struct Overlay<'a> {
@@ -53,24 +53,11 @@ impl View for Overlay<'_> {
         limit: usize,
     ) -> Result<Vec<Row>, StoreError> {
         let is_within = |key: &[u8]| RangeBounds::<[u8]>::contains(&(from, to), key);
-        let written: Vec<_> = self.written(table, &[]).filter(|(key, _)| is_within(key)).collect();
-        let deleted = written.iter().filter(|(_, value)| value.is_none()).count();
-        let mut rows: BTreeMap<_, _> =
-            self.below.scan(table, from, to, limit.saturating_add(deleted))?.into_iter().collect();
-        for (key, value) in written {
-            match value {
-                Some(value) => rows.insert(key.to_vec(), value.to_vec()),
-                None => rows.remove(key),
-            };
-        }
-        Ok(rows.into_iter().take(limit).collect())
+        let written = first_writes(self.written(table, &[]).filter(|(key, _)| is_within(key)), limit);
+        scan_below(self.below, written, table, (from, to), limit)
     }
 
     fn rows(&self, table: Table) -> Result<u64, StoreError> {
-        let mut count = self.below.rows(table)?;
-        for (key, value) in self.written(table, &[]) {
-            count = count + u64::from(value.is_some()) - u64::from(self.below.get(table, key)?.is_some());
-        }
-        Ok(count)
+        count_below(self.below, self.written(table, &[]), table)
     }
 }

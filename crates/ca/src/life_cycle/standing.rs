@@ -124,6 +124,8 @@ struct Roots {
     signing_since: UnixTime,
     /// The former root of an unfinished rotation.
     replaced: Option<Vec<u8>>,
+    /// True while chains stay below that root, so that a renewal would change nothing.
+    is_held: bool,
     /// The roots that a trusted one has signed, such as an undone root.
     cross_signed: Vec<Vec<u8>>,
 }
@@ -146,24 +148,27 @@ impl<'a> Standings<'a> {
             let root_id = certificate.and_then(|certificate| certificate.authority_key_id);
             issuers.insert(issuer.key_hash, (issuer.state, root_id.unwrap_or_default()));
         }
-        let key_id = |key_hash: Sha256| key_hash.key_id().to_vec();
+        let is_held = read::company::held_root(view, now)?.is_some();
         let roots = read::root_rotation(view)?.map(|rotation| {
             let trusted = &rotation.trusted;
+            let key_id = |key: Sha256| {
+                trusted.roots.iter().find(|root| root.key_hash() == key).map(|root| root.key_id().to_vec())
+            };
             let is_below_trusted = |ca: &&Certificate| {
-                let signer = ca.authority_key_id.as_ref();
-                ca.path_len != Some(0)
-                    && trusted.roots.iter().any(|root| signer == Some(&key_id(root.key_hash())))
+                let signer = ca.authority_key_id.as_deref();
+                ca.path_len != Some(0) && trusted.roots.iter().any(|root| signer == Some(root.key_id()))
             };
             let signing = trusted.roots.iter().find(|root| root.key_hash() == rotation.signing);
             Roots {
-                signing: key_id(rotation.signing),
+                signing: key_id(rotation.signing).unwrap_or_default(),
                 signing_since: signing.map_or(rotation.began_at, |root| root.not_before().plus(BACKDATE)),
-                replaced: rotation.replaced.map(key_id),
+                replaced: rotation.replaced.and_then(key_id),
+                is_held,
                 cross_signed: trusted
                     .intermediates
                     .iter()
                     .filter(is_below_trusted)
-                    .map(|ca| key_id(ca.key_hash()))
+                    .map(Certificate::key_id)
                     .collect(),
             }
         });
@@ -258,7 +263,8 @@ impl<'a> Standings<'a> {
                 None if issuer_root == roots.signing && is_before_new_root => roots.replaced.as_deref(),
                 None => Some(issuer_root),
             };
-            is_replaced = root != Some(&roots.signing[..]);
+            is_replaced =
+                root != Some(&roots.signing[..]) && !(roots.is_held && root == roots.replaced.as_deref());
             // The chain of an undone root goes on to the root that signed it.
             let above = root.map(|root| read::above_undone(self.view, root)).transpose()?.flatten();
             let root = above.as_deref().or(root);

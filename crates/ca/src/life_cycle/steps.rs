@@ -45,6 +45,7 @@ pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result
     if let Some(rotation) = read::root_rotation(view)?
         && rotation.replaced.is_some()
         && rotation.finish_at <= now
+        && read::company::held_root(view, now)?.is_none()
         && finish_waits_for(view, now)?.is_empty()
     {
         steps.push(Command::FinishRootRotation { signing: rotation.signing, by: by() });

@@ -73,6 +73,7 @@ pub(crate) fn by_rule(
         is_released: false,
     };
     let (grant, terms) = terms_of(view, cluster, request, &admission)?;
+    super::check_company_names(view, at, &request.names)?;
     if request.token_expires_at.plus(TOKEN_REMEMBERED) <= at {
         return Err(RuleRefusal::Outdated.into());
     }

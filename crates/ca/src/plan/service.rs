@@ -104,11 +104,15 @@ pub(crate) fn service(
         }
         ServiceHolder::Manual { operator, .. } => {
             let subject = subject(cluster, request)?;
+            super::check_company_names(view, at, host_in(&subject, request).as_slice())?;
             longest = Some(programs::check_operator(view, cluster, operator, &subject, request, planned_at)?);
             Counted::Nothing
         }
         ServiceHolder::Manager(_) | ServiceHolder::Pod { .. } => Counted::Nothing,
     };
+    if !matches!(request.holder, ServiceHolder::Manager(_)) {
+        super::check_company_names(view, at, &request.names)?;
+    }
     let count = request.names.len();
     if count > San::PER_CERTIFICATE_MAX || (count == 0 && request.holder.own_name().is_none()) {
         let allowed = format!("1 to {}", San::PER_CERTIFICATE_MAX);
@@ -136,6 +140,16 @@ pub(crate) fn service(
         plan: CertPlan::new(subject(cluster, request)?, names, usage, validity),
         counted,
     })
+}
+
+/// Returns the common name if verifiers compare it with name constraints. Without a DNS name, OpenSSL does so if it has
+/// a dot, and GnuTLS for servers.
+fn host_in(subject: &Subject, request: &ServiceRequest) -> Option<San> {
+    let is_dns = |name: &San| matches!(name, San::Dns(_));
+    let name = subject
+        .first_common_name()
+        .filter(|name| name.contains('.') || request.profile != ServiceProfile::Client)?;
+    name.parse().ok().filter(|name| is_dns(name) && !request.names.iter().any(is_dns))
 }
 
 /// Returns the validity period: the `usual` one, or that which the request names, up to the `longest`.

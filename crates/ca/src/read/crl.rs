@@ -4,7 +4,7 @@ use certus_pki::cert::CertificateError;
 use certus_pki::{CertId, Certificate, Reason, Revocation, RevokedCert, Root, Sha256, SpiffeId, UnixTime};
 
 use super::issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, further_certs, signed_until};
-use super::{cluster, revocations_from, root_rotation, roots, signing_root, trusted_roots};
+use super::{cluster, company, revocations_from, root_rotation, roots, signing_root, trusted_roots};
 use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::record::{ChainRoot, RootRecord};
 use crate::store::{StoreError, Table, View};
@@ -55,7 +55,7 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
     for (der, is_frozen) in trusted.chain(former) {
         let certificate = parse(Table::Roots, &der)?;
         let key_hash = certificate.key_hash();
-        let of_root = ended.iter().filter(|(root_id, _)| root_id == key_hash.key_id());
+        let of_root = ended.iter().filter(|(root_id, _)| *root_id == certificate.key_id());
         let revoked = of_root.map(|(_, revoked)| *revoked).collect();
         cas.push(ListingCa {
             key_hash,
@@ -81,7 +81,7 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
             manager: issuer.manager,
             for_services: issuer.purpose == IssuerPurpose::Services,
             revoked,
-            is_frozen: issuer.state != IssuerState::Signing,
+            is_frozen: !issuer.signs_lists,
             is_root: false,
             has_long_lived: signed_until(view, &issuer.key_hash)?.is_some_and(|latest| latest >= at),
         });
@@ -89,17 +89,27 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
     Ok(cas)
 }
 
-/// Returns an issuer as the newest root signed it, and the cross-certificates from there to former roots. External
-/// clients with an old root accept this chain, and no issuer occurs twice in it.
+/// Returns the root below which chains are built: the signing one, unless a rotation waits for the company.
+pub(crate) fn chain_root(view: &dyn View, now: UnixTime) -> Result<Option<RootRecord>, StoreError> {
+    company::held_root(view, now)?.map_or_else(|| signing_root(view), |held| super::root(view, &held))
+}
+
+/// Returns an issuer as the newest root signed it, and the certificates from there to the company's root or to former
+/// roots. External clients with such a root accept this chain, and no issuer occurs twice in it.
 pub fn issuer_chain(view: &dyn View, issuer_der: &[u8]) -> Result<Vec<Vec<u8>>, StoreError> {
-    let Some(rotation) = root_rotation(view)? else { return Ok(vec![issuer_der.to_vec()]) };
-    let has_signed =
-        |root: &RootRecord, ca: &Certificate| ca.authority_key_id.as_deref() == Some(root.key_hash.key_id());
+    let rotation = root_rotation(view)?;
+    let signatures = company::root_signatures(view)?;
+    if rotation.is_none() && signatures.is_empty() {
+        return Ok(vec![issuer_der.to_vec()]);
+    }
+    let now = cluster(view)?.map(|cluster| cluster.last_at).unwrap_or_default();
+    let trusted = company::distributed_roots(view, &signatures, rotation.as_ref(), now)?;
+    let has_signed = |root: &RootRecord, ca: &Certificate| ca.authority_key_id == Some(root.key_id());
     let on_record = parse(Table::Issuers, issuer_der)?;
     // A rotation signs the issuers for nodes again, and leaves their records as they are.
-    let signing = signing_root(view)?.filter(|root| !has_signed(root, &on_record));
+    let signing = chain_root(view, now)?.filter(|root| !has_signed(root, &on_record));
     let signed_again = signing.and_then(|root| {
-        let mut intermediates = rotation.trusted.intermediates.iter();
+        let mut intermediates = trusted.intermediates.iter();
         intermediates.find(|ca| ca.public_key == on_record.public_key && has_signed(&root, ca))
     });
     let issuer = signed_again.unwrap_or(&on_record);
@@ -107,7 +117,7 @@ pub fn issuer_chain(view: &dyn View, issuer_der: &[u8]) -> Result<Vec<Vec<u8>>, 
     // A former or undone root counts too: the signing root may be offline.
     let root = roots(view)?.into_iter().find(|root| has_signed(root, issuer));
     if let Some(root) = root.and_then(|root| Root::from_der(&root.der).ok()) {
-        chain.extend(rotation.trusted.crosses_above(&root).into_iter().map(|cross| cross.der.clone()));
+        chain.extend(trusted.crosses_above(&root).into_iter().map(|cross| cross.der.clone()));
     }
     Ok(chain)
 }
@@ -133,7 +143,7 @@ pub(crate) fn above_undone(view: &dyn View, root_id: &[u8]) -> Result<Option<Vec
 /// undone, or the former root of a rotation while its key is offline.
 pub(crate) fn has_unlisted_chain(view: &dyn View, issuer: &IssuerView) -> Result<bool, StoreError> {
     let trusted: Vec<RootRecord> = roots(view)?.into_iter().filter(|root| root.active).collect();
-    let find = |id: &[u8]| trusted.iter().find(|root| root.key_hash.key_id() == id);
+    let find = |id: &[u8]| trusted.iter().find(|root| root.key_id() == id);
     let former = root_rotation(view)?.and_then(|rotation| rotation.replaced);
     let on_record = parse(Table::Issuers, &issuer.der)?.authority_key_id;
     for root_id in

@@ -22,7 +22,7 @@ pub enum IssuerPurpose {
 pub enum IssuerState {
     /// The issuer is trusted, and its manager is present.
     Signing,
-    /// The issuer is trusted, but its manager was removed: it signs neither certificates nor lists any more.
+    /// The issuer is trusted, but signs no certificates any more: its manager was removed, or has moved its keys.
     Retiring {
         /// The latest expiry of any certificate that the issuer can have signed.
         until: UnixTime,
@@ -49,6 +49,8 @@ pub struct IssuerView {
     pub purpose: IssuerPurpose,
     /// The issuer's state.
     pub state: IssuerState,
+    /// True if a manager signs its revocation lists.
+    pub signs_lists: bool,
     /// The issuer's manager; `None` before the first one has its member number, and for one that a restore
     /// had lost.
     pub manager: Option<SpiffeId>,
@@ -74,6 +76,8 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
             // Without a manager it signs nothing, unless no manager has its number yet.
             let removed_at =
                 owner.map_or((!managers.is_empty()).then_some(added_at), |owner| owner.removed_at);
+            let abandoned = get::<Since>(view, Table::Meta, &key::abandoned_issuer(&key_hash))?;
+            let removed_at = abandoned.map(|since| since.at).or(removed_at);
             let end =
                 if active { None } else { get::<IssuerEnd>(view, Table::Meta, &key::issuer_end(&key_hash))? };
             let state = match (active, end, removed_at) {
@@ -91,7 +95,11 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
             // Earlier versions did not record the time.
             let ended_at = (!active).then(|| end.map(|end| end.at).or(removed_at).unwrap_or(added_at));
             let (manager, member) = owner.map(|owner| (owner.node.clone(), owner.member)).unzip();
+            let is_kept = abandoned.is_some()
+                && owner.is_some_and(|owner| owner.removed_at.is_none())
+                && view.get(Table::Meta, &key::listing_issuer(&key_hash))?.is_some();
             all.push(IssuerView {
+                signs_lists: state == IssuerState::Signing || (is_kept && state.is_trusted()),
                 key_hash,
                 purpose,
                 state,

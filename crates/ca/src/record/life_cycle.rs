@@ -122,6 +122,27 @@ pub enum Selection {
 /// The subject of an audit record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LifeCycleEvent {
+    /// A company's certificate for a root was recorded.
+    RootSigned {
+        /// The root.
+        root: Sha256,
+        /// The certificate's issuer.
+        signer: String,
+        /// The certificate's serial.
+        serial: Option<Serial>,
+    },
+    /// The cluster no longer presents a company's certificate.
+    RootSignatureRemoved,
+    /// A root's key was put into a PKCS#11 token.
+    RootPlaced {
+        /// The root and the token.
+        place: RootPlace,
+    },
+    /// A manager gave up one of its issuers.
+    IssuerAbandoned {
+        /// The issuer's key.
+        issuer: Sha256,
+    },
     /// An issuer is no longer trusted.
     IssuerEnded {
         /// The issuer's key.
@@ -322,4 +343,13 @@ pub(crate) struct Origin {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ChainRoot {
     pub(crate) root_id: Vec<u8>,
+}
+
+/// The PKCS#11 token to which a root's key was taken offline.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RootPlace {
+    /// The root.
+    pub root: Sha256,
+    /// The key's URI, without module and PIN. It is only shown, never opened.
+    pub uri: String,
 }

@@ -33,13 +33,16 @@ impl World {
     /// certificate. Issuers have retired in time.
     pub(crate) fn check_settled(&mut self) -> Checked {
         self.check()?;
+        self.check_company()?;
         for (name, party) in self.parties.iter().filter(|(name, _)| self.is_present(name)) {
             let Some(status) = self.model.recorded(name).map(|entry| self.model.status(entry)) else {
                 continue;
             };
             // Without the root's key, an issuer for services stays below the root that it has.
             let may_wait = party.slot.habit == Habit::Deaf
-                || (self.is_root_offline() && party.slot.kind.row().verifiers == Verifiers::Foreign);
+                || ((self.is_root_offline() || self.model.held_root().is_some())
+                    && party.slot.kind.row().verifiers == Verifiers::Foreign)
+                || (status == Status::Waits && self.model.held_root().is_some());
             ensure!(
                 status == Status::Valid || (may_wait && status.is_accepted()),
                 "{name} was left as {status:?}"

@@ -7,7 +7,7 @@ use certus_ca::{
     Target,
 };
 use certus_pki::defaults::ROOT_OVERLAP;
-use certus_pki::{CaPlan, Grant, Lifetime, Reason, Role, Signer, UnixTime};
+use certus_pki::{CaPlan, Grant, Lifetime, Reason, Role, UnixTime};
 
 use crate::checks::own_name;
 use crate::matrix::{Event, Kind};
@@ -71,7 +71,7 @@ impl World {
         self.committed.clear();
         self.cause(event)?;
         let has_row = self.committed.contains(&event)
-            || matches!(event, Event::Outage | Event::Month | Event::RemoveOperator);
+            || matches!(event, Event::Outage | Event::Month | Event::RemoveOperator | Event::AwaitSignature);
         ensure!(has_row, "no command has this event as its row");
         self.check()?;
         self.settle()?;
@@ -115,7 +115,19 @@ impl World {
                     Command::FinishRootRotation { signing: self.root().issuer.key_hash(), by: admin() };
                 self.commit(vec![command], fact(|model| model.record.former = None)).map(drop)
             }
+            Event::SignRoot => self.sign_root(),
+            Event::AwaitSignature => {
+                self.finish()?;
+                self.sign_root()?;
+                self.settle()?;
+                self.replace_root(false)
+            }
+            Event::RemoveSignature => self.remove_signature(),
             Event::Undo => {
+                // Managers refuse to undo a root that the company has signed.
+                if self.model.record.signatures.contains_key(&self.model.record.signing) {
+                    self.finish()?;
+                }
                 self.require_rotation()?;
                 let command =
                     Command::UndoRootRotation { signing: self.root().issuer.key_hash(), by: admin() };
@@ -202,7 +214,8 @@ impl World {
                 CaPlan::same_as(of.issuer.certificate(), &cluster(), by.issuer.certificate().not_after);
             let serial = certus_pki::Sha256::of(&[of.der(), by.der()].concat());
             let serial = certus_pki::Serial::from_random(*serial.as_bytes().first_chunk().unwrap());
-            let issuer = by.issuer.sign_ca(&plan, of.key.public_key(), serial, &*by.key).unwrap();
+            let issuer =
+                by.issuer.cross_sign(of.issuer.certificate(), plan.validity, serial, &*by.key).unwrap();
             Ca { issuer, key: of.key.clone(), owner: of.owner.clone(), root: by.root }
         };
         let cross = (!is_stolen).then(|| sign(&new, &former).der());
@@ -236,6 +249,7 @@ impl World {
             fact(|model| model.record.former = Some((former, due.min(model.now)))),
         )?;
         self.settle()?;
+        self.sign_if_awaited()?;
         let waited_for = self.model.waited_for();
         let named = certus_ca::finish_waits_for(&self.store, self.now()).unwrap();
         let mut named: Vec<Name> = named.iter().map(|holder| own_name(&holder.name())).collect();
@@ -264,6 +278,7 @@ impl World {
             ensure!(reply.is_err(), "the root goes offline while a manager issues below a former one");
             self.come_back()?;
         }
+        self.place_root()?;
         self.commit(vec![command], fact(|model| model.record.offline.extend([model.record.signing])))
             .map(drop)
     }

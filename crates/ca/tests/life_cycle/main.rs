@@ -15,6 +15,7 @@ macro_rules! ensure {
 
 mod admission;
 mod checks;
+mod company;
 mod events;
 mod matrix;
 mod model;

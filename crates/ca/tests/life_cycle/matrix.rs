@@ -166,6 +166,11 @@ pub(crate) enum Event {
     Undo,
     CompromiseRoot,
     RootOffline,
+    /// A company signs the root. The seed chooses its path length, and whether it expires during the run.
+    SignRoot,
+    /// A rotation begins below a company, and waits for its signature.
+    AwaitSignature,
+    RemoveSignature,
     /// Revokes a holder of each kind.
     Revoke,
     /// Revokes all holders of a token of each kind, of an account, and of a rule. Removes admission rules.
@@ -183,7 +188,7 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    pub(crate) const ALL: [Event; 20] = [
+    pub(crate) const ALL: [Event; 23] = [
         Event::JoinManager,
         Event::RemoveManager,
         Event::CompromiseManager,
@@ -194,6 +199,9 @@ impl Event {
         Event::Undo,
         Event::CompromiseRoot,
         Event::RootOffline,
+        Event::SignRoot,
+        Event::AwaitSignature,
+        Event::RemoveSignature,
         Event::Revoke,
         Event::RevokeAll,
         Event::RemoveOperator,

@@ -1,5 +1,6 @@
 //! The reference model: who is entitled to what. It learns facts, applies the matrix, and uses nothing of `certus_ca`.
 
+mod company;
 mod facts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +66,8 @@ pub(crate) struct Record {
     /// The former root of an unfinished rotation, and when that is due.
     pub(crate) former: Option<(RootNumber, UnixTime)>,
     pub(crate) offline: BTreeSet<RootNumber>,
+    /// For each root that the company has signed, the expiry and the room for cross-certificates.
+    pub(crate) signatures: BTreeMap<RootNumber, (UnixTime, u16)>,
     pub(crate) lifetime: Option<Lifetime>,
 }
 
@@ -79,6 +82,8 @@ pub(crate) struct Cert {
     pub(crate) root: RootNumber,
     /// Its holder presents the chain that leads to the newest root.
     pub(crate) follows: bool,
+    /// The root from which the chain that it came with goes on to the company.
+    pub(crate) company_at: Option<RootNumber>,
     pub(crate) not_after: UnixTime,
 }
 
@@ -161,7 +166,7 @@ impl Model {
             Status::Refused
         } else if row.root_replaced == Cell::Waits && !leads_to(record.signing) {
             Status::Waits
-        } else if (has_own_chain && cert.root != record.signing)
+        } else if (has_own_chain && cert.root != record.signing && Some(cert.root) != self.held_root())
             || (row.manager_removed == Cell::Renews && issuers.retiring_since.is_some())
             || record.requested.contains(&entry.cert)
         {
@@ -245,7 +250,11 @@ impl Model {
         // A restore loses the lists of later issuers and roots.
         let issuers = record.issuers.get(&cert.issuer).filter(|_| record.roots.contains(&cert.root))?;
         let listed_at = issuers.listed_at?;
-        let above = self.roots_above(if cert.follows { record.signing } else { cert.root });
+        let mut above = self.roots_above(if cert.follows { record.signing } else { cert.root });
+        let company_at = if cert.follows { self.signed_root() } else { cert.company_at };
+        above.truncate(
+            above.iter().position(|root| Some(*root) == company_at).map_or(above.len(), |place| place + 1),
+        );
         let has_root = file.iter().any(|root| above.contains(root));
         if cert.not_after < self.now || issuers.is_distrusted || record.listed.contains(&number) || !has_root
         {
@@ -261,6 +270,11 @@ impl Model {
 
     /// The root in the file of a program that has slept through two rotations.
     pub(crate) fn oldest_file(&self) -> RootNumber {
+        // Chains may still be below a former root that the company has signed.
+        let signed = self.trusted().into_iter().find(|root| self.record.signatures.contains_key(root));
+        if let Some(signed) = signed {
+            return signed;
+        }
         let roots = self.roots_above(self.record.signing).into_iter().take(3);
         roots.take_while(|root| !self.replaced_files.contains(root)).last().unwrap_or(self.record.signing)
     }

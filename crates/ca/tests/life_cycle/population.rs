@@ -7,8 +7,8 @@ use certus_ca::{
 };
 use certus_pki::defaults::TOKEN_TTL_MAX;
 use certus_pki::{
-    AltName, CaPlan, CertPlan, Feature, Grant, Lifetime, Names, PublicKey, Role, San, Sha256, Signer,
-    SpiffeId, Subject, TokenId, UnixTime, Usage, Validity,
+    AltName, CaPlan, CertPlan, Feature, Grant, Lifetime, Names, PublicKey, Role, San, Sha256, SpiffeId,
+    Subject, TokenId, UnixTime, Usage, Validity,
 };
 
 use crate::Checked;
@@ -304,7 +304,7 @@ impl World {
         self.model.requesters.extend(requester.map(|by| (cert, by)));
         // Each new root signs the issuers for nodes again.
         if kind == Kind::Workload {
-            self.model.certs[cert].root = self.model.record.signing;
+            self.model.certs[cert].root = self.model.held_root().unwrap_or(self.model.record.signing);
         }
         Ok(cert)
     }
@@ -479,7 +479,8 @@ impl World {
         let cross = (self.bundle.adopted().is_empty() && self.below(2) == 0).then(|| {
             let plan =
                 CaPlan::same_as(root.issuer.certificate(), &cluster(), ca.issuer.certificate().not_after);
-            let cross = ca.issuer.sign_ca(&plan, root.key.public_key(), self.serial(), &*ca.key);
+            let cross =
+                ca.issuer.cross_sign(root.issuer.certificate(), plan.validity, self.serial(), &*ca.key);
             cross.unwrap().certificate().der.clone()
         });
         self.apply(Command::AdoptCa(AdoptCa {

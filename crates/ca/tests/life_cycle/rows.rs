@@ -165,7 +165,12 @@ pub(crate) fn command_row(command: &Command) -> Place {
                 Place::Event(Event::RevokeAll)
             }
             LifeCycleCommand::FinishSoon { .. } => Place::Event(Event::Finish),
-            LifeCycleCommand::DisownIssuer { .. } => PART,
+            LifeCycleCommand::SetRootSignature { signature: Some(_), .. } => Place::Event(Event::SignRoot),
+            LifeCycleCommand::SetRootSignature { signature: None, .. } => {
+                Place::Event(Event::RemoveSignature)
+            }
+            LifeCycleCommand::PlaceRoot { .. } => Place::Event(Event::RootOffline),
+            LifeCycleCommand::DisownIssuer { .. } | LifeCycleCommand::AbandonIssuer { .. } => PART,
             LifeCycleCommand::SetTermsAndRanges { .. } => {
                 Place::Absent("it is `SetTerms` with IP ranges, and has tests of its own")
             }

@@ -26,7 +26,11 @@ impl World {
         for place in 0..self.managers.len() {
             let manager = self.managers[place].clone();
             let is_outdated = manager.for_services.root != self.model.record.signing;
-            if is_outdated && !self.is_root_offline() && self.off.as_ref() != Some(&manager.name) {
+            if is_outdated
+                && self.model.held_root().is_none()
+                && !self.is_root_offline()
+                && self.off.as_ref() != Some(&manager.name)
+            {
                 self.managers[place].for_services =
                     self.add_service_issuer(&manager.name, Some(&manager.for_services))?;
             }

@@ -257,7 +257,15 @@ impl World {
         self.certs.push(Held { id, chain, issued });
 
         let (holder, issuer) = (name.to_owned(), by.owner.clone());
-        self.model.sign(Cert { holder, kind, issuer, root: by.root, follows, not_after: leaf.not_after })
+        self.model.sign(Cert {
+            holder,
+            kind,
+            issuer,
+            root: by.root,
+            follows,
+            not_after: leaf.not_after,
+            company_at: self.model.signed_root(),
+        })
     }
 
     pub(crate) fn new_root(&mut self) -> Arc<Ca> {
@@ -331,11 +339,18 @@ pub(crate) fn describe(command: &Command) -> String {
     format!("{command:?}").chars().take(160).collect()
 }
 
-fn root(name: &str, now: UnixTime, seed: Sha256, number: RootNumber) -> Arc<Ca> {
+pub(crate) fn root(name: &str, now: UnixTime, seed: Sha256, number: RootNumber) -> Arc<Ca> {
     let key = key(seed);
     let plan = CaPlan::root(&cluster(), Validity::starting(now, defaults::ROOT_LIFETIME));
     let serial = Serial::from_random(*seed.as_bytes().first_chunk().unwrap());
-    let issuer = Issuer::self_signed(&CaPlan { common_name: name.to_owned(), ..plan }, serial, &key).unwrap();
+    let plan = CaPlan { common_name: name.to_owned(), ..plan };
+    // The first root has the key identifier of earlier versions.
+    let issuer = if number == 0 {
+        Issuer::self_signed(&plan, serial, &key)
+    } else {
+        Issuer::cluster_root(&plan, None, serial, &key)
+    }
+    .unwrap();
     Arc::new(Ca { issuer, key: Arc::new(key), owner: Name::new(), root: number })
 }
 

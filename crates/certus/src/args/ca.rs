@@ -7,6 +7,7 @@ pub(crate) mod intermediate;
 use std::path::PathBuf;
 
 use certus_cadir::Layout;
+use certus_hsm::KeyPlace;
 use certus_pki::name_constraints::Subtree;
 use certus_pki::{KeyType, Lifetime, Subject};
 use clap::{Args, Subcommand};
@@ -119,6 +120,12 @@ pub(crate) struct CaRotate {
     /// Key type of the next root [default: that of the current root]
     #[arg(long, value_name = "TYPE")]
     pub(crate) key_type: Option<KeyType>,
+    /// PKCS#11 URI of the new root's key, or the word `file` [default: where the current one is]
+    #[arg(long, value_name = "URI|file", conflicts_with_all = ["activate", "finish"])]
+    pub(crate) new_root_key: Option<KeyPlace>,
+    /// With --activate or --compromised: PKCS#11 URI of the new issuer's key, or the word `file` [default: where the previous one is]
+    #[arg(long, value_name = "URI|file", conflicts_with = "finish")]
+    pub(crate) issuer_key: Option<KeyPlace>,
     #[command(flatten)]
     pub(crate) lifetime: LifetimeArgs,
     /// Finish, or start another rotation, although certificates in use depend on the old root
@@ -195,6 +202,12 @@ pub(crate) struct CaInit {
     /// Type of all keys: p256, p384, ed25519, rsa2048, rsa3072, rsa4096 [default: by preset]
     #[arg(long, value_name = "TYPE")]
     pub(crate) key_type: Option<KeyType>,
+    /// PKCS#11 URI of the root's key; it is generated unless it exists
+    #[arg(long, value_name = "URI", alias = "root-key", conflicts_with = "add_hosts")]
+    pub(crate) ca_key: Option<KeyPlace>,
+    /// PKCS#11 URI of the intermediate CA's key; it is generated unless it exists
+    #[arg(long, value_name = "URI", conflicts_with = "add_hosts")]
+    pub(crate) issuer_key: Option<KeyPlace>,
     #[command(flatten)]
     pub(crate) lifetime: LifetimeArgs,
     /// Lifetime of the CA in days
@@ -247,6 +260,9 @@ pub(crate) struct AddIssuer {
     /// Key type [default: that of the root]
     #[arg(long, value_name = "TYPE")]
     pub(crate) key_type: Option<KeyType>,
+    /// PKCS#11 URI of the new issuer's key, or the word `file` [default: where the previous one is]
+    #[arg(long, value_name = "URI|file")]
+    pub(crate) issuer_key: Option<KeyPlace>,
     #[command(flatten)]
     pub(crate) lifetime: LifetimeArgs,
     /// Number of CAs allowed in a chain below it (path length)

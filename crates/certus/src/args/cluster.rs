@@ -6,6 +6,7 @@ pub(crate) mod operators;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use certus_hsm::KeyPlace;
 use certus_pki::{ClusterName, KeyType, Lifetime, NodeId, PublicUrl, defaults};
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -240,6 +241,12 @@ pub(crate) struct Init {
     /// Key type of the root: p256, p384, ed25519, rsa2048, rsa3072, rsa4096
     #[arg(long, value_name = "TYPE", default_value = "p256")]
     pub(crate) root_key_type: KeyType,
+    /// PKCS#11 URI of the root's key; it is generated unless it exists
+    #[arg(long, value_name = "URI")]
+    pub(crate) root_key: Option<KeyPlace>,
+    /// PKCS#11 token in which the manager generates its issuers' keys; `object` begins their labels
+    #[arg(long, value_name = "URI", env = "CERTUS_ISSUER_KEY", hide_env_values = true)]
+    pub(crate) issuer_key: Option<KeyPlace>,
     /// Key type of issuers, the first manager and the first operator
     #[arg(long, value_name = "TYPE", default_value = "p256")]
     pub(crate) key_type: KeyType,
@@ -256,7 +263,7 @@ pub(crate) struct Init {
     #[arg(long, value_name = "DIR|FILE")]
     pub(crate) from_ca: Option<PathBuf>,
     /// With --from-ca: key of that CA, if it is not in the CA directory
-    #[arg(long, value_name = "FILE", requires = "from_ca")]
+    #[arg(long, value_name = "FILE|URI", requires = "from_ca")]
     pub(crate) ca_key: Option<PathBuf>,
     /// With --from-ca: file with the passphrase of that key; `-` reads standard input
     #[arg(long, value_name = "FILE|-", requires = "from_ca")]

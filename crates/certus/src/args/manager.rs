@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use certus_hsm::KeyPlace;
 use certus_pki::{KeyType, Lifetime, NodeId, defaults};
 use clap::{Args, Subcommand};
 
@@ -90,6 +91,9 @@ pub(crate) struct Join {
     /// manager]
     #[arg(long, value_name = "TYPE")]
     pub(crate) key_type: Option<KeyType>,
+    /// PKCS#11 token in which the manager generates its issuers' keys; `object` begins their labels
+    #[arg(long, value_name = "URI", env = "CERTUS_ISSUER_KEY", hide_env_values = true)]
+    pub(crate) issuer_key: Option<KeyPlace>,
     /// Encrypt the cluster key with an unlock key, which is printed once and needed after every restart
     #[arg(long)]
     pub(crate) autolock: bool,

@@ -5,6 +5,7 @@ pub(super) mod deliver;
 use std::path::PathBuf;
 
 use certus_config::MtlsWord;
+use certus_hsm::KeyPlace;
 use certus_pki::token::Pin;
 use certus_pki::{Lifetime, NodeId, Reason, Role, defaults};
 use certus_server::AuditLog;
@@ -343,6 +344,9 @@ pub(crate) struct Start {
     /// New address at which other machines reach it
     #[arg(long, help_heading = "Managers", value_name = "HOST:PORT")]
     pub(crate) advertise: Option<String>,
+    /// Manager: PKCS#11 token for its issuers' keys, or the word `file`; issuers elsewhere are replaced [default: as before]
+    #[arg(long, value_name = "URI|file", env = "CERTUS_ISSUER_KEY", hide_env_values = true)]
+    pub(crate) issuer_key: Option<KeyPlace>,
     /// File with the unlock key; `-` reads standard input [env: CERTUS_PASSPHRASE; default:
     /// wait for `certus node unlock`]
     #[arg(long, help_heading = "Managers", value_name = "FILE|-")]

@@ -1,5 +1,6 @@
 //! Groups of options that several commands share.
 
+pub(crate) mod company;
 pub(crate) mod files;
 pub(crate) mod keys;
 pub(crate) mod oidc;

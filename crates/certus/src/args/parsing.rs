@@ -5,3 +5,4 @@ pub(crate) mod alias;
 pub(crate) mod guess;
 pub(crate) mod lenient;
 pub(super) mod tree;
+pub(super) mod uris;

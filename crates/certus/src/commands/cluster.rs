@@ -5,6 +5,7 @@ pub(crate) mod audit;
 pub(crate) mod autolock;
 pub(crate) mod backup;
 pub(crate) mod bundle;
+mod company;
 pub(crate) mod connections;
 pub(crate) mod crl;
 pub(crate) mod init;

@@ -19,7 +19,7 @@ const BEHIND_ENTRIES: u64 = 1_000;
 /// Findings of one kind that are shown.
 pub(super) const NAMED_MAX: usize = 20;
 /// The alarms of the check `renewals`. Without a webhook that works, nobody may learn of the others.
-const RENEWALS: [Kind; 12] = [
+const RENEWALS: [Kind; 14] = [
     Kind::Overdue,
     Kind::Expired,
     Kind::Refused,
@@ -31,6 +31,8 @@ const RENEWALS: [Kind; 12] = [
     Kind::OlderData,
     Kind::IssuerExpires,
     Kind::RootExpires,
+    Kind::SignatureNeeded,
+    Kind::TokenFails,
     Kind::WebhookFails,
 ];
 
@@ -309,6 +311,7 @@ pub(super) fn root(replies: &ManagerReplies, processes: &[Process]) -> Check {
     findings.extend(self::findings(status, &[Kind::RootNeeded]));
     let location = match state.offline {
         true => format!("offline; issuers are valid until {}", until.relative_to(now)),
+        false if !state.key_uri.is_empty() => format!("in {}", state.key_uri),
         false => "in the cluster".to_owned(),
     };
     let lock = match (&state.locked[..], &state.in_clear[..]) {

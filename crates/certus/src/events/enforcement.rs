@@ -24,7 +24,7 @@ pub(crate) struct EnforcementData {
     cut_connections: u32,
     cut_after_ms: Option<f64>,
     pending: Vec<String>,
-    /// Nodes of `pending` whose manager was removed and that have not connected to another one yet.
+    /// Nodes of `pending` that may have used a removed or silent manager, and have no other one yet.
     moving: Vec<String>,
     offline: Vec<OfflineData>,
 }
@@ -73,8 +73,8 @@ pub(crate) fn note_lists(context: &Context, behind: &[String], removed: &[String
 /// Returns the note that the CRL of a removed manager's issuer is final.
 pub(crate) fn final_list(manager: &str) -> String {
     format!(
-        "{manager} was removed, so the revocation list of its retiring issuer cannot grow: nginx and other programs \
-         that read such lists accept what was revoked since, until it expires. Nodes and OCSP know the revocation. This \
+        "{manager} was removed or has lost a key, so the revocation list of its retiring issuer cannot grow: nginx and other programs \
+         that read such lists accept what was revoked since, until it expires. Nodes and OCSP know the revocation. If it was removed, this \
          ends the issuer, and much else that --dry-run shows: certus manager remove {manager} --compromised"
     )
 }
@@ -126,10 +126,10 @@ pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
     let (moving, silent): (Vec<&String>, Vec<&String>) =
         pending.partition(|node| reply.moving.contains(node));
     let why = [
-        (silent, "connected, but has not confirmed the revocation yet"),
+        (silent, "connected, but has not confirmed the change yet"),
         (
             moving,
-            "its manager was removed and it has not connected to another one yet: it may still accept it",
+            "a manager is gone or silent, and it has not connected to another one: it may still run without the change",
         ),
     ];
     for (nodes, why) in why.iter().filter(|(nodes, _)| !nodes.is_empty()) {

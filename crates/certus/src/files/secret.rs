@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use certus_hsm::{CaKey, KeyUri, TokenKey};
 use certus_pki::key::Passphrase;
-use certus_pki::{Diagnostic, error_code};
+use certus_pki::{Diagnostic, Explain, PrivateKey, error_code};
 use zeroize::Zeroizing;
 
 use crate::context::Context;
@@ -83,4 +84,30 @@ pub(crate) fn passphrase_to_open(path: &Path) -> Result<Passphrase, Diagnostic> 
         .hint("give the path of a file with the passphrase, or `-` for standard input"));
     }
     Passphrase::from_file(&Zeroizing::new(read(path)?)).map_err(|error| not_text(&error, path))
+}
+
+/// Prompts for the PIN of a PKCS#11 token.
+pub(crate) fn prompt_pin(token: &str) -> Option<Zeroizing<String>> {
+    let question = format!("PIN of the token {}:", token.escape_debug());
+    let prompt = inquire::Password::new(&question).with_display_mode(inquire::PasswordDisplayMode::Hidden);
+    prompt.without_confirmation().prompt().ok().map(Zeroizing::new).filter(|pin| !pin.is_empty())
+}
+
+/// Turns that prompt off, for the tokens of a manager: nobody is there when it starts again.
+pub(crate) fn forbid_pin_prompt() {
+    certus_hsm::configure(|settings| settings.prompt = None);
+}
+
+/// Opens the key of an offline root: a PKCS#11 URI, or the file that `take-offline` wrote.
+pub(crate) fn root_key(
+    context: &Context,
+    key: &Path,
+    passphrase_file: Option<&Path>,
+) -> Result<CaKey, Diagnostic> {
+    if let Some(uri) = KeyUri::of_path(key)? {
+        return TokenKey::open(&uri).map(CaKey::Token);
+    }
+    let text = Zeroizing::new(super::read_text(key)?);
+    let passphrase = given_or_prompt(context, passphrase_file, "passphrase of the root's key:")?;
+    PrivateKey::from_pem_with(&text, Some(&passphrase)).map(CaKey::Memory).map_err(|error| error.explain())
 }

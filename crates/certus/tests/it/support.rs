@@ -19,3 +19,4 @@ pub(crate) mod recording_proxy;
 pub(crate) mod repository;
 pub(crate) mod standalone_agent;
 pub(crate) mod system_tools;
+pub(crate) mod verifiers;

@@ -83,6 +83,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/SetRule", Repeat::Freely),
     ("/certus.v1.Cluster/ListRules", Repeat::Freely),
     ("/certus.v1.Cluster/TestRules", Repeat::Freely),
+    ("/certus.v1.Cluster/CompanyRoot", Repeat::Freely),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),
@@ -100,6 +101,8 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Quorum/FlowsHere", Repeat::Never),
     ("/certus.v1.Quorum/ReportHere", Repeat::Never),
     ("/certus.v1.Quorum/Outbox", Repeat::Never),
+    ("/certus.v1.Quorum/UseRootKey", Repeat::Never),
+    ("/certus.v1.Quorum/Stopping", Repeat::Never),
 ];
 
 /// Returns what to do if `call` gets no answer.

@@ -134,6 +134,16 @@ impl Found<'_> {
         self.of_cluster(Kind::RootExpires, expiring_root(status), last_end(&status.roots));
         if let Some(root) = &status.root_state {
             self.of_cluster(Kind::RootNeeded, explained(&root.alert), Some(at(root.issuing_until)));
+            if let Some(company) = &root.company {
+                let deadline = if company.state == "missing" { self.now } else { at(company.not_after) };
+                self.of_cluster(Kind::SignatureNeeded, explained(&company.alert), Some(deadline));
+            }
+            for keys in &root.keys {
+                let Some(why) = explained(&keys.fault) else { continue };
+                let id = short_node(&keys.node);
+                let message = format!("manager {id}: {}", why.message);
+                self.add(Kind::TokenFails, vec![id], true, Diagnostic { message, ..why });
+            }
         }
     }
 

@@ -137,7 +137,8 @@ fn settings(visit: &Visit, status: &v1::ClusterStatus) -> Vec<(&'static str, Cel
     let ago = |secs| at(secs).relative_to(visit.now);
     if let Some(root) = &status.root_state {
         let offline = format!("offline; issuing ends {}", ago(root.issuing_until));
-        facts.push(("Root key", if root.offline { offline } else { "in the cluster".to_owned() }));
+        let online = if root.key_uri.is_empty() { "in the cluster" } else { &root.key_uri };
+        facts.push(("Root key", if root.offline { offline } else { online.to_owned() }));
     }
     facts.push((
         "Last backup",

@@ -129,6 +129,8 @@ fn place(kind: Kind) -> (&'static str, &'static str) {
         Kind::Approvals => ("Waiting", "/waiting"),
         Kind::NoQuorum
         | Kind::OlderData
+        | Kind::TokenFails
+        | Kind::SignatureNeeded
         | Kind::ManagerAway
         | Kind::RootNeeded
         | Kind::IssuerExpires

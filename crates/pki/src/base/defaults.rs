@@ -11,6 +11,8 @@ pub const ROOT_LIFETIME: Lifetime = Lifetime::from_days(3650);
 /// With less left, an operator is warned that the root must be replaced: two lifetimes of an issuer. With less than
 /// one, each new issuer expires early, together with the root. Other programs need time for a new file too.
 pub const ROOT_ENDS_SOON: Lifetime = Lifetime::from_days(2 * 365);
+/// With less left, an operator is warned that the company must sign the root again. Its CA may meet only twice a year.
+pub const COMPANY_SIGNATURE_ENDS_SOON: Lifetime = Lifetime::from_days(183);
 /// How long a replaced root stays trusted: every token that pins it has expired by then.
 pub const ROOT_OVERLAP: Lifetime = TOKEN_TTL_MAX;
 /// A replaced root should not be kept by mistake.
@@ -231,6 +233,7 @@ macro_rules! table {
 table! {
     "root lifetime", ROOT_LIFETIME, "fixed", "a planned rotation replaces it before it expires";
     "warning before the root expires", ROOT_ENDS_SOON, "fixed", "two lifetimes of an issuer; other programs need the new root in time";
+    "warning before the company's signature expires", COMPANY_SIGNATURE_ENDS_SOON, "fixed", "a company's root is used only a few times a year";
     "root rotation: the former root stays trusted", ROOT_OVERLAP, "`cluster root rotate --overlap`", "tokens that pin it have expired by then";
     "issuer lifetime", ISSUER_LIFETIME, "`--issuer-lifetime` of `cluster init`, `cluster set`", "the issuer of a lost manager expires soon";
     "node certificate lifetime", LEAF_LIFETIME, "`--leaf-lifetime` of `cluster init`, `cluster set`, `token create`", "two thirds leave 30 days to notice that renewals fail";

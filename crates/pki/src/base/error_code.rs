@@ -116,6 +116,12 @@ codes! {
     WRONG_NAME = 1213;
     /// A certificate breaks a rule for its position in a chain.
     BROKEN_RULE = 1214;
+    /// A PKCS#11 URI, its module or its key cannot be used.
+    HARDWARE_KEY = 1215;
+    /// A PKCS#11 token is absent, fails or is busy.
+    HARDWARE_UNAVAILABLE = 1216;
+    /// The PIN of a PKCS#11 token is missing or wrong.
+    HARDWARE_PIN = 1217;
 
     /// The manager's chain does not contain the root that the token pins.
     WRONG_PIN = 2101;
@@ -293,6 +299,10 @@ codes! {
     MANAGER_AWAY = 4125;
     /// The root's rotation is in another state than the command needs.
     ROOT_ROTATION = 4126;
+    /// Common verifiers would refuse the company's certificate for the cluster's root.
+    COMPANY_ANSWER = 4127;
+    /// The cluster's root needs a new signature of the company.
+    COMPANY_SIGNATURE = 4128;
     /// A backup cannot be read: it is damaged, truncated, or not a backup.
     BACKUP_DAMAGED = 4131;
     /// A newer version wrote the storage or the backup.

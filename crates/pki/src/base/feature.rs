@@ -41,6 +41,10 @@ pub enum Feature {
     Reports,
     /// The log has rules that admit nodes by the tokens of OpenID Connect issuers and of Kubernetes.
     AdmissionRules,
+    /// Another CA can sign the cluster's root. New roots have the key identifier that such CAs compute.
+    CompanyRoot,
+    /// The keys of roots and issuers can be in PKCS#11 tokens.
+    HardwareKeys,
 }
 
 impl Feature {
@@ -60,6 +64,8 @@ impl Feature {
         Feature::OtherPrograms,
         Feature::Reports,
         Feature::AdmissionRules,
+        Feature::CompanyRoot,
+        Feature::HardwareKeys,
     ];
 
     /// Returns the name.
@@ -79,6 +85,8 @@ impl Feature {
             Feature::OtherPrograms => "other-programs",
             Feature::Reports => "reports",
             Feature::AdmissionRules => "admission-rules",
+            Feature::CompanyRoot => "company-root",
+            Feature::HardwareKeys => "hardware-keys",
         }
     }
 }

@@ -43,7 +43,8 @@ impl Issuer {
     /// The subject is empty, a time or name cannot be encoded, or the key fails to sign.
     pub fn new_root(plan: &AuthorityPlan, serial: Serial, key: &dyn Signer) -> Result<Issuer, IssueError> {
         let public_key = key.public_key();
-        let extensions = authority_extensions(plan, public_key, public_key.hash().key_id(), None)?;
+        let extensions =
+            authority_extensions(plan, public_key.hash().key_id(), public_key.hash().key_id(), None)?;
         check_serial(serial)?;
         let subject = plan.subject.der();
         let content = Content {
@@ -107,9 +108,24 @@ impl Issuer {
         serial: Serial,
         key: &dyn Signer,
     ) -> Result<Issuer, IssueError> {
+        self.sign_authority_as(plan, public_key, public_key.hash().key_id(), serial, key)
+    }
+
+    /// Signs the certificate of a subordinate CA with this subject key identifier.
+    ///
+    /// # Errors
+    /// Those of [`Issuer::sign_authority`].
+    pub fn sign_authority_as(
+        &self,
+        plan: &AuthorityPlan,
+        public_key: &PublicKey,
+        key_id: &[u8],
+        serial: Serial,
+        key: &dyn Signer,
+    ) -> Result<Issuer, IssueError> {
         self.check_may_sign(plan.validity, &plan.names, key)?;
         self.check_path_len(plan.path_len)?;
-        let extensions = authority_extensions(plan, public_key, &self.key_id(), self.url.as_ref())?;
+        let extensions = authority_extensions(plan, key_id, &self.key_id(), self.url.as_ref())?;
         Issuer::from_der(&self.sign_subject(
             serial,
             &plan.subject,

@@ -6,8 +6,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use const_oid::ObjectIdentifier;
-use der::asn1::{Any, AnyRef, SetOfVec};
-use der::{Decode, Encode};
+use der::asn1::{Any, AnyRef, PrintableStringRef, SetOfVec};
+use der::{Decode, Encode, Tag, Tagged};
 use x509_cert::attr::AttributeTypeAndValue;
 use x509_cert::name::Name;
 
@@ -93,6 +93,24 @@ impl Subject {
     /// Returns true if the name has no attributes.
     pub fn is_empty(&self) -> bool {
         self.der == [0x30, 0]
+    }
+
+    /// Returns the same name with a PrintableString for each UTF8String that fits one.
+    pub(crate) fn printable(&self) -> Result<Subject, SubjectError> {
+        let convert = |mut attribute: AttributeTypeAndValue| {
+            if attribute.value.tag() == Tag::Utf8String
+                && let Ok(text) = PrintableStringRef::new(attribute.value.value())
+            {
+                attribute.value = Any::from(text);
+            }
+            attribute
+        };
+        let mut converted = Vec::new();
+        for relative in self.relatives() {
+            let attributes: Vec<_> = relative.into_vec().into_iter().map(convert).collect();
+            converted.push(Relative::try_from(attributes).map_err(malformed)?);
+        }
+        Subject::from_der(&converted.to_der().map_err(malformed)?)
     }
 
     /// Returns the first common name.

@@ -8,11 +8,14 @@ use std::str::FromStr;
 
 use const_oid::db::rfc5912;
 use der::asn1::AnyRef;
+use der::asn1::OctetString;
 use der::{Decode, Encode, Reader, SliceReader, Tag};
 use x509_cert::attr::Attribute;
 use x509_cert::ext::Extension;
 use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, KeyUsages, SubjectAltName};
+use x509_cert::ext::pkix::{
+    BasicConstraints, ExtendedKeyUsage, KeyUsage, KeyUsages, SubjectAltName, SubjectKeyIdentifier,
+};
 
 use crate::base::diagnostic::{Diagnostic, Explain};
 use crate::base::error_code;
@@ -66,6 +69,17 @@ impl Request {
         let public_key = Csr::read(der)?.public_key;
         Ok(Request { public_key, claims: Claims::read(der).map_err(malformed)? })
     }
+
+    /// Returns the subject key identifier that a request asks for.
+    pub fn key_id_in(der: &[u8]) -> Option<Vec<u8>> {
+        use const_oid::AssociatedOid;
+        let extension = requested_content(der)
+            .ok()?
+            .1
+            .into_iter()
+            .find(|one| one.extn_id == SubjectKeyIdentifier::OID)?;
+        Some(SubjectKeyIdentifier::from_der(extension.extn_value.as_bytes()).ok()?.0.as_bytes().to_vec())
+    }
 }
 
 impl Csr {
@@ -96,12 +110,29 @@ impl Csr {
     /// # Errors
     /// Those of [`Csr::make_for`].
     pub fn make_for_authority(key: &dyn Signer, subject: &Subject) -> Result<Vec<u8>, CsrError> {
-        let mut extensions = Vec::new();
-        add(&mut extensions, true, &BasicConstraints { ca: true, path_len_constraint: Some(0) })
-            .and_then(|()| add(&mut extensions, true, &KeyUsage(KeyUsages::KeyCertSign | KeyUsages::CRLSign)))
-            .map_err(|error| CsrError::Malformed { why: error.to_string() })?;
-        sign_request(key, subject, &extensions)
+        sign_request(key, subject, &ca_extensions(0, None)?)
     }
+
+    /// Makes the request with which another CA signs a cluster's root. It has the root's subject and key identifier,
+    /// and the path length 1. Returns DER.
+    ///
+    /// # Errors
+    /// The key fails to sign.
+    pub fn make_for_root(key: &dyn Signer, root: &crate::Certificate) -> Result<Vec<u8>, CsrError> {
+        let subject = Subject::from_der(&root.subject_der)
+            .map_err(|error| CsrError::Malformed { why: error.to_string() })?;
+        let key_id = SubjectKeyIdentifier(OctetString::new(root.key_id()).map_err(malformed)?);
+        sign_request(key, &subject, &ca_extensions(1, Some(key_id))?)
+    }
+}
+
+fn ca_extensions(path_len: u8, key_id: Option<SubjectKeyIdentifier>) -> Result<Vec<Extension>, CsrError> {
+    let mut extensions = Vec::new();
+    add(&mut extensions, true, &BasicConstraints { ca: true, path_len_constraint: Some(path_len) })
+        .and_then(|()| add(&mut extensions, true, &KeyUsage(KeyUsages::KeyCertSign | KeyUsages::CRLSign)))
+        .and_then(|()| key_id.map_or(Ok(()), |key_id| add(&mut extensions, false, &key_id)))
+        .map_err(|error| CsrError::Malformed { why: error.to_string() })?;
+    Ok(extensions)
 }
 
 fn sign_request(key: &dyn Signer, subject: &Subject, extensions: &[Extension]) -> Result<Vec<u8>, CsrError> {

@@ -20,6 +20,7 @@ pub struct Root {
     is_sound: bool,
     fingerprint: Sha256,
     key_hash: Sha256,
+    key_id: Vec<u8>,
     not_before: UnixTime,
     not_after: UnixTime,
 }
@@ -63,6 +64,7 @@ impl Root {
             is_sound: check_root(der).is_ok(),
             fingerprint: certificate.fingerprint(),
             key_hash: certificate.key_hash(),
+            key_id: certificate.key_id(),
             not_before: certificate.not_before,
             not_after: certificate.not_after,
             subject_der: certificate.subject_der,
@@ -119,6 +121,11 @@ impl Root {
     /// Returns the SHA-256 of the root's SubjectPublicKeyInfo, which tokens pin.
     pub fn key_hash(&self) -> Sha256 {
         self.key_hash
+    }
+
+    /// Returns the identifier by which the certificates that the root signs name its key.
+    pub fn key_id(&self) -> &[u8] {
+        &self.key_id
     }
 
     /// Returns the start of the validity.

@@ -16,7 +16,7 @@ pub struct TrustedRoots {
     /// A chain must lead to one of these.
     pub roots: Vec<Root>,
     /// Untrusted CA certificates for path building: issuers that the newest root signed, cross-certificates,
-    /// and former roots. Empty until the root is replaced.
+    /// and former roots. Empty until the root is replaced, or another CA signs it.
     pub intermediates: Vec<Certificate>,
 }
 
@@ -33,7 +33,13 @@ impl TrustedRoots {
     /// cross-certificates that lead to former roots. `chain` begins with the leaf and contains its issuer.
     pub fn chain_for(&self, chain: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let Some((leaf_der, above)) = chain.split_first() else { return Vec::new() };
-        if self.intermediates.is_empty() {
+        // A node may still have a signature of its root that the cluster no longer presents.
+        let is_signed_root = |der: &Vec<u8>| {
+            Certificate::from_der(der).is_ok_and(|ca| {
+                is_cross(&ca) && self.roots.iter().any(|root| root.key_hash() == ca.key_hash())
+            })
+        };
+        if self.intermediates.is_empty() && !above.get(1).is_some_and(is_signed_root) {
             return chain.to_vec();
         }
         let Ok(leaf) = Certificate::from_der(leaf_der) else { return chain.to_vec() };
@@ -66,7 +72,7 @@ impl TrustedRoots {
         let next = self.chain_for(issued);
         let is_below_root = |der: &Vec<u8>| {
             let signer = Certificate::from_der(der).ok().and_then(|ca| ca.authority_key_id);
-            self.roots.iter().any(|root| signer.as_deref() == Some(root.key_hash().key_id()))
+            self.roots.iter().any(|root| signer.as_deref() == Some(root.key_id()))
         };
         let leads_to_root = |chain: &[Vec<u8>]| chain.iter().skip(1).any(is_below_root);
         if next == presented || leads_to_root(&next) || !leads_to_root(presented) {
@@ -86,7 +92,9 @@ impl TrustedRoots {
     /// offline.
     pub fn for_joiners<'a>(&'a self, leaf: &'a Certificate, now: UnixTime) -> impl Iterator<Item = &'a [u8]> {
         let live = self.intermediates.iter().filter(move |ca| now <= ca.not_after);
-        let others = live.filter(|ca| ca.path_len.is_none() || leaf.names_issuer(ca));
+        // Only the cluster's own CAs have its URI. Those of a company would take their places in the chain.
+        let others =
+            live.filter(|ca| (ca.path_len.is_none() && !ca.uris.is_empty()) || leaf.names_issuer(ca));
         self.roots.iter().map(Root::der).chain(others.map(|ca| ca.der.as_slice()))
     }
 
@@ -96,7 +104,7 @@ impl TrustedRoots {
         let mut top = root.subject_der();
         let mut above = Vec::new();
         while let Some(index) = left.iter().position(|cross| cross.subject_der == top) {
-            let cross = left.swap_remove(index);
+            let cross = left.remove(index);
             top = &cross.issuer_der;
             above.push(cross);
         }
@@ -153,15 +161,14 @@ impl TrustedRoots {
         let is_signed = |below: &Certificate, ca: &Certificate| {
             ca.subject_der == below.issuer_der && below.verify_signed_by(ca)
         };
-        let mut top =
-            cross().find(|ca| ca.subject_der == root.subject_der() && ca.key_hash() == root.key_hash());
-        // Each step goes to another certificate, or the signatures form a circle.
-        for _ in 0..self.intermediates.len() {
-            let Some(below) = top else { return false };
+        // A root can have several signers. Each certificate is visited once, because signatures can form a circle.
+        let (mut reached, mut left): (Vec<_>, Vec<_>) =
+            cross().partition(|ca| ca.subject_der == root.subject_der() && ca.key_hash() == root.key_hash());
+        while let Some(below) = reached.pop() {
             if known.iter().any(|root| is_signed(below, root)) {
                 return true;
             }
-            top = cross().find(|ca| is_signed(below, ca));
+            reached.extend(left.extract_if(.., |ca| is_signed(below, ca)));
         }
         false
     }

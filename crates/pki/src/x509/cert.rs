@@ -95,6 +95,11 @@ impl Certificate {
         self.public_key.hash()
     }
 
+    /// Returns the authority key identifier of the certificates and CRLs that this CA signs.
+    pub fn key_id(&self) -> Vec<u8> {
+        self.subject_key_id.clone().unwrap_or_else(|| self.key_hash().key_id().to_vec())
+    }
+
     /// Returns true if `signer`'s key signed this certificate. Names, times and constraints are not checked.
     pub fn verify_signed_by(&self, signer: &Certificate) -> bool {
         let checked = || -> der::Result<bool> {

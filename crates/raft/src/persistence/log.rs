@@ -112,7 +112,8 @@ impl<M: Machine> RaftLogReader<Types<M>> for LogStore {
         end: u64,
     ) -> Result<Vec<Entry<Types<M>>>, RaftStorageError> {
         let end = end.min(start.saturating_add(REPLICATE_ENTRIES));
-        let rows = blocking(|| self.storage.entries_within(start..end, REPLICATE_BYTES));
+        let read = || self.storage.entries_within(start..end, REPLICATE_BYTES);
+        let rows = if end.saturating_sub(start) <= READ_IN_PLACE { read() } else { blocking(read) };
         // Entries after a gap must never be sent as if they followed `start`.
         let rows = rows.map(|rows| match rows.first() {
             Some((first, _)) if *first != start => Vec::new(),

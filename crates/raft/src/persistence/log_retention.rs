@@ -60,11 +60,16 @@ impl LogRetention {
 #[derive(Debug)]
 pub(crate) struct RetentionGuard(LogRetention);
 
+impl RetentionGuard {
+    /// Keeps the log for a while longer. A failed attempt does not: those repeat for as long as a member is away.
+    pub(crate) fn delivered(self) {
+        self.0.state().until = Some(Instant::now() + self.0.after);
+    }
+}
+
 impl Drop for RetentionGuard {
     fn drop(&mut self) {
-        let until = Instant::now() + self.0.after;
         let mut state = self.0.state();
         state.sending = state.sending.saturating_sub(1);
-        state.until = Some(until);
     }
 }

@@ -21,7 +21,7 @@ use crate::limits::BARRIER_BYTES;
 use crate::probation::Probation;
 use crate::snapshot::{Incoming, Outgoing, SnapshotData, SnapshotError};
 use crate::state_machine::Machine;
-use crate::storage::{Durability, MetaRow, Pending, Storage, StorageError, blocking};
+use crate::storage::{Applying, Durability, MetaRow, Storage, StorageError, blocking};
 use crate::types::{Batch, LogId, Member, MemberId, RaftStorageError, Replies, StoredMembership, Types};
 
 /// The progress of the state, for waiting tasks.
@@ -88,18 +88,21 @@ impl<M: Machine> StateMachine<M> {
         entries: &[Entry<Types<M>>],
         durability: Durability,
     ) -> Result<Vec<Replies<M>>, MachineError> {
-        let (replies, revision, applied_next) = self.storage.write_state(|pending| {
-            let mut at = pending.at()?;
+        let (replies, revision, applied_next) = self.storage.apply(|state| {
+            let mut at = state.view.at()?;
             let mut replies = Vec::with_capacity(entries.len());
             for entry in entries {
-                replies.push(apply_entry::<M>(pending, &mut at, entry)?);
+                replies.push(apply_entry::<M>(state, &mut at, entry)?);
             }
-            pending.put_meta(MetaRow::At, &at.to_be_bytes())?;
-            if let Some(last) = entries.last() {
-                put_applied(pending, &last.log_id)?;
+            state.put_meta(MetaRow::At, &at.to_be_bytes());
+            for (row, bytes) in entries.last().into_iter().flat_map(|last| applied_rows(&last.log_id)) {
+                state.put_meta(row, &bytes);
             }
-            Ok::<_, MachineError>(((replies, M::revision(pending)?, pending.applied_next()?), durability))
+            Ok::<_, MachineError>((replies, M::revision(state)?, state.view.applied_next()?))
         })?;
+        if matches!(durability, Durability::Immediate) {
+            self.storage.barrier()?;
+        }
         self.progress.update(revision, applied_next);
         Ok(replies)
     }
@@ -124,7 +127,7 @@ impl<M: Machine> StateMachine<M> {
         let (revision, applied_next) = self.storage.write_state(|pending| {
             incoming.install(pending)?;
             if let Some(last) = &meta.last_log_id {
-                put_applied(pending, last)?;
+                applied_rows(last).iter().try_for_each(|(row, bytes)| pending.put_meta(*row, bytes))?;
                 // Until the purge, the log may end before the snapshot's last entry: see `log::refuse_truncated`.
                 pending.put_meta(MetaRow::InstalledNext, &(last.index + 1).to_be_bytes())?;
             }
@@ -234,7 +237,7 @@ impl<M: Machine> RaftSnapshotBuilder<Types<M>> for LiveSnapshotBuilder {
 }
 
 fn apply_entry<M: Machine>(
-    pending: &mut Pending<'_>,
+    state: &mut Applying,
     at: &mut i64,
     entry: &Entry<Types<M>>,
 ) -> Result<Replies<M>, MachineError> {
@@ -243,7 +246,7 @@ fn apply_entry<M: Machine>(
         EntryPayload::Membership(membership) => {
             let stored = StoredMembership::new(Some(entry.log_id), membership.clone());
             let bytes = codec::encode_stored_membership(&stored);
-            pending.put_meta(MetaRow::Membership, &bytes)?;
+            state.put_meta(MetaRow::Membership, &bytes);
             Ok(Replies(Vec::new()))
         }
         EntryPayload::Normal(Batch { at: proposed, commands }) => {
@@ -252,7 +255,7 @@ fn apply_entry<M: Machine>(
             *at = (*at).max(*proposed);
             commands
                 .iter()
-                .map(|command| M::apply(pending, *at, command))
+                .map(|command| M::apply(state, *at, command))
                 .collect::<Result<_, _>>()
                 .map(Replies)
                 .map_err(|source| MachineError::Apply { index: entry.log_id.index, source })
@@ -260,9 +263,11 @@ fn apply_entry<M: Machine>(
     }
 }
 
-fn put_applied(pending: &mut Pending<'_>, id: &LogId) -> Result<(), StorageError> {
-    pending.put_meta(MetaRow::Applied, &codec::encode_log_id(id))?;
-    pending.put_meta(MetaRow::AppliedNext, &(id.index + 1).to_be_bytes())
+fn applied_rows(id: &LogId) -> [(MetaRow, Vec<u8>); 2] {
+    [
+        (MetaRow::Applied, codec::encode_log_id(id)),
+        (MetaRow::AppliedNext, (id.index + 1).to_be_bytes().to_vec()),
+    ]
 }
 
 fn applied(storage: &Storage) -> Result<(Option<LogId>, StoredMembership), MachineError> {

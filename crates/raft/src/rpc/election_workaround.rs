@@ -57,7 +57,12 @@ impl ElectionTracker {
     /// Returns true while the leader's lease lasts: its last message is so recent that members vote for
     /// no other candidate.
     pub(super) fn has_lease(&self) -> bool {
-        self.state().leader_contact.is_some_and(|(at, _)| at.elapsed() < ELECTION_MAX)
+        self.lease_end().is_some_and(|end| Instant::now() < end)
+    }
+
+    /// Returns the end of the last lease; `None` if there was no leader since the start.
+    pub(super) fn lease_end(&self) -> Option<Instant> {
+        self.state().leader_contact.map(|(at, _)| at + ELECTION_MAX)
     }
 
     /// Records a request or response of another member.

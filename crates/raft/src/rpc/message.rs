@@ -1,7 +1,7 @@
 //! The messages between members: appends, votes, the header of a snapshot, and their responses.
 //!
 //! Like everything persisted, they begin with a version and a kind, so that a member of another version gets
-//! a clear error. Each request names its addressee; each response carries the sender's clock.
+//! a clear error. Each request names its addressee; Raft's own responses carry the sender's clock.
 
 use openraft::SnapshotMeta;
 use openraft::raft::{
@@ -9,8 +9,8 @@ use openraft::raft::{
 };
 
 use crate::binary_format::{
-    DecodeError, KIND_APPEND, KIND_APPEND_ANSWER, KIND_SNAPSHOT_ANSWER, KIND_SNAPSHOT_HEAD, KIND_VOTE_ANSWER,
-    KIND_VOTE_REQUEST, Reader, Writer,
+    DecodeError, KIND_APPEND, KIND_APPEND_ANSWER, KIND_SNAPSHOT_ANSWER, KIND_SNAPSHOT_HEAD, KIND_STAND,
+    KIND_STAND_ANSWER, KIND_VOTE_ANSWER, KIND_VOTE_REQUEST, Reader, Writer,
 };
 use crate::codec;
 use crate::state_machine::Machine;
@@ -21,6 +21,8 @@ use crate::types::{Member, MemberId, StoredMembership, Types, Vote};
 pub(super) enum Request<M: Machine> {
     Append(AppendEntriesRequest<Types<M>>),
     Vote(VoteRequest<MemberId>),
+    /// The leader with this vote asks for an election.
+    Stand(Vote),
 }
 
 /// The header of a snapshot, sent before its chunks.
@@ -40,7 +42,7 @@ pub(super) struct Answer<A> {
 /// Returns the sender and the addressee of a request or of a snapshot's header.
 pub(super) fn parties(bytes: &[u8]) -> Result<(MemberId, MemberId), DecodeError> {
     let mut input = Reader::new(REQUEST, bytes);
-    input.head(&[KIND_APPEND, KIND_VOTE_REQUEST, KIND_SNAPSHOT_HEAD], "9, 11 or 13")?;
+    input.head(&[KIND_APPEND, KIND_VOTE_REQUEST, KIND_SNAPSHOT_HEAD, KIND_STAND], "9, 11, 13 or 15")?;
     let to = input.u64()?;
     // A member sends requests in its own name only: as the leader or as a candidate.
     Ok((input.vote()?.leader_id.node_id, to))
@@ -83,15 +85,29 @@ pub(crate) fn encode_vote_request(to: MemberId, request: &VoteRequest<MemberId>)
     out.0
 }
 
+pub(crate) fn encode_stand(to: MemberId, leader: &Vote) -> Vec<u8> {
+    let mut out = Writer::new(KIND_STAND);
+    out.u64(to);
+    out.vote(leader);
+    out.0
+}
+
+pub(crate) fn encode_stand_answer(stands: bool) -> Vec<u8> {
+    let mut out = Writer::new(KIND_STAND_ANSWER);
+    out.u8(u8::from(stands));
+    out.0
+}
+
 /// Decodes a request and its addressee.
 pub(super) fn decode_request<M: Machine>(bytes: &[u8]) -> Result<(MemberId, Request<M>), DecodeError> {
     let mut input = Reader::new(REQUEST, bytes);
-    let kind = input.head(&[KIND_APPEND, KIND_VOTE_REQUEST], "9 or 11")?;
+    let kind = input.head(&[KIND_APPEND, KIND_VOTE_REQUEST, KIND_STAND], "9, 11 or 15")?;
     let to = input.u64()?;
     let vote = input.vote()?;
-    let first = input.optional_log_id()?;
     let request = match kind {
+        KIND_STAND => Request::Stand(vote),
         KIND_APPEND => {
+            let first = input.optional_log_id()?;
             let leader_commit = input.optional_log_id()?;
             let mut entries = Vec::new();
             let mut next = first.as_ref().map_or(0, |id| id.index.saturating_add(1));
@@ -105,7 +121,7 @@ pub(super) fn decode_request<M: Machine>(bytes: &[u8]) -> Result<(MemberId, Requ
             }
             Request::Append(AppendEntriesRequest { vote, prev_log_id: first, entries, leader_commit })
         }
-        _ => Request::Vote(VoteRequest { vote, last_log_id: first }),
+        _ => Request::Vote(VoteRequest { vote, last_log_id: input.optional_log_id()? }),
     };
     input.end()?;
     Ok((to, request))

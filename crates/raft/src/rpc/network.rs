@@ -70,6 +70,12 @@ impl NetworkFactory {
         Ok(VoteResponse { vote_granted, ..answer })
     }
 
+    /// Asks `target` to start an election. Returns whether it does.
+    pub(super) async fn ask_to_stand(&self, leader: Vote, target: MemberId, member: &Member) -> bool {
+        let answer = self.peers.call(target, member, message::encode_stand(target, &leader)).await;
+        answer.is_ok_and(|answer| answer == message::encode_stand_answer(true))
+    }
+
     fn remote(&self, target: MemberId, member: &Member) -> Remote {
         Remote {
             target,
@@ -267,7 +273,7 @@ impl<M: Machine> RaftNetwork<Types<M>> for PeerClient {
             let error = self.remote.call_error(CallFailure::NotLive);
             return Err(NetworkError::new(&error).into());
         };
-        let _held = self.remote.retention.begin();
+        let held = self.remote.retention.begin();
         let sent = self.remote.peers.send_snapshot(self.remote.target, &self.remote.member, head, outgoing);
         let sent = tokio::time::timeout(limits::SNAPSHOT, sent);
         let answered = tokio::select! {
@@ -280,6 +286,7 @@ impl<M: Machine> RaftNetwork<Types<M>> for PeerClient {
                 Ok(Answer { clock, answer }) => {
                     self.remote.clocks.record(self.remote.target, clock);
                     self.remote.elections.saw_member(self.remote.target);
+                    held.delivered();
                     return Ok(answer);
                 }
                 Err(error) => CallFailure::Answer(error),

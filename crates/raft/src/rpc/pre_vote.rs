@@ -10,16 +10,16 @@ use std::sync::atomic::Ordering;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use openraft::ServerState;
-use tokio::time::{Instant, sleep, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::network::NetworkFactory;
-use crate::Inner;
-use crate::limits::{ELECTION_MAX, ELECTION_MIN, HEARTBEAT};
+use crate::limits::{ELECTION_MARGIN, ELECTION_MAX, ELECTION_MIN, ELECTION_STAGGER, HEARTBEAT};
 use crate::persistence::log;
 use crate::probation::Probation;
 use crate::state_machine::Machine;
 use crate::storage::blocking;
-use crate::types::{LogId, MemberId, Membership};
+use crate::types::{LogId, MemberId, Membership, Vote};
+use crate::{Inner, Replica};
 
 /// A pre-vote is an ordinary vote request for term 0, which never has a leader. So members of every version answer it.
 pub(super) const PRE_VOTE_TERM: u64 = 0;
@@ -32,25 +32,49 @@ const QUICK_ROUNDS: u32 = 5;
 pub(crate) async fn run<M: Machine>(replica: Weak<Inner<M>>, network: NetworkFactory) {
     let mut lost = 0;
     loop {
-        sleep(if lost < QUICK_ROUNDS { HEARTBEAT } else { ELECTION_MIN }).await;
+        let next = Instant::now() + if lost < QUICK_ROUNDS { HEARTBEAT } else { ELECTION_MIN };
+        let turn = replica.upgrade().and_then(|inner| turn_of(&inner)).filter(|turn| *turn > Instant::now());
+        sleep_until(turn.map_or(next, |turn| turn.min(next))).await;
         let round = match replica.upgrade() {
             Some(inner) if !inner.failures.stopping() => Round::if_due(&inner),
             _ => return,
         };
-        let is_due = round.is_some();
+        let vote = round.as_ref().map(|round| round.vote);
         let can_win = match round {
             Some(round) => round.can_win(&network).await,
             None => false,
         };
-        lost = if is_due && !can_win { QUICK_ROUNDS.min(lost + 1) } else { 0 };
+        lost = if vote.is_some() && !can_win { QUICK_ROUNDS.min(lost + 1) } else { 0 };
         let Some(inner) = replica.upgrade() else { return };
         inner.can_win.store(can_win, Ordering::Relaxed);
+        // A majority has lost the leader, so openraft's further wait would gain nothing.
+        if let Some(vote) = vote
+            && can_win
+            && turn_of(&inner).is_some_and(|turn| turn <= Instant::now())
+        {
+            Replica { inner }.stand_after(vote).await;
+        }
     }
+}
+
+/// Returns when this member stands if its leader stays silent. The followers take turns, by their numbers.
+fn turn_of<M: Machine>(inner: &Inner<M>) -> Option<Instant> {
+    let metrics = inner.raft.metrics();
+    let now = metrics.borrow();
+    let earlier =
+        now.membership_config.voter_ids().filter(|id| *id < now.id && Some(*id) != now.current_leader);
+    Some(
+        inner.elections.lease_end()?
+            + ELECTION_MARGIN
+            + ELECTION_STAGGER * u32::try_from(earlier.count()).ok()?,
+    )
 }
 
 /// One round of pre-vote requests to the other voters.
 struct Round {
     own: MemberId,
+    /// This member's vote when the round began.
+    vote: Vote,
     last: Option<LogId>,
     membership: Membership,
     probation: Probation,
@@ -60,17 +84,17 @@ impl Round {
     /// Returns a round if this member is a voter and the leader's lease has expired. That is before the
     /// first election is due.
     fn if_due<M: Machine>(inner: &Inner<M>) -> Option<Round> {
-        let membership = {
+        let (vote, membership) = {
             let metrics = inner.raft.metrics();
             let now = metrics.borrow();
             let membership = now.membership_config.membership();
             let votes = membership.voter_ids().any(|id| id == inner.member);
             let has_leader = now.state == ServerState::Leader || inner.elections.has_lease();
-            (votes && !has_leader && now.running_state.is_ok()).then(|| membership.clone())?
+            (votes && !has_leader && now.running_state.is_ok()).then(|| (now.vote, membership.clone()))?
         };
         // A log that cannot be read stops the replica at its next use.
         let last = blocking(|| log::last(&inner.storage)).ok()?;
-        Some(Round { own: inner.member, last, membership, probation: inner.probation.clone() })
+        Some(Round { own: inner.member, vote, last, membership, probation: inner.probation.clone() })
     }
 
     /// Returns true if a majority grants the pre-vote: these voters have no leader, and their logs are not longer than

@@ -48,6 +48,7 @@ impl<M: Machine> Replica<M> {
                 }
                 Ok(message::encode_append_answer(self.inner.clocks.now(), &answer))
             }
+            Request::Stand(leader) => Ok(message::encode_stand_answer(self.stand_after(leader).await)),
             Request::Vote(request) => {
                 self.inner.elections.saw_member(request.vote.leader_id.node_id);
                 let is_pre_vote = request.vote.leader_id.term == PRE_VOTE_TERM;

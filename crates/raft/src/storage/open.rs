@@ -96,6 +96,8 @@ impl Storage {
         let log = open_slot(log, log_file, LOG_CACHE_BYTES, Kind::Log)?;
         let state = open_slot(state, state_file, STATE_CACHE_BYTES, Kind::State)?;
         let storage = Storage {
+            current: Mutex::new(Some(state.view()?)),
+            writing: Mutex::new(()),
             log,
             state,
             durable_next: AtomicU64::new(0),
@@ -277,10 +279,9 @@ pub(super) const LOG_FORMAT: u64 = 2;
 pub(super) const STATE_FORMAT: u64 = 2;
 
 /// Normally only the end of the log is read, soon after it was written.
-const LOG_CACHE_BYTES: usize = 16 << 20;
-/// The frequently used part of the indexes of 1 M certificates; redb's default of 1 GiB used 1.1 GB of
-/// memory.
-const STATE_CACHE_BYTES: usize = 64 << 20;
+const LOG_CACHE_BYTES: usize = 2 << 20;
+/// The inner pages of the indexes. The kernel caches the rest, and can take that memory back.
+const STATE_CACHE_BYTES: usize = 16 << 20;
 
 /// The files contain encrypted keys and the cluster's members: only for the manager's user.
 const FILE_MODE: u32 = 0o600;

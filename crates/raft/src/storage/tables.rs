@@ -14,16 +14,16 @@ use redb::{
 
 use super::{StorageError, failed};
 
-/// A consistent view of the state.
-pub struct StateView {
+/// A consistent view of the file.
+pub(super) struct FileView {
     txn: ReadTransaction,
-    file: Arc<str>,
+    pub(super) name: Arc<str>,
     open: [OnceLock<ReadOnlyTable<&'static [u8], &'static [u8]>>; TABLES],
 }
 
-impl StateView {
-    pub(super) fn new(txn: ReadTransaction, file: Arc<str>) -> StateView {
-        StateView { txn, file, open: [const { OnceLock::new() }; TABLES] }
+impl FileView {
+    pub(super) fn new(txn: ReadTransaction, file: Arc<str>) -> FileView {
+        FileView { txn, name: file, open: [const { OnceLock::new() }; TABLES] }
     }
 
     /// Reads a metadata row.
@@ -32,26 +32,7 @@ impl StateView {
             let value = self.txn.open_table(META)?.get(row.key())?;
             Ok(value.map(|bytes| bytes.value().to_vec()))
         };
-        read().map_err(|error| failed(&self.file, "reading", error))
-    }
-
-    /// Returns one more than the index of the last applied entry.
-    pub(crate) fn applied_next(&self) -> Result<u64, StorageError> {
-        let bytes = self.meta(MetaRow::AppliedNext)?;
-        number(&self.file, MetaRow::AppliedNext, bytes)
-    }
-
-    /// Returns one more than the index of the last entry covered by a received snapshot; 0 if there is none.
-    pub(crate) fn installed_next(&self) -> Result<u64, StorageError> {
-        number(&self.file, MetaRow::InstalledNext, self.meta(MetaRow::InstalledNext)?)
-    }
-
-    /// Returns the last applied time in Unix seconds; `i64::MIN` for an empty state.
-    pub fn at(&self) -> Result<i64, StorageError> {
-        match self.meta(MetaRow::At)? {
-            None => Ok(i64::MIN),
-            Some(bytes) => number(&self.file, MetaRow::At, Some(bytes)).map(u64::cast_signed),
-        }
+        read().map_err(|error| failed(&self.name, "reading", error))
     }
 
     fn table(&self, table: Table) -> Result<&ReadOnlyTable<&'static [u8], &'static [u8]>, StoreError> {
@@ -64,7 +45,7 @@ impl StateView {
     }
 }
 
-impl View for StateView {
+impl View for FileView {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         get(table, self.table(table)?, key)
     }
@@ -140,6 +121,30 @@ impl<'t> Pending<'t> {
         number(self.file, MetaRow::AppliedNext, self.meta(MetaRow::AppliedNext)?)
     }
 
+    /// Puts rows, and deletes those without a value.
+    pub(super) fn write_all<'r>(
+        &mut self,
+        table: Table,
+        rows: impl Iterator<Item = (&'r [u8], Option<&'r [u8]>)>,
+    ) -> Result<(), StorageError> {
+        let mut rows = rows.peekable();
+        if rows.peek().is_none() {
+            return Ok(());
+        }
+        self.open[table as usize] = OnceCell::new();
+        let write = || -> Result<_, redb::Error> {
+            let mut open = self.txn.open_table(definition(table))?;
+            for (key, value) in rows {
+                match value {
+                    Some(value) => open.insert(key, value)?,
+                    None => open.remove(key)?,
+                };
+            }
+            Ok(())
+        };
+        write().map_err(|error| failed(self.file, "writing to", error))
+    }
+
     /// Removes every row of every replicated table, before a snapshot replaces them.
     pub(crate) fn clear(&mut self) -> Result<(), StorageError> {
         for table in Table::ALL {
@@ -205,7 +210,7 @@ impl Store for Pending<'_> {
 }
 
 /// A metadata row of the replica, outside the replicated tables.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MetaRow {
     /// One more than the index of the last applied entry.
     AppliedNext,
@@ -269,7 +274,7 @@ fn scan(
         .collect()
 }
 
-fn number(file: &Arc<str>, row: MetaRow, bytes: Option<Vec<u8>>) -> Result<u64, StorageError> {
+pub(super) fn number(file: &Arc<str>, row: MetaRow, bytes: Option<Vec<u8>>) -> Result<u64, StorageError> {
     let Some(bytes) = bytes else { return Ok(0) };
     let array = <[u8; 8]>::try_from(bytes.as_slice()).map_err(|_| StorageError::Damaged {
         file: file.clone(),
@@ -286,5 +291,5 @@ fn definition(table: Table) -> TableDefinition<'static, &'static [u8], &'static 
     TableDefinition::new(table.name())
 }
 
-const TABLES: usize = Table::ALL.len();
+pub(super) const TABLES: usize = Table::ALL.len();
 const META: TableDefinition<'static, &'static str, &'static [u8]> = TableDefinition::new("replica");

@@ -213,6 +213,49 @@ fn redb_and_memory_return_the_same_rows_for_every_scan() {
 }
 
 #[test]
+fn views_keep_their_rows_while_others_are_applied_discarded_and_written() {
+    let (storage, mut model, mut views) = (in_memory(), MemStore::default(), Vec::new());
+    let mut seed = 1_u64;
+    let mut below = |end: u8| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (seed >> 40) as u8 % end
+    };
+    for step in 0..200_u8 {
+        let mut next = model.clone();
+        let applied = storage.apply(|state| {
+            for _ in 0..below(5) {
+                let (key, puts) = ([below(12)], below(2) == 0);
+                for store in [state as &mut dyn Store, &mut next] {
+                    if puts { store.put(Table::Due, &key, &[step]) } else { store.delete(Table::Due, &key) }
+                        .unwrap();
+                }
+            }
+            if below(6) == 0 { Err(StorageError::Closed { file: "here".into() }) } else { Ok(()) }
+        });
+        if applied.is_ok() {
+            model = next;
+        }
+        if below(8) == 0 {
+            change(&storage, Durability::None, |_| {});
+        }
+        views.push((storage.view().unwrap(), model.clone()));
+    }
+    for (view, model) in views {
+        assert_eq!(view.rows(Table::Due), model.rows(Table::Due));
+        for _ in 0..40 {
+            let keys = [[below(12)], [below(12)]];
+            let [from, to] = keys.each_ref().map(|key| {
+                [Bound::Unbounded, Bound::Included(&key[..]), Bound::Excluded(&key[..])]
+                    [usize::from(below(3))]
+            });
+            let limit = below(8).into();
+            assert_eq!(view.scan(Table::Due, from, to, limit), model.scan(Table::Due, from, to, limit));
+            assert_eq!(view.get(Table::Due, &keys[0]), model.get(Table::Due, &keys[0]));
+        }
+    }
+}
+
+#[test]
 fn a_failed_change_is_rolled_back() {
     let storage = in_memory();
     let failed = storage.write_state(|pending| -> Result<((), Durability), StorageError> {

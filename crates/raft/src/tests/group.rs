@@ -1,5 +1,7 @@
 //! Three replicas over an in-process bus: elections, failover, learners, membership changes.
 
+mod elections;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use async_trait::async_trait;
@@ -24,6 +26,8 @@ struct Switchboard {
     /// The number of snapshots sent, and whether they are being delayed.
     sent: usize,
     slow: bool,
+    /// How long the messages of a sender take.
+    delays: BTreeMap<MemberId, Duration>,
 }
 
 /// One member's connection to the bus.
@@ -56,6 +60,10 @@ fn refused(error: AnswerError) -> PeerError {
 impl Peers for Wire {
     async fn call(&self, target: MemberId, member: &Member, message: Vec<u8>) -> Result<Vec<u8>, PeerError> {
         assert_eq!(sender_of(&message).unwrap(), self.own);
+        let delay = self.bus.0.lock().delays.get(&self.own).copied();
+        if let Some(delay) = delay {
+            sleep(delay).await;
+        }
         self.reach(target, member)?.answer(&message).await.map_err(refused)
     }
 

@@ -18,6 +18,9 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 pub const TCP_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// A resolver that takes longer does not answer.
 pub const RESOLVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// When a lookup is repeated beside those that have not answered. The system's resolver repeats a lost query only after
+/// 5 s, so one lost datagram would fail a connection.
+const LOOKUP_DELAYS: [Duration; 2] = [Duration::from_millis(700), Duration::from_secs(1)];
 /// The maximum number of addresses of one name that are used. No service needs as many.
 pub(crate) const ADDRESSES_MAX: usize = 64;
 /// The maximum number of addresses that an error names.
@@ -30,7 +33,24 @@ const NAMED_MAX: usize = 4;
 /// reason.
 pub async fn connect(address: impl ToSocketAddrs, limit: Duration) -> io::Result<TcpStream> {
     let deadline = Instant::now() + limit;
-    let addresses = resolve(address, limit).await?;
+    connect_first(resolve(address, limit).await?, deadline, limit).await
+}
+
+/// Connects to `address`, `HOST:PORT`, by the address of the name that answers first. Asks the resolver once.
+///
+/// # Errors
+/// The name has no address, or no connection succeeded within `limit`.
+// The library exports this one: its future is `Send` also for an address that is not `Sync`.
+pub async fn connect_once(address: impl ToSocketAddrs, limit: Duration) -> io::Result<TcpStream> {
+    let deadline = Instant::now() + limit;
+    connect_first(in_order(lookup(address), limit).await?, deadline, limit).await
+}
+
+async fn connect_first(
+    addresses: Vec<SocketAddr>,
+    deadline: Instant,
+    limit: Duration,
+) -> io::Result<TcpStream> {
     let mut failed = Vec::new();
     let attempt = |address: SocketAddr| async move {
         match timeout_at(deadline, TcpStream::connect(address)).await {
@@ -45,12 +65,31 @@ pub async fn connect(address: impl ToSocketAddrs, limit: Duration) -> io::Result
 
 /// Returns the addresses of a name in the order in which to try them.
 pub async fn resolve(address: impl ToSocketAddrs, limit: Duration) -> io::Result<Vec<SocketAddr>> {
-    let found = timeout(limit, lookup(address)).await;
+    in_order(repeat_if_silent(|| lookup(&address)), limit).await
+}
+
+async fn in_order(
+    lookup: impl Future<Output = io::Result<impl Iterator<Item = SocketAddr>>>,
+    limit: Duration,
+) -> io::Result<Vec<SocketAddr>> {
+    let found = timeout(limit, lookup).await;
     let found = interleave_families(found.map_err(|_| timed_out("the name was not resolved", limit))??);
     if found.is_empty() {
         return Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
     }
     Ok(found)
+}
+
+/// Returns the first answer, also a negative one. Asks again after each of [`LOOKUP_DELAYS`].
+async fn repeat_if_silent<F: Future>(ask: impl Fn() -> F) -> F::Output {
+    let mut asking = FuturesUnordered::from_iter([ask()]);
+    for delay in LOOKUP_DELAYS {
+        if let Ok(Some(answer)) = timeout(delay, asking.next()).await {
+            return answer;
+        }
+        asking.push(ask());
+    }
+    asking.next().await.expect("no lookup has ended")
 }
 
 /// Calls `attempt` with one candidate after the other until one succeeds. The next attempt begins when one
@@ -222,6 +261,19 @@ mod tests {
         assert_eq!(first_of([(10, false), (5, false)], attempt, &mut failed).await, None);
         assert_eq!(failed, [10, 5]);
         assert_eq!(first_of([], attempt, &mut failed).await, None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_query_is_repeated_within_the_limit() {
+        for lost in 0..3 {
+            let asked = std::cell::Cell::new(0);
+            let ask = || {
+                let takes = if asked.replace(asked.get() + 1) < lost { 5_000 } else { 10 };
+                tokio::time::sleep(Duration::from_millis(takes))
+            };
+            timeout(RESOLVE_TIMEOUT, repeat_if_silent(ask)).await.unwrap();
+            assert_eq!(asked.get(), lost + 1);
+        }
     }
 
     #[tokio::test]

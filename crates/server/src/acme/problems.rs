@@ -42,6 +42,7 @@ pub(super) fn refusal_problem(urls: &Urls, refusal: &Refusal) -> Problem {
         Refusal::OutOfBounds { allowed, .. } => {
             return Problem::malformed(format!("{refusal}, expected {allowed}"));
         }
+        Refusal::OutsideCompany { .. } => return problem(ProblemKind::RejectedIdentifier),
         Refusal::AlreadyRevoked { .. } => return problem(ProblemKind::AlreadyRevoked),
         _ => return unavailable(refusal),
     };

@@ -79,6 +79,7 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/SetRule", Requirement::Grant(Grant::Admin)),
     ("/certus.v1.Cluster/ListRules", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/TestRules", Requirement::Grant(Grant::Read)),
+    ("/certus.v1.Cluster/CompanyRoot", Requirement::Grant(Grant::Admin)),
     ("/certus.v1.Quorum/Replicate", Requirement::Manager),
     ("/certus.v1.Quorum/Snapshot", Requirement::Manager),
     ("/certus.v1.Quorum/Propose", Requirement::Manager),
@@ -95,6 +96,8 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Quorum/FlowsHere", Requirement::Manager),
     ("/certus.v1.Quorum/ReportHere", Requirement::Manager),
     ("/certus.v1.Quorum/Outbox", Requirement::Manager),
+    ("/certus.v1.Quorum/UseRootKey", Requirement::Manager),
+    ("/certus.v1.Quorum/Stopping", Requirement::Manager),
 ];
 
 /// The calls that a node with an expired certificate may make: its renewal, and for a manager Raft messages.

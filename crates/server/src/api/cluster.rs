@@ -107,6 +107,10 @@ impl v1::cluster_server::Cluster for Cluster {
         let planned = self.context.state.plan(|view| certus_ca::plan_token(view, &create)).await;
         planned.map_err(|error| self.refused(&error))?;
         let role = create.role;
+        if role == certus_pki::Role::Manager {
+            crate::root::company::require_room_for_issuer(&self.context.state)
+                .map_err(|error| refuse(&error))?;
+        }
         let id = create.id.as_ref().map_or_else(|| "any".to_owned(), ToString::to_string);
         let reply = self.propose(&Command::CreateToken(create)).await?;
         let Reply::TokenCreated { token: name, expires_at } = reply else { return Err(unexpected_reply()) };
@@ -265,6 +269,12 @@ impl v1::cluster_server::Cluster for Cluster {
         }
         let rotated = self.context.root_rotation.handle(request.into_inner(), by).await;
         rotated.map(Response::new).map_err(|error| refuse(&error))
+    }
+
+    async fn company_root(&self, request: Request<v1::CompanyRootRequest>) -> Answer<v1::CompanyRootReply> {
+        let by = caller_of(&request)?;
+        let reply = self.context.root_rotation.company_root(request.into_inner(), by).await;
+        reply.map(Response::new).map_err(|error| refuse(&error))
     }
 
     async fn list_restored(&self, _request: Request<v1::RestoredRequest>) -> Answer<v1::Restored> {

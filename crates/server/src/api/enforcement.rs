@@ -4,20 +4,25 @@ use std::time::{Duration, Instant};
 
 use certus_ca::{Cursor, NodeFilter, NodeState};
 use certus_pki::{Role, SpiffeId, UnixTime};
+use certus_raft::MemberId;
 use certus_wire::v1;
 use tonic::Status;
 
 use super::page::PAGE;
 use super::refuse;
 use crate::context::ManagerContext;
+use crate::state::poll::ManagerPoll;
+use crate::state::presence::MOVES_WITHIN;
 use crate::state::view::Connected;
 
 /// The maximum number of nodes that one reply lists for each state.
 const NAMED_MAX: usize = 1000;
 /// The longest time that a call waits for nodes to enforce a change.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// How often to check whether the nodes of a removed manager have connected to another manager.
+/// How often to check whether the nodes of a removed or silent manager have connected to another manager.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A manager's last Raft message may follow the notice of its stop by this much. Contacts are in whole seconds.
+const LAST_MESSAGE_SECS: i64 = 1;
 
 /// Returns the enforcement state of the nodes of all managers, once all nodes have enforced the change or the
 /// wait has timed out.
@@ -28,27 +33,36 @@ pub(super) async fn cluster_wide(
     let until = Instant::now() + Duration::from_millis(request.wait_ms.into()).min(WAIT_MAX);
     let mut all = loop {
         // Read before the managers are polled: nodes that connect in between are covered by the next round.
-        let arrived = context.view.connected_everywhere().await;
-        let mut all = from_every_manager(context, &request).await;
+        let (arrived, poll) = tokio::join!(context.view.connected_everywhere(), context.managers.poll());
+        let poll = poll.map_err(|error| refuse(&error))?;
+        // A manager that hangs has used up some of the time, and is not asked again.
+        let left = until.saturating_duration_since(Instant::now());
+        request.wait_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
+        let answering: Vec<MemberId> = poll.present.iter().map(|present| present.member).collect();
+        let (mut all, have_all_answered) = from_every_manager(context, &answering, &request).await;
+        if !have_all_answered || has_lost_manager(context, &poll) {
+            // Nobody else knows which nodes it had.
+            all.moving.extend(offline(context, &arrived)?.0.into_iter().map(|offline| offline.node));
+        }
         all.moving = still_moving(context, &all.moving, &arrived)?;
         let left = until.saturating_duration_since(Instant::now());
         if all.moving.is_empty() || left.is_zero() {
             break all;
         }
         tokio::time::sleep(POLL_INTERVAL.min(left)).await;
-        request.wait_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
     };
     // These nodes are connected or reconnecting, but whether they have received the change is unknown.
     all.connected = all.connected.saturating_add(u32::try_from(all.moving.len()).unwrap_or(u32::MAX));
     all.pending.extend(all.moving.iter().cloned());
     all.pending.truncate(NAMED_MAX);
-    let connected = context.view.connected_everywhere().await;
+    let (connected, restored) =
+        tokio::join!(context.view.connected_everywhere(), super::restored::everywhere(context));
     let generation = certus_wire::epoch(request.epoch.as_ref()).generation;
     let ahead = connected.values().filter(|node| later_generation(node, generation).is_some());
     all.ahead = ahead.take(NAMED_MAX).cloned().collect();
     all.offline = offline(context, &connected)?.0;
     // Workers that joined after the restored backup was made still serve traffic, but cannot watch.
-    let unrecorded = super::restored::everywhere(context).await.map_err(|error| refuse(&error))?.certs;
+    let unrecorded = restored.map_err(|error| refuse(&error))?.certs;
     for cert in unrecorded.into_iter().filter(|cert| cert.refused.is_none()) {
         let is_away = cert
             .node
@@ -67,12 +81,27 @@ pub(super) fn later_generation(node: &v1::Presence, cluster: u64) -> Option<u64>
     node.enforced.map(|enforced| enforced.generation).filter(|generation| *generation > cluster)
 }
 
+/// Returns true if a manager fell silent so recently that its nodes may not have connected to another one yet. One that
+/// named its nodes when it stopped does not count, unless it has run again since.
+fn has_lost_manager(context: &ManagerContext, poll: &ManagerPoll) -> bool {
+    let now = context.state.now();
+    poll.away.iter().any(|away| {
+        let Some(last) = away.last_contact else { return false };
+        let stopped = context.presence.manager_stopped_at(&away.node);
+        now.secs_since(last) < MOVES_WITHIN.as_secs().cast_signed()
+            && stopped.is_none_or(|stopped| last.secs_since(stopped) > LAST_MESSAGE_SECS)
+    })
+}
+
+/// Adds up the replies of this manager and of `others`. Also returns whether all of them have answered.
 async fn from_every_manager(
     context: &ManagerContext,
+    others: &[MemberId],
     request: &v1::EnforcementRequest,
-) -> v1::EnforcementReply {
+) -> (v1::EnforcementReply, bool) {
     let (mut all, elsewhere) =
-        tokio::join!(local(context, request), context.managers.enforcement_elsewhere(request));
+        tokio::join!(local(context, request), context.managers.enforcement_elsewhere(others, request));
+    let have_all_answered = elsewhere.len() == others.len();
     for reply in elsewhere {
         all.enforced = all.enforced.saturating_add(reply.enforced);
         all.connected = all.connected.saturating_add(reply.connected);
@@ -82,7 +111,7 @@ async fn from_every_manager(
         all.cut_after_us = all.cut_after_us.max(reply.cut_after_us);
         all.took_us = all.took_us.max(reply.took_us);
     }
-    all
+    (all, have_all_answered)
 }
 
 /// Returns the enforcement state of the nodes connected to this manager. Offline nodes are not included.

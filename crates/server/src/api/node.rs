@@ -29,8 +29,7 @@ use crate::state::replicated_state::StateError;
 /// Updates queued for a slow node. When the queue is full, its watcher waits and then continues from the
 /// table.
 const UPDATES_QUEUED: usize = 16;
-/// Deltas read at once; further ones follow in the next read.
-const DELTAS_AT_ONCE: usize = 256;
+
 /// The timeout of a node's first report, which it sends as soon as it opens the stream.
 const FIRST_REPORT: Duration = Duration::from_secs(10);
 /// The reports of connections that are read between two heartbeats. A node sends one, and a few after a stall.
@@ -231,6 +230,7 @@ impl Watcher<'_> {
                     if changed.is_err() {
                         return "the manager is stopping";
                     }
+                    self.context.fan_out.wait_turn().await;
                 }
                 changed = managers.changed() => {
                     if changed.is_err() || self.send_managers(&mut managers).await.is_err() {
@@ -300,17 +300,23 @@ impl Watcher<'_> {
             self.require_record()?;
         }
         loop {
-            let deltas = self.context.state.read(|view| certus_ca::deltas_since(view, sent, DELTAS_AT_ONCE));
-            match deltas.map_err(WatchError::StateError)? {
+            let deltas = self.context.state.read(|view| self.context.fan_out.deltas_since(view, sent));
+            match &*deltas.map_err(WatchError::StateError)? {
                 Deltas::UpToDate => return Ok(sent),
                 Deltas::Changed(deltas) => {
-                    for mut delta in deltas {
+                    for delta in deltas {
                         if delta.changes.contains(&Change::IssuerRemoved(self.peer.cert.issuer)) {
                             self.require_record()?;
                         }
                         sent = delta.epoch;
-                        delta.changes.retain(|change| concerns(change, self.node) && self.can_decode(change));
-                        self.send(Kind::Delta(v1::Delta::from(&delta))).await?;
+                        let mut message = v1::Delta::from(delta);
+                        let mut changes = delta.changes.iter();
+                        message.changes.retain(|_| {
+                            changes
+                                .next()
+                                .is_some_and(|change| concerns(change, self.node) && self.can_decode(change))
+                        });
+                        self.send(Kind::Delta(message)).await?;
                     }
                 }
                 Deltas::TooOld => {

@@ -125,6 +125,7 @@ impl v1::quorum_server::Quorum for Quorum {
     async fn connected(&self, request: Request<v1::ConnectedRequest>) -> Answer<v1::ConnectedList> {
         let elsewhere = &request.get_ref().elsewhere;
         if !elsewhere.is_empty() {
+            self.context.presence.arrived_at(&caller_of(&request)?, elsewhere);
             let connected = self.context.copies.watching_here_too(elsewhere).await;
             return Ok(Response::new(v1::ConnectedList { connected, ..v1::ConnectedList::default() }));
         }
@@ -141,9 +142,30 @@ impl v1::quorum_server::Quorum for Quorum {
         super::unless_stopping(&self.context, answer).await.map(Response::new)
     }
 
+    async fn stopping(&self, request: Request<v1::StoppingRequest>) -> Answer<v1::StoppingReply> {
+        let manager = caller_of(&request)?;
+        let nodes = request.get_ref().nodes.iter().filter_map(|node| node.parse().ok());
+        self.context.presence.expect(&manager, nodes.collect());
+        self.context.presence.manager_stopped(manager, self.context.state.now());
+        Ok(Response::new(v1::StoppingReply {}))
+    }
+
     async fn roll_call(&self, request: Request<v1::RollCallRequest>) -> Answer<v1::RollCallReply> {
         let opens_root = self.context.root_data_key.is_held_after(request.get_ref().applied).await;
-        Ok(Response::new(self.context.managers.answer_poll(opens_root, self.context.dir.autolock())))
+        let keys = crate::life_cycle::key_places::report(&self.context);
+        Ok(Response::new(self.context.managers.answer_poll(opens_root, self.context.dir.autolock(), keys)))
+    }
+
+    async fn use_root_key(&self, request: Request<v1::RootKeyRequest>) -> Answer<v1::RootKeyReply> {
+        let caller = caller_of(&request)?;
+        let reply = crate::root::token::answer(
+            &self.context.managers,
+            &self.context.dir,
+            &caller,
+            request.into_inner(),
+        )
+        .await;
+        reply.map(Response::new).map_err(|error| refuse(&error))
     }
 
     async fn waiting(&self, request: Request<v1::WaitingRequest>) -> Answer<v1::WaitingList> {

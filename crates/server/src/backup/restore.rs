@@ -17,8 +17,9 @@ use std::sync::Arc;
 use certus_ca::Effects;
 use certus_ca::store::Store;
 use certus_client::files::{NewCredentials, NodeDir};
+use certus_hsm::{CaKey, KeyPlace};
 use certus_os::files::replace::sync_dir;
-use certus_pki::{Epoch, NodeId, Passphrase, PrivateKey, Role, Root, SpiffeId};
+use certus_pki::{Epoch, NodeId, Passphrase, Role, Root, SpiffeId};
 use certus_raft::limits::Cadence;
 use certus_raft::storage::{Durability, Storage, StorageError, blocking};
 use certus_raft::{FIRST_MEMBER, NoPeers, Replica, SnapshotEnd, SnapshotRows, init_single_voter};
@@ -55,7 +56,9 @@ pub struct RestoreOptions {
     /// The managers whose issuers are to be distrusted. The issuers of the other managers retire.
     pub distrust: Vec<NodeId>,
     /// The key of an offline root, which is brought online.
-    pub root_key: Option<Arc<PrivateKey>>,
+    pub root_key: Option<Arc<CaKey>>,
+    /// The place of the issuers' keys; by default that of the backup's manager.
+    pub issuer_key: Option<KeyPlace>,
     /// If set, the restore happens in a new directory below this one, which is removed again.
     pub dry_run_in: Option<PathBuf>,
 }
@@ -72,6 +75,7 @@ impl RestoreOptions {
             generation: None,
             distrust: Vec::new(),
             root_key: None,
+            issuer_key: None,
             dry_run_in: None,
         }
     }

@@ -72,10 +72,8 @@ pub(super) fn certify(
 ) -> Result<Vec<u8>, KeysError> {
     let not_after = until.min(issuing.issuer.certificate().not_after);
     let validity = Validity { not_before: now.minus(BACKDATE), not_after };
-    issuing
-        .issuer
-        .sign_ocsp_responder(key, validity, fresh_serial()?, &issuing.key)
-        .map_err(KeysError::Issuer)
+    let serial = fresh_serial()?;
+    issuing.key.sign(|signer| issuing.issuer.sign_ocsp_responder(key, validity, serial, signer))
 }
 
 impl RevocationLists {

@@ -72,15 +72,18 @@ impl RevocationLists {
         let now = self.managers.state.now();
         self.forget_ended(catalogue, now)?;
         let has_contact = contact.is_current();
+        // A token that fails must not hold up the lists of other keys.
+        let mut signed = Ok(());
         if has_contact {
             for ca in catalogue.cas.iter().filter(|ca| self.is_due(catalogue, ca, now)) {
                 if let Some(issuing) = self.key_of(catalogue.cluster(), ca)? {
-                    self.sign(catalogue, ca, &issuing, now).map_err(MaintenanceError::Keys)?;
+                    signed = signed.and(self.sign(catalogue, ca, &issuing, now));
                 }
             }
         }
         let awaited = self.awaited(catalogue).count();
         self.metrics.incomplete_revocation_lists(awaited);
+        signed.map_err(MaintenanceError::Keys)?;
         Ok(has_contact && awaited == 0)
     }
 
@@ -109,7 +112,7 @@ impl RevocationLists {
             self.accept_responder(catalogue, &der);
         }
         let sign = |plan: &CrlPlan| {
-            let der = issuing.issuer.sign_crl(plan, &issuing.key).map_err(KeysError::Issuer)?;
+            let der = issuing.key.sign(|key| issuing.issuer.sign_crl(plan, key))?;
             Ok::<_, KeysError>(Crl::from_der(&der).expect("a list that was just signed can be read"))
         };
         let long = sign(&plans.long)?;
@@ -132,7 +135,9 @@ impl RevocationLists {
                 self.store.remove(&list.ca);
             }
         }
-        self.dir.forget_former_issuers(|key| catalogue.has_ended(key)).map_err(MaintenanceError::Keys)
+        self.dir
+            .forget_former_issuers(&catalogue.cluster().name, |key| catalogue.has_ended(key))
+            .map_err(MaintenanceError::Keys)
     }
 
     /// Returns the CA and its key, if this manager signs its CRLs.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use certus_ca::limits::ADOPTED_CERTS_AT_ONCE;
 use certus_ca::{AdoptCa, AdoptedCert, Command, Genesis, Refusal, Reply, Settings};
 use certus_client::files::{KeyLock, NewCredentials, NodeDir};
+use certus_hsm::{CaKey, KeyPlace};
 use certus_os::files::FileError;
 use certus_pki::defaults::ROOT_LIFETIME;
 use certus_pki::diagnostic::{Diagnostic, Explain};
@@ -24,7 +25,8 @@ use certus_raft::storage::{Storage, StorageError};
 use certus_raft::{InitializeReplicaError, OpenError, Replica};
 use certus_tls::Clock;
 
-use crate::keys::sealing::{Purpose, SealError, SealingKey};
+use crate::keys::sealing::SealingKey;
+use crate::keys::signing_key::SigningKey;
 use crate::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
 use crate::state::features;
 use crate::state::replicated_state::{CaMachine, ReplicatedState, StateError};
@@ -53,6 +55,10 @@ pub struct InitOptions {
     pub root_key_type: KeyType,
     /// The type of all other keys.
     pub key_type: KeyType,
+    /// The place of the root's key.
+    pub root_key: KeyPlace,
+    /// The place of the keys of the manager's issuers.
+    pub issuer_key: KeyPlace,
     /// Encrypts the manager's cluster key. Without it the key is in a plain file of mode 0600.
     pub autolock: Option<Arc<Passphrase>>,
     /// A CA in files whose certificates the nodes will accept.
@@ -95,6 +101,8 @@ impl InitOptions {
             issuer_lifetime: certus_pki::defaults::ISSUER_LIFETIME,
             root_key_type: KeyType::P256,
             key_type: KeyType::P256,
+            root_key: KeyPlace::File,
+            issuer_key: KeyPlace::File,
             autolock: None,
             adopt: None,
             url: None,
@@ -191,7 +199,8 @@ async fn init_cluster_boxed<'a>(
     discard(unfinished.path())?;
     unfinished.create().map_err(InitError::Keys)?;
 
-    let new = NewCluster::make(options, settings, clock())?;
+    unfinished.load_issuer_place(Some(&options.issuer_key)).map_err(InitError::Keys)?;
+    let new = NewCluster::make(options, &unfinished, settings, clock())?;
     unfinished
         .write(
             &options.cluster,
@@ -248,15 +257,22 @@ struct Member {
 }
 
 impl NewCluster {
-    fn make(options: &InitOptions, settings: Settings, now: UnixTime) -> Result<NewCluster, InitError> {
+    fn make(
+        options: &InitOptions,
+        dir: &ManagerDir,
+        settings: Settings,
+        now: UnixTime,
+    ) -> Result<NewCluster, InitError> {
         let cluster = &options.cluster;
         let keys = InitError::Keys;
         let issue = |error| keys(KeysError::Issuer(error));
-        let root_key = PrivateKey::generate(options.root_key_type).map_err(InitError::Key)?;
+        let root_key = CaKey::create(&options.root_key, options.root_key_type).map_err(KeysError::Explained);
+        let root_key = SigningKey::from(root_key.map_err(keys)?);
         let plan = CaPlan::root(cluster, Validity::starting(now, ROOT_LIFETIME));
-        let root = Issuer::self_signed(&plan, fresh_serial().map_err(keys)?, &root_key).map_err(issue)?;
+        let serial = fresh_serial().map_err(keys)?;
+        let root = root_key.sign(|key| Issuer::cluster_root(&plan, None, serial, key)).map_err(keys)?;
 
-        let issuer_key = PrivateKey::generate(options.key_type).map_err(InitError::Key)?;
+        let issuer_key = dir.new_issuer_key(options.key_type).map_err(keys)?;
         let tag = CaPlan::issuer_tag(&options.manager_id);
         let plan = CaPlan::issuer(cluster, &tag, Validity::starting(now, options.issuer_lifetime));
         // `complete` enables the feature `DistinctIssuers`, which this subject needs.
@@ -264,8 +280,9 @@ impl NewCluster {
         let subject = subject.map_err(|error| issue(IssueError::Subject(error)))?;
         let serial = fresh_serial().map_err(keys)?;
         let signer = root.clone().published_at(options.url.clone());
-        let issuer = signer.sign_ca_as(&subject, &plan, issuer_key.public_key(), serial, &root_key);
-        let issuer = issuer.map_err(issue)?;
+        let issuer = root_key
+            .sign(|key| signer.sign_ca_as(&subject, &plan, issuer_key.public_key(), serial, key))
+            .map_err(keys)?;
         let issuing = IssuingKey { issuer, key: issuer_key };
 
         let member = |role, id: &NodeId| -> Result<Member, InitError> {
@@ -280,14 +297,12 @@ impl NewCluster {
 
         let seal = |error| keys(KeysError::Seal(error));
         let root_data_key = SealingKey::generate().map_err(seal)?;
-        let document = root_key.to_pkcs8_der().map_err(InitError::Key)?;
-        let sealed: Result<Vec<u8>, SealError> =
-            root_data_key.seal(Purpose::RootKey, cluster, &root.key_hash(), &document);
+
         let genesis = Genesis {
             cluster: cluster.clone(),
             settings,
             root_der: root.certificate().der.clone(),
-            root_key_sealed: sealed.map_err(seal)?,
+            root_key_sealed: dir.seal_root(cluster, &root_key, &root_data_key).map_err(keys)?,
             issuer_der: issuing.issuer.certificate().der.clone(),
             manager_der: manager.chain[0].clone(),
             operator_der: operator.chain[0].clone(),

@@ -14,7 +14,7 @@ use certus_runtime::log_throttle::{LineLimits, LogThrottle};
 use parking_lot::RwLock;
 use tracing::debug;
 
-use crate::keys::{IssuingKey, KeysError};
+use crate::keys::{IssuingKey, KeysError, fresh_serial};
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// Limits the audit records of cloned nodes that are refused a renewal. A clone retries every few minutes, so
@@ -96,7 +96,9 @@ impl Issuance {
             IssueDecision::New(plan) => plan,
         };
         let issuing = self.key();
-        let der = issuing.sign(&plan, self.state.public_url()?)?;
+        let issuer = issuing.issuer.clone().published_at(self.state.public_url()?);
+        let serial = fresh_serial()?;
+        let der = issuing.key.sign_for_caller(move |key| issuer.sign_leaf(&plan, serial, key)).await?;
         let issued = match self.state.propose(&command(der.clone())).await? {
             Reply::Admitted(issued) | Reply::Renewed(issued) => issued,
             _ => return Err(StateError::Mismatched { request: "request for a certificate" }.into()),

@@ -149,7 +149,7 @@ struct Requirements {
     leaf_lifetime: Lifetime,
     issuer_lifetime: Lifetime,
     root: Sha256,
-    is_root_offline: bool,
+    defers_issuers: bool,
 }
 
 impl Requirements {
@@ -161,7 +161,7 @@ impl Requirements {
             key_type: cluster.key_type(),
             url: cluster.urls.current,
             root: root.key_hash,
-            is_root_offline: root.is_offline(),
+            defers_issuers: root.defers_issuers(),
         })
     }
 }
@@ -213,19 +213,18 @@ impl RootSigner {
     pub(crate) fn sign(self, plan: &IssuerPlan, key: &PublicKey) -> Result<Issuer, KeysError> {
         let IssuingKey { issuer: root, key: root_key } = self.0;
         let serial = fresh_serial()?;
-        let signed = match plan {
+        root_key.sign(|root_key| match plan {
             IssuerPlan::Nodes { ca, is_distinct: true } => Subject::of_ca(&ca.common_name, &key.hash())
                 .map_err(IssueError::Subject)
-                .and_then(|subject| root.sign_ca_as(&subject, ca, key, serial, &root_key)),
-            IssuerPlan::Nodes { ca, is_distinct: false } => root.sign_ca(ca, key, serial, &root_key),
+                .and_then(|subject| root.sign_ca_as(&subject, ca, key, serial, root_key)),
+            IssuerPlan::Nodes { ca, is_distinct: false } => root.sign_ca(ca, key, serial, root_key),
             IssuerPlan::Services { subject, validity, is_critical: true } => {
-                root.sign_service_issuer(subject, key, *validity, serial, &root_key)
+                root.sign_service_issuer(subject, key, *validity, serial, root_key)
             }
             IssuerPlan::Services { subject, validity, is_critical: false } => {
-                root.sign_noncritical_service_issuer(subject, key, *validity, serial, &root_key)
+                root.sign_noncritical_service_issuer(subject, key, *validity, serial, root_key)
             }
-        };
-        signed.map_err(KeysError::Issuer)
+        })
     }
 }
 
@@ -238,5 +237,5 @@ pub(crate) fn validity_under(root: &SigningRoot, from: UnixTime, lifetime: Lifet
 
 /// Returns true if the authority key identifier of `issuer` names `root`.
 pub(super) fn is_signed_by(issuer: &Certificate, root: &SigningRoot) -> bool {
-    issuer.authority_key_id.as_deref() == Some(root.key_hash.key_id())
+    issuer.authority_key_id == Some(root.key_id())
 }

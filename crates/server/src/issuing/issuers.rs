@@ -3,14 +3,15 @@
 //!
 //! The next issuer starts when the current issuer is due for replacement. Its key is generated and sealed
 //! here, and every bundle contains it long before it signs. So issuing continues for another issuer lifetime
-//! without a root. Both issuers are replaced at once if the cluster's URL or key type changes.
+//! without a root. Both issuers are replaced at once if the cluster's URL or key type changes, or the
+//! place of this manager's keys.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_ca::{ClusterState, IssuerPurpose};
 use certus_pki::diagnostic::Explain;
-use certus_pki::{Certificate, Epoch, Issuer, PrivateKey, PublicUrl, Sha256, Signer, UnixTime, Validity};
+use certus_pki::{Certificate, Epoch, Issuer, PublicUrl, Sha256, UnixTime, Validity};
 use certus_runtime::renewal_schedule::{retry_after, time_until};
 use tracing::{info, warn};
 
@@ -74,7 +75,7 @@ impl Issuers {
     /// Returns true if the current issuer has an earlier URL or key type, and the root can sign another.
     fn needs_new_settings(&self) -> bool {
         self.signing_root().is_ok_and(|(cluster, root)| {
-            !root.is_offline() && !is_current(self.issuance.key().issuer.certificate(), &cluster)
+            !root.defers_issuers() && !self.is_current(self.issuance.key().issuer.certificate(), &cluster)
         })
     }
 
@@ -122,7 +123,8 @@ impl Issuers {
         if let Some(next) = next.filter(|next| next.certificate().not_after > now) {
             // A longer lifetime of certificates makes the current issuer due sooner.
             let due = issuer_due(&self.issuance.key().issuer, &cluster).max(now);
-            let is_usable = next.certificate().not_before <= due && is_current(next.certificate(), &cluster);
+            let is_usable =
+                next.certificate().not_before <= due && self.is_current(next.certificate(), &cluster);
             return match self.is_active(&next)? {
                 Some(true) if is_usable => Ok(()),
                 // The next issuer was distrusted, or was signed for earlier settings.
@@ -145,7 +147,7 @@ impl Issuers {
         now: UnixTime,
     ) -> Result<(), MaintenanceError> {
         let from = issuer_due(&self.issuance.key().issuer, cluster).max(now);
-        if root.is_offline() {
+        if root.defers_issuers() {
             return Ok(());
         }
         let next = match self.sign_new_issuer(cluster, root, from) {
@@ -171,7 +173,7 @@ impl Issuers {
         // A leaf must expire before its issuer.
         let is_valid = certificate.not_before <= now
             && certificate.not_after >= now.plus(cluster.settings.leaf_lifetime)
-            && (root.is_offline() || is_current(certificate, cluster));
+            && (root.defers_issuers() || self.is_current(certificate, cluster));
         Ok((is_valid && self.is_active(&next)? == Some(true)).then_some(next))
     }
 
@@ -206,17 +208,18 @@ impl Issuers {
         let lifetime = cluster.settings.issuer_lifetime;
         if Validity::starting(from, lifetime).not_after > root.not_after {
             // Near the root's expiry, each new issuer would gain only seconds.
-            let is_outdated = !is_current(self.issuance.key().issuer.certificate(), cluster);
+            let is_outdated = !self.is_current(self.issuance.key().issuer.certificate(), cluster);
             if root.not_after <= current.plus(cluster.settings.leaf_lifetime) && !is_outdated {
                 return Err(MaintenanceError::RootExpires { root: root.not_after, current });
             }
         }
         let key_type = cluster.key_type().unwrap_or_else(|| self.issuance.key().key.public_key().key_type());
-        let key = PrivateKey::generate(key_type).map_err(MaintenanceError::Key)?;
+        let signer = RootSigner::open(&self.dir, cluster, root).map_err(MaintenanceError::Keys)?;
+        let key = self.dir.new_issuer_key(key_type).map_err(MaintenanceError::Keys)?;
         let validity = validity_under(root, from, lifetime);
         let plan = IssuerPlan::for_nodes(&self.managers.state, &self.managers.own, validity);
         let plan = plan.map_err(MaintenanceError::State)?;
-        let signer = RootSigner::open(&self.dir, cluster, root).map_err(MaintenanceError::Keys)?;
+
         let issuer = signer.sign(&plan, key.public_key()).map_err(MaintenanceError::Keys)?;
         Ok(IssuingKey { issuer, key })
     }
@@ -247,6 +250,15 @@ impl Issuers {
         Ok(record.map_err(MaintenanceError::State)?.map(|record| record.active))
     }
 
+    /// Returns true if an issuer has the cluster's URL and key type, and its key is in the configured place.
+    fn is_current(&self, issuer: &Certificate, cluster: &ClusterState) -> bool {
+        // A key that cannot be read now is no reason for another issuer.
+        let key = self.dir.issuer_key(IssuerPurpose::Nodes, &cluster.name, &issuer.key_hash()).ok();
+        PublicUrl::of(issuer) == cluster.urls.current
+            && cluster.key_type().is_none_or(|key_type| key_type == issuer.public_key.key_type())
+            && key.is_none_or(|key| self.dir.is_in_place(&key))
+    }
+
     fn current_not_after(&self) -> UnixTime {
         self.issuance.key().issuer.certificate().not_after
     }
@@ -255,12 +267,6 @@ impl Issuers {
     pub(crate) fn signing_root(&self) -> Result<(ClusterState, SigningRoot), MaintenanceError> {
         self.keeper.signing_root()
     }
-}
-
-/// Returns true if an issuer has the cluster's URL and key type.
-fn is_current(issuer: &Certificate, cluster: &ClusterState) -> bool {
-    PublicUrl::of(issuer) == cluster.urls.current
-        && cluster.key_type().is_none_or(|key_type| key_type == issuer.public_key.key_type())
 }
 
 /// Returns the time at which `issuer` is due for replacement.

@@ -29,6 +29,7 @@ pub(crate) struct PortCertificate {
 
 struct Issued {
     key: PrivateKey,
+    names: Vec<San>,
     cert: CertId,
     chain: Vec<Vec<u8>>,
     renew_at: UnixTime,
@@ -98,9 +99,10 @@ impl PortCertificate {
     /// Issues a certificate for a new key, and uses it.
     async fn issue(&self) -> Result<Issued, Diagnostic> {
         let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
+        let names = self.permitted_names();
         let request = ServiceRequest {
             holder: ServiceHolder::Manager(self.managers.own.clone()),
-            names: self.names.clone(),
+            names: names.clone(),
             profile: ServiceProfile::Server,
             public_key: key.public_key().clone(),
             not_after: None,
@@ -111,14 +113,24 @@ impl PortCertificate {
         let chain = self.services.chain_of(&cert, leaf).map_err(|error| error.explain())?;
         self.acceptor.send_replace(Some(acceptor(&key, &chain)?));
         let is_best_possible = self.standing(&cert).is_some_and(|standing| standing.renew_now.is_some());
-        Ok(Issued { key, cert, chain, renew_at, is_best_possible })
+        Ok(Issued { key, names, cert, chain, renew_at, is_best_possible })
+    }
+
+    /// Returns the names within the company's constraints, if there are any: `localhost` alone would make the company's
+    /// programs refuse the port.
+    fn permitted_names(&self) -> Vec<San> {
+        let state = &self.managers.state;
+        let limits = state.read(|view| certus_ca::name_limits(view, state.now())).unwrap_or_default();
+        let within: Vec<San> = self.names.iter().filter(|name| limits.check(name).is_ok()).cloned().collect();
+        if within.is_empty() { self.names.clone() } else { within }
     }
 
     fn must_renew(&self, issued: &Issued) -> bool {
-        self.standing(&issued.cert).is_some_and(|standing| match standing.acceptance {
-            Acceptance::Revoked(_) => true,
-            _ => standing.renew_now.is_some() && !issued.is_best_possible,
-        })
+        issued.names != self.permitted_names()
+            || self.standing(&issued.cert).is_some_and(|standing| match standing.acceptance {
+                Acceptance::Revoked(_) => true,
+                _ => standing.renew_now.is_some() && !issued.is_best_possible,
+            })
     }
 
     fn standing(&self, cert: &CertId) -> Option<Standing> {

@@ -13,10 +13,9 @@ use certus_ca::{
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
-    CertId, CertPlan, Feature, Issuer, KeyType, Lifetime, PrivateKey, PublicKey, PublicUrl, Sha256, Signer,
-    Subject, TokenId, UnixTime, error_code,
+    CertId, CertPlan, Feature, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Sha256, Subject, TokenId,
+    UnixTime, error_code,
 };
-use certus_raft::storage::blocking;
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tracing::{info, warn};
@@ -149,14 +148,17 @@ impl ServiceIssuance {
             return Ok(Some(Replacement::NewKey));
         };
         let certificate = issuer.certificate();
-        // While the root is offline, the issuer signs for as long as it outlives a leaf.
-        if root.is_offline() && certificate.not_after > now.plus(cluster.settings.leaf_lifetime) {
+        // While the root is offline or awaits its signature, the issuer signs for as long as it outlives a leaf.
+        if root.defers_issuers() && certificate.not_after > now.plus(cluster.settings.leaf_lifetime) {
             return Ok(None);
         }
         let half = i64::from(cluster.settings.issuer_lifetime.secs()) * i64::from(LIFETIMES) / 2;
         // An issuer that already expires with the root cannot be extended.
         let is_due = certificate.not_after.secs_since(now) < half && certificate.not_after < root.not_after;
-        if is_due || certificate.public_key.key_type() != self.key_type(cluster) {
+        if is_due
+            || !self.dir.is_in_place(&current.key)
+            || certificate.public_key.key_type() != self.key_type(cluster)
+        {
             return Ok(Some(Replacement::NewKey));
         }
         let is_current = is_signed_by(certificate, root)
@@ -182,17 +184,17 @@ impl ServiceIssuance {
         current: Option<&IssuingKey>,
         now: UnixTime,
     ) -> Result<(), MaintenanceError> {
+        // No service depends on the cluster's first issuer yet, so that one can wait for the company.
+        if root.is_awaited && self.keeper.recorded(now).map_err(MaintenanceError::State)?.is_empty() {
+            crate::root::company::require_room_for_issuer(&self.managers.state)
+                .map_err(MaintenanceError::State)?;
+        }
         // Before the key is generated: an RSA key takes seconds, and the root may stay offline for many
         // attempts.
         let signer = RootSigner::open(&self.dir, cluster, root).map_err(MaintenanceError::Keys)?;
         let key = match current {
-            Some(current) => {
-                let document = current.key.to_pkcs8_der().map_err(MaintenanceError::Key)?;
-                PrivateKey::from_pkcs8_der(&document).map_err(MaintenanceError::Key)?
-            }
-            None => {
-                blocking(|| PrivateKey::generate(self.key_type(cluster))).map_err(MaintenanceError::Key)?
-            }
+            Some(current) => current.key.clone(),
+            None => self.dir.new_issuer_key(self.key_type(cluster)).map_err(MaintenanceError::Keys)?,
         };
         let lifetime = cluster.settings.issuer_lifetime.secs().saturating_mul(LIFETIMES);
         let validity = validity_under(root, now, Lifetime::from_secs(lifetime));
@@ -207,6 +209,11 @@ impl ServiceIssuance {
         info!(not_after = %validity.not_after, "an issuer for services signs");
         self.install(issuing);
         Ok(())
+    }
+
+    /// Returns the issuer that signs, if there is one.
+    pub(crate) fn key(&self) -> Option<Arc<IssuingKey>> {
+        self.key.read().clone()
     }
 
     /// Makes `issuing` the issuer that signs.
@@ -285,8 +292,9 @@ impl ServiceIssuance {
         }
         let serial = fresh_serial()?;
         let issuer = issuing.issuer.clone().published_at(state.public_url()?);
-        let der = issuer.sign_cert(&plan, &request.public_key, serial, &issuing.key);
-        let der = der.map_err(KeysError::Issuer)?;
+        let public_key = request.public_key.clone();
+        let der =
+            issuing.key.sign_for_caller(move |key| issuer.sign_cert(&plan, &public_key, serial, key)).await?;
         let by = self.managers.own.clone();
         match self.propose(ServiceCommand::Issue { request, planned_at, der, by }).await? {
             // An earlier attempt of the same order may have been committed first.
@@ -398,6 +406,11 @@ fn outlives_issuer(issuer_ends: UnixTime, now: UnixTime) -> Diagnostic {
 
 /// Returns the error of a manager that has no issuer for services.
 fn not_ready(cause: Option<MaintenanceError>) -> Diagnostic {
+    if let Some(why) =
+        cause.as_ref().map(Explain::explain).filter(|why| why.code == error_code::COMPANY_SIGNATURE)
+    {
+        return why;
+    }
     let why = Diagnostic::new(error_code::UNAVAILABLE, "this manager has no issuer for services yet");
     cause.into_iter().fold(why, |why, cause| why.fact("because", cause.explain().message))
         .hint("certus cluster status shows whether the root's key is offline; then: certus cluster root bring-online FILE")

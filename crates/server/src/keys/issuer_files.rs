@@ -3,12 +3,12 @@
 //! Each purpose has its own file names and its own sealing purpose. A key is written before its certificate,
 //! because the certificate determines which key is read.
 
-use std::fs;
-
 use certus_ca::IssuerPurpose;
-use certus_pki::{ClusterName, Issuer, PrivateKey, Sha256};
+use certus_hsm::{CaKey, TokenKey};
+use certus_pki::{ClusterName, Issuer, Sha256};
 
 use super::sealing::{Purpose, SealingKey};
+use super::signing_key::SigningKey;
 use super::{IssuingKey, KeysError, ManagerDir};
 
 /// The file names and the sealing purpose for the issuers of one purpose.
@@ -62,8 +62,7 @@ impl ManagerDir {
             self.forget(NEXT_ISSUER)?;
         }
         let current = issuing.issuer.key_hash();
-        let kept: Vec<String> = former.iter().chain([&current]).map(|issuer| files.key(issuer)).collect();
-        self.remove_files(|name| name.ends_with(files.key_suffix) && kept.iter().all(|kept| kept != name))
+        self.delete_issuer_keys(purpose, cluster, |issuer| *issuer != current && !former.contains(issuer))
     }
 
     /// Stores the next issuer for nodes.
@@ -106,12 +105,38 @@ impl ManagerDir {
         cluster_key: &SealingKey,
         issuer: Issuer,
     ) -> Result<IssuingKey, KeysError> {
+        Ok(IssuingKey {
+            key: self.open_issuer_key(purpose, cluster, cluster_key, &issuer.key_hash())?,
+            issuer,
+        })
+    }
+
+    /// Loads the key with this hash. A token is not touched.
+    pub(crate) fn issuer_key(
+        &self,
+        purpose: IssuerPurpose,
+        cluster: &ClusterName,
+        key_hash: &Sha256,
+    ) -> Result<SigningKey, KeysError> {
+        self.open_issuer_key(purpose, cluster, &self.cluster_key()?, key_hash)
+    }
+
+    fn open_issuer_key(
+        &self,
+        purpose: IssuerPurpose,
+        cluster: &ClusterName,
+        cluster_key: &SealingKey,
+        key_hash: &Sha256,
+    ) -> Result<SigningKey, KeysError> {
         let files = IssuerFiles::of(purpose);
-        let key_hash = issuer.key_hash();
-        let sealed = self.get(&files.key(&key_hash))?;
-        let key = cluster_key.open(files.sealed_as, cluster, &key_hash, &sealed).map_err(KeysError::Seal)?;
-        let key = PrivateKey::from_pkcs8_der(&key).map_err(KeysError::Key)?;
-        Ok(IssuingKey { issuer, key })
+        let sealed = self.get(&files.key(key_hash))?;
+        let document =
+            cluster_key.open(files.sealed_as, cluster, key_hash, &sealed).map_err(KeysError::Seal)?;
+        let mut key = CaKey::from_document(&document).map_err(KeysError::Explained)?;
+        if let (CaKey::Token(key), Some(token)) = (&mut key, self.issuer_token()) {
+            key.reach_by(&token);
+        }
+        Ok(key.into())
     }
 
     /// Reads the certificate of the next issuer for nodes, if it was signed ahead and does not sign yet.
@@ -127,15 +152,34 @@ impl ManagerDir {
 
     /// Deletes the keys of the former issuers for nodes that `has_ended` selects. The current and the next
     /// key stay.
-    pub(crate) fn forget_former_issuers(&self, has_ended: impl Fn(&Sha256) -> bool) -> Result<(), KeysError> {
-        let files = IssuerFiles::of(IssuerPurpose::Nodes);
+    pub(crate) fn forget_former_issuers(
+        &self,
+        cluster: &ClusterName,
+        has_ended: impl Fn(&Sha256) -> bool,
+    ) -> Result<(), KeysError> {
         let current = self.current_issuer(IssuerPurpose::Nodes)?.key_hash();
         let next = self.next_issuer()?.map(|next| next.key_hash());
-        self.remove_files(|name| {
-            let issuer = name.strip_suffix(files.key_suffix).and_then(|name| name.strip_suffix('.'));
-            let issuer = issuer.and_then(|issuer| issuer.parse().ok());
-            issuer.is_some_and(|issuer| issuer != current && Some(issuer) != next && has_ended(&issuer))
+        self.delete_issuer_keys(IssuerPurpose::Nodes, cluster, |issuer| {
+            *issuer != current && Some(*issuer) != next && has_ended(issuer)
         })
+    }
+
+    /// Deletes the files of an issuer that this manager has given up. A key in a token stays there: after a restore,
+    /// the original manager may still use it.
+    pub(crate) fn forget_abandoned_issuer(
+        &self,
+        purpose: IssuerPurpose,
+        key_hash: &Sha256,
+    ) -> Result<(), KeysError> {
+        let files = IssuerFiles::of(purpose);
+        let certificate = if purpose == IssuerPurpose::Nodes { NEXT_ISSUER } else { files.certificate };
+        if self
+            .get(certificate)
+            .is_ok_and(|der| Issuer::from_der(&der).is_ok_and(|issuer| issuer.key_hash() == *key_hash))
+        {
+            self.forget(certificate)?;
+        }
+        self.destroy(&files.key(key_hash)).map(drop)
     }
 
     fn current_issuer(&self, purpose: IssuerPurpose) -> Result<Issuer, KeysError> {
@@ -150,19 +194,25 @@ impl ManagerDir {
         issuing: &IssuingKey,
     ) -> Result<(), KeysError> {
         let key_hash = issuing.issuer.key_hash();
-        let key = issuing.key.to_pkcs8_der().map_err(KeysError::Key)?;
+        let key = issuing.key.to_document()?;
         let sealed = cluster_key.seal(files.sealed_as, cluster, &key_hash, &key).map_err(KeysError::Seal)?;
         self.put(&files.key(&key_hash), &sealed)
     }
 
-    /// Removes the files whose names `is_obsolete` selects.
-    fn remove_files(&self, is_obsolete: impl Fn(&str) -> bool) -> Result<(), KeysError> {
-        let entries = fs::read_dir(&self.path).map_err(|error| KeysError::file("read", &self.path, error))?;
-        for entry in entries.filter_map(Result::ok) {
-            if entry.file_name().to_str().is_some_and(&is_obsolete) {
-                let path = entry.path();
-                fs::remove_file(&path).map_err(|error| KeysError::file("remove", &path, error))?;
+    /// Deletes the keys that `is_obsolete` selects, also in the configured token.
+    pub(crate) fn delete_issuer_keys(
+        &self,
+        purpose: IssuerPurpose,
+        cluster: &ClusterName,
+        is_obsolete: impl Fn(&Sha256) -> bool,
+    ) -> Result<(), KeysError> {
+        let files = IssuerFiles::of(purpose);
+        for key_hash in self.key_hashes(files.key_suffix)?.into_iter().filter(is_obsolete) {
+            let key = self.issuer_key(purpose, cluster, &key_hash).ok().filter(|key| self.is_in_place(key));
+            if let Some(Err(why)) = key.as_ref().and_then(SigningKey::in_own_token).map(TokenKey::destroy) {
+                tracing::warn!(%why, "the key of a former issuer stays in its token: delete it with the vendor's tool");
             }
+            self.forget(&files.key(&key_hash))?;
         }
         Ok(())
     }

@@ -2,11 +2,13 @@
 
 use std::fs;
 
+use certus_hsm::CaKey;
 use certus_os::files::replace::{rename, sync_dir};
-use certus_pki::{ClusterName, PrivateKey, Sha256};
+use certus_pki::{ClusterName, Sha256};
 
 use super::{KeysError, ManagerDir, NEXT_ROOT_DATA_KEY, ROOT_DATA_KEY, open_to_overwrite, overwrite};
 use crate::keys::sealing::{Purpose, SealingKey};
+use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::SigningRoot;
 
 impl ManagerDir {
@@ -65,11 +67,12 @@ impl ManagerDir {
 
     /// Overwrites and deletes the current and the next root data key. Returns true if either existed.
     pub(crate) fn destroy_root_data_key(&self) -> Result<bool, KeysError> {
+        self.detach_roots()?;
         let next = self.destroy(NEXT_ROOT_DATA_KEY)?;
         Ok(self.destroy(ROOT_DATA_KEY)? || next)
     }
 
-    fn destroy(&self, name: &str) -> Result<bool, KeysError> {
+    pub(super) fn destroy(&self, name: &str) -> Result<bool, KeysError> {
         let path = self.path.join(name);
         let destroyed = open_to_overwrite(&path)
             .and_then(|old| fs::remove_file(&path).map(|()| old))
@@ -136,13 +139,16 @@ impl ManagerDir {
         cluster: &ClusterName,
         cluster_key: &SealingKey,
         root: &SigningRoot,
-    ) -> Result<PrivateKey, KeysError> {
+    ) -> Result<SigningKey, KeysError> {
         if root.is_offline() {
             return Err(KeysError::RootOffline { root: root.key_hash });
         }
         let data_key = self.root_data_key(cluster, cluster_key, root)?;
         let key = data_key.open(Purpose::RootKey, cluster, &root.key_hash, &root.key_sealed);
         let key = key.map_err(KeysError::Seal)?;
-        PrivateKey::from_pkcs8_der(&key).map_err(KeysError::Key)
+        match CaKey::from_document(&key).map_err(KeysError::Explained)? {
+            CaKey::Token(named) => self.root_in_token(named),
+            key => Ok(key.into()),
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{ClusterState, RootRecord};
+use certus_ca::{ClusterState, CompanyState, RootRecord};
 use certus_pki::Sha256;
 
 /// The record of the root that signs issuers, with what is needed to decrypt its key.
@@ -13,11 +13,18 @@ pub(crate) struct SigningRoot {
     /// The hash of the root key to which the sealed root data key on the managers' disks is bound (as
     /// associated data). After a rotation this is the former root.
     pub(crate) data_key: Sha256,
+    /// True while a rotation waits for the company to sign this root.
+    pub(crate) is_awaited: bool,
 }
 
 impl SigningRoot {
     pub(crate) fn new(record: RootRecord, data_key: Sha256) -> SigningRoot {
-        SigningRoot { record, data_key }
+        SigningRoot { record, data_key, is_awaited: false }
+    }
+
+    /// Returns true if an issuer that can wait should not be signed now.
+    pub(crate) fn defers_issuers(&self) -> bool {
+        self.is_offline() || self.is_awaited
     }
 }
 
@@ -39,5 +46,10 @@ pub(crate) fn active_root(view: &dyn View) -> Result<Option<SigningRoot>, StoreE
 
 /// Returns the cluster's state together with the root that signs issuers.
 pub(crate) fn signing_root(view: &dyn View) -> Result<Option<(ClusterState, SigningRoot)>, StoreError> {
-    Ok(certus_ca::cluster(view)?.zip(active_root(view)?))
+    let Some((cluster, mut root)) = certus_ca::cluster(view)?.zip(active_root(view)?) else {
+        return Ok(None);
+    };
+    root.is_awaited = certus_ca::company(view, cluster.last_at)?
+        .is_some_and(|company| company.state == CompanyState::Awaited);
+    Ok(Some((cluster, root)))
 }

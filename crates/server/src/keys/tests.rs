@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::MetadataExt;
 
+use certus_pki::PrivateKey;
 use certus_pki::{CaPlan, KeyType, Lifetime, Signer, UnixTime, Validity};
 
 use super::issuer_files::{IssuerFiles, NEXT_ISSUER};
@@ -39,7 +40,7 @@ impl Fixture {
         let plan = CaPlan::issuer(&self.cluster, "m1", Validity::starting(NOW, Lifetime::from_days(365)));
         let serial = fresh_serial().unwrap();
         let issuer = self.root.sign_ca(&plan, key.public_key(), serial, &self.root_key).unwrap();
-        IssuingKey { issuer, key }
+        IssuingKey { issuer, key: certus_hsm::CaKey::Memory(key).into() }
     }
 
     /// The directory as a later start finds it: nothing in memory.

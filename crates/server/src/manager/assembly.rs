@@ -35,6 +35,7 @@ use crate::root::offline::OfflineRoot;
 use crate::root::rotation::RootRotator;
 use crate::state::contact::Contact;
 use crate::state::copies::Copies;
+use crate::state::fan_out::FanOut;
 use crate::state::group::{Managers, expired_worker};
 use crate::state::older_data::OlderData;
 use crate::state::presence::Presence;
@@ -93,6 +94,7 @@ impl Handles {
         }
         let managers = Arc::new(Managers::new(identity.clone(), state.clone()));
         managers.addresses.send_replace(vec![address.clone()]);
+        let _ = dir.tokens.others.set(crate::root::token::ask_others(&managers));
         let copies = Arc::new(Copies::new());
         let rejected_nodes = Arc::new(RejectedNodes::default());
         let view = Arc::new(ClusterView {
@@ -167,6 +169,7 @@ impl Handles {
         ManagerContext {
             stopping: CancellationToken::new(),
             reports: Reports::default(),
+            fan_out: FanOut::new(),
             webhook: Webhook::new(
                 managers.clone(),
                 dir.clone(),

@@ -41,6 +41,10 @@ pub(crate) fn not_ready(context: &ManagerContext) -> Vec<Diagnostic> {
         reasons
             .push(Diagnostic::new(error_code::UNAVAILABLE, "this manager has joined, and does not vote yet"));
     }
+    if reasons.is_empty() && context.state.replica.is_on_probation() {
+        let message = "this manager is catching up with the leader, and does not vote yet";
+        reasons.push(Diagnostic::new(error_code::UNAVAILABLE, message));
+    }
     reasons.extend(clock_check::why_not_ready(&context.state));
     reasons.extend(context.own_certificate.explain_need_of_root());
     reasons

@@ -49,6 +49,7 @@ const TASKS: &[Task] = &[
         })
     },
     |context| Box::pin(async move { context.root_data_key.delete_in_time().await }),
+    |context| Box::pin(async move { crate::life_cycle::key_places::keep(&context).await }),
     |context| Box::pin(async move { crate::life_cycle::run(&context).await }),
     |context| Box::pin(async move { context.revocation_lists.keep(&context.contact).await }),
     |context| Box::pin(async move { context.revocation_lists.copy().await }),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use certus_ca::IssuerPurpose;
 use certus_client::files::{IdentityDir, KeyLock, NodeDir};
 use certus_pki::defaults::{CLOCK_BEHIND_MAX, CLOCK_LEAP_MAX};
-use certus_pki::{Rejection, Role, Sha256, SpiffeId, UnixTime};
+use certus_pki::{Bundle, Epoch, Rejection, Role, Sha256, SpiffeId, UnixTime};
 use certus_raft::storage::{StateView, Storage};
 use certus_tls::{Identity, PublishError, Snapshot};
 
@@ -60,24 +60,31 @@ impl StoredManager {
             let files = files.under(KeyLock::new(passphrase, autolock));
             let Some(stored) = files.load().map_err(StartError::Files)? else { continue };
             let identity = stored.identity.clone();
-            let is_known = is_new || certus_ca::node(&view, &identity).map_err(damaged)?.is_some();
-            if !is_known {
+            // After a crash, the state lacks the last entries until the log is replayed.
+            let lags = applied.as_ref().is_none_or(|applied| applied.epoch() < stored.bundle.epoch());
+            if !lags && certus_ca::node(&view, &identity).map_err(damaged)?.is_none() {
                 continue;
             }
-            // A new manager trusts the bundle of its join until it has received the log.
-            let bundle = applied.clone().unwrap_or(stored.bundle);
             let issuing = dir
                 .issuing_key(IssuerPurpose::Nodes, &identity.cluster, &cluster_key)
                 .map_err(StartError::Keys)?;
-            let pin = bundle.roots().first().map(|root| root.key_hash());
-            let pin = pin.ok_or_else(|| StartError::NoData { path: dir.path().to_owned() })?;
-            let own = Identity::new(&stored.key, stored.chain).map_err(StartError::Identity)?;
-            let snapshot = Snapshot::new(Some(Arc::new(own)), Arc::new(bundle));
-            let is_expired = match snapshot.check(now) {
-                Ok(()) => false,
-                Err(PublishError::Identity(Rejection::Expired { .. })) => true,
-                Err(unusable) => return Err(explain_unusable(unusable, &view, now)),
+            let own = Arc::new(Identity::new(&stored.key, stored.chain).map_err(StartError::Identity)?);
+            let under = |bundle: &Bundle| {
+                let snapshot = Snapshot::new(Some(own.clone()), Arc::new(bundle.clone()));
+                match snapshot.check(now) {
+                    Ok(()) => Ok((snapshot, false)),
+                    Err(PublishError::Identity(Rejection::Expired { .. })) => Ok((snapshot, true)),
+                    Err(unusable) => Err(unusable),
+                }
             };
+            // The state may not know the manager's issuer yet. The bundle that was stored with its certificate does.
+            let usable = match applied.as_ref().map(under) {
+                Some(checked) if checked.is_ok() || !lags => checked,
+                _ => under(&stored.bundle),
+            };
+            let (snapshot, is_expired) = usable.map_err(|unusable| explain_unusable(unusable, &view, now))?;
+            let pin = snapshot.bundle().roots().first().map(|root| root.key_hash());
+            let pin = pin.ok_or_else(|| StartError::NoData { path: dir.path().to_owned() })?;
             return Ok(StoredManager { identity, snapshot, issuing, files, pin, is_expired });
         }
         Err(StartError::NoIdentity { path: node_dir.root().to_owned() })
@@ -101,9 +108,24 @@ pub fn has_manager(data_dir: &Path) -> bool {
     ManagerDir::of(data_dir).exists().unwrap_or(false)
 }
 
+/// Returns true if the manager in `data_dir` has keys in a PKCS#11 token, which no backup contains.
+pub fn has_keys_in_token(data_dir: &Path) -> bool {
+    ManagerDir::of(data_dir).has_tokens()
+}
+
 /// Returns the address where the API of the manager in `data_dir` listens, or listened last.
 pub fn listen_address(data_dir: &Path) -> Option<std::net::SocketAddr> {
     ManagerDir::of(data_dir).listen().ok()
+}
+
+/// Fails if the only manager has replayed its log, and has not reached the `trusted` epoch of its own files. Nobody
+/// could send it the rest.
+pub(crate) fn check_complete(state: &ReplicatedState, trusted: Epoch) -> Result<(), StartError> {
+    let applied = state.read(|view| certus_ca::epoch(view)).map_err(StartError::State)?;
+    if state.replica.is_alone() && applied < trusted {
+        return Err(StartError::OlderStore { applied, trusted });
+    }
+    Ok(())
 }
 
 /// Fails if the clock cannot be right, and makes the replica reject later leaps of it. With `accepted`, the

@@ -12,15 +12,14 @@ use std::sync::Arc;
 use certus_ca::IssuerPurpose;
 use certus_client::api::{ExpectedManager, manager_channel};
 use certus_client::files::{KeyLock, NodeDir, Stored};
+use certus_hsm::KeyPlace;
 pub(crate) use certus_node::enrol;
 use certus_node::{EnrolError, NodeOptions};
 use certus_os::files::FileError;
 use certus_pki::csr::CsrError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::key::{KeyError, Passphrase};
-use certus_pki::{
-    Csr, Features, Issuer, JoinToken, KeyType, NodeId, PrivateKey, Role, Signer, SpiffeId, error_code,
-};
+use certus_pki::{Csr, Features, Issuer, JoinToken, KeyType, NodeId, Role, Signer, SpiffeId, error_code};
 use certus_raft::storage::{Storage, StorageError};
 use certus_runtime::metrics::Metrics;
 use certus_tls::{Clock, Identity, IdentityError, Publisher, Snapshot};
@@ -31,6 +30,8 @@ use crate::error::cannot_listen;
 use crate::issuing::init::{InitError, discard, refuse_existing_manager};
 use crate::keys::cluster_keys::{Receiver, TransferError};
 use crate::keys::sealing::SealingKey;
+use crate::keys::signing_key::SigningKey;
+use crate::keys::tokens::new_issuer_key;
 use crate::keys::{IssuingKey, KeysError, ManagerDir};
 use crate::managers::announce::dialable;
 
@@ -54,6 +55,8 @@ pub struct JoinOptions {
     pub voter: bool,
     /// The type of its issuer's key; by default that of the manager that admits it.
     pub key_type: Option<KeyType>,
+    /// The place of its issuers' keys.
+    pub issuer_key: KeyPlace,
     /// The storage of the cluster key on the manager's disk.
     pub keeps_key: ClusterKeyStorage,
     /// Its clock.
@@ -102,6 +105,7 @@ impl JoinOptions {
             listen,
             voter: true,
             key_type: None,
+            issuer_key: KeyPlace::File,
             keeps_key: ClusterKeyStorage::default(),
             clock: certus_runtime::clock::system_clock(),
         }
@@ -176,8 +180,12 @@ impl Registering<'_> {
         let publisher = Publisher::new(snapshot, self.options.clock.clone());
         // The node's own key has the type of the manager that admitted it.
         let key_type = self.options.key_type.unwrap_or_else(|| self.stored.key.public_key().key_type());
-        let issuer_key = PrivateKey::generate(key_type).map_err(JoinManagerError::Key)?;
-        let csr = Csr::make(&issuer_key, self.options.id.as_str()).map_err(JoinManagerError::Request)?;
+        let issuer_key =
+            new_issuer_key(self.options.issuer_key.uri(), key_type).map_err(JoinManagerError::Keys)?;
+        let csr = issuer_key
+            .with(|key| Csr::make(key, self.options.id.as_str()))
+            .map_err(JoinManagerError::Keys)?;
+        let csr = csr.map_err(JoinManagerError::Request)?;
         let receiver = Receiver::generate().map_err(JoinManagerError::transfer)?;
         let request = v1::EnlistRequest {
             issuer_csr: csr,
@@ -197,12 +205,17 @@ impl Registering<'_> {
                 Ok(reply) => return self.store_reply(&reply.into_inner(), &receiver, issuer_key),
                 // If a reply is lost, its member number is never used, and the next reply has a new number.
                 Err(status) => {
-                    if !matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unknown) {
-                        return Err(JoinManagerError::Refused(certus_wire::status::from_status(&status)));
+                    let refusal = certus_wire::status::from_status(&status);
+                    // Every manager asks the same token for the root's signature.
+                    if refusal.code == error_code::HARDWARE_UNAVAILABLE
+                        || !matches!(status.code(), tonic::Code::Unavailable | tonic::Code::Unknown)
+                    {
+                        return Err(JoinManagerError::Refused(refusal));
                     }
                     let why = Diagnostic::new(error_code::UNREACHABLE, "no manager answered");
                     let cause = crate::state::manager_clients::with_causes(&status);
-                    last = Some(why.fact("manager", address).fact("because", cause));
+                    let why = why.fact("manager", address).fact("because", cause);
+                    last = Some(why.hint("repeat this command when the manager runs: it continues the join"));
                 }
             }
         }
@@ -215,7 +228,7 @@ impl Registering<'_> {
         &self,
         reply: &v1::EnlistReply,
         receiver: &Receiver,
-        issuer_key: PrivateKey,
+        issuer_key: SigningKey,
     ) -> Result<(u64, SealingKey), JoinManagerError> {
         let cluster = &self.identity.cluster;
         let keys = receiver.open(&reply.encapsulated, &reply.sealed, cluster, self.identity, reply.member);
@@ -234,6 +247,7 @@ impl Registering<'_> {
         let issuing = IssuingKey { issuer, key: issuer_key };
         let write = || -> Result<(), KeysError> {
             unfinished.create()?;
+            unfinished.load_issuer_place(Some(&self.options.issuer_key))?;
             unfinished.write_cluster_key(cluster, &keys.cluster_key, self.options.keeps_key.lock())?;
             if let Some(root_data_key) = &keys.root_data_key {
                 unfinished.write_root_data_key(cluster, &keys.cluster_key, &root, root_data_key)?;

@@ -65,7 +65,7 @@ async fn index(State(context): Context) -> Response {
     );
     for ca in &catalogue.cas {
         let name = &ca.certificate.subject;
-        let id = &ca.key_hash.to_string()[..KEY_ID_DIGITS];
+        let id = key_id_of(ca);
         text.push_str(&format!("\n{name}\n/ca/{id}.crt\n/crl/{id}.crl\n"));
     }
     ([(CACHE_CONTROL, CRL_CACHE_CONTROL)], text).into_response()
@@ -164,7 +164,11 @@ fn http_date(at: UnixTime) -> String {
 /// Finds the CA of a file name.
 fn ca_of_file_name<'a>(catalogue: &'a Catalogue, name: &str, extension: &str) -> Option<&'a ListingCa> {
     let id = name.strip_suffix(extension).filter(|id| id.len() >= KEY_ID_DIGITS)?;
-    catalogue.cas.iter().find(|ca| ca.key_hash.to_string().starts_with(id))
+    catalogue.cas.iter().find(|ca| ca.key_hash.to_string().starts_with(id) || key_id_of(ca) == id)
+}
+
+fn key_id_of(ca: &ListingCa) -> String {
+    ca.certificate.key_id().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn not_found() -> Response {

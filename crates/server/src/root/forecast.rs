@@ -31,6 +31,7 @@ pub(crate) struct Forecast {
     /// The last time at which every manager can issue.
     pub(crate) issuing_until: UnixTime,
     pub(crate) alert: Option<Alert>,
+    pub(crate) company: Option<certus_ca::Company>,
 }
 
 /// The urgency with which the root's key is needed.
@@ -47,7 +48,10 @@ impl Forecast {
         let Some((cluster, root)) = signing_root(view)? else { return Ok(None) };
         let ends = last_issuer_expiries(view, &cluster)?;
         let last = ends.into_iter().filter_map(|(_, end)| end).min().unwrap_or(now);
-        Ok(Some(Forecast::of(&cluster, &root, last, now)))
+        Ok(Some(Forecast {
+            company: certus_ca::company(view, now)?,
+            ..Forecast::of(&cluster, &root, last, now)
+        }))
     }
 
     fn of(cluster: &ClusterState, root: &RootRecord, last: UnixTime, now: UnixTime) -> Forecast {
@@ -64,20 +68,22 @@ impl Forecast {
         let offline = root.is_offline();
         let root_not_after = root.not_after;
         let alert = alert.filter(|_| offline);
-        Forecast { root: root.key_hash, root_not_after, offline, issuing_until, alert }
+        Forecast { root: root.key_hash, root_not_after, offline, issuing_until, alert, company: None }
     }
 
-    /// Returns a warning if the root expires soon, unless one was logged within the last day.
+    /// Returns a warning if the root expires soon or needs a signature, unless one was logged within the last day.
     pub(crate) fn root_warning(&self, logged: Option<UnixTime>, now: UnixTime) -> Option<Diagnostic> {
         let is_soon = self.root_not_after <= now.plus(ROOT_ENDS_SOON);
         let is_logged = logged.is_some_and(|at| now.secs_since(at) < REPEAT_AFTER);
-        (is_soon && !is_logged).then(|| {
+        let of_company = || super::company::alert_of_state(self.company.as_ref()?, now);
+        let of_root = is_soon.then(|| {
             let end = self.root_not_after;
             let message = format!("the root of the cluster expires {}", end.relative_to(now));
             Diagnostic::new(error_code::AUTHORITY_ENDS, message)
                 .compared(format!("more than {ROOT_ENDS_SOON} left"), end)
                 .hint("certus cluster root rotate")
-        })
+        });
+        of_root.or_else(of_company).filter(|_| !is_logged)
     }
 
     /// Returns the diagnostic for the alert, if there is an alert.

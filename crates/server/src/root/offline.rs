@@ -4,32 +4,31 @@
 //! The key leaves this process only encrypted with a passphrase. The root data key, which decrypts the copies
 //! in the cluster, is deleted once the log has recorded that the root is offline.
 
+pub(crate) mod routes;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use axum::Router;
-use axum::body::Bytes;
-use axum::extract::State;
-use axum::response::Response;
-use axum::routing::post;
-use certus_ca::{ClusterState, Command};
+use certus_ca::{ClusterState, Command, LifeCycleCommand, RootPlace};
+use certus_hsm::{CaKey, KeyPlace, KeyUri};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::key::Passphrase;
-use certus_pki::{NodeId, PrivateKey, Sha256, Signer, UnixTime, error_code};
+use certus_pki::{Certificate, Feature, NodeId, Sha256, UnixTime, error_code};
 use certus_raft::storage::blocking;
 use serde_json::{Value, json};
 use tokio::sync::Notify;
 use tracing::warn;
 
-use crate::admin_socket::{answer, secret_text};
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::issuers::Issuers;
 use crate::keys::ManagerDir;
-use crate::keys::sealing::{Purpose, SealingKey};
+use crate::keys::sealing::SealingKey;
+use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::SigningRoot;
 use crate::metrics::ManagerMetrics;
 use crate::root::data_key::RootDataKey;
 use crate::root::forecast::{Alert, Forecast, last_issuer_expiries, log_alert};
+use crate::state::features::use_feature;
 use crate::state::group::Managers;
 use crate::state::replicated_state::StateError;
 
@@ -67,7 +66,7 @@ impl OfflineRoot {
                     }
                     logged = log_alert(&forecast, logged, now);
                     if let Some(why) = forecast.root_warning(root_logged, now) {
-                        warn!(code = %why.code, %why, hint = why.hint, "replace the root of the cluster in time");
+                        warn!(code = %why.code, %why, hint = why.hint, "the root of the cluster needs an operator");
                         root_logged = Some(now);
                     }
                 }
@@ -87,9 +86,14 @@ impl OfflineRoot {
         }
     }
 
-    /// Returns the hash of the encrypted root key on record. It changes each time the root is brought online.
-    fn sealed_root(&self) -> Option<Sha256> {
-        self.issuers.signing_root().ok().map(|(_, root)| Sha256::of(&root.key_sealed))
+    /// Returns the hash of the encrypted root key on record, which changes each time the root is brought online, and the
+    /// company's signatures.
+    fn sealed_root(&self) -> Option<(Sha256, Vec<certus_ca::RootSignature>)> {
+        let (_, root) = self.issuers.signing_root().ok()?;
+        Some((
+            Sha256::of(&root.key_sealed),
+            self.managers.state.read(|view| certus_ca::root_signatures(view)).ok()?,
+        ))
     }
 
     /// Fetches the root data key from another manager if the copy on this disk does not decrypt the root's
@@ -123,20 +127,26 @@ impl OfflineRoot {
         let forecast = self.managers.state.read(|view| Forecast::read(view, now));
         let forecast = forecast.map_err(MaintenanceError::State)?.ok_or(MaintenanceError::NoIdentity)?;
         self.metrics.root(forecast.offline, forecast.issuing_until);
+        self.metrics
+            .signed_until(forecast.company.as_ref().map(|company| super::company::leads_until(company, now)));
         Ok(forecast)
     }
 
     /// Decrypts the root's key.
-    fn root_key(&self, cluster: &ClusterState, root: &SigningRoot) -> Result<PrivateKey, MaintenanceError> {
+    fn root_key(&self, cluster: &ClusterState, root: &SigningRoot) -> Result<SigningKey, MaintenanceError> {
         let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
         let key = self.dir.root_key(&cluster.name, &cluster_key, root);
         key.map_err(MaintenanceError::Keys)
     }
 
-    /// Exports the root's key encrypted with `passphrase`, in a form that `certus key` and openssl read.
+    /// Exports the root's key encrypted with `passphrase`, in a form that `certus key` and openssl read. For a key
+    /// in a token, returns its URI.
     fn export(&self, passphrase: &Passphrase) -> Result<Value, Diagnostic> {
         let (cluster, root) = self.issuers.signing_root().map_err(|error| error.explain())?;
         let key = self.root_key(&cluster, &root).map_err(|error| error.explain())?;
+        let Some(key) = key.in_memory() else {
+            return Ok(json!({ "root": root.key_hash.to_string(), "uri": key.location_text() }));
+        };
         let pem = blocking(|| key.to_encrypted_pem(passphrase)).map_err(|error| error.explain())?;
         warn!(root = %root.key_hash.short(), "the root's key was exported, encrypted, at the admin socket");
         // While a rotation can be undone, a file may have the only key of the former root.
@@ -165,7 +175,7 @@ impl OfflineRoot {
         }
         let all = excepted.iter().chain(poll.away.iter().map(|away| &away.node.id));
         let all: Vec<String> = all.map(ToString::to_string).collect();
-        let message = "a manager is away, and its disk would still decrypt the root's key";
+        let message = "a manager is away, and its disk would still give access to the root's key";
         Err(Diagnostic::new(error_code::MANAGER_AWAY, message)
             .compared("an answer of every manager", poll.away_text(self.managers.state.now()))
             .hint(format!(
@@ -176,8 +186,13 @@ impl OfflineRoot {
     }
 
     /// Takes the key of `root` out of the cluster, after the caller has exported it. Managers in `excepted`
-    /// may be unreachable.
-    async fn take_offline(&self, root: Sha256, excepted: &[NodeId]) -> Result<Value, Diagnostic> {
+    /// may be unreachable. `uri` names the token that has the key.
+    async fn take_offline(
+        &self,
+        root: Sha256,
+        uri: Option<&str>,
+        excepted: &[NodeId],
+    ) -> Result<Value, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
         let state = &self.managers.state;
         let now = state.now();
@@ -189,6 +204,16 @@ impl OfflineRoot {
         self.issuers.sign_ahead(now).await.map_err(|error| error.explain())?;
         self.require_issuers_ahead(&cluster, &record, now)?;
         let by = self.managers.own.clone();
+        // The key's place is only shown, so an older manager is no reason to refuse.
+        if let Some(uri) = uri
+            && self.use_tokens().await.is_ok()
+        {
+            let place = RootPlace { root, uri: uri.parse::<KeyUri>()?.location().to_string() };
+            state
+                .propose(&LifeCycleCommand::PlaceRoot { place, by: by.clone() }.into())
+                .await
+                .map_err(|error| error.explain())?;
+        }
         let taken = state.propose(&Command::TakeRootOffline { root, by }).await;
         taken.map_err(|error| error.explain())?;
         self.data_key.delete().map_err(|error| error.explain())?;
@@ -221,24 +246,31 @@ impl OfflineRoot {
     }
 
     /// Takes the root's key back into the cluster, encrypted with a new root data key, and has issuers
-    /// signed.
-    async fn bring_online(&self, passphrase: &Passphrase, pem: &str) -> Result<Value, Diagnostic> {
+    /// signed. A key in a token stays there.
+    async fn bring_online(&self, key: SigningKey) -> Result<Value, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
         let state = &self.managers.state;
         let (cluster, record) = self.issuers.signing_root().map_err(|error| error.explain())?;
         let root = record.key_hash;
-        let key = blocking(|| PrivateKey::from_pem_with(pem, Some(passphrase)));
-        let key = key.map_err(|error| error.explain())?;
+
         if key.public_key().hash() != root {
             return Err(another_key(&root, &key.public_key().hash()));
+        }
+        if let Some(own) = key.in_own_token() {
+            self.use_tokens().await?;
+            // One more manager has the token, or its module or PIN has moved.
+            if self.root_key(&cluster, &record).is_ok_and(|current| current.location().is_some()) {
+                self.dir.attach_root(own).map_err(|error| error.explain())?;
+                return self.report(state.now());
+            }
         }
         if !record.is_offline() {
             return Err(certus_ca::Refusal::RootOnline { root }.explain());
         }
-        let document = key.to_pkcs8_der().map_err(|error| error.explain())?;
+
         let cluster_key = self.dir.cluster_key().map_err(|error| error.explain())?;
         let data_key = SealingKey::generate().map_err(|error| error.explain())?;
-        let key_sealed = data_key.seal(Purpose::RootKey, &cluster.name, &root, &document);
+        let key_sealed = self.dir.seal_root(&cluster.name, &key, &data_key);
         let key_sealed = key_sealed.map_err(|error| error.explain())?;
         // A command proposed to a minority may be committed when the others are back.
         self.managers.require_majority().await.map_err(|error| error.explain())?;
@@ -263,6 +295,55 @@ impl OfflineRoot {
         self.report(now)
     }
 
+    /// Opens or generates the key of the next root in a token of this manager.
+    async fn attach_next(&self, key_type: &str, uri: &str) -> Result<Value, Diagnostic> {
+        self.use_tokens().await?;
+        let (_, root) = self.issuers.signing_root().map_err(|error| error.explain())?;
+        let key_type = match key_type {
+            "" => Certificate::from_der(&root.der).map_err(|error| error.explain())?.public_key.key_type(),
+            named => certus_wire::parsed("key type", named).map_err(|error| error.explain())?,
+        };
+        let key = CaKey::create(&KeyPlace::Token(uri.parse()?), key_type)?;
+        let key = key.in_token().expect("its place is a token");
+        if self
+            .managers
+            .state
+            .read(|view| certus_ca::root(view, &key.public_key().hash()))
+            .map_err(|error| error.explain())?
+            .is_some()
+        {
+            return Err(Diagnostic::new(
+                error_code::ALREADY_EXISTS,
+                "this key in the PKCS#11 token is or was a root of the cluster",
+            )
+            .hint("choose another `object` in the URI"));
+        }
+        let attached = self.dir.attach_root(key).map_err(|error| error.explain())?;
+        Ok(json!({ "uri": attached.uri, "public_key": attached.public_key }))
+    }
+
+    async fn use_tokens(&self) -> Result<(), Diagnostic> {
+        for feature in [Feature::LifeCycle, Feature::HardwareKeys] {
+            use_feature(&self.managers, feature).await.map_err(|error| error.explain())?;
+        }
+        Ok(())
+    }
+
+    /// Returns the URI of the root's key, which is empty unless that is in a token.
+    pub(crate) fn key_uri(&self) -> String {
+        let Ok((cluster, root)) = self.issuers.signing_root() else { return String::new() };
+        match self.root_key(&cluster, &root) {
+            Ok(key) => key.location_text(),
+            Err(_) => self
+                .managers
+                .state
+                .read(|view| certus_ca::root_place(view, &root.key_hash))
+                .ok()
+                .flatten()
+                .unwrap_or_default(),
+        }
+    }
+
     /// Returns the state of the root, as JSON for the commands.
     fn report(&self, now: UnixTime) -> Result<Value, Diagnostic> {
         let forecast = self.forecast(now).map_err(|error| error.explain())?;
@@ -275,56 +356,6 @@ impl OfflineRoot {
 }
 
 fn another_key(expected: &Sha256, actual: &Sha256) -> Diagnostic {
-    Diagnostic::new(error_code::KEY_MISMATCH, "the file does not hold the active root's key")
+    Diagnostic::new(error_code::KEY_MISMATCH, "this is not the key of the active root")
         .compared(expected.short(), actual.short())
-}
-
-/// Requests at the admin socket:
-/// - `POST /root/export` with a passphrase.
-/// - `/root/take-offline` with the root's key hash, then the managers that may be away, one a line.
-/// - `/root/bring-online` with a passphrase, a newline, and the key in PEM.
-/// - `/root/ready-to-leave` with the managers that may be away; fails if others are.
-pub(crate) fn router(root: Arc<OfflineRoot>) -> Router {
-    Router::new()
-        .route("/root/export", post(export))
-        .route("/root/ready-to-leave", post(ready_to_leave))
-        .route("/root/take-offline", post(take_offline))
-        .route("/root/bring-online", post(bring_online))
-        .with_state(root)
-}
-
-async fn export(State(root): State<Arc<OfflineRoot>>, body: Bytes) -> Response {
-    answer(secret_text(body).and_then(|passphrase| root.export(&Passphrase::new(passphrase))))
-}
-
-async fn ready_to_leave(State(root): State<Arc<OfflineRoot>>, excepted: String) -> Response {
-    let ready = async { root.require_all_present(&ids(excepted.lines())?).await };
-    answer(ready.await.map(|()| json!({})))
-}
-
-async fn take_offline(State(root): State<Arc<OfflineRoot>>, body: String) -> Response {
-    let mut lines = body.lines();
-    let malformed = |_| Diagnostic::new(error_code::BAD_MESSAGE, "this is no key hash");
-    let key_hash = lines.next().unwrap_or_default().trim().parse().map_err(malformed);
-    match key_hash.and_then(|key_hash| Ok((key_hash, ids(lines)?))) {
-        Ok((key_hash, excepted)) => answer(root.take_offline(key_hash, &excepted).await),
-        Err(why) => answer(Err(why)),
-    }
-}
-
-fn ids<'a>(lines: impl Iterator<Item = &'a str>) -> Result<Vec<NodeId>, Diagnostic> {
-    let malformed = |_| Diagnostic::new(error_code::BAD_MESSAGE, "this is no manager's id");
-    lines.map(|id| id.trim().parse().map_err(malformed)).collect()
-}
-
-async fn bring_online(State(root): State<Arc<OfflineRoot>>, body: Bytes) -> Response {
-    let text = match secret_text(body) {
-        Ok(text) => text,
-        Err(why) => return answer(Err(why)),
-    };
-    let Some((passphrase, pem)) = text.split_once('\n') else {
-        return answer(Err(Diagnostic::new(error_code::BAD_MESSAGE, "a passphrase and a key are needed")));
-    };
-    let passphrase = Passphrase::from_file_text(passphrase);
-    answer(root.bring_online(&passphrase, pem).await)
 }

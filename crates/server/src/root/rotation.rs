@@ -3,17 +3,18 @@
 //!
 //! `docs/internals/decisions/0013-root-rotation.md` has the reasons.
 
+mod new_root;
 mod preview;
+mod signature;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use certus_ca::{Command, IssuerPurpose, LifeCycleCommand, Refusal, Reply, RotateRoot};
-use certus_pki::defaults::{ROOT_LIFETIME, ROOT_OVERLAP_MAX};
+use certus_ca::{Command, LifeCycleCommand, Refusal, Reply, RotateRoot};
+use certus_pki::defaults::ROOT_OVERLAP_MAX;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
-    CaPlan, Certificate, ClusterName, Epoch, Feature, Issuer, KeyType, Lifetime, PrivateKey, Sha256, Signer,
-    SpiffeId, Subject, UnixTime, Validity, error_code,
+    CaPlan, Certificate, ClusterName, Epoch, Feature, Issuer, Lifetime, Sha256, SpiffeId, error_code,
 };
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
@@ -22,9 +23,11 @@ use tracing::{info, warn};
 
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::trust_updates::TrustUpdates;
-use crate::keys::sealing::{Purpose, SealingKey};
+use crate::keys::sealing::SealingKey;
+use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::{SigningRoot, signing_root};
 use crate::keys::{KeysError, ManagerDir, fresh_serial};
+use crate::root::company;
 use crate::root::data_key::RootDataKey;
 use crate::state::features::use_feature;
 use crate::state::group::Managers;
@@ -59,7 +62,7 @@ pub(crate) struct RootRotator {
 /// A root that does not sign yet.
 pub(crate) struct NewRoot {
     certificate: Issuer,
-    key: PrivateKey,
+    key: SigningKey,
     /// The root that signed when this one was made. The new root may replace only that root.
     replaces: Sha256,
 }
@@ -71,8 +74,14 @@ impl RootRotator {
         request: v1::RotateRootRequest,
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
+        if !request.subject.is_empty() {
+            use_feature(&self.managers, Feature::CompanyRoot).await.map_err(|error| error.explain())?;
+        } else if matches!(request.step(), Step::Prepare | Step::Begin) {
+            // While a manager is older, the new root has the former key identifier.
+            let _ = use_feature(&self.managers, Feature::CompanyRoot).await;
+        }
         if request.step() == Step::Prepare {
-            return self.prepare(key_type(&request)?);
+            return self.prepare(&request);
         }
         self.managers.require_majority().await.map_err(|error| error.explain())?;
         // Without this feature, former roots have no CRLs. Ignore errors: an emergency does not wait for an
@@ -80,8 +89,21 @@ impl RootRotator {
         let _ = use_feature(&self.managers, Feature::LifeCycle).await;
         // Ignore a refusal of the preview: the step itself reports and records it.
         let effects = self.preview(&request, &by).await.unwrap_or_default();
+        let key_uri = || {
+            self.signing_root()
+                .and_then(|(_, root)| self.key_of(&root))
+                .map(|key| key.location_text())
+                .unwrap_or_default()
+        };
+        let former_key_uri = key_uri();
         let reply = self.carry_out(request, by).await?;
-        Ok(v1::RotateRootReply { effects: crate::effects::to_wire(&effects), ..reply })
+        Ok(v1::RotateRootReply {
+            effects: crate::effects::to_wire(&effects),
+            company: self.company().or_else(|| self.removed_signatures()),
+            key_uri: key_uri(),
+            former_key_uri,
+            ..reply
+        })
     }
 
     async fn carry_out(
@@ -90,12 +112,12 @@ impl RootRotator {
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
         let overlap = Lifetime::from_secs(request.overlap_secs);
-        let key_type = key_type(&request)?;
+
         match request.step() {
             Step::Begin => {
                 let mut unreachable_roots = self.earlier_roots()?;
                 let reply = match request.cross.is_empty() {
-                    true => self.begin(&request.replaces, key_type, overlap, by).await?,
+                    true => self.begin(&request, overlap, by).await?,
                     false => self.begin_prepared(request.cross, overlap, by).await?,
                 };
                 // The rotation is committed: nothing may fail any more.
@@ -103,7 +125,7 @@ impl RootRotator {
                 unreachable_roots.retain(|root| reachable.as_ref().is_ok_and(|roots| !roots.contains(root)));
                 Ok(v1::RotateRootReply { unreachable_roots, ..reply })
             }
-            Step::Compromised => self.replace_compromised(&request.replaces, key_type, by).await,
+            Step::Compromised => self.replace_compromised(&request, by).await,
             Step::Finish | Step::Undo | Step::DistrustAdopted => {
                 let (command, waits_for) = self.end_command(&request, by, false).await?;
                 Ok(v1::RotateRootReply { waits_for, ..self.end(command).await? })
@@ -126,9 +148,13 @@ impl RootRotator {
         let state = &self.managers.state;
         let signing = self.signing_root()?.1.key_hash;
         match request.step() {
-            Step::Undo => return Ok((Command::UndoRootRotation { signing, by }, 0)),
+            Step::Undo => {
+                company::require_unsigned(state).map_err(|error| error.explain())?;
+                return Ok((Command::UndoRootRotation { signing, by }, 0));
+            }
             Step::DistrustAdopted => return Ok((Command::DistrustAdoptedCa { by }, 0)),
-            _ => {}
+            _ if request.force == Some(true) => {}
+            _ => company::require_answer(state).map_err(|error| error.explain())?,
         }
         let waits_for = state
             .scan(|view| certus_ca::finish_waits_for(view, state.now()))
@@ -157,17 +183,18 @@ impl RootRotator {
     /// for only a few.
     fn earlier_roots(&self) -> Result<Vec<String>, Diagnostic> {
         let state = &self.managers.state;
-        let rotation = state.read(|view| certus_ca::root_rotation(view)).map_err(|error| error.explain())?;
-        let Some(rotation) = rotation else { return Ok(Vec::new()) };
-        let trusted = rotation.trusted.without_expired(state.now());
+        let trusted = state
+            .read(|view| certus_ca::current_roots(view, state.now()))
+            .map_err(|error| error.explain())?
+            .without_expired(state.now());
         let crosses = trusted.roots.first().map_or_else(Vec::new, |root| trusted.crosses_above(root));
         Ok(crosses.iter().map(|ca| ca.issuer.clone()).collect())
     }
 
     /// Makes a new root for the operator to sign.
-    fn prepare(&self, key_type: Option<KeyType>) -> Result<v1::RotateRootReply, Diagnostic> {
+    fn prepare(&self, request: &v1::RotateRootRequest) -> Result<v1::RotateRootReply, Diagnostic> {
         let (cluster, former) = self.signing_root()?;
-        let new = self.generate_root(&cluster, &former, key_type)?;
+        let new = self.generate_root(&cluster, &former, request)?;
         let reply = v1::RotateRootReply {
             root: new.certificate.certificate().der.clone(),
             former: former.der.clone(),
@@ -179,27 +206,27 @@ impl RootRotator {
 
     async fn begin(
         &self,
-        replaces: &[u8],
-        key_type: Option<KeyType>,
+        request: &v1::RotateRootRequest,
         overlap: Lifetime,
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
         self.require_ready(overlap).await?;
-        let (cluster, former) = self.root_to_replace(replaces)?;
-        let cluster_key = self.dir.cluster_key().map_err(|error| error.explain())?;
-        let former_key = self.dir.root_key(&cluster, &cluster_key, &former).map_err(explain_offline)?;
-        let new = self.generate_root(&cluster, &former, key_type)?;
+        let (cluster, former) = self.root_to_replace(&request.replaces)?;
+        let former_key = self.key_of(&former)?;
+        let new = self.generate_root(&cluster, &former, request)?;
         let signer = Issuer::from_der(&former.der).map_err(|error| error.explain())?;
         let plan = CaPlan::same_as(new.certificate.certificate(), &cluster, former.not_after);
         let serial = fresh_serial().map_err(|error| error.explain())?;
-        let cross = signer.sign_ca(&plan, new.key.public_key(), serial, &former_key);
+        let cross = former_key
+            .sign(|key| signer.cross_sign(new.certificate.certificate(), plan.validity, serial, key));
         let cross = cross.map_err(|error| error.explain())?.certificate().der.clone();
         // The same data key: every manager has it already, so that each can sign issuers at once.
         let data_key = self.dir.reveal_for_sealing(&cluster, &former).map_err(|error| error.explain())?;
         let data_key =
             data_key.1.ok_or_else(|| KeysError::RootNotHere { root: former.key_hash }.explain())?;
-        let key_sealed = seal(&new, &cluster, &data_key)?;
+        let key_sealed =
+            self.dir.seal_root(&cluster, &new.key, &data_key).map_err(|error| error.explain())?;
         let begun = self.propose(&new, Some(cross), key_sealed, false, overlap, by).await;
         begun.map_err(|error| error.explain())
     }
@@ -227,14 +254,13 @@ impl RootRotator {
     /// Replaces a compromised root. That root does not cross-sign the new one.
     async fn replace_compromised(
         &self,
-        replaces: &[u8],
-        key_type: Option<KeyType>,
+        request: &v1::RotateRootRequest,
         by: SpiffeId,
     ) -> Result<v1::RotateRootReply, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
         self.require_ready(Lifetime::from_secs(0)).await?;
-        let (cluster, former) = self.root_to_replace(replaces)?;
-        let new = self.generate_root(&cluster, &former, key_type)?;
+        let (cluster, former) = self.root_to_replace(&request.replaces)?;
+        let new = self.generate_root(&cluster, &former, request)?;
         self.with_new_data_key(&new, None, Lifetime::from_secs(0), by).await
     }
 
@@ -271,7 +297,8 @@ impl RootRotator {
         let settled = self.dir.settle_root_data_key(&cluster, &cluster_key, &former);
         settled.map_err(|error| error.explain())?;
         let data_key = SealingKey::generate().map_err(|error| error.explain())?;
-        let key_sealed = seal(new, &cluster, &data_key)?;
+        let key_sealed =
+            self.dir.seal_root(&cluster, &new.key, &data_key).map_err(|error| error.explain())?;
         let root = new.certificate.key_hash();
         // Write the data key first: without it, nobody could use the new root.
         self.data_key.begin_undecided();
@@ -410,71 +437,17 @@ impl RootRotator {
         ))
     }
 
-    /// Generates a root with a unique subject: some verifiers confuse roots that have the same subject.
-    fn generate_root(
-        &self,
-        cluster: &ClusterName,
-        former: &SigningRoot,
-        key_type: Option<KeyType>,
-    ) -> Result<NewRoot, Diagnostic> {
-        let replaces = former.key_hash;
-        let former = Certificate::from_der(&former.der).map_err(|error| error.explain())?;
-        let roots =
-            self.managers.state.read(|view| certus_ca::roots(view)).map_err(|error| error.explain())?;
-        let validity = Validity::starting(self.managers.state.now(), ROOT_LIFETIME);
-        let plan = CaPlan::root(cluster, validity);
-        let plan = CaPlan { common_name: format!("{} {}", plan.common_name, roots.len() + 1), ..plan };
-        let key = PrivateKey::generate(key_type.unwrap_or(former.public_key.key_type()))
-            .map_err(|error| error.explain())?;
-        let serial = fresh_serial().map_err(|error| error.explain())?;
-        let certificate = Issuer::self_signed(&plan, serial, &key).map_err(|error| error.explain())?;
-        Ok(NewRoot { certificate, key, replaces })
+    fn key_of(&self, root: &SigningRoot) -> Result<SigningKey, Diagnostic> {
+        let cluster_key = self.dir.cluster_key().map_err(|error| error.explain())?;
+        self.dir.root_key(&self.managers.own.cluster, &cluster_key, root).map_err(explain_offline)
     }
-
-    /// Signs every trusted issuer again, with the same subject, key and expiry.
-    fn sign_issuers(&self, new: &NewRoot, cluster: &ClusterName) -> Result<Vec<Vec<u8>>, Diagnostic> {
-        let state = &self.managers.state;
-        let now: UnixTime = state.now();
-        let issuers =
-            state.read(|view| certus_ca::all_issuers(view, now)).map_err(|error| error.explain())?;
-        let ends = new.certificate.certificate().not_after;
-        let url = state.public_url().map_err(|error| error.explain())?;
-        let root = new.certificate.clone().published_at(url);
-        let mut signed = Vec::new();
-        for issuer in issuers
-            .into_iter()
-            .filter(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.state.is_trusted())
-        {
-            let issuer = Certificate::from_der(&issuer.der).map_err(|error| error.explain())?;
-            let plan = CaPlan::same_as(&issuer, cluster, ends);
-            let serial = fresh_serial().map_err(|error| error.explain())?;
-            let subject = Subject::from_der(&issuer.subject_der).map_err(|error| error.explain())?;
-            let reissued = root.sign_ca_as(&subject, &plan, &issuer.public_key, serial, &new.key);
-            signed.push(reissued.map_err(|error| error.explain())?.certificate().der.clone());
-        }
-        Ok(signed)
-    }
-}
-
-fn key_type(request: &v1::RotateRootRequest) -> Result<Option<KeyType>, Diagnostic> {
-    let named = Some(&request.root_key_type).filter(|named| !named.is_empty());
-    named
-        .map(|named| certus_wire::parsed("root_key_type", named))
-        .transpose()
-        .map_err(|error| error.explain())
-}
-
-fn seal(new: &NewRoot, cluster: &ClusterName, data_key: &SealingKey) -> Result<Vec<u8>, Diagnostic> {
-    let document = new.key.to_pkcs8_der().map_err(|error| error.explain())?;
-    let root: Sha256 = new.certificate.key_hash();
-    data_key.seal(Purpose::RootKey, cluster, &root, &document).map_err(|error| error.explain())
 }
 
 /// Explains an error. If the root is offline, says that its key is needed for one signature.
 fn explain_offline(error: KeysError) -> Diagnostic {
     let is_offline = matches!(error, KeysError::RootOffline { .. });
     let why = error.explain();
-    if is_offline { why.hint("certus cluster root rotate --root-key FILE") } else { why }
+    if is_offline { why.hint("certus cluster root rotate --root-key FILE|URI") } else { why }
 }
 
 #[cfg(test)]

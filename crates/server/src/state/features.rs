@@ -156,6 +156,7 @@ mod tests {
             opens_root: None,
             version: String::new(),
             autolock: None,
+            keys: None,
             understands: Features::of_names(names),
         };
         let now = UnixTime::from_secs(1_800_000_000);

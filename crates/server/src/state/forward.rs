@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_ca::{Refusal, Reply};
-use certus_raft::MemberId;
-use certus_raft::limits::{BATCH_BYTES, BATCH_COMMANDS, QUEUE_COMMANDS};
+use certus_raft::limits::{BATCH_COMMANDS, QUEUE_COMMANDS};
+use certus_raft::{Batches, MemberId, Queued};
 use certus_wire::v1;
 use certus_wire::v1::proposed::Kind;
 use parking_lot::Mutex;
@@ -30,10 +30,7 @@ pub(crate) enum Forwarded {
     Failed(String),
 }
 
-struct QueuedCommand {
-    command: Vec<u8>,
-    answer: oneshot::Sender<Forwarded>,
-}
+type QueuedCommand = Queued<Forwarded>;
 
 /// Sends commands to the leader. Clones share the queues.
 ///
@@ -74,35 +71,26 @@ impl Forwarder {
     }
 }
 
-async fn run(clients: ManagerClients, leader: MemberId, mut queue: mpsc::Receiver<QueuedCommand>) {
+async fn run(clients: ManagerClients, leader: MemberId, queue: mpsc::Receiver<QueuedCommand>) {
     let permits = Arc::new(Semaphore::new(BATCHES_AT_ONCE));
-    while let Some(first) = queue.recv().await {
-        let Ok(permit) = permits.clone().acquire_owned().await else { return };
-        // As in the leader's proposer: tasks that are ready add their commands first.
-        tokio::task::yield_now().await;
-        let mut bytes = first.command.len();
-        let mut batch = vec![first];
-        while batch.len() < BATCH_COMMANDS && bytes < BATCH_BYTES {
-            let Ok(waiting) = queue.try_recv() else { break };
-            bytes += waiting.command.len();
-            batch.push(waiting);
-        }
-        // A caller that no longer waits has returned with an unknown outcome.
-        batch.retain(|waiting| !waiting.answer.is_closed());
-        if batch.is_empty() {
-            continue;
-        }
+    let mut batches = Batches::new(queue, BATCH_COMMANDS);
+    while let Ok(permit) = permits.clone().acquire_owned().await
+        && let Some(batch) = batches.next().await
+    {
         let clients = clients.clone();
-        tokio::spawn(async move {
+        let sent = tokio::spawn(async move {
             send(&clients, leader, batch).await;
             drop(permit);
         });
+        let _ = tokio::time::timeout(OVERLAP_AFTER, sent).await;
     }
 }
 
 async fn send(clients: &ManagerClients, leader: MemberId, batch: Vec<QueuedCommand>) {
-    let (commands, answers): (Vec<_>, Vec<_>) =
-        batch.into_iter().map(|waiting| (waiting.command, waiting.answer)).unzip();
+    let (commands, answers) = Queued::split(batch);
+    if commands.is_empty() {
+        return;
+    }
     let Some(mut client) = clients.client(leader, None) else {
         answers.into_iter().for_each(|answer| drop(answer.send(Forwarded::NotProposed)));
         return;
@@ -153,6 +141,8 @@ fn forwarded(proposed: v1::Proposed) -> Forwarded {
 /// Batches in flight: one is sent while the previous one is being written. More would only be smaller.
 const BATCHES_AT_ONCE: usize = 2;
 
+/// The next batch fills for this long, unless the last one is answered sooner. Only a slow leader gains from two.
+const OVERLAP_AFTER: Duration = Duration::from_millis(20);
 /// The timeout of a call to the leader: a little longer than the leader waits for its quorum, so that its own
 /// error arrives.
 const CALL_TIMEOUT: Duration = Duration::from_secs(8);

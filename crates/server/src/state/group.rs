@@ -21,6 +21,8 @@ use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The timeout of a call to another manager, which answers from memory.
 pub(crate) const REPLY_WITHIN: Duration = Duration::from_secs(2);
+/// The longest time that a manager that hangs delays the stop of another one.
+const STOP_ANNOUNCED_WITHIN: Duration = Duration::from_millis(500);
 
 /// All managers, this one included.
 pub(crate) struct Managers {
@@ -169,15 +171,26 @@ impl Managers {
         self.request_others(request, REPLY_WITHIN).await
     }
 
-    /// Asks the other managers how many of their nodes enforce an epoch.
+    /// Asks these other managers how many of their nodes enforce an epoch.
     pub(crate) async fn enforcement_elsewhere(
         &self,
+        members: &[MemberId],
         request: &v1::EnforcementRequest,
     ) -> Vec<v1::EnforcementReply> {
         let timeout = Duration::from_millis(request.wait_ms.into()) * 2 + REPLY_WITHIN;
         let request = *request;
         let call = |mut client: ManagerClient| async move { client.enforcement_here(request).await };
-        self.request_others(call, timeout).await
+        self.request_those(|member| members.contains(&member), call, timeout).await
+    }
+
+    /// Tells the other managers that this one stops, and which `nodes` they should expect.
+    pub(crate) async fn announce_stop(&self, nodes: Vec<String>) {
+        let message = v1::StoppingRequest { nodes };
+        let request = |mut client: ManagerClient| {
+            let message = message.clone();
+            async move { client.stopping(message).await }
+        };
+        self.request_others(request, STOP_ANNOUNCED_WITHIN).await;
     }
 
     /// Sends every other manager the same request. Leaves out those that do not answer in time.
@@ -190,10 +203,24 @@ impl Managers {
         T: Send + 'static,
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
+        self.request_those(|_| true, request, within).await
+    }
+
+    async fn request_those<T, F>(
+        &self,
+        is_asked: impl Fn(MemberId) -> bool,
+        request: impl Fn(ManagerClient) -> F,
+        within: Duration,
+    ) -> Vec<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
+    {
         let Some(clients) = self.state.clients() else { return Vec::new() };
-        let others = self.others().into_iter().filter_map(|record| {
-            Some((record.member, clients.client(record.member, Some(&record.address))?))
-        });
+        let others =
+            self.others().into_iter().filter(|record| is_asked(record.member)).filter_map(|record| {
+                Some((record.member, clients.client(record.member, Some(&record.address))?))
+            });
         let others: Vec<(MemberId, ManagerClient)> = others.collect();
         let replies = others.into_iter().map(|(member, client)| {
             let reply = tokio::time::timeout(within, request(client));

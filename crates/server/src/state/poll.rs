@@ -10,7 +10,8 @@ use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Feature, Features, Lifetime, SpiffeId, UnixTime, error_code};
 use certus_raft::MemberId;
 use certus_wire::v1;
-use futures_util::future::join_all;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 
 use crate::state::group::Managers;
 use crate::state::replicated_state::StateError;
@@ -50,6 +51,8 @@ pub(crate) struct Present {
     pub(crate) version: String,
     /// True if the manager encrypts the cluster key with an unlock key; `None` if it does not report that.
     pub(crate) autolock: Option<bool>,
+    /// The places of its keys; `None` if it does not report them.
+    pub(crate) keys: Option<v1::ManagerKeys>,
     /// The features that the manager supports beyond the first version.
     pub(crate) understands: Features,
 }
@@ -121,6 +124,15 @@ impl ManagerPoll {
 impl Managers {
     /// Polls every other manager on record.
     pub(crate) async fn poll(&self) -> Result<ManagerPoll, StateError> {
+        self.poll_until(|_| false).await
+    }
+
+    /// Polls until the answers are `enough`, so that a manager that hangs delays nothing. Then the others are missing
+    /// from the result.
+    pub(crate) async fn poll_until(
+        &self,
+        enough: impl Fn(&ManagerPoll) -> bool,
+    ) -> Result<ManagerPoll, StateError> {
         let applied = self.state.replica.status().applied.unwrap_or_default();
         let others = self.present()?.into_iter().filter(|manager| manager.node != self.own);
         let replies = others.map(|manager| async move {
@@ -129,16 +141,29 @@ impl Managers {
         });
         let mut contacts = self.last_contacts();
         let mut poll = ManagerPoll::default();
-        for (ManagerRecord { node, member, .. }, reply) in join_all(replies).await {
+        let mut replies: FuturesUnordered<_> = replies.collect();
+        while !enough(&poll)
+            && let Some((ManagerRecord { node, member, .. }, reply)) = replies.next().await
+        {
             match reply {
-                Some(v1::RollCallReply { opens_root, heard, version, autolock, understands }) => {
+                Some(v1::RollCallReply { opens_root, heard, version, autolock, understands, keys }) => {
                     let understands = Features::of_names(&understands);
-                    poll.present.push(Present { node, member, opens_root, version, autolock, understands });
+                    poll.present.push(Present {
+                        node,
+                        member,
+                        opens_root,
+                        version,
+                        autolock,
+                        keys,
+                        understands,
+                    });
                     contacts.extend(heard);
                 }
                 None => poll.away.push(Away { node, member, last_contact: None }),
             }
         }
+        poll.present.sort_by_key(|present| present.member);
+        poll.away.sort_by_key(|away| away.member);
         for away in &mut poll.away {
             let its_contacts = contacts.iter().filter(|contact| contact.member == away.member);
             away.last_contact = its_contacts.map(|contact| UnixTime::from_secs(contact.at)).max();
@@ -156,12 +181,18 @@ impl Managers {
     }
 
     /// Builds the reply to another manager's poll.
-    pub(crate) fn answer_poll(&self, opens_root: Option<bool>, autolock: bool) -> v1::RollCallReply {
+    pub(crate) fn answer_poll(
+        &self,
+        opens_root: Option<bool>,
+        autolock: bool,
+        keys: v1::ManagerKeys,
+    ) -> v1::RollCallReply {
         v1::RollCallReply {
             opens_root,
             heard: self.last_contacts(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             autolock: Some(autolock),
+            keys: Some(keys),
             understands: Features::own_names(),
         }
     }
@@ -214,8 +245,8 @@ impl Managers {
     /// Fails if no majority of the voters answers. Called before a command is proposed: an entry in the log
     /// may take effect when the others are back, and the error promises that nothing was changed.
     pub(crate) async fn require_majority(&self) -> Result<(), StateError> {
-        let poll = self.poll().await?;
         let message = "no majority of the managers answers, so nothing can be decided: nothing was changed";
+        let poll = self.poll_until(|poll| self.lacks_majority(poll, message).is_none()).await?;
         match self.lacks_majority(&poll, message) {
             Some(why) => Err(StateError::Explained(why)),
             None => Ok(()),

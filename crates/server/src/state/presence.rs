@@ -16,9 +16,9 @@ const COMMITS_MAX: usize = 256;
 const DEPARTED_MAX: usize = 100_000;
 /// How long a node that renewed or disconnected has to reconnect before it counts as gone.
 const RECONNECTED_WITHIN: Duration = Duration::from_secs(1);
-/// How long a node of a removed manager has to connect to another manager. The node notices the silence after
-/// half of this time, and then tries the others.
-const MOVES_WITHIN: Duration = Duration::from_secs(60);
+/// How long a node of a removed or silent manager has to connect to another manager. The node notices the silence
+/// after half of this time, and then tries the others.
+pub(crate) const MOVES_WITHIN: Duration = Duration::from_secs(60);
 /// The number of roots in a report: more than a cluster trusts at once.
 const ROOTS_MAX: usize = 4;
 
@@ -42,8 +42,10 @@ struct State {
     /// Nodes that disconnected or renewed during the last [`RECONNECTED_WITHIN`], oldest first.
     reconnecting: VecDeque<(Instant, SpiffeId)>,
     commits: BTreeMap<Epoch, Commit>,
-    /// Nodes of removed managers, and since when they are expected at another one.
-    moving: BTreeMap<SpiffeId, Instant>,
+    /// Nodes of removed and stopped managers: their manager, and since when they are expected at another one.
+    moving: BTreeMap<SpiffeId, (SpiffeId, Instant)>,
+    /// When other managers last stopped in an orderly way. Their nodes were added to `moving` then.
+    stopped: HashMap<SpiffeId, UnixTime>,
 }
 
 impl State {
@@ -290,19 +292,39 @@ impl Presence {
         self.enforcement(epoch)
     }
 
-    /// Records that `nodes` must move to another manager, because theirs is being removed.
-    pub(crate) fn expect(&self, nodes: Vec<SpiffeId>) {
+    /// Records that `nodes` must move to another manager, because `manager` stops or is being removed.
+    pub(crate) fn expect(&self, manager: &SpiffeId, nodes: Vec<SpiffeId>) {
         let mut state = self.lock();
         let now = Instant::now();
         let nodes = nodes.into_iter().filter(|node| !state.connected.contains_key(node));
         let nodes: Vec<SpiffeId> = nodes.take(DEPARTED_MAX).collect();
-        state.moving.extend(nodes.into_iter().map(|node| (node, now)));
+        state.moving.extend(nodes.into_iter().map(|node| (node, (manager.clone(), now))));
+    }
+
+    /// Records that `nodes` have connected to another manager. A late message of their former one means nothing.
+    pub(crate) fn arrived_at(&self, manager: &SpiffeId, nodes: &[v1::Presence]) {
+        let mut state = self.lock();
+        for node in nodes.iter().filter_map(|present| present.node.parse::<SpiffeId>().ok()) {
+            if state.moving.get(&node).is_some_and(|(former, _)| former != manager) {
+                state.moving.remove(&node);
+            }
+        }
+    }
+
+    /// Records that another manager has named its nodes and stops.
+    pub(crate) fn manager_stopped(&self, manager: SpiffeId, at: UnixTime) {
+        self.lock().stopped.insert(manager, at);
+    }
+
+    /// Returns the time at which `manager` last named its nodes and stopped.
+    pub(crate) fn manager_stopped_at(&self, manager: &SpiffeId) -> Option<UnixTime> {
+        self.lock().stopped.get(manager).copied()
     }
 
     /// Returns the expected nodes that have not connected to this manager.
     pub(crate) fn moving(&self) -> Vec<SpiffeId> {
         let mut state = self.lock();
-        state.moving.retain(|_, since| since.elapsed() < MOVES_WITHIN);
+        state.moving.retain(|_, (_, since)| since.elapsed() < MOVES_WITHIN);
         state.moving.keys().cloned().collect()
     }
 
@@ -470,5 +492,18 @@ mod tests {
         assert_eq!(presence.connected_since(&node("a")), Some(AT));
         presence.left(&node("a"), new, AT);
         assert_eq!(presence.departed_at(&node("a")), Some(AT));
+    }
+
+    #[test]
+    fn a_node_is_expected_until_another_manager_than_its_own_has_it() {
+        let [former, other, web] = ["manager/m1", "manager/m2", "worker/web"]
+            .map(|path| format!("spiffe://prod/{path}").parse::<SpiffeId>().unwrap());
+        let presence = Presence::new();
+        presence.expect(&former, vec![web.clone()]);
+        let arrived = [v1::Presence { node: web.to_string(), ..v1::Presence::default() }];
+        presence.arrived_at(&former, &arrived);
+        assert_eq!(presence.moving(), [web]);
+        presence.arrived_at(&other, &arrived);
+        assert_eq!(presence.moving(), []);
     }
 }

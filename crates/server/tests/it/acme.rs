@@ -224,13 +224,13 @@ async fn there_are_two_chains_after_the_root_was_replaced() {
     assert_eq!(obtain(&account, "web.internal").await.unwrap().chain.len(), 2);
     assert_eq!(http.alternates(), [""; 0]);
 
-    let former = cluster.operator().credentials().current().bundle().roots()[0].key_hash();
+    let former = cluster.operator().credentials().current().bundle().roots()[0].key_id().to_vec();
     rotate(&cluster, Step::Begin).await;
     // The new root signs the issuer for services at the latest when it is needed for a token.
     service_token(&cluster, &["web.internal"], true).await;
     let obtained = obtain(&account, "web.internal").await.unwrap();
     let [_, issuer, cross] = &obtained.chain[..] else { panic!("{}", obtained.chain.len()) };
-    assert_eq!(cross.authority_key_id.as_deref(), Some(&former.as_bytes()[..20]));
+    assert_eq!(cross.authority_key_id, Some(former));
     assert!(issuer.verify_signed_by(cross));
     let alternates = http.alternates();
     assert!(alternates.len() == 1 && alternates[0].contains("/newest-root>"), "{alternates:?}");

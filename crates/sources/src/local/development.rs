@@ -135,6 +135,7 @@ impl Development {
             force = true;
         }
         let root = NewAuthority {
+            place: None,
             subject: subject("Certus development CA")?,
             key_type: Layout::Dev.key_type(),
             lifetime: Layout::Dev.root_lifetime(),

@@ -37,6 +37,8 @@ pub fn run<W: Workload>(seed: u64, clients: W) -> Result<Outcome, Violation> {
         let mut group = Group::new(seed, rng, clients);
         let result = group.run().await;
         let at = group.begin.elapsed().as_millis();
+        // The bus and its replicas refer to each other, and would keep their disks in memory.
+        group.hosts.keys().for_each(|member| group.bus.detach(*member));
         result.map(|()| group.outcome()).map_err(|(invariant, what)| {
             (invariant, format!("after {at} ms, {} steps: {what}", group.outcome.steps))
         })

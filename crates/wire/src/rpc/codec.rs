@@ -16,7 +16,7 @@ use tonic::{Status, Streaming};
 /// The initial size of a call's buffers. Most messages fit; the buffers grow for larger ones.
 const BUFFER_BYTES: usize = 512;
 /// Queued messages are sent together up to this size, the library's default.
-const SEND_BYTES: usize = 32 << 10;
+pub(super) const SEND_BYTES: usize = 32 << 10;
 
 /// The codec of every call. It passes encoded messages on.
 pub(super) struct Encoded;

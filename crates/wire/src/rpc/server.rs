@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::Outgoing;
 use super::codec::{Encoded, Incoming, decode};
+use super::replies::Replies;
 
 /// The future of a service's method.
 type Handled<'a, R> = Pin<Box<dyn Future<Output = Result<Response<R>, Status>> + Send + 'a>>;
@@ -122,12 +123,21 @@ impl Call {
         Box::pin(async move { Ok(grpc.unary(handler, self.request).await) })
     }
 
-    fn answer_stream<R>(self, handler: Handler<Streaming<Bytes>, R>) -> Answer
-    where
-        R: Stream<Item = Result<Vec<u8>, Status>> + Send + 'static,
-    {
+    /// tonic checks the request and writes the headers. The body is ours: see [`Replies`].
+    fn answer_stream(self, mut handler: Handler<Streaming<Bytes>, Outgoing<Vec<u8>>>) -> Answer {
         let mut grpc = self.grpc();
-        Box::pin(async move { Ok(grpc.streaming(handler, self.request).await) })
+        let (body, replies) = mpsc::sync_channel(1);
+        let handler = Handler::new(move |request| {
+            Box::pin(async move {
+                let (metadata, messages, extensions) = handler.handle(request).await?.into_parts();
+                let _ = body.send(Body::new(Replies::new(messages)));
+                Ok(Response::from_parts(metadata, stream::empty(), extensions))
+            })
+        });
+        Box::pin(async move {
+            let response = grpc.streaming(handler, self.request).await;
+            Ok(response.map(|without_replies| replies.try_recv().unwrap_or(without_replies)))
+        })
     }
 
     fn grpc(&self) -> Grpc<Encoded> {

@@ -115,6 +115,9 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
+            # Otherwise glibc keeps freed memory in each thread's heap, and the manager grows with every burst of joins.
+            - name: MALLOC_ARENA_MAX
+              value: "1"
             {{- with .Values.extraEnv }}
             {{- toYaml . | nindent 12 }}
             {{- end }}

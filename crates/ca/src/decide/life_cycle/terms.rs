@@ -5,7 +5,7 @@ use certus_pki::{Grant, KeyType, Lifetime, Role, San, SpiffeId, TokenId};
 
 use crate::command::{Settings, check_settings};
 use crate::decide::ChangeSet;
-use crate::plan::{Abort, require_grant};
+use crate::plan::{Abort, check_company_names, require_grant};
 use crate::read::{self, AnyToken};
 use crate::record::meta::ClusterConstants;
 use crate::record::{IpRange, ServiceToken, Terms, TokenOptions, TokenRecord, Webhook};
@@ -28,6 +28,9 @@ pub(super) fn set_terms(
         AnyToken::Node(token) => (Some(token.role), 0),
         AnyToken::Service(_) => (None, 1),
     };
+    if role != Some(Role::Manager) {
+        check_company_names(change_set.view, change_set.at, names)?;
+    }
     let options = read::token_options(change_set.view, id)?;
     let count = names.len() + ranges.unwrap_or(&options.ranges).len();
     if !(names_min..=San::PER_CERTIFICATE_MAX).contains(&count) {

@@ -79,6 +79,9 @@ impl Comparison<'_> {
                 Event::PolicyChanged { .. } => {
                     settings.insert("--recover-within and --forget-after", record.at)
                 }
+                Event::LifeCycle(
+                    LifeCycleEvent::RootSigned { .. } | LifeCycleEvent::RootSignatureRemoved,
+                ) => settings.insert("the company's signature in `cluster status`", record.at),
                 Event::PublicUrlChanged { .. } => settings.insert("--url", record.at),
                 Event::LifeCycle(LifeCycleEvent::WebhookChanged { .. }) => {
                     settings.insert("--notify-file", record.at)

@@ -222,7 +222,10 @@ impl Model {
 
     /// The leader does what is due. In its first hour it forgets nobody.
     pub(crate) fn lead(&mut self, is_first_hour: bool, connected: &BTreeSet<Name>) {
-        if self.record.former.is_some_and(|(_, due)| due <= self.now) && self.waited_for().is_empty() {
+        if self.record.former.is_some_and(|(_, due)| due <= self.now)
+            && self.waited_for().is_empty()
+            && self.held_root().is_none()
+        {
             self.record.former = None;
         }
         for (name, entry) in self.record.holders.clone() {

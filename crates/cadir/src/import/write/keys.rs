@@ -2,7 +2,8 @@
 
 use std::collections::HashMap;
 
-use certus_pki::{Explain, PrivateKey, Sha256, Signer, error_code};
+use certus_hsm::CaKey;
+use certus_pki::{Explain, Sha256, Signer, error_code};
 
 use crate::error::CaDirError;
 use crate::import::authorities::Authority;
@@ -13,7 +14,7 @@ use crate::read::{is_encrypted, read_bytes};
 /// The keys that were found, by their hashes. No `Debug` (I7).
 #[derive(Default)]
 pub(super) struct Keys {
-    keys: HashMap<Sha256, PrivateKey>,
+    keys: HashMap<Sha256, CaKey>,
     /// The files that were not taken, with the reason.
     pub(super) left_out: Vec<String>,
 }
@@ -75,7 +76,7 @@ impl Keys {
         self.keys.contains_key(hash)
     }
 
-    pub(super) fn of(&self, hash: &Sha256) -> Option<&PrivateKey> {
+    pub(super) fn of(&self, hash: &Sha256) -> Option<&CaKey> {
         self.keys.get(hash)
     }
 }

@@ -37,7 +37,7 @@ pub(crate) struct CaImport {
     #[arg(long, value_name = "FILE")]
     pub(crate) root: Option<PathBuf>,
     /// Key of the CA, if it is not beside its certificate
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE|URI")]
     pub(crate) ca_key: Option<PathBuf>,
     /// File with the passphrase of the CA's keys, which also encrypts their copies; `-` reads standard input
     #[arg(long, value_name = "FILE|-")]

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use certus_hsm::KeyPlace;
 use certus_pki::name_constraints::Subtree;
 use certus_pki::{KeyType, Subject};
 use clap::Args;
@@ -94,6 +95,9 @@ pub(crate) struct RequestIssuer {
     /// Key type: p256, p384, ed25519, rsa2048, rsa3072, rsa4096
     #[arg(long, value_name = "TYPE", default_value = "p256")]
     pub(crate) key_type: KeyType,
+    /// PKCS#11 URI of the new issuer's key, or the word `file` [default: where the previous one is]
+    #[arg(long, value_name = "URI|file")]
+    pub(crate) issuer_key: Option<KeyPlace>,
     /// Encrypt the key with the passphrase in this file; `-` reads standard input
     #[arg(long, value_name = "FILE|-")]
     pub(crate) passphrase_file: Option<PathBuf>,

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use certus_hsm::KeyPlace;
 use certus_pki::NodeId;
 use clap::Args;
 
@@ -74,8 +75,8 @@ pub(crate) struct Restore {
     /// Number of the new generation, if a clock was wrong: `cluster status` names it [default: the time in seconds]
     #[arg(long, value_name = "N")]
     pub(crate) generation: Option<u64>,
-    /// Bring the offline root's key in this file online; needed if the issuers in the backup are too old
-    #[arg(long, value_name = "FILE")]
+    /// Bring the offline root's key in this file or PKCS#11 token online; needed if the issuers in the backup are too old
+    #[arg(long, value_name = "FILE|URI")]
     pub(crate) root_key: Option<PathBuf>,
     /// File with the passphrase of the root's key [default: $CERTUS_PASSPHRASE, or prompt]
     #[arg(long, value_name = "FILE", requires = "root_key")]
@@ -89,6 +90,9 @@ pub(crate) struct Restore {
     /// File with the manager's unlock key, if autolock was on when the backup was made
     #[arg(long, value_name = "FILE")]
     pub(crate) unlock_file: Option<PathBuf>,
+    /// PKCS#11 token for the issuers' keys, or the word `file` [default: as in the backup]
+    #[arg(long, value_name = "URI|file")]
+    pub(crate) issuer_key: Option<KeyPlace>,
 }
 
 /// `certus cluster recover`.

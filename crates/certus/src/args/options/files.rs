@@ -11,8 +11,8 @@ pub(crate) struct CaSelection {
     /// CA directory, or its ca.crt [env: CERTUS_CA; default: the output directory, `.` or `certs`]
     #[arg(long, value_name = "DIR|FILE", env = "CERTUS_CA", hide_env = true)]
     pub(crate) ca: Option<PathBuf>,
-    /// Key of the CA, if it is not in the CA directory
-    #[arg(long, value_name = "FILE")]
+    /// Key of the CA, as a file or a PKCS#11 URI, if it is not in the CA directory
+    #[arg(long, value_name = "FILE|URI")]
     pub(crate) ca_key: Option<PathBuf>,
     /// File with the passphrase of the CA's key; `-` reads standard input
     #[arg(long, value_name = "FILE|-")]

@@ -2,8 +2,11 @@
 
 use std::path::PathBuf;
 
-use certus_pki::{Lifetime, NodeId, defaults};
+use certus_hsm::KeyPlace;
+use certus_pki::{Lifetime, NodeId, Subject, defaults};
 use clap::{Args, Subcommand};
+
+use super::company::{CompleteRoot, RemoveSignature, RequestRoot};
 
 /// The commands of `certus cluster autolock`.
 #[derive(Subcommand)]
@@ -41,12 +44,18 @@ Examples:
 /// The commands of `certus cluster root`.
 #[derive(Subcommand)]
 pub(crate) enum RootCommand {
-    /// Write the root's key to an encrypted file, and delete it from the cluster
+    /// Write the root's key to an encrypted file or a PKCS#11 token, and delete it from the cluster
     TakeOffline(TakeOffline),
-    /// Import the root's key again, and sign the next issuers
+    /// Give the managers the root's key again, and sign the next issuers
     BringOnline(BringOnline),
     /// Replace the root while the cluster runs; no certificate is issued again
     Rotate(RotateRoot),
+    /// Write a request with which your company's CA signs the root
+    Request(RequestRoot),
+    /// Install the company's answer: programs that trust the company then accept the cluster
+    Complete(CompleteRoot),
+    /// Stop presenting the company's signature
+    RemoveSignature(RemoveSignature),
     /// Stop accepting certificates of the CA that `cluster init --from-ca` adopted
     DistrustAdopted(DistrustAdopted),
 }
@@ -88,6 +97,8 @@ Examples:
       the former root signs again
   certus cluster root rotate --root-key /media/safe/prod-root.key
       the root's key is offline: it signs the new root here, and stays in its file
+  certus cluster root rotate --new-root-key 'pkcs11:token=safe;object=root?pin-source=pin' --data-dir m1
+      generates the new root's key in a PKCS#11 token of this manager
   certus cluster root rotate --compromised --yes
       somebody else has the root's key: it is not trusted any more, and its tokens are void"
 )]
@@ -96,12 +107,21 @@ pub(crate) struct RotateRoot {
     /// Trust only the new root, as soon as no service or pod needs the former one
     #[arg(long, conflicts_with_all = ["undo", "compromised", "root_key"])]
     pub(crate) finish: bool,
-    /// With --finish: do not wait for services and pods; they are refused until they renew
+    /// With --finish: do not wait for services and pods, which are refused until they renew, or for the company's signature
     #[arg(long, requires = "finish")]
     pub(crate) force: bool,
     /// Key type of the new root: p256, p384, ed25519, rsa2048, rsa3072 or rsa4096 [default: that of the current root]
     #[arg(long, value_name = "TYPE", conflicts_with_all = ["finish", "undo"], value_parser = key_type_name)]
     pub(crate) root_key_type: Option<String>,
+    /// PKCS#11 URI of the new root's key, or the word `file` [default: where the current one is; none if that is in a token, and offline or compromised]
+    #[arg(long, value_name = "URI|file", conflicts_with_all = ["finish", "undo"])]
+    pub(crate) new_root_key: Option<KeyPlace>,
+    /// With --new-root-key: data directory of the manager on this machine that has the token [default: $CERTUS_HOME/manager]
+    #[arg(long, value_name = "DIR", requires = "new_root_key")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Subject of the new root, if a company prescribes one: 'CN=prod root 2,O=Example'
+    #[arg(long, value_name = "DN", conflicts_with_all = ["finish", "undo"])]
+    pub(crate) subject: Option<Subject>,
     /// Let the former root sign again
     #[arg(long, conflicts_with_all = ["compromised", "root_key"])]
     pub(crate) undo: bool,
@@ -114,8 +134,8 @@ pub(crate) struct RotateRoot {
     /// How long the former root stays trusted
     #[arg(long, value_name = "TIME", default_value_t = defaults::ROOT_OVERLAP)]
     pub(crate) overlap: Lifetime,
-    /// File with the root's key that `take-offline` wrote
-    #[arg(long, value_name = "FILE")]
+    /// The offline root's key: the file that `take-offline` wrote, or a PKCS#11 URI
+    #[arg(long, value_name = "FILE|URI")]
     pub(crate) root_key: Option<PathBuf>,
     /// File with the passphrase of the key; `-` reads standard input [env: CERTUS_PASSPHRASE; default:
     /// prompt]
@@ -186,12 +206,14 @@ Examples:
   certus cluster root take-offline /media/safe/prod-root.key --data-dir m1
       prompts for a passphrase
   certus cluster root take-offline prod-root.key --data-dir m1 --passphrase-file pass
-  certus key info prod-root.key --passphrase-file pass"
+  certus key info prod-root.key --passphrase-file pass
+  certus cluster root take-offline 'pkcs11:token=safe;object=root' --data-dir m1
+      copies the key into a PKCS#11 token, which never gives it out"
 )]
 pub(crate) struct TakeOffline {
-    /// Output file for the root's key, mode 0600
-    #[arg(value_name = "FILE")]
-    pub(crate) file: PathBuf,
+    /// Output file for the root's key, mode 0600, or its PKCS#11 URI; not needed if the key is in a token already
+    #[arg(value_name = "FILE|URI")]
+    pub(crate) file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) manager: LocalManagerArgs,
     /// File with the passphrase for the output; `-` reads standard input [env: CERTUS_PASSPHRASE; default:
@@ -213,10 +235,12 @@ pub(crate) struct TakeOffline {
 
 Examples:
   certus cluster root bring-online /media/safe/prod-root.key --data-dir m1
-  certus cluster root bring-online prod-root.key --data-dir m1 --passphrase-file pass --json")]
+  certus cluster root bring-online prod-root.key --data-dir m1 --passphrase-file pass --json
+  certus cluster root bring-online 'pkcs11:token=safe;object=root?pin-source=pin' --data-dir m1
+      the key stays in its token; this manager signs with it for the others")]
 pub(crate) struct BringOnline {
-    /// File that `take-offline` wrote; `-` reads standard input
-    #[arg(value_name = "FILE|-")]
+    /// File that `take-offline` wrote, or a PKCS#11 URI; `-` reads standard input
+    #[arg(value_name = "FILE|URI|-")]
     pub(crate) file: PathBuf,
     #[command(flatten)]
     pub(crate) manager: LocalManagerArgs,

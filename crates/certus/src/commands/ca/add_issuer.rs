@@ -63,7 +63,7 @@ pub(crate) async fn run(context: &Context, add: AddIssuer) -> Result<Exit, Diagn
     context.terminal.report(&report, || {
         let root = dir.root_files();
         let key = named.join(&root.key);
-        let keep = if key.exists() {
+        let keep = if key.exists() && dir.key_uri(&root.key).is_none() {
             format!("\nit signs from now on; move {} offline until you need the next one", in_shell(&key))
         } else {
             "\nit signs from now on".to_owned()
@@ -95,6 +95,7 @@ fn plan(add: &AddIssuer, dir: &CaDir, root: &Certificate) -> Result<NewAuthority
         (None, None) => Subject::common_name(&format!("{} {numbered}", root.common_name())),
     };
     Ok(NewAuthority {
+        place: add.issuer_key.clone(),
         subject: subject.map_err(|error| error.explain())?,
         key_type: add.key_type.unwrap_or(root.public_key.key_type()),
         lifetime: add.lifetime.given().unwrap_or(dir.layout().issuer_lifetime()),

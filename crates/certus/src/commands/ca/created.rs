@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use certus_cadir::{CaDir, MadeAuthority, MadeLeaf, Role};
+use certus_hsm::KeyUri;
 use certus_pki::{Certificate, San, Subject};
 use serde::Serialize;
 
@@ -11,6 +12,9 @@ use crate::files::ca_dir::relative_to_given;
 use crate::files::output_file::Ending;
 use crate::output::format;
 
+/// The note about a root whose key is in hardware.
+pub(crate) const NO_COPY: &str = "the root's key is only in its PKCS#11 token, and is lost with it: back the token up with the vendor's tool";
+
 /// A created certificate with its files, as data.
 #[derive(Serialize)]
 pub(crate) struct CreatedCertificate {
@@ -18,6 +22,9 @@ pub(crate) struct CreatedCertificate {
     pub(crate) name: String,
     pub(crate) file: String,
     pub(crate) key_file: Option<String>,
+    /// The URI of a CA's key in a token. The key's file then only refers to it.
+    #[serde(skip)]
+    key_uri: Option<KeyUri>,
     pub(crate) names: Vec<String>,
     pub(crate) key_type: String,
     pub(crate) serial: String,
@@ -34,6 +41,7 @@ pub(crate) fn created_authority(ca: &MadeAuthority, dir: &CaDir, named: &Path) -
         name: ca.certificate.common_name().to_owned(),
         file: file(&ca.files.cert),
         key_file: Some(file(&ca.files.key)),
+        key_uri: dir.key_uri(&ca.files.key),
         names: Vec::new(),
         key_type: ca.certificate.public_key.key_type().to_string(),
         serial: ca.certificate.serial.to_string(),
@@ -73,6 +81,7 @@ fn created(
         name: first.map_or_else(|| certificate.common_name().to_owned(), ToString::to_string),
         file,
         key_file,
+        key_uri: None,
         names: certificate.sans.iter().map(ToString::to_string).collect(),
         key_type: certificate.public_key.key_type().to_string(),
         serial: certificate.serial.to_string(),
@@ -90,7 +99,11 @@ pub(crate) fn created_text(made: &[CreatedCertificate]) -> String {
     for (index, made) in made.iter().take(SHOWN_MAX).enumerate() {
         let word = if index == 0 { "made" } else { "" };
         let what = match made.kind {
-            "ca" => format!("{}, CA, until {}", made.key_type, made.until),
+            "ca" => {
+                let key =
+                    made.key_uri.as_ref().map(|uri| format!(", key {}", uri.location())).unwrap_or_default();
+                format!("{}, CA, until {}{key}", made.key_type, made.until)
+            }
             _ => {
                 let others = made.names.iter().filter(|name| **name != made.name);
                 let names: Vec<&str> =

@@ -77,6 +77,7 @@ pub(crate) async fn run(context: &Context, init: CaInit) -> Result<Exit, Diagnos
         }
         let dev_note = init.preset == Layout::Dev;
         made.extend(authorities.iter().map(|ca| created_authority(ca, &dir, &init.output_dir)));
+        note_other_key_type(context, &init, &made);
         let signing = dir.signing(&secrets, now).map_err(|error| error.explain())?;
         let existing = if init.force { Existing::Replace } else { Existing::Refuse };
         let issued =
@@ -121,6 +122,9 @@ fn check(init: &CaInit, hosts: &[Host]) -> Result<(), Diagnostic> {
     if init.issuer_lifetime.is_some() && !init.add_hosts && init.preset != Layout::Private {
         return wrong("--issuer-lifetime needs --preset private: the other presets have no intermediate CA");
     }
+    if init.issuer_key.is_some() && init.preset != Layout::Private {
+        return wrong("--issuer-key needs --preset private: the other presets have no intermediate CA");
+    }
     if init.hosts_file.as_deref() == Some(Path::new("-"))
         && init.passphrase_file.as_deref() == Some(Path::new("-"))
     {
@@ -139,6 +143,17 @@ fn note_unused(context: &Context, init: &CaInit) {
         context
             .terminal
             .note("--client-cn has no effect here: certus cert issue --role client NAME creates a client");
+    }
+}
+
+/// Notes each CA whose key was in its token already, with another type than `--key-type`.
+fn note_other_key_type(context: &Context, init: &CaInit, authorities: &[CreatedCertificate]) {
+    let Some(wanted) = init.key_type.map(|key_type| key_type.to_string()) else { return };
+    for ca in authorities.iter().filter(|ca| ca.key_type != wanted) {
+        context.terminal.note(&format!(
+            "the key of {} exists in the token: it is {}, not {wanted}",
+            ca.name, ca.key_type
+        ));
     }
 }
 
@@ -203,6 +218,7 @@ fn create_authorities(
     let key_type = init.key_type.unwrap_or(layout.key_type());
     let constraints = constraints(init);
     let root = NewAuthority {
+        place: init.ca_key.clone(),
         subject,
         key_type,
         lifetime: lifetime.unwrap_or(layout.root_lifetime()),
@@ -211,6 +227,7 @@ fn create_authorities(
     };
     let issuer = (layout == Layout::Private).then(|| {
         Ok::<_, Diagnostic>(NewAuthority {
+            place: Some(init.issuer_key.clone().unwrap_or_default()),
             subject: Subject::common_name(&issuer_name).map_err(|error| error.explain())?,
             key_type,
             lifetime: init.issuer_lifetime.unwrap_or(layout.issuer_lifetime()),

@@ -204,6 +204,7 @@ fn open(
 fn create_ca(path: &Path, now: UnixTime) -> Result<Vec<CreatedCertificate>, Diagnostic> {
     let layout = Layout::Mesh;
     let root = NewAuthority {
+        place: None,
         subject: Subject::common_name("Certus development CA").map_err(|error| error.explain())?,
         key_type: layout.key_type(),
         lifetime: layout.root_lifetime(),
@@ -239,5 +240,5 @@ fn jwt_key(context: &Context, ca_args: &CaSelection, dir: &CaDir) -> Result<Priv
             written => written?,
         }
     }
-    ca_dir::with_secrets(context, ca_args, |secrets| secrets.open(&path))
+    ca_dir::with_secrets(context, ca_args, |secrets| secrets.open_file(&path))
 }

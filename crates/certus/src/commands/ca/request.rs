@@ -34,7 +34,14 @@ pub(crate) async fn run(context: &Context, args: RequestIssuer) -> Result<Exit, 
     };
     let mut dir = opened.map_err(|error| error.explain())?;
     let requested = dir
-        .request_issuer(&subject, args.key_type, &secrets, args.force, format::now())
+        .request_issuer(
+            &subject,
+            args.key_type,
+            args.issuer_key.as_ref(),
+            &secrets,
+            args.force,
+            format::now(),
+        )
         .map_err(|error| error.explain())?;
     let file = |name: &str| args.output_dir.join(name);
     let next =
@@ -46,7 +53,7 @@ pub(crate) async fn run(context: &Context, args: RequestIssuer) -> Result<Exit, 
     };
     context.terminal.report(&report, || {
         format!(
-            "made  {}  the key, which stays here\n      {}\n\nnext  1  let the other CA sign {} as a CA certificate\n      2  {}",
+            "made  {}  the key or its URI, which stays here\n      {}\n\nnext  1  let the other CA sign {} as a CA certificate\n      2  {}",
             report.key_file,
             report.request,
             in_shell(&file(&requested.request)),

@@ -29,11 +29,27 @@ pub(crate) async fn run(context: &Context, rotate: CaRotate) -> Result<Exit, Dia
     let now = format::now();
     let named = ca_dir::given_dir(&rotate.ca_args);
     let mut dir = ca_dir::open(&rotate.ca_args, None, Access::Change)?;
-    let next = NextRoot { key_type: rotate.key_type, lifetime: rotate.lifetime.given() };
+    let next = NextRoot {
+        key_type: rotate.key_type,
+        lifetime: rotate.lifetime.given(),
+        place: rotate.new_root_key.clone(),
+        issuer_place: rotate.issuer_key.clone(),
+    };
     let phase = dir.inventory().map_err(|error| error.explain())?.phase();
     let makes_root = rotate.emergency || !(rotate.activate || rotate.finish || phase.is_some());
     if !makes_root && (next.key_type.is_some() || next.lifetime.is_some()) {
         context.terminal.note("--key-type and the lifetime have no effect: the next root exists already");
+    }
+    // Ignoring these would leave a key where the operator does not want it.
+    let makes_issuer = (rotate.emergency || rotate.activate) && !dir.issuers().is_empty();
+    if (next.place.is_some() && !makes_root) || (next.issuer_place.is_some() && !makes_issuer) {
+        return Err(Diagnostic::new(
+            certus_pki::error_code::USAGE,
+            "this step of the rotation makes no such key",
+        )
+        .hint(
+            "--new-root-key is for the first step, and --issuer-key for --activate, if the CA has an issuer",
+        ));
     }
     let former = dir.root().map_err(|error| error.explain())?;
     let (step, made) = if rotate.emergency {
@@ -45,7 +61,7 @@ pub(crate) async fn run(context: &Context, rotate: CaRotate) -> Result<Exit, Dia
         (
             "activated",
             ca_dir::with_secrets(context, &rotate.ca_args, |secrets| {
-                dir.activate_rotation(secrets, now, &mut serials())
+                dir.activate_rotation(next.issuer_place.as_ref(), secrets, now, &mut serials())
             })?,
         )
     } else if rotate.finish {
@@ -106,10 +122,21 @@ fn steps(step: &str, dir: &CaDir, named: &Path, rotate: &CaRotate, all_new: bool
     let if_old = |step: String| (!all_new).then_some(step);
     let renew = |which: &str| if_old(format!("certus cert renew {which} {ca}"));
     let lists = || step_for_new_ca(dir, &ca_dir::ca_path(&rotate.ca_args, None), named);
+    let in_files: Vec<String> = dir
+        .issuers()
+        .iter()
+        .map(|(_, files)| files)
+        .filter(|files| dir.has(&files.key) && dir.key_uri(&files.key).is_none())
+        .map(|files| file(&files.key))
+        .collect();
+    let moves =
+        !in_files.is_empty() && rotate.new_root_key.as_ref().is_some_and(|place| place.uri().is_some());
+    let place = if moves { " --issuer-key URI" } else { "" };
+    let is_mixed = !in_files.is_empty() && dir.key_uri(&dir.root_files().key).is_some();
     let steps = match step {
         "prepared" => vec![
             Some(format!("copy {bundle} to every host and replace its {root}: it contains both roots")),
-            Some(format!("certus ca rotate {ca} --activate   after every host has it")),
+            Some(format!("certus ca rotate {ca} --activate{place}   after every host has it")),
         ],
         "activated" => vec![
             lists(),
@@ -128,7 +155,15 @@ fn steps(step: &str, dir: &CaDir, named: &Path, rotate: &CaRotate, all_new: bool
             if_old(deploy.to_owned()),
             Some(format!("certus ca rotate {ca} --force   only to start another rotation before that")),
         ],
-        _ => vec![Some(format!("copy {bundle} to every host: it no longer contains the old root"))],
+        _ => vec![
+            Some(format!("copy {bundle} to every host: it no longer contains the old root")),
+            is_mixed.then(|| {
+                format!(
+                    "issuers' keys are still in files; delete those below the old root: {}",
+                    in_files.join(", ")
+                )
+            }),
+        ],
     };
     steps.into_iter().flatten().collect()
 }

@@ -25,7 +25,7 @@ struct Report {
 pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exit, Diagnostic> {
     let now = format::now();
     note_order(context, sign.subject.as_ref());
-    let request = crate::files::request::read(&sign.csr)?.request;
+    let crate::files::request::ParsedRequest { request, der, .. } = crate::files::request::read(&sign.csr)?;
     let subject = match (&sign.subject, &sign.cn) {
         (Some(subject), _) => subject.clone(),
         (None, Some(name)) => Subject::common_name(name).map_err(|error| error.explain())?,
@@ -54,7 +54,11 @@ pub(crate) async fn run(context: &Context, sign: SignIntermediate) -> Result<Exi
         context.terminal.note("the requested name constraints are left out; --permit and --exclude set them");
     }
     let to_stdout = crate::input::is_stdio(&sign.out);
+    // The issuers below a cluster's root already name it by this identifier.
+    let key_id = certus_pki::Request::key_id_in(&der)
+        .filter(|id| sign.path_length > 0 && *id == request.public_key.sha1_key_id());
     let new = NewIntermediate {
+        key_id,
         subject,
         key: request.public_key,
         lifetime: sign.lifetime.given().unwrap_or(dir.layout().issuer_lifetime()),

@@ -42,8 +42,9 @@ struct AuthorityData {
     key_hash: String,
     serial: String,
     expires_at: String,
-    /// `present`, `encrypted`, `absent`, or `unreadable`.
+    /// `present`, `encrypted`, `pkcs11`, `absent`, or `unreadable`.
     key: &'static str,
+    key_uri: Option<String>,
     last_crl_number: Option<u64>,
     /// The `nextUpdate` of the last CRL; `None` if there is no CRL.
     next_crl_due: Option<String>,
@@ -99,7 +100,9 @@ fn authority(
 ) -> Result<AuthorityData, Diagnostic> {
     let all = dir.certificates(&files.cert).map_err(|error| error.explain())?;
     let certificate: &Certificate = &all[0];
+    let key_uri = dir.key_uri(&files.key).map(|uri| uri.location().to_string());
     let key_file = match std::fs::read(dir.file(&files.key)).map(zeroize::Zeroizing::new) {
+        _ if key_uri.is_some() => "pkcs11",
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => "absent",
         Err(_) => "unreadable",
         Ok(bytes) => {
@@ -123,6 +126,7 @@ fn authority(
         serial: certificate.serial.to_string(),
         expires_at: certificate.not_after.to_string(),
         key: key_file,
+        key_uri,
         last_crl_number: list.map(|list| list.number),
         next_crl_due: list.map(|list| list.next_update.to_string()),
         crl_overdue: list.is_some_and(|list| list.next_update < now && inventory.is_trusted(&key)),
@@ -137,7 +141,7 @@ fn report_text(report: &Report, named: &Path, now: UnixTime) -> String {
             "absent" => "key not here",
             "encrypted" => "key here, encrypted",
             "present" => "key here",
-            _ => "key unreadable",
+            _ => ca.key_uri.as_deref().unwrap_or("key unreadable"),
         };
         vec![
             ca.file.clone(),
@@ -145,7 +149,7 @@ fn report_text(report: &Report, named: &Path, now: UnixTime) -> String {
             ca.subject.clone(),
             ca.key_type.clone(),
             ca.not_after.relative_to(now),
-            key.to_owned(),
+            if ca.key_uri.is_some() { format!("{key}, not checked") } else { key.to_owned() },
         ]
     });
     let mut text = format!("{} · {}\n\n", report.directory, report.layout);

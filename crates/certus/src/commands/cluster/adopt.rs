@@ -67,6 +67,15 @@ impl Adoption {
             );
             return Err(why.fact("its issuer", &root.issuer).hint(hint));
         }
+        if dir.key_uri(&dir.root_files().key).is_some()
+            && (init.root_key.is_none() || init.issuer_key.is_none())
+        {
+            return Err(Diagnostic::new(
+                error_code::USAGE,
+                "this CA's key is in a PKCS#11 token: say where the cluster's keys go",
+            )
+            .hint("add --root-key URI|file and --issuer-key URI|file"));
+        }
         let known = inventory.statuses(now);
         let certs = known
             .iter()

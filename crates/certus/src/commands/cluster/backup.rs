@@ -84,6 +84,9 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
     context.terminal.progress("");
     let made = made.map_err(|error| error.explain())?;
     let took = begin.elapsed();
+    if certus_server::has_keys_in_token(&options.data_dir) {
+        context.terminal.note("keys in a PKCS#11 token are in no backup: a restore needs the issuers' token, or the root's key for new issuers");
+    }
     if let Err(error) = backup::record_backup(&options.data_dir).await {
         context.terminal.note(&error.to_string());
     }

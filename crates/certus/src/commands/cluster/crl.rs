@@ -65,7 +65,7 @@ pub(crate) async fn run(context: &Context, args: &ClusterCrl) -> Result<Exit, Di
     }
     if !report.behind.is_empty() {
         context.terminal.note(&format!(
-            "the list of {} lacks the last revocations: only that manager can sign it, and it does not answer",
+            "the list of {} lacks the last revocations: only that manager can sign it, and it or its PKCS#11 token does not answer",
             report.behind.join(", ")
         ));
     }

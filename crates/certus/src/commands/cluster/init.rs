@@ -62,6 +62,11 @@ pub(crate) async fn run(context: &Context, init: Init) -> Result<Exit, Diagnosti
     options.leaf_lifetime = init.leaf_lifetime;
     options.issuer_lifetime = init.issuer_lifetime;
     options.root_key_type = init.root_key_type;
+    options.root_key = init.root_key.clone().unwrap_or_default();
+    options.issuer_key = init.issuer_key.clone().unwrap_or_default();
+    if options.root_key.uri().or(options.issuer_key.uri()).is_some() {
+        crate::files::secret::forbid_pin_prompt();
+    }
     options.key_type = init.key_type;
     options.url.clone_from(&init.url);
     let adoption = Adoption::of(context, &init)?;
@@ -97,6 +102,9 @@ pub(crate) async fn run(context: &Context, init: Init) -> Result<Exit, Diagnosti
         let adopted = adopted_text.unwrap_or_default();
         report_text(&report, &created) + &adopted + &unlock_key_text(report.unlock_key.as_deref())
     });
+    if options.root_key.uri().is_some() {
+        context.terminal.note(crate::commands::ca::created::NO_COPY);
+    }
     if init.no_start {
         context.terminal.info(&format!(
             "\nnext      certus manager start --data-dir {}",

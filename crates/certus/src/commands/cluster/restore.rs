@@ -1,10 +1,10 @@
 //! `certus cluster restore`: checks a backup, or creates a manager from it.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
-use certus_pki::{Diagnostic, Explain, PrivateKey};
+use certus_pki::{Diagnostic, Explain};
 use certus_runtime::clock::system_clock;
 use certus_server::EffectReport;
 use certus_server::backup::{self, RestoreOptions, Restored, RootReplaced};
@@ -14,7 +14,7 @@ use crate::args::Restore;
 use crate::commands::cluster::backup::{BackupData, file_or_newest, passphrase, show_progress, what};
 use crate::context::Context;
 use crate::events::effects;
-use crate::files::{self, secret};
+use crate::files::secret;
 use crate::output::format;
 use crate::output::terminal::{Exit, count, table, thousands};
 
@@ -66,8 +66,19 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     if let Some(file) = &args.unlock_file {
         options.unlock = Some(Arc::new(secret::passphrase(file)?));
     }
-    if let Some(file) = &args.root_key {
-        options.root_key = Some(Arc::new(root_key(context, file, args.root_passphrase_file.as_deref())?));
+    // A trial leaves no key in a token.
+    options.issuer_key =
+        if options.dry_run_in.is_some() { Some(certus_hsm::KeyPlace::File) } else { args.issuer_key };
+    secret::forbid_pin_prompt();
+    if let Some(key) = &args.root_key {
+        let key =
+            secret::root_key(context, key, args.root_passphrase_file.as_deref()).map_err(|why| {
+                match why.code {
+                    certus_pki::error_code::PASSPHRASE_NEEDED => why.hint("add --root-passphrase-file FILE"),
+                    _ => why,
+                }
+            });
+        options.root_key = Some(Arc::new(key?));
     }
     let begin = Instant::now();
     let restored = backup::restore(&options, system_clock(), progress).await;
@@ -116,17 +127,6 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         certus_client::files::in_shell(report.data_dir.as_ref())
     ));
     Ok(Exit::Done)
-}
-
-fn root_key(
-    context: &Context,
-    file: &Path,
-    passphrase_file: Option<&Path>,
-) -> Result<PrivateKey, Diagnostic> {
-    let text = zeroize::Zeroizing::new(files::read_text(file)?);
-    let passphrase = secret::given_or_prompt(context, passphrase_file, "passphrase of the root's key:");
-    let passphrase = passphrase.map_err(|why| why.hint("add --root-passphrase-file FILE"))?;
-    PrivateKey::from_pem_with(&text, Some(&passphrase)).map_err(|error| error.explain())
 }
 
 fn contents(file: &str, backup: &backup::Backup) -> String {

@@ -1,9 +1,11 @@
-//! `certus cluster root`: exports the root's key to a file and deletes it from the cluster, or imports it again.
+//! `certus cluster root`: exports the root's key to a file or a PKCS#11 token and
+//! deletes it from the cluster, or imports it again.
 //!
 //! The key is deleted from the cluster only after the file was read back and decrypted.
 
 use std::path::Path;
 
+use certus_hsm::{KeyUri, TokenKey};
 use certus_pki::key::Passphrase;
 use certus_pki::{Diagnostic, Explain, PrivateKey, Sha256, Signer, error_code};
 use serde::de::IgnoredAny;
@@ -11,8 +13,9 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::args::{BringOnline, RootCommand, TakeOffline};
-use crate::commands::cluster::root_rotation;
+use crate::commands::cluster::{company, root_rotation};
 use crate::context::Context;
+use crate::files::ca_dir::serials;
 use crate::files::{self, SECRET, output_file, secret};
 use crate::local::manager::LocalManager;
 use crate::output::format;
@@ -31,7 +34,11 @@ struct Report {
 #[derive(Deserialize)]
 struct Exported {
     root: String,
+    /// Empty if the key is in a PKCS#11 token.
+    #[serde(default)]
     key: String,
+    #[serde(default)]
+    uri: Option<String>,
     /// The key hash of the former root, if `rotate --undo` can restore that root and its key is offline.
     #[serde(default)]
     former_offline: Option<String>,
@@ -51,34 +58,86 @@ pub(crate) async fn run(context: &Context, command: RootCommand) -> Result<Exit,
         RootCommand::TakeOffline(take) => take_offline(context, take).await,
         RootCommand::BringOnline(bring) => bring_online(context, bring).await,
         RootCommand::Rotate(rotate) => root_rotation::run(context, rotate).await,
+        RootCommand::Request(request) => company::request(context, request).await,
+        RootCommand::Complete(complete) => company::complete(context, complete).await,
+        RootCommand::RemoveSignature(remove) => company::remove_signature(context, &remove).await,
         RootCommand::DistrustAdopted(distrust) => root_rotation::distrust_adopted(context, &distrust).await,
     }
 }
 
 async fn take_offline(context: &Context, take: TakeOffline) -> Result<Exit, Diagnostic> {
     let manager = LocalManager::of(context, take.manager)?;
-    refuse_output(&take.file, manager.data_dir(), take.force)?;
-    output_file::refuse_input(&take.file, take.passphrase_file.as_deref().as_slice())?;
     let left: Vec<String> = take.leave_key_at.iter().map(ToString::to_string).collect();
+    let uri = take.file.as_deref().map(KeyUri::of_path).transpose()?.flatten();
+    let Some(file) = take.file.filter(|_| uri.is_none()) else {
+        return take_into_token(context, &manager, uri, &left).await;
+    };
+    refuse_output(&file, manager.data_dir(), take.force)?;
+    output_file::refuse_input(&file, take.passphrase_file.as_deref().as_slice())?;
     // Check that the key can go offline before prompting for a passphrase and writing the file.
     let _: IgnoredAny = manager.post("/root/ready-to-leave", left.join("\n")).await?;
     let question = "passphrase for the root's key:";
     let passphrase = secret::given_or_new(context, take.passphrase_file.as_deref(), question)?;
     let exported: Exported = manager.post("/root/export", passphrase.as_str().to_owned()).await?;
+    if let Some(uri) = &exported.uri {
+        return Err(stays_in(uri));
+    }
     let root: Sha256 = exported
         .root
         .parse()
         .map_err(|_| Diagnostic::new(error_code::BAD_MESSAGE, "the manager's reply is invalid"))?;
     if let Some(former) = &exported.former_offline {
-        refuse_former_key(&take.file, &passphrase, root, former)?;
+        refuse_former_key(&file, &passphrase, root, former)?;
     }
-    files::write(context, &take.file, exported.key.as_bytes(), SECRET, take.force)?;
-    verify_key_file(&take.file, &passphrase, root)?;
+    files::write(context, &file, exported.key.as_bytes(), SECRET, take.force)?;
+    verify_key_file(&file, &passphrase, root)?;
     let body = [&[exported.root][..], &left].concat().join("\n");
     let answered = manager.post("/root/take-offline", body).await;
-    let answer: RootState = answered.map_err(|why| with_key_outcome(&take.file, why))?;
-    report(context, &take.file, answer, offline_text);
+    let answer: RootState = answered.map_err(|why| with_key_outcome(&file, why))?;
+    report(context, &file, answer, offline_text);
     Ok(Exit::Done)
+}
+
+/// Copies the root's key into a token, unless it is in one already, and takes it from the managers.
+async fn take_into_token(
+    context: &Context,
+    manager: &LocalManager,
+    target: Option<KeyUri>,
+    left: &[String],
+) -> Result<Exit, Diagnostic> {
+    let _: IgnoredAny = manager.post("/root/ready-to-leave", left.join("\n")).await?;
+    // 128 random bits encrypt the key on its way from the manager to this process.
+    let passphrase = Passphrase::new(Zeroizing::new(serials()().to_string()));
+    let exported: Exported = manager.post("/root/export", passphrase.as_str().to_owned()).await?;
+    let uri = match (exported.uri, target) {
+        (Some(uri), Some(target)) if target.location().to_string() != uri => return Err(stays_in(&uri)),
+        (Some(uri), _) => uri,
+        (None, Some(target)) => {
+            let key = PrivateKey::from_pem_with(&exported.key, Some(&passphrase))
+                .map_err(|error| error.explain())?;
+            TokenKey::import(&target, &key).map_err(|why| why.fact("root", "it stays online"))?;
+            context.terminal.note("earlier backups still contain the root's key; `root rotate --new-root-key URI` makes one that was never in a file");
+            target.location().to_string()
+        }
+        (None, None) => {
+            return Err(Diagnostic::new(
+                error_code::USAGE,
+                "the root's key needs a place outside the cluster",
+            )
+            .hint("give a FILE or a PKCS#11 URI"));
+        }
+    };
+    let answered = manager
+        .post("/root/take-offline", [&[exported.root, uri.clone()][..], left].concat().join("\n"))
+        .await;
+    report(context, uri.as_ref(), answered.map_err(|why| with_key_outcome(uri.as_ref(), why))?, offline_text);
+    Ok(Exit::Done)
+}
+
+fn stays_in(uri: &str) -> Diagnostic {
+    Diagnostic::new(error_code::HARDWARE_KEY, "the root's key is in a PKCS#11 token, and cannot be copied")
+        .fact("key", uri)
+        .hint("leave out FILE|URI: the managers then stop using that token")
 }
 
 /// Adds what happened to the key after a failed request. Only a refusal proves that it still exists in the
@@ -94,10 +153,15 @@ fn with_key_outcome(file: &Path, why: Diagnostic) -> Diagnostic {
 }
 
 fn offline_text(report: &Report) -> String {
-    let nowhere_else = if report.key_left_at.is_empty() { " and nowhere else" } else { "" };
+    let nowhere_else = if report.key_left_at.is_empty() { ", and no manager has it" } else { "" };
+    let advice = if KeyUri::is_one(report.file.as_bytes()) {
+        "store the token and its PIN separately"
+    } else {
+        "store the file and its passphrase separately"
+    };
     let mut lines = vec![
         format!(
-            "offline   root {}   its key is in {}{nowhere_else}: store the file and its passphrase separately",
+            "offline   root {}   its key is in {}{nowhere_else}: {advice}",
             short(&report.root_key_hash),
             report.file,
         ),
@@ -115,6 +179,18 @@ fn offline_text(report: &Report) -> String {
 
 async fn bring_online(context: &Context, bring: BringOnline) -> Result<Exit, Diagnostic> {
     let manager = LocalManager::of(context, bring.manager)?;
+    if let Some(uri) = KeyUri::of_path(&bring.file)? {
+        let answer: RootState = manager.post("/root/bring-online", uri.to_string()).await?;
+        report(context, uri.location().to_string().as_ref(), answer, |report| {
+            format!(
+                "online    root {}   this manager signs with {} for all\nissuing   possible until {}, and longer while the root is online",
+                short(&report.root_key_hash),
+                report.file,
+                report.issuing_until
+            )
+        });
+        return Ok(Exit::Done);
+    }
     if crate::input::is_stdio(&bring.file)
         && bring.passphrase_file.as_deref().is_some_and(crate::input::is_stdio)
     {

@@ -1,25 +1,26 @@
 //! `certus cluster root rotate`: begins, finishes or undoes a rotation of the cluster's root.
 
-use std::path::Path;
 use std::time::Duration;
 
 use certus_client::operator::ManagerClient;
+use certus_hsm::{CaKey, KeyPlace};
 use certus_pki::{
-    CaPlan, Certificate, ClusterName, Diagnostic, Explain, Issuer, Lifetime, PrivateKey, Serial, error_code,
+    CaPlan, Certificate, ClusterName, Diagnostic, Explain, Issuer, Lifetime, Serial, error_code,
 };
 use certus_server::EffectReport;
 use certus_wire::v1;
 use certus_wire::v1::preview_request::Kind;
 use certus_wire::v1::rotate_root_request::Step;
-use serde::Serialize;
-use zeroize::Zeroizing;
+use serde::{Deserialize, Serialize};
 
 use crate::args::{DistrustAdopted, RotateRoot};
+use crate::commands::cluster::company;
 use crate::context::Context;
 use crate::events::effects;
 use crate::events::enforcement::{EnforcementData, enforced, wait};
 use crate::files::ca_dir::serials;
-use crate::files::{self, secret};
+use crate::files::secret;
+use crate::local::manager::LocalManager;
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
 
@@ -43,6 +44,13 @@ struct Report {
     effects: Vec<EffectReport>,
 }
 
+/// The key of the next root in a manager's token.
+#[derive(Deserialize)]
+struct NextKey {
+    uri: String,
+    public_key: Vec<u8>,
+}
+
 pub(crate) async fn run(context: &Context, rotate: RotateRoot) -> Result<Exit, Diagnostic> {
     let step = match (rotate.finish, rotate.undo, rotate.compromised) {
         (true, ..) => Step::Finish,
@@ -60,22 +68,60 @@ pub(crate) async fn run(context: &Context, rotate: RotateRoot) -> Result<Exit, D
     }
     request.force = Some(rotate.force);
     request.root_key_type = rotate.root_key_type.unwrap_or_default();
+    request.subject = rotate.subject.map(|subject| subject.der().to_vec()).unwrap_or_default();
+    request.in_files = rotate.new_root_key == Some(KeyPlace::File);
+    let token = rotate.new_root_key.as_ref().and_then(KeyPlace::uri);
+    if rotate.new_root_key.is_none() && (rotate.compromised || rotate.root_key.is_some()) {
+        require_root_in_files(&managers, rotate.root_key.as_deref()).await?;
+    }
     if rotate.dry_run {
         // A dry run does not read the key. A placeholder tells the manager that there will be a cross-certificate.
         request.cross = rotate.root_key.iter().map(|_| 0).collect();
         return effects::dry_run(context, &managers, Kind::RotateRoot(request)).await;
     }
-    if !request.root_key_type.is_empty() {
+    if !request.root_key_type.is_empty() || token.is_some() {
         // An older manager would silently ignore the key type. It also lacks the preview call, so this call detects it.
         let cross = rotate.root_key.iter().map(|_| 0).collect();
         managers.preview(Kind::RotateRoot(v1::RotateRootRequest { cross, ..request.clone() })).await?;
     }
-    if let Some(file) = &rotate.root_key {
-        let passphrase_file = rotate.passphrase_file.as_deref();
-        request.cross =
-            sign_next_root(context, &managers, file, passphrase_file, &request.root_key_type).await?;
+    if !request.subject.is_empty()
+        && managers.status().await?.root_state.is_none_or(|root| root.keys.is_empty())
+    {
+        return Err(Diagnostic::new(
+            error_code::VERSIONS_DIFFER,
+            "the manager that answered is too old for --subject",
+        )
+        .hint("install this version on all managers"));
+    }
+    let key = rotate
+        .root_key
+        .map(|key| secret::root_key(context, &key, rotate.passphrase_file.as_deref()))
+        .transpose()?;
+    if let Some(uri) = token {
+        let manager = LocalManager::at(context.data_dir(rotate.data_dir, "manager")?)?;
+        let NextKey { uri, public_key } =
+            manager.post("/root/next-key", format!("{}\n{uri}", request.root_key_type)).await?;
+        request.token_key = Some(v1::TokenKey { uri, public_key });
+    }
+    if let Some(key) = &key {
+        request.cross = sign_next_root(&managers, key, &request).await?;
     }
     apply_step(context, &managers, step, request, rotate.timeout).await
+}
+
+/// Fails if the root is in a token. The managers cannot make the next key beside one that is offline or compromised,
+/// and it must not go into files unasked.
+async fn require_root_in_files(
+    managers: &ManagerClient,
+    given: Option<&std::path::Path>,
+) -> Result<(), Diagnostic> {
+    let is_given_by_uri =
+        given.is_some_and(|key| certus_hsm::KeyUri::is_one(key.as_os_str().as_encoded_bytes()));
+    if !is_given_by_uri && managers.status().await?.root_state.is_none_or(|root| root.key_uri.is_empty()) {
+        return Ok(());
+    }
+    Err(Diagnostic::new(error_code::USAGE, "the root's key is in a PKCS#11 token: say where that of the new root goes")
+        .hint("add --new-root-key URI --data-dir DIR, on the machine of a manager with a token that you trust; or --new-root-key file"))
 }
 
 /// Runs `certus cluster root distrust-adopted`.
@@ -147,11 +193,16 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
         let signs = if step == Step::DistrustAdopted { "still signs" } else { "signs from now on" };
         line("root", format!("{key}   {}, until {}; it {signs}", root.subject, end.date()));
     }
+    if !reply.key_uri.is_empty() {
+        line("key", reply.key_uri.clone());
+    }
     let former = Certificate::from_der(&reply.former).ok();
     if let Some(former) = former.as_ref().filter(|_| step == Step::Begin) {
         let end = format::at(reply.finish_at);
         let key = former.key_hash().short();
-        line("former", format!("{key}   trusted until {} ({})", end.date(), end.relative_to(now)));
+        let is_awaited = reply.company.as_ref().is_some_and(|company| company.state == "awaited");
+        let and = if is_awaited { ", and until the company has signed the new root" } else { "" };
+        line("former", format!("{key}   trusted until {} ({}){and}", end.date(), end.relative_to(now)));
     }
     if reply.waits_for > 0 {
         let certs = count(reply.waits_for, "certificate");
@@ -171,7 +222,18 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
 fn next_steps(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
     let mut steps: Vec<String> = Vec::new();
     let mut add = |text: &str| steps.push(text.to_owned());
+    let state = reply.company.as_ref().map(|company| company.state.as_str());
     match step {
+        Step::Begin if state == Some("awaited") => {
+            add(
+                "have the company sign the new root: certus cluster root request --output FILE. Until then, chains stay below the former root",
+            );
+            add(
+                "give programs that have the cluster's root both roots: certus cluster bundle --output ca.crt",
+            );
+            add("certus cluster root complete ANSWER; afterwards there is no --undo");
+            add("only then renew what is below the former root, and run certus cluster root rotate --finish");
+        }
         Step::Begin => {
             for root in &reply.unreachable_roots {
                 add(&format!(
@@ -208,7 +270,26 @@ fn next_steps(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
         }
         _ => {}
     }
-    if reply.was_offline {
+    if step == Step::Compromised {
+        reply
+            .company
+            .iter()
+            .filter_map(company::revocation_step)
+            .for_each(|step| add(&format!("{step}. Until then a thief can deceive its programs")));
+    }
+    if matches!(state, Some("missing" | "expired")) {
+        add(
+            "programs with only the company's root refuse the cluster until it signs this root: certus cluster root request --output FILE",
+        );
+    }
+    if step == Step::Compromised && reply.key_uri.is_empty() && !reply.former_key_uri.is_empty() {
+        add(
+            "the new root's key is in the managers' files; move to a token again: certus cluster root rotate --new-root-key URI",
+        );
+    }
+    if reply.was_offline && !reply.key_uri.is_empty() {
+        add("take the new root's key offline, as the former one's was: certus cluster root take-offline");
+    } else if reply.was_offline {
         add(
             "take the new root's key offline, as the former one's was: certus cluster root take-offline FILE",
         );
@@ -216,31 +297,20 @@ fn next_steps(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
     steps
 }
 
-/// Cross-signs the next root with the current root's key in `file`, which never leaves this process.
+/// Cross-signs the next root with the current root's key, which never leaves this machine.
 async fn sign_next_root(
-    context: &Context,
     managers: &ManagerClient,
-    file: &Path,
-    passphrase_file: Option<&Path>,
-    root_key_type: &str,
+    key: &CaKey,
+    request: &v1::RotateRootRequest,
 ) -> Result<Vec<u8>, Diagnostic> {
-    let text = Zeroizing::new(files::read_text(file)?);
-    let passphrase = secret::given_or_prompt(context, passphrase_file, "passphrase of the root's key:")?;
-    let key = PrivateKey::from_pem_with(&text, Some(&passphrase)).map_err(|error| error.explain())?;
-    let step = Step::Prepare.into();
-    let prepared = managers
-        .rotate_root(v1::RotateRootRequest {
-            step,
-            root_key_type: root_key_type.to_owned(),
-            ..v1::RotateRootRequest::default()
-        })
-        .await?;
+    let prepare = v1::RotateRootRequest { step: Step::Prepare.into(), copies_root: true, ..request.clone() };
+    let prepared = managers.rotate_root(prepare).await?;
     let next = Certificate::from_der(&prepared.root).map_err(|error| error.explain())?;
     let cluster: ClusterName = managers.cluster().clone();
     let former = Issuer::from_der(&prepared.former);
     let serial = serials()();
     let former = former.map_err(|error| error.explain())?;
-    cross_sign(&former, &next, &cluster, serial, &key)
+    cross_sign(&former, &next, &cluster, serial, key)
 }
 
 fn cross_sign(
@@ -248,15 +318,13 @@ fn cross_sign(
     next: &Certificate,
     cluster: &ClusterName,
     serial: Serial,
-    key: &PrivateKey,
+    key: &CaKey,
 ) -> Result<Vec<u8>, Diagnostic> {
     let plan = CaPlan::same_as(next, cluster, former.certificate().not_after);
-    let signed = former.sign_ca(&plan, &next.public_key, serial, key).map_err(|error| {
+    let signed = former.cross_sign(next, plan.validity, serial, key).map_err(|error| {
         let why = error.explain();
         match why.code {
-            error_code::KEY_MISMATCH => {
-                why.hint("the file has the key of another root: certus cluster status")
-            }
+            error_code::KEY_MISMATCH => why.hint("this is the key of another root: certus cluster status"),
             _ => why,
         }
     })?;

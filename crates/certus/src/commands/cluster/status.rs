@@ -1,5 +1,6 @@
 //! `certus cluster status`: shows the managers, the issuers and the health of the cluster.
 
+mod keys;
 mod outstanding;
 mod programs;
 mod rotation;
@@ -9,6 +10,7 @@ use certus_wire::v1;
 use serde::Serialize;
 
 use crate::commands::cluster::autolock::plaintext_managers;
+use crate::commands::cluster::company::{self, CompanyData};
 use crate::commands::cluster::policy::webhook::{self, WebhookData};
 use crate::commands::cluster::policy::{SettingsData, settings_text};
 use crate::context::{Context, login_url};
@@ -39,6 +41,12 @@ struct Report {
     /// Managers that do not answer.
     away: Vec<Away>,
     root_offline: bool,
+    /// The PKCS#11 URI of the root's key, if that is in a token.
+    root_key_uri: Option<String>,
+    /// The keys of each manager that answers.
+    keys: Vec<keys::KeysData>,
+    /// The company's signature of the root.
+    company: Option<CompanyData>,
     issuing_until: Option<String>,
     root_alert: Option<String>,
     /// True if the root must be replaced, because it expires within two years or has expired.
@@ -175,6 +183,9 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         line("alert", format!("{}: certus cluster root rotate", why.message));
     }
     for (label, value) in rotation::text(status, now) {
+        line(label, value);
+    }
+    for (label, value) in status.root_state.iter().flat_map(|root| &root.company).flat_map(company::text) {
         line(label, value);
     }
     if let Some(adopted) = &status.adopted {
@@ -320,7 +331,7 @@ fn manager_text(status: &v1::ClusterStatus, manager: &str, now: UnixTime) -> Str
 /// Formats the state of the root's key if it is offline, and how long issuing is possible without it.
 fn root_text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static str, String)> {
     let Some(state) = &status.root_state else { return Vec::new() };
-    let mut lines = Vec::new();
+    let mut lines = keys::text(state);
     if state.offline {
         let until = format::at(state.issuing_until);
         lines.push((
@@ -406,6 +417,9 @@ impl Report {
             .map(|state| Away { manager: state.node.clone(), heard_at: state.heard.map(format::rfc3339) });
         Report {
             cluster: status.cluster.clone(),
+            root_key_uri: root.map(|root| root.key_uri.clone()).filter(|uri| !uri.is_empty()),
+            keys: root.iter().flat_map(|root| &root.keys).map(keys::KeysData::of).collect(),
+            company: root.and_then(|root| root.company.as_ref()).map(CompanyData::of),
             version: status.version.clone(),
             generation: epoch.generation,
             revision: epoch.revision,

@@ -1,6 +1,7 @@
 //! `certus key info`: shows the type and hash of a private key, and the certificate in the file that it
 //! belongs to.
 
+use certus_hsm::{CaKey, KeyUri, TokenKey};
 use certus_pki::inspect::{Details, PrivateKeyDetails};
 use certus_pki::key::{KeyError, KeyForm, KeyInfo};
 use certus_pki::{Diagnostic, Explain, pem, reader};
@@ -42,6 +43,18 @@ impl KeyData {
         }
     }
 
+    /// Converts the reference in `file` to a key in a PKCS#11 token.
+    fn in_token(key: &TokenKey, file: String) -> KeyData {
+        KeyData {
+            file,
+            form: format!("reference to {}", key.uri().location()),
+            key_type: Some(key.public_key().key_type().to_string()),
+            key_hash: Some(key.public_key().hash().to_string()),
+            accepted: Some(true),
+            fits: None,
+        }
+    }
+
     /// Returns whether there are certificates to compare with, and none matches.
     pub(crate) fn matches_no_certificate(&self) -> bool {
         self.fits.as_ref().is_some_and(Vec::is_empty)
@@ -71,6 +84,15 @@ pub(crate) async fn run(context: &Context, inspect: KeyInspect) -> Result<Exit, 
     let shown = crate::input::display_path(&inspect.file);
     let diagnostic = |error: KeyError| error.explain().fact("file", &shown);
     let bytes = Zeroizing::new(crate::input::read(&inspect.file)?);
+    // The file is untrusted, so its PKCS#11 module must not be loaded. `from_document` only parses it.
+    if let Some(text) = reader::text(&bytes).ok().filter(|text| KeyUri::is_one(text.as_bytes()))
+        && let CaKey::Token(key) =
+            CaKey::from_document(text.as_bytes()).map_err(|why| why.fact("file", &shown))?
+    {
+        let data = KeyData::in_token(&key, shown);
+        context.terminal.report(&data, || data.text());
+        return Ok(Exit::Done);
+    }
     // The reader decrypts this form, so its blocks do not show it.
     let info = reader::pem_text(&bytes, None).ok().and_then(|text| KeyInfo::of_pem(&text, None).ok());
     let traditional = info.map(|info| info.form).filter(|form| *form == KeyForm::EncryptedTraditional);

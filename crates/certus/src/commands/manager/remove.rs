@@ -15,6 +15,9 @@ use crate::output::format;
 use crate::output::terminal::{Exit, Terminal, count};
 
 /// The JSON output; its fields are stable.
+/// How long to wait for the place of the root's key.
+const STATUS_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
+
 #[derive(Default, Serialize)]
 struct Report {
     removed: String,
@@ -55,6 +58,9 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
         reply => reply?,
     };
     managers.keep_trust(context.home()?, reply.epoch).await;
+    // The removal is done, and a manager that has removed itself answers no more.
+    let status = tokio::time::timeout(STATUS_WITHIN, managers.status()).await;
+    let root = status.ok().and_then(|status| status.ok()?.root_state);
     let report = Report {
         removed: reply.node.clone(),
         compromised: remove.compromised,
@@ -68,9 +74,15 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
         managers: reply.managers.clone(),
         effects: effects::of(&reply.effects),
     };
-    context
-        .terminal
-        .report(&report, || report_text(&reply, remove.compromised) + &effects::lines(&report.effects));
+    let in_token = root.as_ref().filter(|root| !root.key_uri.is_empty());
+    context.terminal.report(&report, || {
+        report_text(&reply, remove.compromised, in_token.is_some()) + &effects::lines(&report.effects)
+    });
+    if in_token.is_some_and(|root| {
+        !root.offline && root.keys.iter().all(|keys| keys.node == reply.node || !keys.has_root_token)
+    }) {
+        context.terminal.note("no remaining manager reports the root's token: certus cluster root bring-online URI --data-dir DIR");
+    }
     // Save a remaining manager for the next command: the removed one may not know of its removal yet.
     managers.remember(context.home()?).await;
     Ok(Exit::Done)
@@ -107,7 +119,7 @@ fn confirm(terminal: Terminal, remove: &Remove) -> Result<(), Diagnostic> {
     }
 }
 
-fn report_text(reply: &v1::RemoveManagerReply, compromised: bool) -> String {
+fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_token: bool) -> String {
     let manager = format::short_node(&reply.node);
     let revision = reply.epoch.unwrap_or_default().revision;
     let certificates = count(reply.leaves, "certificate");
@@ -117,6 +129,13 @@ fn report_text(reply: &v1::RemoveManagerReply, compromised: bool) -> String {
         _ => format!("{certificates} that it signed are renewed at other managers"),
     };
     let root = match (reply.could_open_root, compromised) {
+        (_, false) if is_root_in_token => {
+            "the root's key is in a PKCS#11 token: end this machine's access to it, and change the PIN"
+        }
+        (true, true) if is_root_in_token => {
+            "an intruder could have the root's PKCS#11 token sign:\n          \
+             replace the root: certus cluster root rotate --compromised --new-root-key URI"
+        }
         _ if reply.removed_at.is_some() => {
             "it could decrypt the root's key, unless that was offline the whole time:\n          \
              then replace the root: certus cluster root rotate --compromised"
@@ -192,22 +211,22 @@ mod tests {
 
     #[test]
     fn the_consequences_are_explained() {
-        let text = report_text(&reply(true, 12), true);
+        let text = report_text(&reply(true, 12), true, false);
         assert!(
             text.starts_with("removed   m2   revision 7\nissued    12 certificates that it signed are"),
             "{text}"
         );
         assert!(text.contains("others may know now") && text.contains("cluster root rotate"), "{text}");
         assert!(text.contains("none was open\nmanagers  remaining: m1, m3\n"), "{text}");
-        let text = report_text(&reply(true, 1), false);
+        let text = report_text(&reply(true, 1), false, false);
         assert!(text.contains("if others get its disk") && !text.contains("tokens"), "{text}");
         let clients = vec!["spiffe://prod/client/x".into()];
-        let text = report_text(&v1::RemoveManagerReply { tokens: 1, clients, ..reply(true, 1) }, true);
+        let text = report_text(&v1::RemoveManagerReply { tokens: 1, clients, ..reply(true, 1) }, true, false);
         assert!(text.contains("1 token invalidated") && text.contains("created them: x\n"), "{text}");
-        let text = report_text(&reply(false, 0), true);
+        let text = report_text(&reply(false, 0), true, false);
         assert!(text.contains("it could not decrypt") && text.contains("no valid certificate"), "{text}");
         let before = v1::RemoveManagerReply { removed_at: Some(1_764_000_000), ..reply(true, 0) };
-        let text = report_text(&before, true);
+        let text = report_text(&before, true, false);
         assert!(text.starts_with("distrust  m2   revision 7") && text.contains("removed   2025-"), "{text}");
     }
 }

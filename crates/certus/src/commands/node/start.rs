@@ -35,6 +35,7 @@ pub(crate) async fn run(context: &Context, start: Start) -> Result<Exit, Diagnos
             let mut options = ManagerOptions::new(data_dir);
             options.listen = start.listen;
             options.advertise = start.advertise;
+            options.issuer_key = start.issuer_key;
             options.managers.clone_from(&context.global.manager);
             let ports = start.health;
             options.admin_ports =
@@ -63,6 +64,8 @@ pub(crate) async fn manager_beside(
     signals: &mut Signals,
     work: impl AsyncFnOnce(&Manager) -> Infallible,
 ) -> Result<Exit, Diagnostic> {
+    secret::forbid_pin_prompt();
+    certus_hsm::configure(|settings| settings.state_dir = Some(options.data_dir.clone()));
     let Some(started) = signals.unless_stopped(Manager::start(options)).await else { return Ok(Exit::Done) };
     let manager = started.map_err(|error| error.explain())?;
     signals.ready(&format!("{} is ready at {}", manager.identity(), manager.address()));
@@ -73,22 +76,11 @@ pub(crate) async fn manager_beside(
         }
         failure = manager.failed() => Some(failure),
         never = work(&manager) => match never {},
-        () = manager.left() => {
-            signals.stopping();
-            tracing::info!("the manager has left the cluster; its keys are deleted");
-            return manager.forget().await.map(|()| Exit::Done).map_err(|error| error.explain());
-        }
+        () = manager.left() => None,
     };
     signals.stopping();
-    let closed = manager.shutdown().await;
-    match (failure, closed) {
-        (Some(failure), _) => Err(failure),
-        (None, Err(error)) => {
-            Err(Diagnostic::new(error_code::STORE, "could not close the manager's store")
-                .fact("because", error))
-        }
-        (None, Ok(())) => Ok(Exit::Done),
-    }
+    let stopped = manager.stop().await;
+    failure.map_or(stopped, Err).map(|()| Exit::Done)
 }
 
 async fn worker(context: &Context, start: &Start) -> Result<Exit, Diagnostic> {
@@ -290,8 +282,13 @@ fn refuse_managers_options(start: &Start) -> Result<(), Diagnostic> {
             "a worker's events are in audit.jsonl in its data directory",
         ));
     }
-    for (option, given) in [("--listen", start.listen.is_some()), ("--advertise", start.advertise.is_some())]
-    {
+    // A worker may share its variables with a manager.
+    let has_issuer_key = start.issuer_key.is_some() && std::env::var_os("CERTUS_ISSUER_KEY").is_none();
+    for (option, given) in [
+        ("--listen", start.listen.is_some()),
+        ("--advertise", start.advertise.is_some()),
+        ("--issuer-key", has_issuer_key),
+    ] {
         if given {
             return Err(only_for(
                 option,

@@ -377,6 +377,8 @@ fn value(begun: &[String], word: &str) -> String {
         ("--listen" | "--metrics-listen", "ADDR") => "127.0.0.1:7443",
         ("revoke", "ID") if begun[0] == "token" => "0123456789ab",
         ("--token", "ID") => "0123456789ab",
+        ("--ca-key" | "--root-key" | "--issuer-key", "x") => "pkcs11:object=x",
+        (_, "DN") => "CN=x",
         (_, "GRANT") => "read",
         (_, "ROLE") => "worker",
         (_, "TIME" | "DURATION") => "30d",

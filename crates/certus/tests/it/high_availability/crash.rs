@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use crate::support::cluster::history::renew_all;
 use crate::support::cluster::load::{Hands, Load};
 use crate::support::cluster::{Group, at_length, seconds};
-use crate::support::harness::{Daemon, until};
+use crate::support::harness::{Daemon, ask, until};
 
 /// The time limit until calls succeed again once there is a majority. The short run allows more, because the
 /// machine may be busy; the actual time is printed.
@@ -148,4 +148,38 @@ pub(crate) fn restart(
     group.binary = binary.map(Path::to_owned);
     group.start(id);
     still_renews(worker, before, hands);
+}
+
+#[test]
+fn a_killed_manager_starts_with_a_certificate_of_an_issuer_that_only_its_log_knows() {
+    let mut group = Group::of_one(&[]);
+    group.take("m1").end();
+    group.world.shell("cp -a m1/manager older").ok();
+    group.start("m1");
+    group.world.line("cluster set --key-type p384").ok();
+    group.daemon("m1").wait_for_log("a new issuer signs");
+    group.world.line("cert rotate --node m1").ok();
+    group.daemon("m1").wait_for_log("the manager renewed its own certificate");
+    group.kill("m1");
+    group.start("m1");
+    group.worker("web");
+
+    // If the log lacks the issuer too, nothing brings it back.
+    group.take("m1").end();
+    group.world.shell("rm -r m1/manager; mv older m1/manager").ok();
+    let said = group.world.line("manager start --data-dir m1").failed(1, "CT-3105");
+    assert!(said.stderr.contains("older than its certificate"), "{}", said.stderr);
+}
+
+#[test]
+fn a_restarted_manager_is_not_ready_before_it_has_heard_of_a_leader() {
+    let mut group = Group::of_three();
+    let id = group.follower();
+    for killed in ["m1", "m2", "m3"] {
+        group.kill(killed);
+    }
+    group.start_with(&id, &[]);
+    group.daemon(&id).wait_for_log("manager serves");
+    let answer = ask(&group.world.path(&id), "/ready");
+    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
 }

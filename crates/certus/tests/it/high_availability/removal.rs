@@ -1,4 +1,7 @@
-//! A manager is removed while nodes are connected to it.
+//! A manager is removed or falls silent, while nodes are connected to it or other managers hang.
+
+use std::io::Write;
+use std::os::unix::net::UnixStream;
 
 use rustix::process::Signal;
 
@@ -76,4 +79,78 @@ fn i10_a_revocation_waits_for_the_nodes_of_a_manager_that_was_removed_just_then(
             group.voters(3);
         }
     }
+}
+
+#[test]
+fn i10_a_revocation_waits_for_the_nodes_of_a_manager_that_does_not_answer() {
+    for signal in [Signal::KILL, Signal::STOP] {
+        let group = Group::of_three();
+        let (leader, lost) = (group.leader(), group.follower());
+        let worker = worker_at(&group, "web", &lost);
+        let _revoked = [group.worker("bad"), group.worker("worse")];
+        worker.signal(Signal::STOP);
+        group.daemon(&lost).signal(signal);
+        let revoke = |options: &str| {
+            let at = &group.place(&leader).address;
+            group.world.line(&format!("cert revoke {options} --wait --json --manager {at}"))
+        };
+        let said = revoke("bad --timeout 6s");
+        assert_eq!(said.code, 3, "{}{}", said.stdout, said.stderr);
+        assert!(said.json()["enforcement"]["moving"].to_string().contains("worker/web"), "{}", said.stdout);
+
+        worker.signal(Signal::CONT);
+        group.daemon(&lost).signal(Signal::KILL);
+        let said = revoke("worse --timeout 50s").ok();
+        assert_eq!(said.json()["enforcement"]["offline"], serde_json::json!([]), "{}", said.stdout);
+    }
+}
+
+#[test]
+fn i10_after_a_planned_stop_a_revocation_waits_only_for_the_nodes_of_that_manager() {
+    let mut group = Group::of_three();
+    let stopped = group.follower();
+    let (worker, away) = (worker_at(&group, "web", &stopped), worker_at(&group, "away", &group.leader()));
+    let _revoked = group.worker("bad");
+    away.signal(Signal::TERM);
+    assert_eq!(away.ended(), 0);
+    worker.signal(Signal::STOP);
+    let manager = group.take(&stopped);
+    manager.signal(Signal::TERM);
+    assert_eq!(manager.ended(), 0);
+    let said = group.world.line("cert revoke bad --wait --timeout 2s --json");
+    worker.signal(Signal::CONT);
+    assert_eq!(said.code, 3, "{}", said.stdout);
+    let moving = said.json()["enforcement"]["moving"].to_string();
+    assert!(moving.contains("worker/web") && !moving.contains("worker/away"), "{}", said.stdout);
+}
+
+#[test]
+fn the_leader_is_removed_while_a_follower_hangs() {
+    let group = Group::of(4, None, &[]);
+    let leader = group.leader();
+    let followers: Vec<_> = group.places.iter().filter(|place| place.id != leader).collect();
+    // The first one would be asked first, to take over and to remove the leader.
+    group.daemon(&followers[0].id).signal(Signal::STOP);
+    let said = group.world.line(&format!("manager remove {leader} --yes --manager {}", followers[2].address));
+    group.daemon(&followers[0].id).signal(Signal::CONT);
+    assert_eq!(said.code, 0, "{}\n{}", said.stderr, group.logs());
+    group.voters(3);
+}
+
+#[test]
+fn a_manager_that_is_stopped_while_it_leaves_deletes_its_keys() {
+    let mut group = Group::of_three();
+    let (leader, id) = (group.leader(), group.follower());
+    let leaving = group.take(&id);
+    // The leader holds the removal back until the signal has arrived.
+    group.daemon(&leader).signal(Signal::STOP);
+    let mut socket = UnixStream::connect(group.world.path(&id).join("admin.sock")).unwrap();
+    socket.write_all(b"POST /leave HTTP/1.1\r\nhost: certus\r\ncontent-length: 0\r\n\r\n").unwrap();
+    leaving.wait_for_log("this manager leaves");
+    leaving.signal(Signal::TERM);
+    leaving.wait_for_log("the manager stops");
+    group.daemon(&leader).signal(Signal::CONT);
+    assert_eq!(leaving.ended(), 0);
+    let keys = group.world.shell(&format!("find {id} -name '*key*'")).ok().stdout;
+    assert_eq!(keys, "", "{}", group.logs());
 }

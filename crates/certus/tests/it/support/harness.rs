@@ -132,6 +132,29 @@ impl World {
         assert!(copied.success());
     }
 
+    /// Sets a variable for every later command.
+    pub(crate) fn set_variable(&mut self, name: &'static str, value: impl Into<PathBuf>) {
+        self.environment.push((name, value.into()));
+    }
+
+    /// Runs a command whose words are separated by spaces.
+    pub(crate) fn line(&self, line: &str) -> Said {
+        self.run(&line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    /// Runs a script that stops at its first failure.
+    pub(crate) fn shell(&self, script: &str) -> Said {
+        self.run_with(self.command_of("bash".as_ref(), &["-ec", script]), "")
+    }
+
+    /// Starts a daemon whose words are separated by spaces, and waits until it is ready.
+    pub(crate) fn start(&self, data_dir: &str, line: &str) -> Daemon {
+        let daemon =
+            self.daemon(&line.split_whitespace().chain(["--data-dir", data_dir]).collect::<Vec<_>>());
+        daemon.ready(&self.path(data_dir));
+        daemon
+    }
+
     /// Runs a command until it exits.
     pub(crate) fn run(&self, words: &[&str]) -> Said {
         self.run_with(self.command(words), "")
@@ -204,7 +227,8 @@ impl World {
 
     /// Initialises a cluster `prod` in `m1` and runs its manager.
     pub(crate) fn manager(&self) -> Daemon {
-        let listen = format!("127.0.0.1:{}", port());
+        // Once it serves services, it also opens the next port.
+        let listen = format!("127.0.0.1:{}", test_requirements::port_pair());
         self.run(&[
             "cluster",
             "init",

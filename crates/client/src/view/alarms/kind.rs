@@ -68,10 +68,12 @@ kinds! {
     Expired, "node_expired", Critical, 0, "certificate expired";
     Refused, "node_refused", Critical, 10, "node refused";
     Overdue, "renewal_overdue", Critical, 5, "renewal overdue";
+    TokenFails, "hardware_fails", Critical, 10, "PKCS#11 token fails";
     ManagerAway, "manager_away", Warning, 20, "manager away";
     RootNeeded, "root_needed", Warning, 0, "offline root needed";
     IssuerExpires, "issuer_expires", Warning, 60, "issuer expires";
     RootExpires, "root_expires", Warning, 0, "root expires";
+    SignatureNeeded, "signature_needed", Warning, 0, "company's signature needed";
     WebhookFails, "webhook_fails", Warning, 0, "webhook fails";
     Unrecorded, "certificate_unrecorded", Warning, 0, "certificate not on record";
     ProgramFails, "program_fails", Warning, 60, "program without its certificate";

@@ -52,7 +52,7 @@ pub(super) fn cert_extensions(
 
 pub(super) fn authority_extensions(
     plan: &AuthorityPlan,
-    public_key: &PublicKey,
+    key_id: &[u8],
     authority_key_id: &[u8],
     url: Option<&PublicUrl>,
 ) -> Result<Vec<Extension>, IssueError> {
@@ -67,7 +67,7 @@ pub(super) fn authority_extensions(
     if !plan.constraints.is_empty() {
         add(&mut list, true, &plan.constraints.to_extension().map_err(encoding)?)?;
     }
-    add_key_ids(&mut list, public_key.hash().key_id(), authority_key_id)?;
+    add_key_ids(&mut list, key_id, authority_key_id)?;
     CertUrls::of_ca(url, authority_key_id).with(&plan.crl_urls, &plan.issuer_urls).add_to(&mut list)?;
     Ok(list)
 }

@@ -67,7 +67,8 @@ impl Issuer {
     ) -> Result<Issuer, IssueError> {
         self.check_may_sign(plan.validity, &plan.names, key)?;
         self.check_path_len(plan.path_len)?;
-        let mut extensions = authority_extensions(plan, public_key, &self.key_id(), self.url.as_ref())?;
+        let mut extensions =
+            authority_extensions(plan, public_key.hash().key_id(), &self.key_id(), self.url.as_ref())?;
         add(&mut extensions, is_critical, &no_uris()?)?;
         Issuer::from_der(&self.sign_subject(
             serial,

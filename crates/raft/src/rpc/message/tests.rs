@@ -205,7 +205,7 @@ fn a_newer_member_is_refused_with_a_reason() {
     let text = decode_request::<Ledger>(&bytes).unwrap_err().to_string();
     assert_eq!(
         text,
-        "a request of another manager begins with version 2, kind 11; expected version 1, kind 9 or 11"
+        "a request of another manager begins with version 2, kind 11; expected version 1, kind 9, 11 or 15"
     );
 }
 

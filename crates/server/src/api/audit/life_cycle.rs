@@ -59,6 +59,18 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
         }
         LifeCycleEvent::WebhookChanged { is_set: true } => ("webhook_set", Vec::new()),
         LifeCycleEvent::WebhookChanged { is_set: false } => ("webhook_removed", Vec::new()),
+        LifeCycleEvent::RootSigned { root, signer, serial } => {
+            let mut facts = vec![("root", root.to_string()), ("signer", signer.clone())];
+            facts.extend(serial.map(|serial| ("serial", serial.to_string())));
+            ("root_signed", facts)
+        }
+        LifeCycleEvent::RootSignatureRemoved => ("root_signature_removed", Vec::new()),
+        LifeCycleEvent::RootPlaced { place } => {
+            ("root_key_in_token", vec![("root", place.root.to_string()), ("uri", place.uri.clone())])
+        }
+        LifeCycleEvent::IssuerAbandoned { issuer } => {
+            ("issuer_abandoned", vec![("issuer", issuer.to_string())])
+        }
         LifeCycleEvent::RuleSet { rule } => {
             let mut facts = vec![("rule", rule.name.to_string()), ("issuer", rule.issuer.clone())];
             facts.extend(rule.claims.iter().map(|(name, value)| ("claim", format!("{name}={value}"))));

@@ -57,6 +57,12 @@ impl Cluster {
         };
         let of_operators = before.life_cycle.as_ref().and_then(|state| state.operator_lifetime);
         let operator_lifetime = request.operator_lifetime_secs.map_or(of_operators, unless_zero);
+        if settings.leaf_lifetime.max(operator_lifetime.unwrap_or(settings.leaf_lifetime))
+            > before.signed_lifetime()
+        {
+            crate::root::company::require_room_for_issuer(&self.context.state)
+                .map_err(|error| refuse(&error))?;
+        }
         let is_new_type = key_type.is_some_and(|key_type| key_type != self.key_type(&before));
         let key_type = key_type.or(before.key_type());
         let set = LifeCycleCommand::SetSettings { settings, operator_lifetime, key_type, by: by.clone() };
@@ -151,8 +157,8 @@ impl Cluster {
     ) -> Result<ClusterState, Status> {
         let state = &self.context.state;
         let (after, _) = self.signing_issuers()?;
-        let is_offline = self.context.issuers.signing_root().is_ok_and(|(_, root)| root.is_offline());
-        if is_offline || (!is_new_type && after.signed_lifetime() <= before.signed_lifetime()) {
+        let must_wait = self.context.issuers.signing_root().is_ok_and(|(_, root)| root.defers_issuers());
+        if must_wait || (!is_new_type && after.signed_lifetime() <= before.signed_lifetime()) {
             return Ok(after);
         }
         let meets_settings = |issuer: &IssuerView| {

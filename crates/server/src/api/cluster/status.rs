@@ -10,6 +10,7 @@ use super::{Cluster, not_initialised, outstanding};
 use crate::api::{enforcement, refuse, restored};
 use crate::context::ManagerContext;
 use crate::issuing::overdue::overdue;
+use crate::keys::signing_key::without_root_token;
 use crate::root::followers::Followers;
 use crate::root::forecast::Forecast;
 use crate::state::poll::ManagerPoll;
@@ -35,7 +36,10 @@ impl Cluster {
             read.map_err(|error| refuse(&error))?;
         let cluster = cluster.ok_or_else(|| refuse(&not_initialised()))?;
         let managers = context.managers.on_record().map_err(|error| refuse(&error))?;
-        let rotation = rotation.map(|rotation| rotation_state(&rotation, &roots, now));
+        let trusted =
+            context.state.read(|view| certus_ca::current_roots(view, now)).map_err(|error| refuse(&error))?;
+        let rotation =
+            rotation.map(|rotation| rotation_state(&RootRotation { trusted, ..rotation }, &roots, now));
         let roots = roots.iter().filter(|root| root.active).map(|root| authority(&root.der));
         let issuers = issuers
             .iter()
@@ -125,10 +129,24 @@ fn root_state(
     poll: &ManagerPoll,
 ) -> v1::RootState {
     let kept = poll.key_storage(&context.identity, context.dir.autolock());
+    let key_uri = context.offline_root.key_uri();
+    let mut keys: Vec<_> = poll
+        .present
+        .iter()
+        .filter_map(|manager| manager.keys.clone())
+        .chain([crate::life_cycle::key_places::report(context)])
+        .collect();
+    keys.sort_by(|one, other| one.node.cmp(&other.node));
+    let lacks_token =
+        !forecast.offline && !key_uri.is_empty() && !keys.iter().any(|keys| keys.has_root_token);
+    let alert = forecast.explain_alert(now).or_else(|| lacks_token.then(|| without_root_token(&key_uri)));
     v1::RootState {
+        key_uri,
+        keys,
+        company: context.state.scan(|view| crate::root::company::status(view, now)).ok().flatten(),
         offline: forecast.offline,
         issuing_until: forecast.issuing_until.secs(),
-        alert: forecast.explain_alert(now).map(|alert| certus_wire::status::explanation_to_wire(&alert)),
+        alert: alert.map(|alert| certus_wire::status::explanation_to_wire(&alert)),
         autolock: context.dir.autolock(),
         unconfirmed: if forecast.offline { context.root_data_key.unconfirmed(poll) } else { Vec::new() },
         locked: kept.locked,
@@ -142,7 +160,9 @@ fn rotation_state(rotation: &RootRotation, roots: &[RootRecord], now: UnixTime) 
     // External clients with an old root file follow the cross-certificates, which expire with the root that
     // signed them.
     let trusted = rotation.trusted.without_expired(now);
-    let crosses = trusted.roots.first().map_or_else(Vec::new, |root| trusted.crosses_above(root));
+    let mut crosses = trusted.roots.first().map_or_else(Vec::new, |root| trusted.crosses_above(root));
+    // A company's certificates lack the cluster's URI, and are reported apart.
+    crosses.retain(|ca| !ca.uris.is_empty());
     v1::RootRotation {
         replaced: replaced.map(|root| authority(&root.der)),
         began_at: rotation.began_at.secs(),

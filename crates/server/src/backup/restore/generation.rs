@@ -4,19 +4,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use certus_ca::{
-    BeginGeneration, ClusterState, Command, Effects, IssueDecision, IssuerPurpose, IssuerState, RenewRequest,
-    Reply,
+    BeginGeneration, ClusterState, Command, Effects, IssueDecision, IssuerPurpose, IssuerState,
+    LifeCycleCommand, RenewRequest, Reply,
 };
+use certus_hsm::TokenKey;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
-    Bundle, Epoch, Issuer, KeyType, NodeId, PrivateKey, Sha256, Signer, SpiffeId, UnixTime, error_code,
+    Bundle, Epoch, Feature, Issuer, KeyType, NodeId, PrivateKey, Sha256, Signer, SpiffeId, UnixTime,
+    error_code,
 };
 use certus_tls::{Identity, Snapshot};
 
 use super::RestoreOptions;
 use crate::backup::BackupError;
 use crate::issuing::issuer_keeper::{IssuerPlan, RootSigner, validity_under};
-use crate::keys::sealing::{Purpose, SealingKey};
+use crate::keys::sealing::SealingKey;
+use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::active_root;
 use crate::keys::{IssuingKey, KeysError, ManagerDir};
 use crate::state::replicated_state::{ReplicatedState, StateError};
@@ -60,9 +63,11 @@ pub(super) async fn begin(
     let retiring: BTreeSet<NodeId> = retiring.filter_map(|issuer| Some(issuer.manager?.id)).collect();
     let retiring = retiring.into_iter().collect();
     let root_brought_online = match &options.root_key {
-        Some(key) => bring_root_online(state, manager_dir, key, by).await?,
+        Some(key) => bring_root_online(state, manager_dir, &key.clone().into(), by).await?,
         None => false,
     };
+    manager_dir.load_issuer_place(options.issuer_key.as_ref()).map_err(BackupError::Keys)?;
+    abandon_lost_issuers(state, manager_dir, by).await?;
     let (issuing, new_issuer) = issuer(state, manager_dir, by).await?;
     let (key, chain) = certificate(state, &issuing, by).await?;
     let bundle = state.read(|view| certus_ca::bundle(view)).map_err(state_error)?;
@@ -104,7 +109,7 @@ fn distrust(state: &ReplicatedState, ids: &[NodeId], by: &SpiffeId) -> Result<Ve
 async fn bring_root_online(
     state: &ReplicatedState,
     manager_dir: &ManagerDir,
-    key: &PrivateKey,
+    key: &SigningKey,
     by: &SpiffeId,
 ) -> Result<bool, BackupError> {
     let root = state.read(|view| active_root(view)).map_err(BackupError::StateError)?;
@@ -115,18 +120,70 @@ async fn bring_root_online(
         return Err(BackupError::AnotherRootKey { expected, actual });
     }
     if !root.is_offline() {
+        key.in_own_token().map(|key| manager_dir.attach_root(key)).transpose().map_err(BackupError::Keys)?;
         return Ok(false);
+    }
+    if key.location().is_some() {
+        use_tokens(state, by).await?;
     }
     let seal = || {
         let data_key = SealingKey::generate().map_err(KeysError::Seal)?;
-        let document = key.to_pkcs8_der().map_err(KeysError::Key)?;
+
         manager_dir.write_root_data_key(&by.cluster, &manager_dir.cluster_key()?, &expected, &data_key)?;
-        data_key.seal(Purpose::RootKey, &by.cluster, &expected, &document).map_err(KeysError::Seal)
+        manager_dir.seal_root(&by.cluster, key, &data_key)
     };
     let key_sealed = seal().map_err(BackupError::Keys)?;
     let bring = Command::BringRootOnline { root: expected, key_sealed, by: by.clone() };
     state.propose(&bring).await.map_err(BackupError::StateError)?;
     Ok(true)
+}
+
+/// Lets the issuers retire whose keys were in a PKCS#11 token, and are not on this machine.
+async fn abandon_lost_issuers(
+    state: &ReplicatedState,
+    dir: &ManagerDir,
+    by: &SpiffeId,
+) -> Result<(), BackupError> {
+    let issuers =
+        state.read(|view| certus_ca::all_issuers(view, state.now())).map_err(BackupError::StateError)?;
+    for issuer in issuers.iter().filter(|issuer| issuer.state == IssuerState::Signing) {
+        let Ok(key) = dir.issuer_key(issuer.purpose, &by.cluster, &issuer.key_hash) else { continue };
+        let Some(Err(why)) = key.in_own_token().map(TokenKey::check) else { continue };
+        if dir.is_in_place(&key)
+            && [error_code::HARDWARE_UNAVAILABLE, error_code::HARDWARE_PIN].contains(&why.code)
+        {
+            return Err(without_token(why));
+        }
+        use_tokens(state, by).await?;
+        let abandon =
+            LifeCycleCommand::AbandonIssuer { issuer: issuer.key_hash, signs_lists: false, by: by.clone() };
+        state.propose(&abandon.into()).await.map_err(BackupError::StateError)?;
+        dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash).map_err(BackupError::Keys)?;
+    }
+    Ok(())
+}
+
+/// Enables the feature without a poll: this is the only manager.
+async fn use_tokens(state: &ReplicatedState, by: &SpiffeId) -> Result<(), BackupError> {
+    let enable = async {
+        if !state.uses(Feature::HardwareKeys)? {
+            let members =
+                state.read(|view| certus_ca::manager(view, by))?.iter().map(|own| own.member).collect();
+            state
+                .propose(&Command::UseFeature {
+                    feature: Feature::HardwareKeys.name().to_owned(),
+                    members,
+                    by: by.clone(),
+                })
+                .await?;
+        }
+        Ok(())
+    };
+    enable.await.map_err(BackupError::StateError)
+}
+
+fn without_token(why: Diagnostic) -> BackupError {
+    BackupError::Keys(KeysError::Explained(why.hint("connect the token of the issuers, or name another place for them: --issuer-key URI, or --issuer-key file")))
 }
 
 fn no_certificate(by: &SpiffeId, why: Diagnostic) -> BackupError {
@@ -173,8 +230,9 @@ async fn issuer(
             .map_err(BackupError::Keys)?;
         return Ok((next, false));
     }
-    let key = PrivateKey::generate(cluster.key_type().unwrap_or(key_type))
-        .map_err(|error| no_certificate(by, error.explain()))?;
+    let key = manager_dir
+        .new_issuer_key(cluster.key_type().unwrap_or(key_type))
+        .map_err(|error| without_token(error.explain()))?;
     let issuer = signed_issuer(state, manager_dir, &cluster, &key, by)?;
     let der = issuer.certificate().der.clone();
     state.propose(&Command::AddIssuer { der, by: by.clone() }).await.map_err(state_error)?;
@@ -190,7 +248,7 @@ fn signed_issuer(
     state: &ReplicatedState,
     manager_dir: &ManagerDir,
     cluster: &ClusterState,
-    key: &PrivateKey,
+    key: &SigningKey,
     by: &SpiffeId,
 ) -> Result<Issuer, BackupError> {
     let root = state.read(|view| active_root(view)).map_err(BackupError::StateError)?;
@@ -199,7 +257,15 @@ fn signed_issuer(
     let validity = validity_under(&root, state.now(), cluster.settings.issuer_lifetime);
     let plan = IssuerPlan::for_nodes(state, by, validity).map_err(BackupError::StateError)?;
     let signer = RootSigner::open(manager_dir, cluster, &root).map_err(BackupError::Keys)?;
-    signer.sign(&plan, key.public_key()).map_err(BackupError::Keys)
+    signer
+        .sign(&plan, key.public_key())
+        .map_err(|error| match error {
+            KeysError::Explained(why) => KeysError::Explained(
+                why.hint("a new issuer needs the root's key: connect its token, and add --root-key URI"),
+            ),
+            error => error,
+        })
+        .map_err(BackupError::Keys)
 }
 
 /// Issues a new key and certificate to the manager. The certificate is recorded in the log like every

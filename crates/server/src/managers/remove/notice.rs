@@ -89,7 +89,7 @@ pub(super) async fn announce_removal(
     if let Ok(Ok(connected)) = connected {
         let nodes = connected.into_inner().connected.into_iter();
         let nodes: Vec<SpiffeId> = nodes.filter_map(|presence| presence.node.parse().ok()).collect();
-        presence.expect(nodes);
+        presence.expect(&manager.node, nodes);
     }
 }
 

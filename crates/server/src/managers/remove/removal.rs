@@ -27,6 +27,7 @@ use crate::managers::remove::distrusted::Distrusted;
 use crate::managers::remove::notice::{RemovalNotice, announce_removal};
 use crate::state::group::Managers;
 use crate::state::manager_clients::says_revoked;
+use crate::state::poll::ManagerPoll;
 use crate::state::presence::Presence;
 use crate::state::replicated_state::StateError;
 use crate::state::requester;
@@ -271,6 +272,9 @@ impl Removal {
                 false => Ok(()),
             };
         };
+        if known.leader && replica.transfer_leadership().await {
+            return not_leading("this manager has transferred the leadership".to_owned());
+        }
         let mut removed = replica.remove(member).await;
         if matches!(removed, Err(MembershipError::TooFewLeft { .. })) {
             tokio::time::sleep(SLOW_MESSAGE).await;
@@ -292,9 +296,11 @@ impl Removal {
     /// Fails if too few of the voters without `member` answer now. The replica checks this too, but knows
     /// only recent messages: a manager that stopped a second ago would block every decision until it is back.
     async fn require_remaining_quorum(&self, member: MemberId) -> Result<(), StateError> {
-        let poll = self.managers.poll().await?;
-        let answers = |id| poll.present.iter().any(|present| present.member == id);
-        match self.managers.state.replica.require_remaining_majority(member, answers) {
+        let check = |poll: &ManagerPoll| {
+            let answers = |id| poll.present.iter().any(|present| present.member == id);
+            self.managers.state.replica.require_remaining_majority(member, answers)
+        };
+        match check(&self.managers.poll_until(|poll| check(poll).is_ok()).await?) {
             Err(MembershipError::TooFewLeft { id, voters, silent }) => {
                 Err(self.too_few_left(id, voters, &silent))
             }
@@ -393,6 +399,10 @@ impl Removal {
         // Another manager may hang, and cost the whole time limit.
         let leader = state.replica.status().leader;
         others.sort_by_key(|manager| Some(manager.member) != leader);
+        // A manager that leaves hears of no new leader, and all must learn of a compromise.
+        if node != own && !compromised {
+            others.retain(|manager| Some(manager.member) == leader);
+        }
         for manager in others {
             let clients = state.clients();
             let client = clients.and_then(|clients| clients.client(manager.member, Some(&manager.address)));

@@ -2,7 +2,7 @@
 
 use certus_ca::{Command, Effects, RotateRoot};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{KeyType, Lifetime, SpiffeId};
+use certus_pki::{Lifetime, SpiffeId};
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
 
@@ -45,7 +45,13 @@ impl RootRotator {
         if is_planned && former.is_offline() && request.cross.is_empty() {
             return Err(explain_offline(KeysError::RootOffline { root: former.key_hash }));
         }
-        let new = self.generate_root(&cluster, &former, Some(KeyType::P256))?;
+        let in_memory = v1::RotateRootRequest {
+            root_key_type: "p256".to_owned(),
+            in_files: true,
+            token_key: None,
+            ..request.clone()
+        };
+        let new = self.generate_root(&cluster, &former, &in_memory)?;
         let root_der = new.certificate.certificate().der.clone();
         Ok(RotateRoot {
             replaces: new.replaces,

@@ -36,22 +36,13 @@ async fn i13_a_lagging_manager_follows_one_that_was_replaced_meanwhile() {
         promoted.is_ok_and(|promoted| promoted.votes)
     })
     .await;
-    // If another manager leads, it is restarted, so that one of the other two is elected.
-    let mut leader = leader_but(&cluster, "").await;
-    while leader != "m2" {
-        if leader == "m1" {
-            cluster.stop_manager().await
-        } else {
-            cluster.stop_other("m3").await
-        }
-        let next = leader_but(&cluster, &leader).await;
-        if leader == "m1" {
-            cluster.start_manager().await
-        } else {
-            cluster.start_other("m3").await
-        }
-        leader = next;
-    }
+    // m3 misses an entry and m1 is stopped, so only m2 can be elected.
+    cluster.stop_other("m3").await;
+    cluster.token(|_| ()).await;
+    cluster.stop_manager().await;
+    cluster.start_other("m3").await;
+    eventually("m2 leads", async || leader(&cluster).await.is_some_and(|id| id.ends_with("/m2"))).await;
+    cluster.start_manager().await;
     let second = cluster.other("m2").address().to_string();
     let all = tokens_at(&cluster, &second).await.unwrap();
     assert!(all > TOKENS);
@@ -65,19 +56,10 @@ async fn i13_a_lagging_manager_follows_one_that_was_replaced_meanwhile() {
     assert_eq!(tokens_at(&cluster, &fifth).await, Some(all + 1));
 }
 
-/// Returns the id of the leader once it is another one than `before`.
-async fn leader_but(cluster: &Cluster, before: &str) -> String {
-    let mut leader = String::new();
-    eventually("there is another leader", async || {
-        let request = v1::ListManagersRequest {};
-        let listed = cluster.operator().api().cluster(async |mut c| c.list_managers(request).await).await;
-        let managers = listed.map(|listed| listed.managers).unwrap_or_default();
-        let leads = managers.iter().find(|manager| manager.leader);
-        leader = leads.map(|leads| leads.node.rsplit('/').next().unwrap().to_owned()).unwrap_or_default();
-        !leader.is_empty() && leader != before
-    })
-    .await;
-    leader
+async fn leader(cluster: &Cluster) -> Option<String> {
+    let request = v1::ListManagersRequest {};
+    let listed = cluster.operator().api().cluster(async |mut c| c.list_managers(request).await).await;
+    listed.ok()?.managers.into_iter().find(|manager| manager.leader).map(|leads| leads.node)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -126,7 +126,7 @@ async fn without_root(data_dir: &Path, starting: &ManagerOptions) -> String {
         (&gone["error"]["code"], &gone["error"]["hint"]),
         (
             &Value::from(4122),
-            &Value::from("on a manager's machine: certus cluster root bring-online FILE --data-dir DIR")
+            &Value::from("on a manager's machine: certus cluster root bring-online FILE|URI --data-dir DIR")
         )
     );
     manager.shutdown().await.unwrap();

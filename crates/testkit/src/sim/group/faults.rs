@@ -29,9 +29,17 @@ impl<W: Workload> Group<W> {
             19 => self.stop_removed().await?,
             20 | 21 => self.copy_disks(),
             22 | 23 => self.roll_back().await?,
+            24 | 25 => self.transfer_leadership(),
             _ => {}
         }
         Ok(())
+    }
+
+    /// Starts a leadership transfer, which the next faults may interrupt.
+    fn transfer_leadership(&mut self) {
+        if let Some(leader) = self.leader().and_then(|id| self.hosts.get(&id)?.replica.clone()) {
+            tokio::spawn(async move { leader.transfer_leadership().await });
+        }
     }
 
     /// Takes a snapshot of every manager's disk.

@@ -192,7 +192,7 @@ fn others(init: &CaInit, layout: Layout, root: &str) -> Vec<Step> {
             format!("copy {} to every host, as the root that it trusts", in_shell(root.as_ref())),
         ),
     ];
-    if layout == Layout::Private {
+    if layout == Layout::Private && !is_in_token(init) {
         let key = init.output_dir.join(layout.root().key).display().to_string();
         let text = format!(
             "move {} offline; it is needed only to add, sign or revoke an intermediate CA, and for `certus ca rotate`",
@@ -201,6 +201,10 @@ fn others(init: &CaInit, layout: Layout, root: &str) -> Vec<Step> {
         steps.push(step("move", vec![key], text));
     }
     steps
+}
+
+fn is_in_token(init: &CaInit) -> bool {
+    init.ca_key.as_ref().is_some_and(|place| place.uri().is_some())
 }
 
 /// Returns the first domain of `--permit`.
@@ -223,6 +227,7 @@ pub(super) fn report_text(steps: &[Step]) -> String {
 pub(super) fn keep_safe(init: &CaInit) -> String {
     let key = in_shell(&init.output_dir.join(init.preset.root().key));
     match init.preset {
+        _ if is_in_token(init) => crate::commands::ca::created::NO_COPY.to_owned(),
         Layout::Private => {
             format!("keep {key} offline; the intermediate signs certificates and their revocation lists")
         }

@@ -70,7 +70,11 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
     if let Some(former) = &rotation.replaced {
         let key = format::short_hash(&former.key_hash);
         let end = format::at(rotation.finish_at);
+        let company =
+            status.root_state.as_ref().and_then(|root| root.company.as_ref()).map(|company| &*company.state);
+        let is_awaited = company == Some("awaited");
         let until = match end > now {
+            _ if is_awaited => "the company has signed the new root".to_owned(),
             true => format!("{} ({})", end.date(), end.relative_to(now)),
             false => "no service or pod needs it".to_owned(),
         };
@@ -84,7 +88,10 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
             ),
         ));
         let finish = if end > now { "--finish" } else { "--finish --force" };
-        lines.push(("", format!("certus cluster root rotate {finish}, or --undo")));
+        if !is_awaited {
+            let undo = if company == Some("signed") { "" } else { ", or --undo" };
+            lines.push(("", format!("certus cluster root rotate {finish}{undo}")));
+        }
     }
     let of_version = |older: bool| {
         rotation.nodes_behind.iter().filter(move |node| node.older_version == older && !node.files)

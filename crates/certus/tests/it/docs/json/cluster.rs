@@ -282,6 +282,20 @@ pub(super) fn adopted(book: &Book) {
         let confirmed: &[&str] = if command.contains("distrust") { &["--yes"] } else { &[] };
         book.holds(&format!("certus {command}"), &json(&world, &[&words[..], confirmed].concat()));
     }
+    let holds = |command: &str, options: &str| {
+        book.holds(
+            &format!("certus {command}"),
+            &world.line(&format!("{command} {options} --json")).ok().json(),
+        )
+    };
+    holds("cluster root request", "-o prod.csr");
+    let read = |file: &str| std::fs::read_to_string(world.path(file)).unwrap();
+    world.line("ca init --preset mesh -o company").ok();
+    world.line("ca sign-intermediate prod.csr --ca company --path-length 1 -o prod.crt").ok();
+    world.write("answer.pem", &(read("prod.crt") + &read("company/ca.crt")));
+    holds("cluster root complete", "answer.pem");
+    holds("cluster status", "");
+    holds("cluster root remove-signature", "--yes");
     assert_eq!(manager.end(), 0);
 }
 

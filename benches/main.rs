@@ -1,0 +1,69 @@
+//! All benchmarks in one program: `cargo bench -p certus-benches -- NAME [OPTIONS]`. Each module lists its options.
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a benchmark prints its figures")]
+
+mod acme;
+mod admission;
+mod carry;
+mod common;
+mod dashboard;
+mod failover;
+mod grpc;
+mod handshakes;
+mod hardware;
+mod idle;
+mod issuance;
+mod latency;
+mod live;
+mod million;
+mod offline;
+mod programs;
+mod replicated;
+mod returning;
+mod revocation;
+mod rotations;
+mod sign;
+mod table;
+mod watchers;
+mod weight;
+mod workloads;
+
+use common::Failure;
+
+type Bench = fn() -> Result<(), Failure>;
+
+const BENCHES: &[(&str, Bench)] = &[
+    ("acme", acme::main),
+    ("admission", admission::main),
+    ("carry", carry::main),
+    ("dashboard", dashboard::main),
+    ("failover", failover::main),
+    ("grpc", grpc::main),
+    ("handshakes", handshakes::main),
+    ("hardware", hardware::main),
+    ("idle", idle::main),
+    ("issuance", issuance::main),
+    ("latency", latency::main),
+    ("live", live::main),
+    ("million", million::main),
+    ("offline", offline::main),
+    ("programs", programs::main),
+    ("replicated", replicated::main),
+    ("returning", returning::main),
+    ("revocation", revocation::main),
+    ("rotations", rotations::main),
+    ("sign", sign::main),
+    ("table", table::main),
+    ("watchers", watchers::main),
+    ("weight", weight::main),
+    ("workloads", workloads::main),
+];
+
+fn main() -> Result<(), Failure> {
+    match BENCHES.iter().find(|(name, _)| *name == common::name()) {
+        Some((_, bench)) => bench(),
+        None => {
+            let names: Vec<&str> = BENCHES.iter().map(|(name, _)| *name).collect();
+            Err(format!("name a benchmark after `--`: {}", names.join(", ")).into())
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Golden bytes of the values of the features `company-root` and `hardware-keys`.
+
+use certus_pki::Sha256;
+
+use super::examples::AT;
+use super::rotation::{audit, checked};
+use crate::command::{Command, LifeCycleCommand};
+use crate::record::{Event, LifeCycleEvent, RootPlace, RootSignature, RootSignatures};
+use crate::refusal::Refusal;
+use crate::tests::operator;
+
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/company.hex");
+
+#[test]
+fn the_encodings_have_not_changed() {
+    let root = Sha256::of(b"root");
+    let path = vec![b"answer".to_vec(), b"company".to_vec()];
+    let signature = RootSignature { root, path, not_after: AT, room: 2, limits_names: true };
+    let place = RootPlace { root, uri: "pkcs11:object=root".to_owned() };
+    let event = |event| audit(Event::LifeCycle(event));
+    let today = [
+        checked("signatures", &RootSignatures { all: vec![signature.clone()], removed: Vec::new() }),
+        checked(
+            "sign",
+            &Command::from(LifeCycleCommand::SetRootSignature { signature: Some(signature), by: operator() }),
+        ),
+        checked(
+            "signed",
+            &event(LifeCycleEvent::RootSigned { root, signer: "CN=company".to_owned(), serial: None }),
+        ),
+        checked("removed", &event(LifeCycleEvent::RootSignatureRemoved)),
+        checked("outside", &Refusal::OutsideCompany { name: "a".to_owned(), expected: "b".to_owned() }),
+        checked("root-place", &place),
+        checked(
+            "place",
+            &Command::from(LifeCycleCommand::PlaceRoot { place: place.clone(), by: operator() }),
+        ),
+        checked("placed", &event(LifeCycleEvent::RootPlaced { place })),
+        checked(
+            "abandon",
+            &Command::from(LifeCycleCommand::AbandonIssuer {
+                issuer: root,
+                signs_lists: true,
+                by: operator(),
+            }),
+        ),
+        checked("abandoned", &event(LifeCycleEvent::IssuerAbandoned { issuer: root })),
+    ]
+    .concat();
+    assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "company.hex would now be:\n{today}");
+}

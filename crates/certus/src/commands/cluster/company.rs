@@ -1,0 +1,274 @@
+//! `certus cluster root request`, `complete` and `remove-signature`: lets a company's CA sign the cluster's root.
+
+use std::time::Duration;
+
+use certus_client::operator::ManagerClient;
+use certus_pki::{Certificate, Csr, Diagnostic, Explain, Lifetime, NameConstraints, Signer, error_code, pem};
+use certus_server::EffectReport;
+use certus_wire::v1;
+use certus_wire::v1::company_root_request::Step;
+use serde::Serialize;
+
+use crate::args::{CompleteRoot, RemoveSignature, RequestRoot};
+use crate::context::{Context, with_yes};
+use crate::events::effects;
+use crate::events::enforcement::{EnforcementData, enforced, wait};
+use crate::files::{self, PUBLIC, secret};
+use crate::input::is_stdio;
+use crate::output::format;
+use crate::output::terminal::Exit;
+
+#[derive(Serialize)]
+struct Requested {
+    /// `None` for standard output.
+    file: Option<String>,
+    request: String,
+    subject: String,
+    root_key_hash: String,
+    ask_for: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct Changed {
+    /// `checked`, `signed` or `removed`.
+    step: &'static str,
+    company: Option<CompanyData>,
+    unreachable_roots: Vec<String>,
+    enforcement: Option<EnforcementData>,
+    effects: Vec<EffectReport>,
+    next: Vec<String>,
+}
+
+/// A company's signature, as data.
+#[derive(Serialize)]
+pub(super) struct CompanyData {
+    state: String,
+    /// The subject of the company's root.
+    root: String,
+    serial: String,
+    expires_at: String,
+    permitted: Vec<String>,
+    excluded: Vec<String>,
+    limits_names: bool,
+    names_outside: Vec<String>,
+    alert: Option<String>,
+}
+
+impl CompanyData {
+    pub(super) fn of(company: &v1::CompanySignature) -> CompanyData {
+        let path: Vec<Certificate> =
+            company.path.iter().filter_map(|der| Certificate::from_der(der).ok()).collect();
+        let constraints: Vec<NameConstraints> =
+            path.iter().filter_map(|ca| NameConstraints::of(ca).ok()).collect();
+        CompanyData {
+            state: company.state.clone(),
+            root: path.last().map(|root| root.subject.clone()).unwrap_or_default(),
+            serial: path.first().map(|ca| ca.serial.to_string()).unwrap_or_default(),
+            expires_at: format::rfc3339(company.not_after),
+            permitted: constraints.iter().flat_map(|ca| &ca.permitted).map(ToString::to_string).collect(),
+            excluded: constraints.iter().flat_map(|ca| &ca.excluded).map(ToString::to_string).collect(),
+            limits_names: company.limits_names,
+            names_outside: company.outside.clone(),
+            alert: company.alert.as_ref().map(|why| why.message.clone()),
+        }
+    }
+}
+
+/// Formats a signature as labels and values.
+pub(super) fn text(company: &v1::CompanySignature) -> Vec<(&'static str, String)> {
+    let data = CompanyData::of(company);
+    let end = format::at(company.not_after);
+    let which = if matches!(&*data.state, "signed" | "expired") { "the root" } else { "a former root" };
+    let mut lines = vec![(
+        "company",
+        format!(
+            "{} has signed {which}, until {} ({})",
+            data.root,
+            end.date(),
+            end.relative_to(format::now())
+        ),
+    )];
+    for (words, list) in [
+        ("permitted", &data.permitted),
+        ("excluded", &data.excluded),
+        ("refused by the company's programs", &data.names_outside),
+    ] {
+        lines.extend((!list.is_empty()).then(|| ("names", format!("{words}: {}", list.join(", ")))));
+    }
+    lines.extend(company.alert.iter().map(|why| ("alert", format!("{}: {}", why.message, why.hint()))));
+    lines
+}
+
+pub(super) async fn request(context: &Context, args: RequestRoot) -> Result<Exit, Diagnostic> {
+    files::check_writable(&args.output, args.force)?;
+    let reply = context.managers().await?.company_root(of_step(Step::Request)).await?;
+    let root = Certificate::from_der(&reply.root).map_err(|error| error.explain())?;
+    let der = if reply.request.is_empty() { sign_offline(context, &args, &root)? } else { reply.request };
+    let key_id: Vec<String> = root.key_id().iter().map(|byte| format!("{byte:02X}")).collect();
+    let report = Requested {
+        file: (!is_stdio(&args.output)).then(|| args.output.display().to_string()),
+        request: pem::encode(pem::CERTIFICATE_REQUEST, &der),
+        subject: root.subject.clone(),
+        root_key_hash: root.key_hash().to_string(),
+        ask_for: vec![
+            "a subordinate CA with a path length of 1 or more; 0 cannot work, because each manager has an issuer".to_owned(),
+            format!("the subject unchanged: {}", root.subject),
+            format!("the subject key identifier {}", key_id.join(":")),
+            "the key usages keyCertSign and cRLSign; no extended key usage, or both serverAuth and clientAuth".to_owned(),
+            "name constraints, if any, on DNS names and IP ranges only, with all names of nodes and services".to_owned(),
+        ],
+    };
+    if report.file.is_some() || !context.terminal.json() {
+        files::write(context, &args.output, report.request.as_bytes(), PUBLIC, args.force)?;
+    }
+    if root.key_id() != root.public_key.sha1_key_id() {
+        context.terminal.note(
+            "an earlier version made this root, with a key identifier that most CAs do not keep. If the company cannot \
+             copy it, run `certus cluster root rotate` first",
+        );
+    }
+    let advice = format!(
+        "ask for   {}\nnext      certus cluster root complete ANSWER --root COMPANY_ROOT",
+        report.ask_for.join("\n          ")
+    );
+    match &report.file {
+        None if !context.terminal.json() => context.terminal.info(&advice),
+        file => context.terminal.report(&report, || {
+            format!(
+                "request   {}   for root {}\n{advice}",
+                file.as_deref().unwrap_or_default(),
+                root.key_hash().short()
+            )
+        }),
+    }
+    Ok(Exit::Done)
+}
+
+fn sign_offline(context: &Context, args: &RequestRoot, root: &Certificate) -> Result<Vec<u8>, Diagnostic> {
+    let offline = || {
+        Diagnostic::new(error_code::ROOT_OFFLINE, "the request needs the root's key, which is offline")
+            .hint("add --root-key FILE|URI")
+    };
+    let key = secret::root_key(
+        context,
+        args.root_key.as_deref().ok_or_else(offline)?,
+        args.passphrase_file.as_deref(),
+    )?;
+    if *key.public_key() != root.public_key {
+        return Err(Diagnostic::new(error_code::KEY_MISMATCH, "this is not the key of the active root")
+            .compared(root.key_hash().short(), key.public_key().hash().short()));
+    }
+    Csr::make_for_root(&key, root).map_err(|error| error.explain())
+}
+
+pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Exit, Diagnostic> {
+    let mut request =
+        v1::CompanyRootRequest { allow_other_names: args.allow_other_names, ..of_step(Step::Check) };
+    for path in std::iter::once(&args.cert).chain(&args.root) {
+        request.certificates.extend(files::certificates(path)?.into_iter().map(|ca| ca.der));
+    }
+    let managers = context.managers().await?;
+    let checked = managers.company_root(request.clone()).await?;
+    let lost = (!checked.unreachable_roots.is_empty()).then(|| {
+        format!(
+            "programs that have only `{}` will refuse the cluster",
+            checked.unreachable_roots.join("` or `")
+        )
+    });
+    let remedy = "give them the current root first: certus cluster bundle --output ca.crt";
+    let for_gnutls = checked.company.as_ref().filter(|company| company.path.len() > 2).map(|_| {
+"give GnuTLS programs that have only the cluster's root the company's too: they do not find a root in the middle of a chain".to_owned()
+});
+    if args.dry_run {
+        let next = lost.iter().map(|lost| format!("{lost}; {remedy}")).chain(for_gnutls).collect();
+        return report(context, &managers, "checked", checked, args.timeout, next).await;
+    }
+    if let Some(lost) = lost.filter(|_| !args.yes) {
+        let ask = || {
+            inquire::Confirm::new(&format!("{}. Go on?", lost.escape_debug()))
+                .with_default(false)
+                .prompt()
+                .unwrap_or(false)
+        };
+        if !(context.terminal.can_ask() && ask()) {
+            return Err(Diagnostic::new(error_code::USAGE, format!("nothing was changed: {lost}"))
+                .hint(format!("{remedy}. Then: {}", with_yes())));
+        }
+    }
+    request.set_step(Step::Complete);
+    let reply = managers.company_root(request).await?;
+    let mut next = vec![
+        "check the programs that accept any client of the company's root: they now accept every node"
+            .to_owned(),
+        "make a backup: older ones lack the signature".to_owned(),
+    ];
+    next.extend(for_gnutls);
+    report(context, &managers, "signed", reply, args.timeout, next).await
+}
+
+pub(super) async fn remove_signature(context: &Context, args: &RemoveSignature) -> Result<Exit, Diagnostic> {
+    let managers = context.managers().await?;
+    let mut reply = managers.company_root(of_step(Step::Remove)).await?;
+    let next = reply.company.take().as_ref().and_then(revocation_step).into_iter().collect();
+    report(context, &managers, "removed", reply, args.timeout, next).await
+}
+
+/// Returns the step that ends a signature, which the cluster cannot do.
+pub(super) fn revocation_step(company: &v1::CompanySignature) -> Option<String> {
+    (!company.serials.is_empty()).then(|| {
+        format!(
+            "have the company revoke its certificates for the cluster's roots: serial {}",
+            company.serials.join(", ")
+        )
+    })
+}
+
+fn of_step(step: Step) -> v1::CompanyRootRequest {
+    v1::CompanyRootRequest { step: step.into(), ..Default::default() }
+}
+
+/// Waits until the connected nodes have a change, and prints the result.
+async fn report(
+    context: &Context,
+    managers: &ManagerClient,
+    step: &'static str,
+    reply: v1::CompanyRootReply,
+    timeout: Lifetime,
+    next: Vec<String>,
+) -> Result<Exit, Diagnostic> {
+    let mut enforcement = None;
+    if let Some(epoch) = reply.epoch {
+        managers.keep_trust(context.home()?, reply.epoch).await;
+        enforcement = Some(wait(managers, epoch, Duration::from_secs(timeout.secs().into())).await?);
+    }
+    let report = Changed {
+        step,
+        company: reply.company.as_ref().map(CompanyData::of),
+        unreachable_roots: reply.unreachable_roots,
+        enforcement: enforcement.as_ref().map(EnforcementData::of),
+        effects: effects::of(&reply.effects),
+        next,
+    };
+    context.terminal.report(&report, || {
+        let line = |(label, value): (&str, String)| format!("{label:<9} {value}");
+        let company = reply
+            .company
+            .as_ref()
+            .map_or_else(|| vec![("company", "none: chains end at the cluster's root".to_owned())], text);
+        let mut lines: Vec<String> = company.into_iter().map(line).collect();
+        lines.push(match &enforcement {
+            Some(enforcement) => enforced(enforcement, format::now()) + &effects::lines(&report.effects),
+            None if step == "checked" => {
+                "dry run: the answer would be accepted; nothing was changed".to_owned()
+            }
+            None => "nothing was changed".to_owned(),
+        });
+        lines.extend(std::iter::once("next").chain(std::iter::repeat("")).zip(report.next.clone()).map(line));
+        lines.join("\n")
+    });
+    Ok(if enforcement.is_none_or(|enforcement| enforcement.pending.is_empty()) {
+        Exit::Done
+    } else {
+        Exit::Problems
+    })
+}

@@ -1,0 +1,96 @@
+//! The places of the cluster's keys in `certus cluster status`.
+
+use certus_wire::v1;
+use serde::Serialize;
+
+use crate::output::format;
+
+/// The keys of one manager.
+#[derive(Serialize)]
+pub(super) struct KeysData {
+    manager: String,
+    issuers: Vec<IssuerKey>,
+    has_root_token: bool,
+    /// Why a PKCS#11 token of this manager cannot be used.
+    fault: Option<String>,
+}
+
+#[derive(Serialize)]
+struct IssuerKey {
+    key_hash: String,
+    /// `nodes` or `services`.
+    purpose: &'static str,
+    /// `None` for a file.
+    uri: Option<String>,
+    /// True if it signs only revocation lists.
+    retiring: bool,
+}
+
+impl KeysData {
+    pub(super) fn of(keys: &v1::ManagerKeys) -> KeysData {
+        let issuer = |key: &v1::IssuerKey| IssuerKey {
+            key_hash: format::full_hash(&key.key_hash).map(|hash| hash.to_string()).unwrap_or_default(),
+            purpose: purpose(key),
+            retiring: key.retiring,
+            uri: Some(key.uri.clone()).filter(|uri| !uri.is_empty()),
+        };
+        KeysData {
+            manager: keys.node.clone(),
+            issuers: keys.issuers.iter().map(issuer).collect(),
+            has_root_token: keys.has_root_token,
+            fault: keys.fault.as_ref().map(|why| why.message.clone()),
+        }
+    }
+}
+
+/// Formats the places as labels and values. A cluster without tokens needs one line.
+pub(super) fn text(state: &v1::RootState) -> Vec<(&'static str, String)> {
+    let mut lines = Vec::new();
+    let is_plain =
+        |keys: &v1::ManagerKeys| keys.fault.is_none() && keys.issuers.iter().all(|key| key.uri.is_empty());
+    if state.key_uri.is_empty() && state.lock_unknown.is_empty() && state.keys.iter().all(is_plain) {
+        let which = if state.offline { "issuers" } else { "root and issuers" };
+        return vec![("keys", format!("{which}: in the managers' files"))];
+    }
+    let holders: Vec<String> = state
+        .keys
+        .iter()
+        .filter(|keys| keys.has_root_token)
+        .map(|keys| format::short_node(&keys.node))
+        .collect();
+    match (&*state.key_uri, &holders[..]) {
+        ("", _) if state.offline => {}
+        ("", _) => lines.push(("root key", "in the managers' files".to_owned())),
+        (uri, []) => lines.push(("root key", uri.to_owned())),
+        (uri, holders) => lines.push(("root key", format!("{uri}, online at {}", holders.join(", ")))),
+    }
+    for keys in &state.keys {
+        let manager = format::short_node(&keys.node);
+        if is_plain(keys) {
+            lines.push(("issuer key", format!("{manager}: in its files")));
+            continue;
+        }
+        for key in &keys.issuers {
+            let place = if key.uri.is_empty() { "in its files" } else { &key.uri };
+            let note = if key.retiring { "; retiring, signs only lists" } else { "" };
+            lines.push((
+                "issuer key",
+                format!(
+                    "{manager}: {place}   {}, for {}{note}",
+                    format::short_hash(&key.key_hash),
+                    purpose(key)
+                ),
+            ));
+        }
+        if let Some(why) = &keys.fault {
+            lines.push(("alert", format!("{manager}: {} (CT-{})", why.message, why.code)));
+            lines.extend(why.facts.iter().map(|fact| ("", format!("{}: {}", fact.label, fact.value))));
+            lines.extend(why.hint.clone().map(|hint| ("", hint)));
+        }
+    }
+    lines
+}
+
+fn purpose(key: &v1::IssuerKey) -> &'static str {
+    if key.for_services { "services" } else { "nodes" }
+}

@@ -1,0 +1,147 @@
+//! The answers of four CAs with their defaults, and answers that some verifier would refuse.
+
+use test_requirements::has_program;
+
+use super::{CA, COMPLETE, answer, company_accepts_service, sign, state};
+use crate::support::harness::{World, port, until};
+use crate::support::verifiers::{OPENSSL, all_accept, verifiers, worker};
+use crate::vault::Bao;
+
+#[test]
+fn four_cas_sign_the_root_with_their_defaults() {
+    if !["openssl", "cfssl", "make-cadir", "bao"].into_iter().all(has_program) {
+        return;
+    }
+    let world = World::new();
+    let (_manager, at, verifiers) = (world.manager(), port(), verifiers(&world));
+    let _worker = worker(&world, at);
+    world.line("cluster bundle --output own.pem").ok();
+    let complete = |files: &str, root: &str| {
+        assert!(!OPENSSL.accepts(&world, at, root));
+        world.line(&format!("cluster root complete {files} --yes")).ok();
+        all_accept(&world, &verifiers, at, &[root, "own.pem"]);
+    };
+    answer(&world, CA, "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest");
+    world
+        .shell("openssl crl2pkcs7 -nocrl -certfile company.pem -certfile prod.crt -outform DER -out all.p7b")
+        .ok();
+    complete("all.p7b", "company.pem");
+
+    let profile = r#"{"usages": ["cert sign", "crl sign"], "expiry": "9000h", "ca_constraint": {"is_ca": true, "max_path_len": 1}}"#;
+    world.write("cfssl.json", &format!(r#"{{"signing": {{"default": {profile}}}}}"#));
+    world.shell(r#"echo '{"CN": "cfssl"}' | cfssl gencert -initca - | cfssljson -bare cfssl
+             cfssl sign -ca cfssl.pem -ca-key cfssl-key.pem -config cfssl.json prod.csr | cfssljson -bare answer"#).ok();
+    complete("answer.pem --root cfssl.pem", "cfssl.pem");
+
+    for step in ["init-pki", "build-ca nopass", "import-req prod.csr prod", "--subca-len=1 sign-req ca prod"]
+    {
+        world.shell(&format!("/usr/share/easy-rsa/easyrsa --batch {step}")).ok();
+    }
+    complete("pki/issued/prod.crt --root pki/ca.crt", "pki/ca.crt");
+
+    let bao = Bao::at(&world, port());
+    bao.run(&["secrets", "enable", "-max-lease-ttl=87600h", "pki"]);
+    let certificate = |words: &[&str]| bao.run(&[&["write", "-field=certificate"], words].concat());
+    world.write("bao.pem", &certificate(&["pki/root/generate/internal", "common_name=bao", "ttl=87600h"]));
+    world.write(
+        "answer.pem",
+        &certificate(&["pki/root/sign-intermediate", "csr=@prod.csr", "max_path_length=1"]),
+    );
+    complete("answer.pem --root bao.pem", "bao.pem");
+}
+
+#[test]
+fn an_answer_that_a_verifier_would_refuse_is_refused_with_what_to_ask_for() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let _manager = world.manager();
+    answer(&world, CA, "");
+    world.line("cluster root complete company.pem").failed(1, "CT-4127");
+    assert!(world.line("cluster root complete prod.crt").stderr.contains("--root FILE"));
+    for (extension, options, ask) in [
+        ("basicConstraints=critical,CA:TRUE,pathlen:0", "", "path length of 1"),
+        ("basicConstraints=CA:FALSE", "", "CA:TRUE"),
+        ("subjectKeyIdentifier=01020304", "", "key identifier of the request"),
+        ("", "-subj '/O=Company/CN=prod root'", "rotate --subject"),
+        ("", "-subj '/CN=prod root'", "byte by byte"),
+        ("extendedKeyUsage=serverAuth", "", "both serverAuth and clientAuth"),
+        ("keyUsage=critical,keyCertSign", "", "cRLSign"),
+        ("nameConstraints=critical,permitted;URI:other", "", "URI host prod"),
+        ("nameConstraints=permitted;dirName:names\n[names]\nO=Company", "", "DNS names and IP ranges"),
+        ("policyConstraints=critical,requireExplicitPolicy:1", "", "requireExplicitPolicy"),
+        ("nameConstraints=excluded;URI:.other.test", "", "GnuTLS"),
+        ("1.2.3.4=critical,DER:0500", "", "critical extensions"),
+        ("", "-sha1", "SHA-256"),
+    ] {
+        sign(&world, &format!("{CA}\n{extension}"), options);
+        let said = world.line(COMPLETE);
+        assert!(said.code == 1 && said.stderr.contains(ask), "{extension} {options}: {}", said.stderr);
+    }
+    assert!(state(&world).is_null());
+
+    world.run(&["cluster", "root", "rotate", "--subject", "CN=prod root,O=Company"]).ok();
+    answer(&world, CA, "");
+    world.line(&format!("{COMPLETE} --yes")).ok();
+    assert!(company_accepts_service(&world, "a.example.org"));
+    world.line("cluster root rotate --finish --force").ok();
+    assert!(world.line("cluster root rotate").ok().stdout.contains("CN=prod root 3,O=Company"));
+}
+
+#[test]
+fn names_stay_within_the_constraints() {
+    if !["openssl", "curl", "lego"].into_iter().all(has_program) {
+        return;
+    }
+    let world = World::new();
+    let (at, acme, verifiers) = (port(), port(), verifiers(&world));
+    let manager = world.start(
+        "m1",
+        &format!("cluster init --name prod --listen 127.0.0.1:{} --public-listen 127.0.0.1:{acme}", port()),
+    );
+    let _worker = worker(&world, at);
+    world.token("earlier", &["--san", "db.other.test"]);
+    answer(&world, &format!("{CA}\nnameConstraints=critical,permitted;DNS:example.org"), "");
+    assert!(world.line(COMPLETE).failed(1, "CT-1211").stderr.contains("localhost (web-1)"));
+
+    sign(
+        &world,
+        &format!(
+            "{CA}\nnameConstraints=critical,permitted;DNS:example.org,permitted;DNS:localhost,permitted;URI:prod"
+        ),
+        "",
+    );
+    world.line(COMPLETE).ok();
+    all_accept(&world, &verifiers, at, &["company.pem"]);
+    let join =
+        format!("worker start --manager {} --token-file earlier --data-dir db", world.manager_address());
+    for line in [
+        "token create --san a.other.test",
+        "cert issue --cluster --role client first.last -o .",
+        "token create --service --san a.other.test",
+        "cert issue --cluster --role server a.other.test -o .",
+        &join,
+    ] {
+        world.line(line).failed(1, "CT-1211");
+    }
+    world.line(&format!("{COMPLETE} --allow-other-names")).ok();
+    world.line("token create --san a.other.test").ok();
+
+    // The port for ACME leaves out `localhost`, so that a client with only the company's root gets a certificate.
+    world.line("node remove web-1 --yes").ok();
+    sign(&world, &format!("{CA}\nnameConstraints=critical,permitted;DNS:example.org"), "");
+    world.line(COMPLETE).ok();
+    let token = world.line("token create --service --proven --san *.example.org --json").ok().json();
+    let directory = format!("https://127.0.0.1:{acme}/acme/directory");
+    until(
+        "the port is accepted",
+        || world.shell(&format!("curl -f --noproxy '*' --cacert company.pem {directory}")).code == 0,
+        || manager.log(),
+    );
+    world.shell(&format!(
+        "LEGO_CA_CERTIFICATES=company.pem lego --server {directory} -a -m ops@example.org --eab --kid {} --hmac {} \\
+             -d a.example.org --http --http.port 127.0.0.1:{} run", token["id"], token["hmac_key"], port())).ok();
+    assert!(!world.line("cluster status").stdout.contains("localhost"));
+    assert!(super::company_accepts(&world, ".lego/certificates/a.example.org.crt"));
+}

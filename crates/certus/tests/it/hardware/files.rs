@@ -1,0 +1,153 @@
+//! A CA in files whose keys are in a token.
+
+use super::{PIN, issues, private_keys, tool, uri, with_tokens};
+
+#[test]
+fn each_key_type_signs_and_no_key_is_in_a_file() {
+    let Some(world) = with_tokens(&["safe"]) else { return };
+    for kind in ["p256", "p384", "rsa2048"] {
+        let (root, issuer) = (uri("safe", kind), uri("safe", &format!("{kind}-issuer")));
+        world
+            .line(&format!(
+                "ca init --preset private -o {kind} --key-type {kind} --ca-key {root} --issuer-key {issuer}"
+            ))
+            .ok();
+        issues(&world, kind);
+        world.shell(&format!("! grep -r 'PRIVATE KEY' {kind}")).ok();
+    }
+    assert_eq!(
+        tool(&world, "safe", "-O --type privkey").matches("always sensitive, never extractable").count(),
+        6
+    );
+    assert!(world.line("ca status --ca p256").ok().stdout.contains("pkcs11:token=safe;object=p256-issuer"));
+    let key = world.line("key info p384/ca.key --json").json();
+    assert!(
+        key["key_type"] == "P-384" && key["form"] == "reference to pkcs11:token=safe;object=p384",
+        "{key}"
+    );
+
+    tool(&world, "safe", "--keypairgen --key-type rsa:2048 --label card --id 09 --always-auth");
+    let said = world
+        .line(&format!("ca init --preset mesh -o card --key-type p256 --ca-key {}", uri("safe", "card")))
+        .ok();
+    assert!(said.stderr.contains("2048, not P-256"), "{}", said.stderr);
+    issues(&world, "card");
+    assert!(!world.everything_said().contains(PIN));
+}
+
+#[test]
+fn a_ca_moves_to_a_token_by_a_rotation_and_stays_there() {
+    let Some(world) = with_tokens(&["safe"]) else { return };
+    world.line("ca init --preset private -o c").ok();
+    let to_token = [
+        format!("--new-root-key {}", uri("safe", "root")),
+        format!("--activate --issuer-key {}", uri("safe", "issuer")),
+    ];
+    for step in
+        [&to_token[0], &to_token[1], "--finish", "", "--activate", "--finish", "--compromised --force --yes"]
+    {
+        world.line(&format!("ca rotate --ca c {step}")).ok();
+    }
+    world.line("ca add-issuer --ca c").ok();
+    assert_eq!(private_keys(&world, "safe"), 7);
+    issues(&world, "c");
+    let again = world.line(&format!("ca rotate --ca c --force {}", to_token[0]));
+    assert!(again.code != 0 && again.stderr.contains("another CA"), "{}", again.stderr);
+}
+
+#[test]
+fn each_mistake_has_its_own_error() {
+    let Some(world) = with_tokens(&["safe", "twin", "twin"]) else { return };
+    world.line("ca init --preset mesh -o c").ok();
+    for (label, id) in [("double", "01"), ("double", "02"), ("other", "03")] {
+        tool(&world, "safe", &format!("--keypairgen --key-type EC:prime256v1 --label {label} --id {id}"));
+    }
+    world.write("open-pin", PIN);
+    world.shell("cp /usr/lib/softhsm/libsofthsm2.so open.so; chmod 666 open.so; chmod 644 open-pin").ok();
+    let other = uri("safe", "other");
+    for (key, expected) in [
+        (uri("twin", "a"), "2 PKCS#11 tokens match"),
+        (uri("none", "a"), "token=safe;serial="),
+        (uri("safe", "double"), "object=double;id=%02"),
+        (uri("safe", "none"), "no such key"),
+        (other.clone(), "not the issuer's"),
+        (format!("{other}&module-path=none.so"), "cannot be found"),
+        (format!("{other}&module-path=pin"), "not a library"),
+        (format!("{other}&module-path=open.so"), "another user can replace"),
+        (other.replace("=pin", "=open-pin"), "other users can read"),
+        (other.replace("=pin", &format!("={PIN}")), "cannot be read"),
+        (other.replace("?pin-source=pin", ""), "needs a PIN"),
+        (other.replace("source=pin", &format!("value={PIN}")), "never part of a URI"),
+    ] {
+        let said = world.line(&format!("cert issue --role server web --ca c --ca-key {key}"));
+        assert!(
+            said.code != 0 && said.stderr.contains(expected) && !said.stderr.contains(PIN),
+            "{key}: {}",
+            said.stderr
+        );
+    }
+    world.line(&format!("key create --output {other}")).failed(2, "CT-5101");
+    world.shell("! ls | grep pkcs11").ok();
+}
+
+#[test]
+#[ignore = "needs a software TPM: .ci/nightly tpm"]
+fn a_tpm_holds_the_root_and_the_issuers() {
+    let mut world = crate::support::harness::World::new();
+    let bus = format!("unix:path={}", world.path("bus").display());
+    world.set_variable("DBUS_SESSION_BUS_ADDRESS", &bus);
+    world.set_variable("TPM2_PKCS11_STORE", world.path(""));
+    ["TPM2TOOLS_TCTI", "TPM2_PKCS11_TCTI"]
+        .into_iter()
+        .for_each(|name| world.set_variable(name, "tabrmd:bus_type=session"));
+    let serve = |line: &str, check: &str| {
+        let server = world.daemon_with(world.command_of("bash".as_ref(), &["-c", &format!("exec {line}")]));
+        crate::support::harness::until(line, || world.shell(check).code == 0, || server.log());
+        server
+    };
+    let _servers = [
+        serve(&format!("dbus-daemon --session --address={bus}"), "test -S bus"),
+        serve(
+            "swtpm socket --tpm2 --tpmstate dir=. --server type=unixio,path=tpm --ctrl type=unixio,path=tpm.ctrl --flags startup-clear",
+            "test -S tpm",
+        ),
+        serve("tpm2-abrmd --allow-root --session --tcti=swtpm:path=tpm", "tpm2_getrandom --hex 1"),
+    ];
+    world.write_secret("pin", PIN);
+    world
+        .shell(&format!(
+            "tpm2_ptool init; tpm2_ptool addtoken --pid 1 --label tpm --userpin {PIN} --sopin officer"
+        ))
+        .ok();
+    let key = |object| uri("tpm", object) + "&module-name=tpm2_pkcs11";
+    world
+        .line(&format!(
+            "ca init --preset private -o c --ca-key {} --issuer-key {}",
+            key("root"),
+            key("issuer")
+        ))
+        .ok();
+    issues(&world, "c");
+    let _manager =
+        super::managers::init(&world, &format!("--root-key {} --issuer-key {}", key("prod"), key("m1")));
+    world.line("cluster root rotate").ok();
+    super::managers::issues_to_all(&world, "web");
+}
+
+#[test]
+fn a_lost_key_stops_only_its_own_list_and_an_adoption_names_its_places() {
+    let Some(world) = with_tokens(&["safe"]) else { return };
+    world
+        .line(&format!(
+            "ca init --preset private -o c --ca-key {} --issuer-key {}",
+            uri("safe", "root"),
+            uri("safe", "lost")
+        ))
+        .ok();
+    super::tool(&world, "safe", "--delete-object --type privkey --label lost");
+    world.line("ca add-issuer --ca c").ok();
+    let said = world.line("ca crl --ca c");
+    assert!(said.code != 0 && said.stderr.contains("move intermediate.key away"), "{}", said.stderr);
+    assert_eq!(std::fs::read_to_string(world.path("c/all.crl")).unwrap().matches("BEGIN").count(), 2);
+    world.line("cluster init --name prod --data-dir m1 --no-start --from-ca c").failed(2, "CT-5101");
+}

@@ -1,0 +1,34 @@
+//! Explains the return values of PKCS#11.
+
+use certus_pki::Diagnostic;
+use cryptoki::error::{Error, RvError};
+
+use crate::{unavailable, unusable};
+
+/// Converts the error of a call into the module.
+pub(crate) fn failed(error: Error) -> Diagnostic {
+    use RvError::*;
+    let Error::Pkcs11(answer, function) = error else {
+        return unusable("the PKCS#11 module cannot be used").fact("because", error);
+    };
+    let why = match answer {
+        MechanismInvalid
+        | CurveNotSupported
+        | DomainParamsInvalid
+        | KeySizeRange
+        | KeyFunctionNotPermitted
+        | KeyTypeInconsistent
+        | TemplateIncomplete
+        | TemplateInconsistent
+        | AttributeValueInvalid
+        | AttributeTypeInvalid
+        | FunctionNotSupported
+        | TokenWriteProtected
+        | SessionReadOnly
+        | ActionProhibited
+        | OperationNotInitialized => unusable("the PKCS#11 token does not support or permit this")
+            .hint("try another key type, or make the key with the vendor's tool and give its URI"),
+        _ => unavailable("the PKCS#11 token fails").hint("check the device, and the connection to it"),
+    };
+    why.fact("answer", format!("{answer:?} to C_{function:?}"))
+}

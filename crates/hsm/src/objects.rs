@@ -1,0 +1,259 @@
+//! The keys in one token: finds, generates, imports and destroys them, and signs.
+
+use std::collections::BTreeMap;
+
+use certus_pki::{Certificate, Diagnostic, KeyType, PublicKey, Sha256, error_code};
+use cryptoki::mechanism::Mechanism;
+use cryptoki::object::{Attribute, AttributeType, ObjectClass, ObjectHandle};
+use cryptoki::session::{Session, UserType};
+use cryptoki::slot::{Slot, TokenInfo};
+
+use crate::error::failed;
+use crate::{KeyUri, encoding, pin, unusable};
+
+/// The most keys that an error lists.
+const NAMED_MAX: usize = 10;
+
+/// A logged-in session.
+pub(crate) struct Token {
+    pub(crate) slot: Slot,
+    session: Session,
+    info: TokenInfo,
+    /// The keys whose first signature was verified, by the hash of the public key.
+    verified: BTreeMap<Sha256, Handle>,
+}
+
+#[derive(Clone, Copy)]
+struct Handle {
+    object: ObjectHandle,
+    /// `CKA_ALWAYS_AUTHENTICATE`, as in the signature slot of a smart card.
+    needs_login: bool,
+}
+
+impl Token {
+    pub(crate) fn new(slot: Slot, session: Session, info: TokenInfo) -> Token {
+        Token { slot, session, info, verified: BTreeMap::new() }
+    }
+
+    /// Signs `message`, and returns the signature in the form of X.509.
+    pub(crate) fn sign(
+        &mut self,
+        uri: &KeyUri,
+        public: &PublicKey,
+        message: &[u8],
+    ) -> Result<Vec<u8>, Diagnostic> {
+        if let Some(handle) = self.verified.get(&public.hash()) {
+            return self.sign_by(*handle, uri, public.key_type(), message);
+        }
+        let object = self.require(uri)?;
+        let needs_login = self
+            .attributes(object, &[AttributeType::AlwaysAuthenticate])
+            .contains(&Attribute::AlwaysAuthenticate(true));
+        let handle = Handle { object, needs_login };
+        let signature = self.sign_by(handle, uri, public.key_type(), message)?;
+        if !encoding::is_valid(public, message, &signature) {
+            return Err(Diagnostic::new(
+                error_code::KEY_MISMATCH,
+                "the key in the PKCS#11 token is not that of the certificate",
+            )
+            .fact("expected", public.hash().short())
+            .hint("use the token that had the key when the certificate was made"));
+        }
+        self.verified.insert(public.hash(), handle);
+        Ok(signature)
+    }
+
+    fn sign_by(
+        &self,
+        handle: Handle,
+        uri: &KeyUri,
+        key_type: KeyType,
+        message: &[u8],
+    ) -> Result<Vec<u8>, Diagnostic> {
+        let session = &self.session;
+        let is_rsa = matches!(key_type, KeyType::Rsa(_));
+        // The digest is computed here, because not every token has a mechanism that hashes.
+        let input = encoding::digest_for(key_type, message)?;
+        let raw = if handle.needs_login {
+            // The login must follow `C_SignInit`, which cryptoki offers alone only for a signature in parts.
+            let (mechanism, input) =
+                if is_rsa { (Mechanism::Sha256RsaPkcs, message) } else { (Mechanism::Ecdsa, &input[..]) };
+            session.sign_init(&mechanism, handle.object).map_err(failed)?;
+            pin::log_in(session, UserType::ContextSpecific, &self.info, uri)?;
+            session.sign_update(input).and_then(|()| session.sign_final())
+        } else {
+            session.sign(&if is_rsa { Mechanism::RsaPkcs } else { Mechanism::Ecdsa }, handle.object, &input)
+        };
+        let raw = raw.map_err(failed)?;
+        if is_rsa { Ok(raw) } else { encoding::ecdsa_signature(&raw) }
+    }
+
+    /// Returns the public half of the key, from its own object, from the private one, or from a certificate.
+    pub(crate) fn public_key(&self, uri: &KeyUri) -> Result<PublicKey, Diagnostic> {
+        use AttributeType::{EcParams, EcPoint, Modulus, PublicExponent, Value};
+        let private = self.require(uri)?;
+        let of_key = |object| {
+            [[EcParams, EcPoint], [Modulus, PublicExponent]]
+                .iter()
+                .find_map(|wanted| encoding::public_key(&self.attributes(object, wanted)))
+        };
+        let of_certificate = |object| match &self.attributes(object, &[Value])[..] {
+            [Attribute::Value(der)] => Some(Certificate::from_der(der).ok()?.public_key),
+            _ => None,
+        };
+        let found =
+            self.companions(private, ObjectClass::PUBLIC_KEY).into_iter().chain([private]).find_map(of_key);
+        found.or_else(|| self.companions(private, ObjectClass::CERTIFICATE).into_iter().find_map(of_certificate)).ok_or_else(|| {
+            unusable("the PKCS#11 token has no public key of a supported type for this key")
+                .hint("use P-256, P-384 or RSA of at least 2048 bits, and store the public key with the same id")
+        })
+    }
+
+    /// Generates a key that can never be read, and returns its public half.
+    pub(crate) fn generate(&self, uri: &KeyUri, key_type: KeyType) -> Result<PublicKey, Diagnostic> {
+        let (mut private, mut public) = templates(uri)?;
+        let mechanism = if let KeyType::Rsa(bits) = key_type {
+            public.extend([
+                Attribute::ModulusBits(std::ffi::c_ulong::from(bits).into()),
+                Attribute::PublicExponent(vec![1, 0, 1]),
+            ]);
+            private.push(Attribute::KeyType(cryptoki::object::KeyType::RSA));
+            Mechanism::RsaPkcsKeyPairGen
+        } else {
+            public.push(encoding::curve(key_type)?);
+            private.push(Attribute::KeyType(cryptoki::object::KeyType::EC));
+            Mechanism::EccKeyPairGen
+        };
+        let pair = self.session.generate_key_pair(&mechanism, &public, &private).map_err(failed)?;
+        self.public_key(uri).inspect_err(|_| self.discard(&[pair.0, pair.1]))
+    }
+
+    /// Stores a PKCS#8 key so that it cannot be read again, and returns its public half as the token has it.
+    pub(crate) fn import(
+        &self,
+        uri: &KeyUri,
+        document: &[u8],
+        key: &PublicKey,
+    ) -> Result<PublicKey, Diagnostic> {
+        let (mut private, mut public) = templates(uri)?;
+        encoding::add_material(document, key, &mut private, &mut public)?;
+        let created = self.session.create_object(&private);
+        encoding::erase(private);
+        let private = created.map_err(failed)?;
+        let public =
+            self.session.create_object(&public).map_err(failed).inspect_err(|_| self.discard(&[private]))?;
+        self.public_key(uri).inspect_err(|_| self.discard(&[private, public]))
+    }
+
+    /// Destroys new objects by their handles, because their URI may never find them. For example, SoftHSM can lose a
+    /// new key's label and id if another process lists the keys at that moment.
+    fn discard(&self, objects: &[ObjectHandle]) {
+        for object in objects {
+            let _ = self.session.destroy_object(*object);
+        }
+    }
+
+    /// Destroys the key with its public object, unless another key has taken its name.
+    pub(crate) fn destroy(&mut self, uri: &KeyUri, public: &PublicKey) -> Result<(), Diagnostic> {
+        self.verified.remove(&public.hash());
+        let Some(private) = self.find(uri)? else { return Ok(()) };
+        if self.public_key(uri)? != *public {
+            return Ok(());
+        }
+        let public = self.companions(private, ObjectClass::PUBLIC_KEY).into_iter().take(1);
+        public.chain([private]).try_for_each(|object| self.session.destroy_object(object)).map_err(failed)
+    }
+
+    /// Returns the private key of `uri`, if there is one.
+    pub(crate) fn find(&self, uri: &KeyUri) -> Result<Option<ObjectHandle>, Diagnostic> {
+        let mut wanted = names_in(uri)?;
+        wanted.push(Attribute::Class(ObjectClass::PRIVATE_KEY));
+        match &self.session.find_objects(&wanted).map_err(failed)?[..] {
+            [] => Ok(None),
+            [only] => Ok(Some(*only)),
+            all => Err(unusable(format!("{} keys in the PKCS#11 token match the URI", all.len()))
+                .fact("keys", self.list(all))
+                .hint("add `id` to the URI")),
+        }
+    }
+
+    fn require(&self, uri: &KeyUri) -> Result<ObjectHandle, Diagnostic> {
+        self.find(uri)?.ok_or_else(|| {
+            let all =
+                self.session.find_objects(&[Attribute::Class(ObjectClass::PRIVATE_KEY)]).unwrap_or_default();
+            unusable("the PKCS#11 token has no such key")
+                .fact("keys", self.list(&all))
+                .hint("check `token` and `object` in the URI")
+        })
+    }
+
+    /// Returns the objects of a class that belong to a private key: those with its id and label, or else with its id.
+    fn companions(&self, private: ObjectHandle, class: ObjectClass) -> Vec<ObjectHandle> {
+        let find = |names: &[AttributeType]| {
+            let mut wanted = self.attributes(private, names);
+            wanted.push(Attribute::Class(class));
+            self.session.find_objects(&wanted).ok().filter(|found| wanted.len() > 1 && !found.is_empty())
+        };
+        find(&[AttributeType::Id, AttributeType::Label])
+            .or_else(|| find(&[AttributeType::Id]))
+            .unwrap_or_default()
+    }
+
+    fn list(&self, keys: &[ObjectHandle]) -> String {
+        let name = |key: &ObjectHandle| match &self
+            .attributes(*key, &[AttributeType::Label, AttributeType::Id])[..]
+        {
+            [Attribute::Label(label), Attribute::Id(id)] => {
+                let id: String = id.iter().map(|byte| percent_encoding::percent_encode_byte(*byte)).collect();
+                format!("object={};id={id}", String::from_utf8_lossy(label))
+            }
+            _ => "one without a name".to_owned(),
+        };
+        if keys.is_empty() {
+            "none".to_owned()
+        } else {
+            let more = (keys.len() > NAMED_MAX).then(|| format!("and {} more", keys.len() - NAMED_MAX));
+            keys.iter().take(NAMED_MAX).map(name).chain(more).collect::<Vec<_>>().join(", ")
+        }
+    }
+
+    /// Returns those of the attributes that the object has.
+    fn attributes(&self, object: ObjectHandle, wanted: &[AttributeType]) -> Vec<Attribute> {
+        self.session.get_attributes(object, wanted).unwrap_or_default()
+    }
+}
+
+fn names_in(uri: &KeyUri) -> Result<Vec<Attribute>, Diagnostic> {
+    let label = uri.get("object").map(|label| Attribute::Label(label.to_vec()));
+    let names: Vec<Attribute> =
+        label.into_iter().chain(uri.get("id").map(|id| Attribute::Id(id.to_vec()))).collect();
+    if names.is_empty() {
+        return Err(
+            unusable("the PKCS#11 URI names no key").hint("add ;object=LABEL, and put the URI in quotes")
+        );
+    }
+    Ok(names)
+}
+
+/// Returns the attributes of a new private key and of its public key.
+fn templates(uri: &KeyUri) -> Result<(Vec<Attribute>, Vec<Attribute>), Diagnostic> {
+    use Attribute::*;
+    let mut both = names_in(uri)?;
+    both.push(Token(true));
+    // Other tools pair the two objects by their id.
+    if let (None, Some(label)) = (uri.get("id"), uri.get("object")) {
+        both.push(Id(Sha256::of(label).as_bytes()[..8].to_vec()));
+    }
+    let private = [
+        Class(ObjectClass::PRIVATE_KEY),
+        Private(true),
+        Sensitive(true),
+        Extractable(false),
+        Sign(true),
+        Decrypt(false),
+        Unwrap(false),
+    ];
+    // No usages: tpm2-pkcs11 derives others for the public key, and refuses a template that differs.
+    let public = [Class(ObjectClass::PUBLIC_KEY), Private(false), Wrap(false)];
+    Ok(([&both[..], &private].concat(), [&both[..], &public].concat()))
+}

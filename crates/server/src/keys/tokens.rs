@@ -1,0 +1,162 @@
+//! The PKCS#11 tokens of a manager: the one in which it makes its issuers' keys, and those with the keys of roots.
+//!
+//! A URI names a library to load and a file to read. So it comes only from the manager's own options, files and admin
+//! socket, and never from the log or the API.
+
+use std::sync::OnceLock;
+
+use certus_hsm::{CaKey, KeyPlace, KeyUri, TokenKey};
+use certus_pki::{ClusterName, Diagnostic, Explain, KeyType, PublicKey, Sha256};
+use certus_raft::storage::blocking;
+use certus_wire::v1;
+use certus_wire::v1::root_key_request::Action;
+use parking_lot::{Mutex, RwLock};
+
+use super::sealing::{Purpose, SealingKey};
+use super::signing_key::{AskOthers, SigningKey};
+use super::{KeysError, ManagerDir};
+
+/// The file with the URI of `--issuer-key`.
+const ISSUER_TOKEN: &str = "issuer-key.uri";
+/// The name of the file with a reference to a root's key is the key's hash, a dot, and this suffix.
+const ROOT_TOKEN: &str = "root-key.uri";
+
+/// The state that all clones of a [`ManagerDir`] share.
+#[derive(Default)]
+pub(crate) struct Tokens {
+    for_issuers: RwLock<Option<KeyUri>>,
+    /// The error of the last attempt to make an issuer's key.
+    pub(crate) creation_failure: Mutex<Option<Diagnostic>>,
+    /// The result of the last check of the tokens.
+    pub(crate) fault: Mutex<Option<Diagnostic>>,
+    pub(crate) others: OnceLock<AskOthers>,
+}
+
+/// Generates an issuer's key. Each gets its own label, so that managers can share a token.
+pub(crate) fn new_issuer_key(token: Option<&KeyUri>, key_type: KeyType) -> Result<SigningKey, KeysError> {
+    let place = token.cloned().map(KeyPlace::Beside).unwrap_or_default();
+    blocking(|| CaKey::create(&place, key_type)).map(SigningKey::from).map_err(KeysError::Explained)
+}
+
+impl ManagerDir {
+    /// Stores the place of new issuers' keys if one is given, and loads it.
+    pub(crate) fn load_issuer_place(&self, given: Option<&KeyPlace>) -> Result<(), KeysError> {
+        match given.map(KeyPlace::uri) {
+            Some(Some(uri)) => self.put(ISSUER_TOKEN, format!("{uri}\n").as_bytes())?,
+            Some(None) => self.forget(ISSUER_TOKEN)?,
+            None => {}
+        }
+        let stored = self.path.join(ISSUER_TOKEN).exists().then(|| self.get(ISSUER_TOKEN)).transpose()?;
+        let uri = stored.map(|text| String::from_utf8_lossy(&text).parse()).transpose();
+        *self.tokens.for_issuers.write() = uri.map_err(KeysError::Explained)?;
+        Ok(())
+    }
+
+    pub(crate) fn issuer_token(&self) -> Option<KeyUri> {
+        self.tokens.for_issuers.read().clone()
+    }
+
+    /// Generates an issuer's key in the configured place.
+    pub(crate) fn new_issuer_key(&self, key_type: KeyType) -> Result<SigningKey, KeysError> {
+        let key = new_issuer_key(self.issuer_token().as_ref(), key_type);
+        *self.tokens.creation_failure.lock() = key.as_ref().err().map(Explain::explain);
+        key
+    }
+
+    /// Returns true if an issuer's key is in the configured place.
+    pub(crate) fn is_in_place(&self, key: &SigningKey) -> bool {
+        match (key.in_own_token(), &*self.tokens.for_issuers.read()) {
+            (Some(key), Some(token)) => key.uri().is_beside(token),
+            (key, token) => key.is_none() && token.is_none(),
+        }
+    }
+
+    /// Returns true if a backup of this directory would lack a key, because that is in a token.
+    pub(crate) fn has_tokens(&self) -> bool {
+        self.path.join(ISSUER_TOKEN).exists()
+            || self.key_hashes(ROOT_TOKEN).is_ok_and(|roots| !roots.is_empty())
+    }
+
+    /// Remembers that this manager has the token with a root's key.
+    pub(crate) fn attach_root(&self, key: &TokenKey) -> Result<v1::TokenKey, KeysError> {
+        self.put(&root_file(&key.public_key().hash()), key.keep().as_bytes())?;
+        Ok(v1::TokenKey {
+            uri: key.uri().location().to_string(),
+            public_key: key.public_key().spki_der().to_vec(),
+        })
+    }
+
+    /// Returns a root's key, if this manager has its token.
+    pub(crate) fn attached_root(&self, root: &Sha256) -> Result<Option<TokenKey>, KeysError> {
+        let name = root_file(root);
+        let text = self.path.join(&name).exists().then(|| self.get(&name)).transpose()?;
+        text.map(|text| TokenKey::from_reference(&String::from_utf8_lossy(&text)))
+            .transpose()
+            .map_err(KeysError::Explained)
+    }
+
+    /// Forgets the tokens of all roots, and logs out. The keys stay in their tokens.
+    pub(super) fn detach_roots(&self) -> Result<(), KeysError> {
+        for root in self.key_hashes(ROOT_TOKEN)? {
+            let key = self.attached_root(&root);
+            self.forget(&root_file(&root))?;
+            key.iter().flatten().for_each(TokenKey::log_out);
+        }
+        Ok(())
+    }
+
+    /// Generates the key of the next root in the token of `root`.
+    pub(crate) fn attach_next_root(
+        &self,
+        root: &TokenKey,
+        key_type: KeyType,
+    ) -> Result<v1::TokenKey, Diagnostic> {
+        let key = CaKey::create(&KeyPlace::Beside(root.uri().clone()), key_type)?;
+        self.attach_root(key.in_token().expect("its place is a token")).map_err(|error| error.explain())
+    }
+
+    /// Generates the key of the next root in the token of `root`, at whichever manager has that.
+    pub(crate) fn next_root_beside(
+        &self,
+        root: &SigningKey,
+        key_type: KeyType,
+    ) -> Result<SigningKey, Diagnostic> {
+        let action = Action::Generate(key_type.to_string().to_lowercase().replace('-', ""));
+        let key = root.here_or_elsewhere(
+            |own| self.attach_next_root(own, key_type),
+            action,
+            |reply| Ok(reply.generated.unwrap_or_default()),
+        )?;
+        self.root_named(&key)
+    }
+
+    /// Returns the key of a root that some manager has in a token.
+    pub(crate) fn root_named(&self, key: &v1::TokenKey) -> Result<SigningKey, Diagnostic> {
+        let public = PublicKey::from_spki_der(&key.public_key).map_err(|error| error.explain())?;
+        self.root_in_token(TokenKey::new(key.uri.parse()?, public)).map_err(|error| error.explain())
+    }
+
+    pub(super) fn root_in_token(&self, named: TokenKey) -> Result<SigningKey, KeysError> {
+        let own = self.attached_root(&named.public_key().hash())?;
+        Ok(SigningKey::of_root(named, own, self.tokens.others.get().cloned()))
+    }
+
+    /// Seals a root's key for the log. For a key in a token, the log gets its name, and this disk the way to it.
+    pub(crate) fn seal_root(
+        &self,
+        cluster: &ClusterName,
+        key: &SigningKey,
+        data_key: &SealingKey,
+    ) -> Result<Vec<u8>, KeysError> {
+        key.in_own_token().map(|key| self.attach_root(key)).transpose()?;
+        let document = match key.location() {
+            Some(uri) => TokenKey::new(uri, key.public_key().clone()).keep().into_bytes().into(),
+            None => key.to_document()?,
+        };
+        data_key.seal(Purpose::RootKey, cluster, &key.public_key().hash(), &document).map_err(KeysError::Seal)
+    }
+}
+
+fn root_file(root: &Sha256) -> String {
+    format!("{root}.{ROOT_TOKEN}")
+}

@@ -1,0 +1,181 @@
+//! Reports the company's signature of the root, and guards the chains that lead to it.
+//!
+//! `docs/internals/decisions/0029-company-root.md` has the reasons.
+
+use certus_ca::store::{StoreError, View};
+use certus_ca::{Company, CompanyState, Holder, IssuerPurpose, IssuerState, NameLimits, RootSignature};
+use certus_pki::defaults::COMPANY_SIGNATURE_ENDS_SOON;
+use certus_pki::{Certificate, Diagnostic, San, UnixTime, error_code};
+use certus_wire::status::explanation_to_wire;
+use certus_wire::v1;
+
+use crate::state::replicated_state::{ReplicatedState, StateError};
+
+/// The most names that a reply lists.
+const NAMED_MAX: usize = 20;
+const REQUEST: &str = "certus cluster root request --output FILE, then certus cluster root complete ANSWER";
+
+/// Returns the signature for the API; `None` if the cluster is below no company.
+pub(crate) fn status(view: &dyn View, now: UnixTime) -> Result<Option<v1::CompanySignature>, StoreError> {
+    certus_ca::company(view, now)?.map(|company| to_wire(view, &company, now)).transpose()
+}
+
+pub(super) fn to_wire(
+    view: &dyn View,
+    company: &Company,
+    now: UnixTime,
+) -> Result<v1::CompanySignature, StoreError> {
+    let signature = &company.signature;
+    let state = match company.state {
+        CompanyState::Signed => "signed",
+        CompanyState::Awaited => "awaited",
+        CompanyState::ThroughFormerRoot => "through_former_root",
+        CompanyState::Missing => "missing",
+        CompanyState::Expired => "expired",
+    };
+
+    Ok(v1::CompanySignature {
+        state: state.to_owned(),
+        path: signature.path.clone(),
+        not_after: signature.not_after.secs(),
+        limits_names: signature.limits_names,
+        outside: named(&certus_ca::names_outside(view, &NameLimits::of(&signature.certificates()), now)?),
+        alert: alert(view, company, now)?.as_ref().map(explanation_to_wire),
+        serials: serials(view, now)?,
+    })
+}
+
+/// Returns the serials that the company must revoke if a root is compromised, also those of removed signatures.
+pub(super) fn serials(view: &dyn View, now: UnixTime) -> Result<Vec<String>, StoreError> {
+    let valid = certus_ca::valid_signatures(view, now)?;
+    Ok(valid
+        .iter()
+        .filter_map(|signature| Some(signature.certificates().first()?.serial.to_string()))
+        .collect())
+}
+
+/// Formats the first names with their holders.
+pub(super) fn named(outside: &[(Holder, San)]) -> Vec<String> {
+    let describe = |(holder, name): &(Holder, San)| match holder.kind() {
+        certus_ca::HolderKind::ManagerPort => format!("{name} (a manager's port for ACME)"),
+        _ if holder.name() == name.to_string() => name.to_string(),
+        _ => format!("{name} ({})", holder.name()),
+    };
+    outside.iter().take(NAMED_MAX).map(describe).collect()
+}
+
+/// Returns the time until which chains lead to the company's root. It is in the past if they do not.
+pub(super) fn leads_until(company: &Company, now: UnixTime) -> UnixTime {
+    if company.is_presented() { company.signature.not_after } else { company.signature.not_after.min(now) }
+}
+
+/// Returns a diagnostic if the company must sign again.
+fn alert(view: &dyn View, company: &Company, now: UnixTime) -> Result<Option<Diagnostic>, StoreError> {
+    if !has_overlong_chain(view, company, now)? {
+        return Ok(alert_of_state(company, now));
+    }
+    let message = "a new issuer exceeds the company's path length, so programs with only the company's root refuse its certificates";
+    let first = if company.state == CompanyState::Awaited { "" } else { "certus cluster root rotate, then " };
+    Ok(Some(Diagnostic::new(error_code::COMPANY_SIGNATURE, message).hint(format!("{first}{REQUEST}"))))
+}
+
+/// Returns true if an issuer could not wait for the company's answer, because its predecessor ended or was lost.
+fn has_overlong_chain(view: &dyn View, company: &Company, now: UnixTime) -> Result<bool, StoreError> {
+    let RootSignature { path, room, .. } = &company.signature;
+    for issuer in certus_ca::all_issuers(view, now)? {
+        if issuer.state == IssuerState::Signing && issuer.not_after >= now {
+            let depth =
+                certus_ca::issuer_chain(view, &issuer.der)?.iter().position(|ca| Some(ca) == path.first());
+            if depth.is_some_and(|depth| depth > usize::from(*room) + 1) {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
+}
+
+/// Returns the alert that follows from the state and the expiry alone.
+pub(super) fn alert_of_state(company: &Company, now: UnixTime) -> Option<Diagnostic> {
+    let end = company.signature.not_after;
+    let refused = "programs with only the company's root refuse the cluster";
+    let message = match company.state {
+        CompanyState::Missing => format!("the company has not signed the current root, so {refused}"),
+        CompanyState::Expired => {
+            format!("the company's signature expired {}, so {refused}", end.relative_to(now))
+        }
+        _ if end <= now.plus(COMPANY_SIGNATURE_ENDS_SOON) => {
+            format!("the company's signature of the root expires {}", end.relative_to(now))
+        }
+        CompanyState::Awaited => "the rotation waits for the company to sign the new root".to_owned(),
+        CompanyState::Signed | CompanyState::ThroughFormerRoot => return None,
+    };
+    let otherwise = if company.is_presented() {
+        ""
+    } else {
+        ". If no such program is left: certus cluster root remove-signature --yes"
+    };
+    Some(Diagnostic::new(error_code::COMPANY_SIGNATURE, message).hint(format!("{REQUEST}{otherwise}")))
+}
+
+/// Fails while a rotation waits for the company.
+pub(super) fn require_answer(state: &ReplicatedState) -> Result<(), StateError> {
+    refuse_if_awaited(state, |_| true, "To finish without it: certus cluster root rotate --finish --force")
+}
+
+/// Fails if a new issuer would be too far from the company's root.
+pub(crate) fn require_room_for_issuer(state: &ReplicatedState) -> Result<(), StateError> {
+    refuse_if_awaited(
+        state,
+        |room| room == 0,
+        "This needs a new issuer, for which the path length has no room. If it cannot wait: certus cluster root rotate --undo",
+    )
+}
+
+fn refuse_if_awaited(
+    state: &ReplicatedState,
+    applies: fn(u16) -> bool,
+    otherwise: &str,
+) -> Result<(), StateError> {
+    let company = state.read(|view| certus_ca::company(view, state.now()))?;
+    if !company
+        .is_some_and(|company| company.state == CompanyState::Awaited && applies(company.signature.room))
+    {
+        return Ok(());
+    }
+    let why = Diagnostic::new(error_code::COMPANY_SIGNATURE, "the company has not signed the new root yet");
+    Err(StateError::Explained(why.hint(format!("{REQUEST}. {otherwise}"))))
+}
+
+/// Fails if the company has signed the new root. Services then have chains that do not lead to the former one.
+pub(super) fn require_unsigned(state: &ReplicatedState) -> Result<(), StateError> {
+    let (company, rotation) =
+        state.read(|view| Ok((certus_ca::company(view, state.now())?, certus_ca::root_rotation(view)?)))?;
+    if !company.zip(rotation).is_some_and(|(company, rotation)| {
+        rotation.replaced.is_some() && company.signature.root == rotation.signing
+    }) {
+        return Ok(());
+    }
+    let why = Diagnostic::new(
+        error_code::ROOT_ROTATION,
+        "the rotation cannot be undone: chains lead from the new root to the company's",
+    );
+    Err(StateError::Explained(why.hint("certus cluster root rotate --finish, and rotate again")))
+}
+
+/// Returns true if a trusted issuer for nodes is below an undone root, and so one step further from `root`.
+pub(super) fn has_distant_issuer(
+    view: &dyn View,
+    root: &Certificate,
+    now: UnixTime,
+) -> Result<bool, StoreError> {
+    let signed_again = certus_ca::current_roots(view, now)?.intermediates;
+    let mut issuers = certus_ca::all_issuers(view, now)?;
+    issuers.retain(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.state.is_trusted());
+    Ok(issuers.iter().any(|issuer| {
+        let on_record = Certificate::from_der(&issuer.der);
+        !signed_again
+            .iter()
+            .chain(&on_record)
+            .any(|ca| ca.key_hash() == issuer.key_hash && ca.authority_key_id == root.subject_key_id)
+    }))
+}

@@ -1,0 +1,131 @@
+//! Makes the next root, in memory or in a PKCS#11 token, and signs the issuers with it.
+
+use certus_ca::IssuerPurpose;
+use certus_hsm::{CaKey, KeyPlace};
+use certus_pki::defaults::ROOT_LIFETIME;
+use certus_pki::{
+    CaPlan, Certificate, ClusterName, Diagnostic, Explain, Feature, Issuer, KeyType, Subject, UnixTime,
+    Validity, error_code,
+};
+use certus_wire::v1;
+use certus_wire::v1::rotate_root_request::Step;
+
+use super::{NewRoot, RootRotator};
+use crate::keys::fresh_serial;
+use crate::keys::signing_key::SigningKey;
+use crate::keys::signing_root::SigningRoot;
+
+impl RootRotator {
+    /// Generates a root with a unique subject: some verifiers confuse roots that have the same subject.
+    pub(super) fn generate_root(
+        &self,
+        cluster: &ClusterName,
+        former: &SigningRoot,
+        request: &v1::RotateRootRequest,
+    ) -> Result<NewRoot, Diagnostic> {
+        let roots =
+            self.managers.state.read(|view| certus_ca::roots(view)).map_err(|error| error.explain())?;
+        let validity = Validity::starting(self.managers.state.now(), ROOT_LIFETIME);
+        let plan = CaPlan::root(cluster, validity);
+        let plan = CaPlan { common_name: format!("{} {}", plan.common_name, roots.len() + 1), ..plan };
+        let subject = (!request.subject.is_empty()).then(|| Subject::from_der(&request.subject));
+        let subject = subject
+            .transpose()
+            .map_err(|error| error.explain())?
+            .or_else(|| following(former, &plan.common_name));
+        if let Some(name) = subject.as_ref().map(Subject::to_string)
+            && (name.is_empty()
+                || roots.iter().any(|root| {
+                    Certificate::from_der(&root.der)
+                        .is_ok_and(|root| root.subject.eq_ignore_ascii_case(&name))
+                }))
+        {
+            return Err(Diagnostic::new(
+                error_code::USAGE,
+                "each root of a cluster needs a subject of its own",
+            )
+            .hint("add a number or the year to the common name"));
+        }
+        let key = self.next_key(former, request)?;
+        let serial = fresh_serial().map_err(|error| error.explain())?;
+        // Older managers and commands derive a root's key identifier from its key in another way.
+        let is_known = self.managers.state.uses(Feature::CompanyRoot).map_err(|error| error.explain())?
+            && (request.step() != Step::Prepare || request.copies_root);
+        let certificate = key.sign(|key| match is_known {
+            true => Issuer::cluster_root(&plan, subject.as_ref(), serial, key),
+            false => Issuer::self_signed(&plan, serial, key),
+        });
+        Ok(NewRoot {
+            certificate: certificate.map_err(|error| error.explain())?,
+            key,
+            replaces: former.key_hash,
+        })
+    }
+
+    /// Returns the key of the next root. That of a root in a token is followed by one in the same token, unless it is
+    /// compromised: then the token is lost, or a thief can use it.
+    fn next_key(
+        &self,
+        former: &SigningRoot,
+        request: &v1::RotateRootRequest,
+    ) -> Result<SigningKey, Diagnostic> {
+        if let Some(key) = &request.token_key {
+            return self.dir.root_named(key);
+        }
+        let same = Certificate::from_der(&former.der).map_err(|error| error.explain())?.public_key.key_type();
+        let key_type = key_type(request)?.unwrap_or(same);
+        if request.step() == Step::Begin && !request.in_files {
+            let current = self.key_of(former)?;
+            if current.location().is_some() {
+                return self.dir.next_root_beside(&current, key_type);
+            }
+        }
+        CaKey::create(&KeyPlace::File, key_type).map(SigningKey::from)
+    }
+
+    /// Signs every trusted issuer again, with the same subject, key and expiry.
+    pub(super) fn sign_issuers(
+        &self,
+        new: &NewRoot,
+        cluster: &ClusterName,
+    ) -> Result<Vec<Vec<u8>>, Diagnostic> {
+        let state = &self.managers.state;
+        let now: UnixTime = state.now();
+        let issuers =
+            state.read(|view| certus_ca::all_issuers(view, now)).map_err(|error| error.explain())?;
+        let ends = new.certificate.certificate().not_after;
+        let url = state.public_url().map_err(|error| error.explain())?;
+        let root = new.certificate.clone().published_at(url);
+        let mut signed = Vec::new();
+        for issuer in issuers
+            .into_iter()
+            .filter(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.state.is_trusted())
+        {
+            let issuer = Certificate::from_der(&issuer.der).map_err(|error| error.explain())?;
+            let plan = CaPlan::same_as(&issuer, cluster, ends);
+            let serial = fresh_serial().map_err(|error| error.explain())?;
+            let subject = Subject::from_der(&issuer.subject_der).map_err(|error| error.explain())?;
+            let reissued =
+                new.key.sign(|key| root.sign_ca_as(&subject, &plan, &issuer.public_key, serial, key));
+            signed.push(reissued.map_err(|error| error.explain())?.certificate().der.clone());
+        }
+        Ok(signed)
+    }
+}
+
+/// Returns the subject of `former` with another common name, if it has further parts that a company has prescribed.
+fn following(former: &SigningRoot, common_name: &str) -> Option<Subject> {
+    let subject = Subject::from_der(&Certificate::from_der(&former.der).ok()?.subject_der).ok()?;
+    let whole = subject.to_string();
+    let (before, after) = whole.split_once(&format!("CN={}", subject.first_common_name()?))?;
+    let next = format!("{before}CN={common_name}{after}");
+    next.parse().ok().filter(|_| next != whole && !(before.is_empty() && after.is_empty()))
+}
+
+fn key_type(request: &v1::RotateRootRequest) -> Result<Option<KeyType>, Diagnostic> {
+    let named = Some(&request.root_key_type).filter(|named| !named.is_empty());
+    named
+        .map(|named| certus_wire::parsed("root_key_type", named))
+        .transpose()
+        .map_err(|error| error.explain())
+}
