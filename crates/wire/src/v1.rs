@@ -1079,6 +1079,9 @@ pub struct Presence {
     /// Its last report, without the certificates.
     #[prost(message, optional, tag = "7")]
     pub dependents: ::core::option::Option<Dependents>,
+    /// True if the node presents a company's signature of the root at once.
+    #[prost(bool, tag = "8")]
+    pub follows_company: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OverdueNode {

@@ -125,8 +125,7 @@ impl v1::node_server::Node for Node {
 
         let context = self.context.clone();
         let understands = Features::of_names(&first.understands);
-        let follows_roots = understands.contains(Feature::RootRotation);
-        let stream = context.presence.arrived(&node, context.state.now(), node_epoch, follows_roots);
+        let stream = context.presence.arrived(&node, context.state.now(), node_epoch, &understands);
         let from = address.map(tracing::field::display);
         info!(%node, enforces = %node_epoch, from, "watch started");
         context.older_data.compare_epoch(&node, node_epoch);

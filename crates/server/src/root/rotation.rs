@@ -399,8 +399,13 @@ impl RootRotator {
             return Err(Diagnostic::new(error_code::OUT_OF_BOUNDS, message)
                 .compared(format!("at most {ROOT_OVERLAP_MAX}"), overlap));
         }
+        self.require_version("follow to another root", |presence| presence.follows_roots).await
+    }
+
+    /// Fails with the names of the connected nodes whose version cannot do `what`.
+    async fn require_version(&self, what: &str, can: fn(&v1::Presence) -> bool) -> Result<(), Diagnostic> {
         let connected = self.view.connected_everywhere().await;
-        let older = connected.iter().filter(|(_, presence)| !presence.follows_roots);
+        let older = connected.iter().filter(|(_, presence)| !can(presence));
         let older: Vec<&str> = older.map(|(node, _)| node.id.as_str()).collect();
         if !older.is_empty() {
             let more = older.len().saturating_sub(NAMED_MAX);
@@ -408,7 +413,7 @@ impl RootRotator {
             if more > 0 {
                 named.push_str(&format!(" and {more} more"));
             }
-            let message = "some connected nodes are of a version that cannot follow to another root";
+            let message = format!("some connected nodes are of a version that cannot {what}");
             return Err(Diagnostic::new(error_code::VERSIONS_DIFFER, message)
                 .fact("nodes", named)
                 .hint("install this version on them, or stop them: certus node list"));

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use certus_pki::{Epoch, Sha256, SpiffeId, UnixTime};
+use certus_pki::{Epoch, Feature, Features, Sha256, SpiffeId, UnixTime};
 use certus_wire::{epoch_to_wire, v1};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -96,6 +96,8 @@ struct Connected {
     enforced: Epoch,
     /// True if the node's version supports root rotation.
     follows_roots: bool,
+    /// True if it supports a company's signature of the root.
+    follows_company: bool,
     /// The node's last report about its programs and workloads.
     dependents: Option<Box<v1::Dependents>>,
 }
@@ -152,16 +154,19 @@ impl Presence {
         node: &SpiffeId,
         since: UnixTime,
         enforced: Epoch,
-        follows_roots: bool,
+        understands: &Features,
     ) -> u64 {
+        let follows_roots = understands.contains(Feature::RootRotation);
+        let follows_company = understands.contains(Feature::CompanyRoot);
         let mut state = self.lock();
         state.last_stream += 1;
         let stream = state.last_stream;
         state.departed.remove(node);
         state.moving.remove(node);
-        let replaced = state
-            .connected
-            .insert(node.clone(), Connected { stream, since, enforced, follows_roots, dependents: None });
+        let replaced = state.connected.insert(
+            node.clone(),
+            Connected { stream, since, enforced, follows_roots, follows_company, dependents: None },
+        );
         replaced.into_iter().for_each(|replaced| state.uncount_node_at(replaced.enforced));
         state.count_node_at(enforced);
         self.notify(state);
@@ -338,6 +343,7 @@ impl Presence {
             since: connected.since.secs(),
             enforced: Some(epoch_to_wire(connected.enforced)),
             follows_roots: connected.follows_roots,
+            follows_company: connected.follows_company,
             dependents: connected.dependents.as_deref().cloned(),
             ..v1::Presence::default()
         };
@@ -390,8 +396,8 @@ mod tests {
     #[tokio::test]
     async fn a_wait_ends_with_the_last_report() {
         let presence = Presence::new();
-        let a = presence.arrived(&node("a"), AT, Epoch::default(), true);
-        let b = presence.arrived(&node("b"), AT, Epoch::default(), true);
+        let a = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
+        let b = presence.arrived(&node("b"), AT, Epoch::default(), &Features::default());
         presence.committed(ONE);
         let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
         let reports = async {
@@ -408,7 +414,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_wait_ends_after_its_limit_and_names_pending_nodes() {
         let presence = Presence::new();
-        presence.arrived(&node("a"), AT, Epoch::default(), true);
+        presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
         presence.committed(ONE);
         let seen = presence.wait_enforced(ONE, Duration::from_secs(1)).await;
         assert_eq!(seen.pending, [node("a")]);
@@ -417,8 +423,8 @@ mod tests {
     #[test]
     fn i10_a_node_in_a_later_generation_does_not_enforce() {
         let presence = Presence::new();
-        presence.arrived(&node("a"), AT, ONE, true);
-        presence.arrived(&node("b"), AT, Epoch { generation: 1, revision: 9 }, true);
+        presence.arrived(&node("a"), AT, ONE, &Features::default());
+        presence.arrived(&node("b"), AT, Epoch { generation: 1, revision: 9 }, &Features::default());
         assert!(!presence.lock().all_enforce(ONE));
         assert_eq!(presence.enforcement(ONE).pending, [node("b")]);
     }
@@ -426,7 +432,8 @@ mod tests {
     #[test]
     fn i6_reported_numbers_cause_no_overflow() {
         let presence = Presence::new();
-        let streams = ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default(), true));
+        let streams =
+            ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default(), &Features::default()));
         presence.committed(ONE);
         presence.reported(&node("a"), streams[0], ONE, u32::MAX);
         presence.reported(&node("b"), streams[1], Epoch { revision: u64::MAX, ..ONE }, 7);
@@ -437,9 +444,9 @@ mod tests {
     #[tokio::test]
     async fn a_wait_skips_replaced_streams_and_disconnected_nodes() {
         let presence = Presence::new();
-        presence.arrived(&node("a"), AT, Epoch::default(), true);
-        let again = presence.arrived(&node("a"), AT, ONE, true);
-        let late = presence.arrived(&node("b"), AT, Epoch::default(), true);
+        presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
+        let again = presence.arrived(&node("a"), AT, ONE, &Features::default());
+        let late = presence.arrived(&node("b"), AT, Epoch::default(), &Features::default());
         assert!(!presence.lock().all_enforce(ONE));
         presence.reported(&node("a"), again, Epoch::default(), 0);
         let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
@@ -452,14 +459,15 @@ mod tests {
     #[tokio::test]
     async fn a_wait_includes_nodes_that_renew_and_skips_cut_ones() {
         let presence = Presence::new();
-        let streams = ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default(), true));
+        let streams =
+            ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default(), &Features::default()));
         presence.left(&node("a"), streams[0], AT);
         presence.committed(ONE);
         presence.left(&node("b"), streams[1], AT);
         let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
         let (seen, ()) = tokio::join!(wait, async {
             tokio::task::yield_now().await;
-            presence.arrived(&node("a"), AT, ONE, true);
+            presence.arrived(&node("a"), AT, ONE, &Features::default());
         });
         assert_eq!((seen.enforced, seen.pending.len()), (1, 0));
         // The wait for a reconnection is short.
@@ -478,7 +486,7 @@ mod tests {
         let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
         let (seen, ()) = tokio::join!(wait, async {
             tokio::task::yield_now().await;
-            presence.arrived(&node("a"), AT, ONE, true);
+            presence.arrived(&node("a"), AT, ONE, &Features::default());
         });
         assert_eq!(seen.enforced, 1);
     }
@@ -486,8 +494,8 @@ mod tests {
     #[test]
     fn an_old_stream_that_ends_late_does_not_count() {
         let presence = Presence::new();
-        let old = presence.arrived(&node("a"), AT, Epoch::default(), true);
-        let new = presence.arrived(&node("a"), AT, Epoch::default(), true);
+        let old = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
+        let new = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
         presence.left(&node("a"), old, AT);
         assert_eq!(presence.connected_since(&node("a")), Some(AT));
         presence.left(&node("a"), new, AT);

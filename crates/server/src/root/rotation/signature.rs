@@ -2,7 +2,7 @@
 
 use certus_ca::{Command, Company, CompanyState, LifeCycleCommand, NameLimits, RootSignature};
 use certus_pki::chain::check_signed_root;
-use certus_pki::{Certificate, Csr, Diagnostic, Explain, Feature, Lifetime, SpiffeId, error_code};
+use certus_pki::{Certificate, Csr, Diagnostic, Explain, Feature, SpiffeId, error_code};
 use certus_wire::v1;
 use certus_wire::v1::company_root_request::Step;
 
@@ -31,9 +31,8 @@ impl RootRotator {
             Step::Check | Step::Complete => {
                 let signature = self.check_answer(&root, &request)?;
                 reply.unreachable_roots = self.roots_lost_by(&signature)?;
-                if !reply.unreachable_roots.is_empty() {
-                    self.require_followers(Lifetime::from_secs(0)).await?;
-                }
+                self.require_version("present a company's signature", |presence| presence.follows_company)
+                    .await?;
                 let signed = Company { state: CompanyState::Signed, signature };
                 reply.company = Some(
                     state
