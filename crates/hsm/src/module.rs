@@ -112,9 +112,11 @@ fn load(path: &Path) -> Result<Pkcs11, Diagnostic> {
         // A key's file names the module. Its author must not get to run code as another user.
         for part in file.ancestors() {
             let meta = part.metadata().map_err(missing)?;
+            // Only root is expected in the group of root.
+            let others_write = if meta.gid() == 0 { 0o002 } else { 0o022 };
             let is_sticky = meta.is_dir() && meta.mode() & 0o1000 != 0;
             if ![0, certus_os::system::user_id()].contains(&meta.uid())
-                || (meta.mode() & 0o002 != 0 && !is_sticky)
+                || (meta.mode() & others_write != 0 && !is_sticky)
             {
                 return Err(unusable("another user can replace the PKCS#11 module")
                     .fact("through", part.display())
