@@ -144,7 +144,7 @@ async fn drive() -> Result<(), Failure> {
         }
         if kind != "bare" {
             Figure::new(format!("memory of an idle connection on `{kind}`"), each, "KiB")
-                .at_most((kind == "tcp").then_some(16.0))
+                .at_most((kind != "ws").then_some(if kind == "tcp" { 16.0 } else { 32.0 }))
                 .print();
         }
     }
