@@ -11,7 +11,7 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use crate::support::harness::{Daemon, Said, World, ask, until};
+use crate::support::harness::{Daemon, Said, World, ask, port, until};
 
 /// The user of a worker that leaves the delivery to root. No account has this number.
 const WORKER: u32 = 64_123;
@@ -124,4 +124,39 @@ fn wait_until_current(worker: &Daemon, name: &str, times: usize) {
         || worker.log().lines().filter(is_about).count() >= times,
         || worker.log(),
     );
+}
+
+/// Lets a program miss two reloads in a row, of which each succeeds. The worker must run `then` a third time, and no
+/// more once the program has caught up.
+fn loses_reloads(world: &World, start_worker: impl FnOnce() -> Daemon) {
+    if !test_requirements::has_program("python3") {
+        return;
+    }
+    // The first reload is for the first files. It ignores the next two, and obeys the fourth.
+    let program = "import socket, ssl, sys
+context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+listener = socket.create_server(('127.0.0.1', int(sys.argv[1])))
+context.load_cert_chain('tls/tls.crt', 'tls/tls.key')
+while True:
+    connection, _ = listener.accept()
+    if len(open('reloads').readlines()) >= 4:
+        context.load_cert_chain('tls/tls.crt', 'tls/tls.key')
+    try:
+        context.wrap_socket(connection, server_side=True).close()
+    except OSError:
+        pass
+";
+    let (at, reloads) = (port(), || text(world, "reloads").lines().count());
+    let steps = format!("crl: false, then: 'echo >> reloads', check: {{address: '127.0.0.1:{at}'}}");
+    configure(world, &format!("certificates: [{{names: db.internal, dir: tls, {steps}}}]"));
+    let node = start_worker();
+    until("the first files are delivered", || reloads() == 1, || node.log());
+    let _program = world.python_server("program.py", program, at);
+    wait_until_current(&node, "tls", 1);
+    assert_eq!(reloads(), 1, "a program that does not run yet needs no second reload");
+
+    world.run(&["cert", "rotate", "db.internal"]).ok();
+    node.wait_for_log("still serves another certificate");
+    wait_until_current(&node, "tls", 2);
+    assert_eq!((reloads(), is_failing(world, "tls")), (4, false), "{}", node.log());
 }

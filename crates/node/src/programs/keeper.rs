@@ -302,6 +302,8 @@ impl Session<'_> {
             entry.progress.is_staged |= entry.unstaged.take().is_some();
         }
         self.publish.iter_mut().for_each(|publish| publish.is_staged = self.has_staged_lists);
+        // An entry that has failed for long must not slow the first retries for the new files.
+        self.failures = 0;
         self.request_at = Some(Instant::now());
     }
 

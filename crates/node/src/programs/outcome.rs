@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use certus_os::files::FileError;
 use certus_os::files::directory::{Access, Directory};
+use certus_pki::backoff::Backoff;
 use certus_pki::{Diagnostic, ErrorCode, Explain, Sha256};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -14,6 +16,8 @@ use crate::crl_file::CrlFileSpec;
 const FILE: &str = "outcome.json";
 /// A record has less than 4 KiB.
 const BYTES_MAX: u64 = 1 << 20;
+/// The pauses after lost reloads. The longest is long, because the command may restart a program that reads other files.
+const RELOAD_AGAIN: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
 
 /// The result of the latest delivery.
 #[derive(Default, Serialize, Deserialize)]
@@ -44,6 +48,8 @@ pub struct Record {
     pub(super) reloaded: Option<String>,
     /// The same for the check.
     pub(super) checked: Option<String>,
+    /// The runs of the command that the program has missed since the last good check.
+    pub(super) lost_reloads: LostReloads,
     /// The serial number of the first certificate and when it was written, until the program is known to run.
     pub(super) first: Option<(String, i64)>,
     /// The key hashes of the roots that the program has.
@@ -54,6 +60,15 @@ pub struct Record {
     /// True if the command has succeeded in this run.
     #[serde(skip)]
     pub was_reloaded: bool,
+}
+
+/// The runs in a row of a command that succeeded, after which the program still served another certificate.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct LostReloads {
+    count: u32,
+    /// When the latest was noticed, in seconds since 1970. Each `certus deliver` is a new process.
+    at: i64,
 }
 
 /// The state of a program's files.
@@ -107,6 +122,18 @@ impl Record {
     }
 }
 
+impl LostReloads {
+    pub(super) fn add(&mut self, now: i64) {
+        *self = LostReloads { count: self.count.saturating_add(1), at: now };
+    }
+
+    /// Returns true if the pause after the latest one is over. A clock that was set back ends the pause.
+    pub(super) fn is_due(self, now: i64) -> bool {
+        let waited = u64::try_from(now.saturating_sub(self.at));
+        !waited.is_ok_and(|waited| waited < RELOAD_AGAIN.pause(self.count).as_secs())
+    }
+}
+
 impl From<Diagnostic> for StoredDiagnostic {
     fn from(Diagnostic { code, message, facts, hint }: Diagnostic) -> StoredDiagnostic {
         StoredDiagnostic { code: code.number(), message, facts, hint }
@@ -128,4 +155,29 @@ pub(super) fn name_of(publish: &CrlFileSpec) -> String {
 /// Returns a digest of texts, which may be secret.
 pub(super) fn digest(parts: &[&str]) -> String {
     Sha256::of(Zeroizing::new(parts.join("\0")).as_bytes()).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: i64 = 1_800_000_000;
+
+    #[test]
+    fn the_pause_after_a_lost_reload_doubles_up_to_ten_minutes() {
+        let mut lost = LostReloads::default();
+        assert!(lost.is_due(NOW));
+        let pauses = [(); 12].map(|()| {
+            lost.add(NOW);
+            (0..).find(|waited| lost.is_due(NOW + waited)).unwrap()
+        });
+        assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600]);
+    }
+
+    #[test]
+    fn a_clock_that_was_set_back_does_not_put_off_a_reload() {
+        let mut lost = LostReloads::default();
+        lost.add(NOW);
+        assert!(lost.is_due(NOW - 86_400));
+    }
 }

@@ -9,7 +9,7 @@ use certus_runtime::clock::{duration, system_clock};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep};
 
-use super::outcome::{Record, State, digest};
+use super::outcome::{LostReloads, Record, State, digest};
 use super::{CheckSpec, Probe};
 
 /// How long a program has to put new files in force. The check is repeated in later deliveries.
@@ -31,34 +31,42 @@ pub(super) struct Job {
     pub(super) roots: Option<Vec<String>>,
 }
 
-/// Runs each command once that has not succeeded for the current files, then the checks.
-pub(super) async fn run(jobs: &mut [Job], probe: Option<&Probe>) {
-    let mut commands = BTreeMap::<String, Vec<&mut Job>>::new();
-    let mut others = Vec::new();
-    for job in jobs {
-        match job.pending_command() {
-            Some(command) => commands.entry(command).or_default().push(job),
-            None => others.push(job),
-        }
-    }
-    // Concurrently, so that a command that hangs delays no other program.
-    let reloads = commands.into_iter().map(|(command, jobs)| reload(command, jobs, probe));
-    let checks = others.into_iter().map(|job| job.conclude(None, probe));
-    tokio::join!(join_all(reloads), join_all(checks));
+/// Why a check has failed.
+enum CheckFailure {
+    /// The program runs, and has not read the files.
+    OtherCertificate(Diagnostic),
+    /// The check has seen no certificate.
+    NoAnswer(Diagnostic),
 }
 
-async fn reload(command: String, jobs: Vec<&mut Job>, probe: Option<&Probe>) {
-    let limit = jobs.iter().filter_map(|job| Some(job.then.as_ref()?.1)).max().unwrap_or(super::THEN_TIMEOUT);
+/// Runs each command once that has not taken effect for the current files, and the checks.
+pub(super) async fn run(jobs: &mut [Job], probe: Option<&Probe>) {
+    let mut commands = BTreeMap::<Option<String>, Vec<&mut Job>>::new();
+    for job in jobs {
+        commands.entry(job.then.as_ref().map(|(command, _)| command.clone())).or_default().push(job);
+    }
+    // Concurrently, so that a command that hangs delays no other program.
+    join_all(commands.into_iter().map(|(command, jobs)| reload(command, jobs, probe))).await;
+}
+
+async fn reload(command: Option<String>, mut jobs: Vec<&mut Job>, probe: Option<&Probe>) {
+    if !jobs.iter().any(|job| job.is_pending()) {
+        // The check comes first, so that a program that has caught up is not reloaded again.
+        join_all(jobs.iter_mut().map(|job| job.conclude(None, probe))).await;
+        jobs.retain(|job| job.is_pending());
+    }
+    let limits = jobs.iter().filter(|job| job.is_pending()).filter_map(|job| Some(job.then.as_ref()?.1));
+    let Some((command, limit)) = command.zip(limits.max()) else { return };
     let mut shell = child::command("/bin/sh");
     shell.args(["-c", &command]);
     let ran = child::run(shell, duration(limit)).await;
-    join_all(jobs.into_iter().map(|job| job.conclude(Some(&ran), probe))).await;
+    join_all(jobs.into_iter().map(|job| job.conclude(job.is_pending().then_some(&ran), probe))).await;
 }
 
 impl Job {
-    fn pending_command(&self) -> Option<String> {
-        let (command, _) = self.then.as_ref()?;
-        (self.record.reloaded != Some(self.digest_with(command))).then(|| command.clone())
+    /// Returns true if the command has to run.
+    fn is_pending(&self) -> bool {
+        self.then.as_ref().is_some_and(|(command, _)| self.record.reloaded != Some(self.digest_with(command)))
     }
 
     fn digest_with(&self, step: &str) -> String {
@@ -76,7 +84,17 @@ impl Job {
             self.record.was_reloaded = true;
         }
         let may_settle = failure.is_none() && (self.record.was_written || self.record.was_reloaded);
-        let checked = self.verify(probe, may_settle).await;
+        let checked = match self.verify(probe, may_settle).await {
+            Ok(()) => {
+                self.record.lost_reloads = LostReloads::default();
+                Ok(())
+            }
+            Err(CheckFailure::OtherCertificate(why)) => {
+                self.plan_repetition(ran);
+                Err(why)
+            }
+            Err(CheckFailure::NoAnswer(why)) => Err(why),
+        };
         let is_starting = self.is_starting(failure, checked.as_ref().err());
         if failure.is_none() || is_starting {
             self.record.roots.clone_from(&self.roots);
@@ -97,6 +115,19 @@ impl Job {
         }
     }
 
+    /// Counts a command that has succeeded without effect, or makes it pending again once its pause is over.
+    fn plan_repetition(&mut self, ran: Option<&Result<(), RunError>>) {
+        let now = system_clock()().secs();
+        match ran {
+            Some(Ok(())) => self.record.lost_reloads.add(now),
+            None if self.then.is_some() && self.record.lost_reloads.is_due(now) => {
+                tracing::info!(name = self.name, "`then` runs again, because the program has not reloaded");
+                self.record.reloaded = None;
+            }
+            _ => {}
+        }
+    }
+
     /// Returns true if the program has its first files, and these failures are those of a stopped program.
     fn is_starting(&self, command: Option<&RunError>, check: Option<&Diagnostic>) -> bool {
         let Some((_, written_at)) = self.record.first else { return false };
@@ -110,22 +141,24 @@ impl Job {
             }
     }
 
-    async fn verify(&mut self, probe: Option<&Probe>, may_settle: bool) -> Result<(), Diagnostic> {
+    async fn verify(&mut self, probe: Option<&Probe>, may_settle: bool) -> Result<(), CheckFailure> {
         let Some((check, expected)) = &self.check else { return Ok(()) };
         let done = Some(self.digest_with(&format!("{check:?}")));
         if self.record.checked == done {
             return Ok(());
         }
-        let probe =
-            probe.ok_or_else(|| Diagnostic::new(error_code::DELIVERY, "this program cannot run `check`"))?;
+        let Some(probe) = probe else {
+            let why = Diagnostic::new(error_code::DELIVERY, "this program cannot run `check`");
+            return Err(CheckFailure::NoAnswer(why));
+        };
         let begin = Instant::now();
         loop {
             let why = match probe(check.clone()).await {
                 Ok(served) if served == *expected => break,
-                Ok(served) => Diagnostic::new(error_code::DELIVERY, format!("{} still serves another certificate", check.address))
-                    .compared(format!("sha256 {}", expected.short()), format!("sha256 {}", served.short()))
-                    .hint("reload the program, and see in its log why `then` did not; its configuration must name these files"),
-                Err(why) => why.hint("start the program, or correct `address` and `starttls` of the check"),
+                Ok(served) => CheckFailure::OtherCertificate(self.explain_other(check, *expected, served)),
+                Err(why) => CheckFailure::NoAnswer(
+                    why.hint("start the program, or correct `address` and `starttls` of the check"),
+                ),
             };
             if !may_settle || begin.elapsed() > SETTLE {
                 return Err(why);
@@ -134,5 +167,19 @@ impl Job {
         }
         self.record.checked = done;
         Ok(())
+    }
+
+    fn explain_other(&self, check: &CheckSpec, expected: Sha256, served: Sha256) -> Diagnostic {
+        let hint = match self.then {
+            Some(_) => {
+                "`then` is repeated, with growing pauses; if that does not help, see the program's log: its configuration must name these files"
+            }
+            None => {
+                "reload the program, or give the entry a `then`; the program's configuration must name these files"
+            }
+        };
+        Diagnostic::new(error_code::DELIVERY, format!("{} still serves another certificate", check.address))
+            .compared(format!("sha256 {}", expected.short()), format!("sha256 {}", served.short()))
+            .hint(hint)
     }
 }

@@ -120,3 +120,12 @@ fn deliver_copies_only_a_key_with_its_chain_to_where_root_says() {
     deliver(&world).ok();
     assert!(world.path("own/tls/tls.key").exists());
 }
+
+#[test]
+fn each_delivery_knows_the_lost_reloads_of_the_former_ones() {
+    if !can_run() {
+        return;
+    }
+    let (world, _manager) = cluster();
+    with_path_unit(&world, || super::loses_reloads(&world, || unprivileged_worker(&world)));
+}

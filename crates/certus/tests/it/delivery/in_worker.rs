@@ -110,6 +110,12 @@ fn a_program_that_serves_the_old_certificate_is_named_until_it_is_mended() {
 }
 
 #[test]
+fn lost_reloads_are_repeated_until_the_program_serves_the_new_certificate() {
+    let (world, _manager) = cluster();
+    super::loses_reloads(&world, || worker(&world));
+}
+
+#[test]
 fn each_failure_is_reported_and_harms_no_other_entry() {
     let (world, _manager) = cluster();
     fs::create_dir(world.path("taken")).unwrap();
