@@ -13,9 +13,11 @@ use std::process::{Command, Stdio};
 
 pub use bounded::{Bounded, bounded};
 pub use ports::{free_address, port, port_pair};
+pub use second_run::{NO_SECOND_RUN, no_second_run, takes_access_back};
 
 mod bounded;
 mod ports;
+mod second_run;
 
 /// Returns whether a program is installed. If not, the test is recorded as skipped.
 #[track_caller]

@@ -40,6 +40,7 @@ const CRATES: &[Rules] = &[
     Rules { name: "certus", uses: &["pki", "tls", "wire", "os", "hsm", "cadir", "runtime", "transport", "client", "raft", "sources", "node", "server", "config", "kubernetes", "dashboard"], without: &["openraft", "redb"] },
     Rules { name: "forge", uses: &[], without: &[] },
     Rules { name: "test-requirements", uses: &[], without: &[] },
+    Rules { name: "gate", uses: &[], without: &[] },
     Rules { name: "testkit", uses: &["pki", "ca", "acme", "tls", "wire", "raft", "node", "server", "forge"], without: &[] },
     Rules { name: "benches", uses: &["pki", "ca", "cadir", "acme", "tls", "wire", "raft", "node", "server", "forge", "testkit"], without: &[] },
     Rules { name: "examples", uses: &["pki", "ca", "cadir", "acme", "tls", "wire", "node", "server"], without: &[] },

@@ -167,7 +167,8 @@ fn raw_string_end(chars: &[char], at: usize) -> usize {
 
 /// Whether each line belongs to a test: by the path of the file, or by an attribute such as `#[cfg(test)]`.
 fn test_lines(path: &str, code: &str) -> Vec<bool> {
-    let test_paths = ["/tests/", "/tests.rs", "crates/forge/", "crates/testkit/", "benches/", "fuzz/"];
+    let test_paths =
+        ["/tests/", "/tests.rs", "crates/forge/", "crates/gate/", "crates/testkit/", "benches/", "fuzz/"];
     let whole = test_paths.iter().any(|p| path.contains(p)) || code.contains("#![cfg(test)]");
     let mut marks = vec![whole; code.lines().count()];
     for attribute in ["#[cfg(test)]", "#[cfg(all(test", "#[test]", "#[tokio::test"] {
