@@ -17,6 +17,8 @@ pub struct PublicPortOptions {
     /// The percentage of valid nonces that are rejected, to test whether ACME clients retry. Not stored for
     /// the next start.
     pub refused_nonces: u8,
+    /// The port in the place of 7444 without `listen`, for tests that run side by side. Not stored either.
+    pub default_port: Option<u16>,
 }
 
 /// The name servers for ACME validation.

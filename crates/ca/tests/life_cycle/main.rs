@@ -30,6 +30,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use matrix::Event;
+use test_requirements::no_second_run;
 use world::{World, mix};
 
 /// The error says how the product differs from the model.
@@ -112,6 +113,7 @@ struct Run {
 
 impl Run {
     fn new(seed: u64) -> Run {
+        no_second_run("the model of the life cycle");
         let populated =
             |variant| World::populated(seed, variant).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
         let has_openssl = test_requirements::has_program("openssl");

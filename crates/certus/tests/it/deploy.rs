@@ -109,23 +109,6 @@ fn the_units_use_valid_commands() {
 }
 
 #[test]
-fn every_alert_has_a_test_case() {
-    let text = |name| fs::read_to_string(repository().join("deploy/prometheus").join(name)).unwrap();
-    let (rules, cases) = (text("alerts.yaml"), text("alerts.test.yaml"));
-    let alerts: BTreeSet<&str> =
-        rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
-    let fires = |case: &&str| case.contains("exp_alerts:");
-    let fired: BTreeSet<&str> = cases
-        .split("  - interval: ")
-        .filter(fires)
-        .filter_map(|case| case.lines().find_map(|line| line.trim().strip_prefix("- alertname: ")))
-        .collect();
-    assert!(alerts.len() > 20 && alerts == fired, "{alerts:?}\n{fired:?}");
-    let page = fs::read_to_string(repository().join("docs/cluster.md")).unwrap();
-    assert!(page.contains(&format!("{} rules", alerts.len())), "docs/cluster.md counts them");
-}
-
-#[test]
 fn the_alert_rules_are_valid_and_fire() {
     if !has_program("promtool") {
         return;
@@ -133,4 +116,25 @@ fn the_alert_rules_are_valid_and_fire() {
     let dir = repository().join("deploy/prometheus");
     agrees(Command::new("promtool").args(["check", "rules", "alerts.yaml"]).current_dir(&dir));
     agrees(Command::new("promtool").args(["test", "rules", "alerts.test.yaml"]).current_dir(&dir));
+}
+
+mod static_checks {
+    use super::*;
+
+    #[test]
+    fn every_alert_has_a_test_case() {
+        let text = |name| fs::read_to_string(repository().join("deploy/prometheus").join(name)).unwrap();
+        let (rules, cases) = (text("alerts.yaml"), text("alerts.test.yaml"));
+        let alerts: BTreeSet<&str> =
+            rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect();
+        let fires = |case: &&str| case.contains("exp_alerts:");
+        let fired: BTreeSet<&str> = cases
+            .split("  - interval: ")
+            .filter(fires)
+            .filter_map(|case| case.lines().find_map(|line| line.trim().strip_prefix("- alertname: ")))
+            .collect();
+        assert!(alerts.len() > 20 && alerts == fired, "{alerts:?}\n{fired:?}");
+        let page = fs::read_to_string(repository().join("docs/cluster.md")).unwrap();
+        assert!(page.contains(&format!("{} rules", alerts.len())), "docs/cluster.md counts them");
+    }
 }

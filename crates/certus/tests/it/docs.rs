@@ -4,3 +4,4 @@ mod alerts;
 mod json;
 mod manual;
 mod metrics;
+mod static_checks;

@@ -25,6 +25,7 @@ use serde_json::Value;
 
 use crate::support::harness::{Daemon, World, port, until};
 use api_server::{ApiServer, Data};
+use test_requirements::invariant;
 
 /// A pod, which keeps its addresses.
 struct Pod {
@@ -175,7 +176,7 @@ fn pods_that_start_at_once_form_one_cluster_and_one_that_lost_its_volume_comes_b
         assert_eq!(daemon.end(), 0);
     }
     let token = fs::read_to_string(world.path("operator.token")).unwrap();
-    assert!(!world.everything_said().contains(&token), "a token is in a log");
+    invariant!(!world.everything_said().contains(&token), "a token is in a log");
 }
 
 /// The service account of the pod can read and change the Secret as before.

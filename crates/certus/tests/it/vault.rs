@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use std::process::{Child, Command, Stdio};
 
 use rustix::process::Signal;
-use test_requirements::Bounded;
+use test_requirements::{Bounded, invariant};
 use test_requirements::{has_program, port_pair};
 
 use crate::support::harness::{World, answers, is_reached, open, port, service, until};
@@ -197,7 +197,7 @@ fn a_certificate_of_the_pki_engine_is_renewed_and_survives_a_sealed_server() {
     until("it serves", || is_reached(here), || short.log());
     assert_eq!((short.end(), long.end()), (0, 0));
     let secret = std::fs::read_to_string(world.path("secret-id")).unwrap();
-    assert!(!world.everything_said().contains(secret.trim()));
+    invariant!(!world.everything_said().contains(secret.trim()));
 }
 
 #[test]

@@ -46,7 +46,7 @@ pub(crate) async fn start(
         // Bind now, so that the port is usually open before the manager reports that it serves.
         Some(PublicListen::At(address)) if port.open(address).await => return Ok(()),
         Some(PublicListen::At(address)) => address,
-        None => SocketAddr::new(api.ip(), PUBLIC_PORT),
+        None => SocketAddr::new(api.ip(), port.options.default_port.unwrap_or(PUBLIC_PORT)),
     };
     let stopping = context.stopping.clone();
     tasks.spawn(async move {
@@ -162,7 +162,7 @@ fn merge_with_stored(dir: &ManagerDir, given: PublicPortOptions) -> Result<Publi
         listen: given.listen.or(former.listen),
         names: if given.names.is_empty() { former.names.clone() } else { given.names },
         resolver: given.resolver.or_else(|| former.resolver.clone()),
-        refused_nonces: given.refused_nonces,
+        ..given
     };
     if options != former {
         dir.write_public_port(&options)?;

@@ -19,6 +19,7 @@ use instant_acme::{
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use test_requirements::takes_access_back;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -121,6 +122,7 @@ async fn accounts_need_a_token_and_get_only_its_names() {
 
     let id = token.id.clone();
     let revoke = v1::RevokeTokenRequest { id };
+    takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.revoke_token(revoke).await).await.unwrap();
     assert_eq!(refusal(obtain(&account, "web.apps.internal").await), "unauthorized");
 }
@@ -150,6 +152,7 @@ async fn an_operator_has_a_client_renew_and_revokes_its_certificate() {
 
     let reason = Reason::Superseded.number().into();
     let revoke = v1::RevokeRequest { name: "web.apps.internal".to_owned(), reason };
+    takes_access_back();
     let revoked = cluster.operator().api().cluster(async |mut c| c.revoke(revoke).await).await.unwrap();
     assert_eq!(Serial::from_be_bytes(&revoked.certs[0].serial), Some(renewed.chain[0].serial));
     assert!(is_due(&renewed).await);

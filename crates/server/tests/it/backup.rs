@@ -12,6 +12,7 @@ use certus_server::backup::{BackupOptions, RestoreOptions, backup, restore, veri
 use certus_server::{Manager, ManagerOptions};
 use certus_testkit::cluster::{Cluster, eventually, leaf_of, serial_of};
 use certus_wire::v1;
+use test_requirements::takes_access_back;
 
 fn passphrase() -> Passphrase {
     Passphrase::new("correct horse battery staple".to_owned())
@@ -189,6 +190,7 @@ async fn changes_after_the_backup_are_reported_refused_and_revocable() {
     let request =
         v1::RevokeRequest { name: serial.to_string(), reason: Reason::KeyCompromise.number().into() };
     let api = cluster.operator().api();
+    takes_access_back();
     let reply = api.cluster(async |mut c| c.revoke(request).await).await.unwrap();
     assert_eq!((reply.node, reply.certs.len()), (None, 1));
     eventually("other nodes refuse it", async || {

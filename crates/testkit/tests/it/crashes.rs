@@ -10,11 +10,13 @@ use certus_testkit::authority::Authority;
 use certus_testkit::registry::{self, Registry, RegistryClients};
 use certus_testkit::rng::SeededRng;
 use certus_testkit::sim::{self, Broken, Invariant, Outcome, Subject, Violation, Workload};
+use test_requirements::no_second_run;
 
 type Runs = Vec<Result<Outcome, Violation>>;
 
 /// Runs the real rules, and the small registry, which a reader can follow by hand.
 fn runs() -> &'static Runs {
+    no_second_run("the simulation");
     static RUNS: OnceLock<Runs> = OnceLock::new();
     RUNS.get_or_init(|| {
         let seeds = sim::seeds().into_iter();
@@ -136,6 +138,7 @@ impl Workload for CarelessClients {
 
 #[test]
 fn a_refusal_that_writes_is_detected_and_the_error_shows_how_to_repeat_it() {
+    no_second_run("the simulation");
     let violation = sim::run(7, CarelessClients::default()).unwrap_err();
     assert_eq!(violation.invariant, Invariant::I8, "{violation}");
     let text = violation.to_string();

@@ -11,6 +11,7 @@ use certus_server::CaMachine;
 use certus_testkit::authority::Authority;
 use certus_testkit::rng::SeededRng;
 use certus_testkit::sim::{self, Broken, Invariant, Subject, Violation, Workload};
+use test_requirements::no_second_run;
 
 /// The real rules, except that the changes for nodes lack some of the certificates that lead to a new root: the
 /// issuers that it signed, or the cross-certificates.
@@ -74,6 +75,7 @@ impl<const ISSUERS: bool> Workload for Clients<ISSUERS> {
 
 /// Runs seeds until an invariant is violated.
 fn first_violation<const ISSUERS: bool>() -> Violation {
+    no_second_run("the simulation");
     let run = |seed| sim::run(seed, Clients::<ISSUERS>(Authority::new(seed, sim::START)));
     (1..=SEEDS).find_map(|seed| run(seed).err()).expect("an invariant is violated")
 }

@@ -8,12 +8,14 @@ use std::sync::{Mutex, OnceLock};
 use certus_testkit::authority::Authority;
 use certus_testkit::sim::group::{self, Outcome};
 use certus_testkit::sim::{self, Invariant, Violation};
+use test_requirements::no_second_run;
 
 type Count = fn(&Outcome) -> u64;
 type Runs = Vec<Result<Outcome, Violation>>;
 
 /// Runs the seeds on all processors; each run stays on its thread.
 fn runs() -> &'static Runs {
+    no_second_run("the simulation");
     static RUNS: OnceLock<Runs> = OnceLock::new();
     RUNS.get_or_init(|| {
         let (seeds, next, runs) = (seeds(), AtomicU64::new(0), Mutex::new(Vec::new()));

@@ -14,6 +14,7 @@ use certus_tls::{
     Client, ClientOptions, Clock, HandshakeError, Identity, Publisher, Server, ServerOptions, Snapshot,
     TlsStream,
 };
+use test_requirements::takes_access_back;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 pub(crate) const START: UnixTime = UnixTime::from_secs(1_800_000_000);
@@ -84,6 +85,7 @@ impl Authority {
     }
 
     pub(crate) fn revoke(&self, identity: &Identity) -> Revocation {
+        takes_access_back();
         Revocation {
             cert: CertId { issuer: self.issuer.key_hash(), serial: identity.leaf().serial },
             at: START,

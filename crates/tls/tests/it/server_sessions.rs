@@ -3,6 +3,7 @@
 
 use certus_pki::{Change, Delta, Epoch, Lifetime, Revocation};
 use certus_tls::{HandshakeError, Publisher, ServerOptions, Versions};
+use test_requirements::takes_access_back;
 
 use crate::fixtures::*;
 use crate::foreign_client::{ForeignClient, PROTOCOLS, Protocol};
@@ -74,6 +75,7 @@ impl Scene {
     }
 
     fn revoke(&self, authority: &Authority, caller: &ForeignClient) -> Revocation {
+        takes_access_back();
         let (issuer, leaf) = (authority.issuer.key_hash(), &caller.leaf);
         let cert = certus_pki::CertId { issuer, serial: leaf.serial };
         let reason = certus_pki::Reason::KeyCompromise;

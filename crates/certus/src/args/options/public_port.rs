@@ -49,13 +49,13 @@ impl PublicPort {
             listen: self.public_listen,
             names: self.public_name,
             resolver: self.acme_resolver,
-            refused_nonces: refused_nonces(),
+            refused_nonces: for_tests("CERTUS_TEST_REFUSED_NONCES").unwrap_or(0),
+            default_port: for_tests("CERTUS_TEST_PUBLIC_PORT"),
         }
     }
 }
 
-/// How many of a hundred good nonces the ACME server refuses, for tests with real clients. A release refuses none.
-fn refused_nonces() -> u8 {
-    let asked = std::env::var("CERTUS_TEST_REFUSED_NONCES").ok().filter(|_| cfg!(debug_assertions));
-    asked.and_then(|asked| asked.parse().ok()).unwrap_or(0)
+/// Returns a setting for tests from the environment. A release build has none.
+fn for_tests<T: std::str::FromStr>(variable: &str) -> Option<T> {
+    std::env::var(variable).ok().filter(|_| cfg!(debug_assertions))?.parse().ok()
 }

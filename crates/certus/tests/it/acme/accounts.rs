@@ -1,7 +1,7 @@
 //! What an ACME CA asks of an account, and of a certificate's successor.
 
 use serde_json::json;
-use test_requirements::has_program;
+use test_requirements::{has_program, invariant};
 
 use crate::support::harness::{World, service, until};
 use crate::support::pebble::{credentials, listener, pebble, pebble_log, pebble_of, serial, state};
@@ -41,7 +41,7 @@ fn an_account_is_bound_to_one_that_exists() {
     let (node, _) = start(&world, "a", Some("a.yaml"));
     until("it gets one", || serial(&world, pebble.tls).is_some(), || node.log() + &pebble_log(&world));
     assert_eq!(node.end(), 0);
-    assert!(!world.everything_said().contains(key));
+    invariant!(!world.everything_said().contains(key));
 }
 
 /// After a restore from a backup, the node has a certificate that it replaced already.

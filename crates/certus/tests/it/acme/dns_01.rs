@@ -120,8 +120,7 @@ fn a_hook_that_is_not_executable_fails_the_check() {
 /// Writes a program that appends its verb and the record's name to `hook.log`, and then runs `script`. Returns the key that
 /// names it, by a relative path.
 fn program(world: &World, script: &str) -> String {
-    let hook = world.write("hook", &format!("#!/bin/sh\necho \"$1 $2\" >> hook.log\n{script}\n"));
-    std::fs::set_permissions(&hook, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    world.write_program("hook", &format!("#!/bin/sh\necho \"$1 $2\" >> hook.log\n{script}\n"));
     "dns_hook: hook".to_owned()
 }
 

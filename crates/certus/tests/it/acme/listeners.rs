@@ -154,8 +154,7 @@ fn a_program_sets_the_records_for_a_wildcard() {
          curl -s -d \"{{\\\"host\\\":\\\"$2\\\",\\\"value\\\":\\\"$3\\\"}}\" http://127.0.0.1:{}/$verb\n",
         names.management
     );
-    let hook = world.write("hook", &hook);
-    std::fs::set_permissions(&hook, std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
+    let hook = world.write_program("hook", &hook);
     let own = port();
     let hook = format!("dns_hook: '{}', dns_server: '{}'", hook.display(), names.dns);
     let config = listener(&pebble, own, service(), &hook);

@@ -6,8 +6,8 @@ mod issuers;
 use certus_node::system_clock;
 use certus_pki::Lifetime;
 use certus_pki::jwt::{JwtClaims, JwtSigner};
-use test_requirements::Bounded;
 use test_requirements::has_python_module;
+use test_requirements::{Bounded, invariant};
 
 use crate::support::harness::{World, is_reached, port, service, until};
 use crate::support::standalone_agent::start;
@@ -83,7 +83,7 @@ fn a_token_opens_a_service_over_every_transport_that_can_carry_one() {
         until("web is refused", || !is_reached(here) && server.log().contains("jwt:web"), both);
         assert_eq!((server.end(), caller.end()), (0, 0));
         let secrets = std::fs::read_to_string(world.path("reports.jwt")).unwrap();
-        assert!(!world.everything_said().contains(secrets.trim()));
+        invariant!(!world.everything_said().contains(secrets.trim()));
     }
 }
 
@@ -170,7 +170,7 @@ fn a_shared_secret_is_accepted_where_the_configuration_says_so() {
     sign(secret);
     until("the service is reached", || is_reached(here), both);
     assert_eq!((server.end(), caller.end()), (0, 0));
-    assert!(!world.everything_said().contains(secret));
+    invariant!(!world.everything_said().contains(secret));
 }
 
 #[test]
@@ -191,13 +191,13 @@ fn a_url_contains_the_token_or_names_its_file() {
         let peer = format!("{{id: by-name, transport: h2, address: '{url}', listen: '127.0.0.1:{here}'}}");
         world.write("caller.yaml", &format!("peers: [{peer}]\n"));
         let shown = world.run(&["config", "show", "caller.yaml"]).ok();
-        assert!(!shown.stdout.contains(token), "{}", shown.stdout);
+        invariant!(!shown.stdout.contains(token), "{}", shown.stdout);
         let (caller, _) = start(&world, "caller", Some("caller.yaml"));
         until("the service is reached", || is_reached(here), || server.log() + &caller.log());
         assert_eq!(caller.end(), 0);
     }
     assert_eq!(server.end(), 0);
-    assert!(!world.everything_said().contains(token));
+    invariant!(!world.everything_said().contains(token));
 }
 
 #[test]

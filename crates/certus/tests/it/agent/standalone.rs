@@ -3,6 +3,7 @@
 use std::net::TcpStream;
 
 use rustix::process::Signal;
+use test_requirements::invariant;
 
 use crate::support::harness::{World, answers, is_reached, open, port, service, until};
 use crate::support::standalone_agent::start;
@@ -170,7 +171,7 @@ fn an_agent_starts_with_a_configuration_written_by_init() {
     until("the service is reached", || is_reached(here), || first.log() + &second.log());
     assert_eq!((first.end(), second.end()), (0, 0));
     let said = world.everything_said();
-    assert!(!said.contains("PRIVATE KEY"), "{said}");
+    invariant!(!said.contains("PRIVATE KEY"), "{said}");
 }
 
 /// `certus node strict` reports whether plaintext clients are left.

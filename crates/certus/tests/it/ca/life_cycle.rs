@@ -2,7 +2,7 @@
 
 use crate::support::harness::World;
 use crate::support::openssl::{agrees, mode, openssl};
-use test_requirements::has_program;
+use test_requirements::{has_program, invariant};
 
 fn fleet(world: &World) {
     world.run(&["tls", "init", "-o", "certs", "--hosts", "host-a,host-b"]).ok();
@@ -89,7 +89,7 @@ fn a_cas_key_can_be_encrypted() {
     if has_program("openssl") {
         agrees(&world, "pkey -in certs/ca.key -passin file:q -noout");
     }
-    assert!(!world.everything_said().contains("horse"));
+    invariant!(!world.everything_said().contains("horse"));
 }
 
 #[test]

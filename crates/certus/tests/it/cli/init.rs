@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use test_requirements::has_program;
+use test_requirements::{has_program, invariant};
 
 use crate::support::harness::{Said, World};
 
@@ -119,7 +119,7 @@ fn the_wizard_creates_certificates_with_the_cas_key() {
     ];
     let said = on_terminal(&world, &["init", "--wizard"], &steps).ok().stdout;
     let secret = key.lines().nth(1).unwrap();
-    assert!(!said.contains(secret), "the key was shown: {said}");
+    invariant!(!said.contains(secret), "the key was shown: {said}");
     let shown = world.run(&["config", "show", "certus.yaml"]).ok().stdout;
     assert!(shown.contains("strict: true") && shown.contains("id: web-1"), "{shown}");
     let cert = &pems(&world, "certus.yaml")[1];

@@ -57,7 +57,7 @@ impl Mac {
             fs::create_dir_all(world.path(dir)).unwrap();
             fs::set_permissions(world.path(dir), Permissions::from_mode(0o755)).unwrap();
         }
-        fs::set_permissions(world.write("bin/security", SECURITY), Permissions::from_mode(0o755)).unwrap();
+        world.write_program("bin/security", SECURITY);
         for name in ["a", "b"] {
             world.run(&["ca", "init", "--preset", "mesh", "--permit", ".internal", "-o", name]).ok();
             let root = fs::read_to_string(world.path(name).join("ca.crt")).unwrap();

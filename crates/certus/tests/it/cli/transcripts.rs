@@ -1,6 +1,6 @@
 //! Transcripts: exit code, standard output and standard error, word for word.
 
-use test_requirements::Bounded;
+use test_requirements::{Bounded, invariant};
 
 use crate::support::harness::World;
 
@@ -297,7 +297,7 @@ fn a_passphrase_in_an_argument_is_not_repeated() {
         &["key", "create", "-o", "web.key", "--passphrase-file", "pass:hunter2"],
     ] {
         let said = world.run(words).failed(2, "CT-5101").stderr;
-        assert!(!said.contains("hunter2"), "{said}");
+        invariant!(!said.contains("hunter2"), "{said}");
     }
 }
 

@@ -30,8 +30,7 @@ fn debian(world: &World) {
 /// A program that always fails.
 fn failing(world: &World, name: &str) {
     fs::create_dir_all(world.path(name).parent().unwrap()).unwrap();
-    let program = world.write(name, "#!/bin/sh\nexit 1\n");
-    fs::set_permissions(program, Permissions::from_mode(0o755)).unwrap();
+    world.write_program(name, "#!/bin/sh\nexit 1\n");
 }
 
 #[test]
@@ -103,11 +102,10 @@ fn an_image_gets_every_root_of_a_file_with_links_that_are_valid_inside() {
     let world = World::new();
     debian(&world);
     let [a, _] = two_roots(&world);
-    let hook = world.write(
+    world.write_program(
         "sys/etc/ca-certificates/update.d/hook",
         &format!("#!/bin/sh\n: > '{}'\n", world.path("ran").display()),
     );
-    fs::set_permissions(hook, Permissions::from_mode(0o755)).unwrap();
     symlink("/only/in/the/image", world.path("sys/etc/ssl/certs/own.pem")).unwrap();
     let targets = || {
         let entries = fs::read_dir(world.path("sys/etc/ssl/certs")).unwrap().flatten();

@@ -5,6 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
+use test_requirements::invariant;
+
 use crate::support::harness::{Daemon, World, until};
 
 const BACKUP: [&str; 7] =
@@ -112,7 +114,7 @@ fn a_lost_manager_is_restored_elsewhere_and_its_workers_go_on() {
     drop(late);
     assert_eq!((first.end(), manager.end()), (0, 0));
     let said = world.everything_said();
-    assert!(!said.contains("correct horse"), "the passphrase was said");
+    invariant!(!said.contains("correct horse"), "the passphrase was said");
 }
 
 #[test]

@@ -9,8 +9,8 @@ use std::process::Command;
 use certus_pki::PrivateKey;
 use certus_pki::key::Passphrase;
 use rustix::process::Signal;
-use test_requirements::Bounded;
 use test_requirements::has_program;
+use test_requirements::{Bounded, invariant};
 
 use crate::support::harness::{Daemon, Said, World, port, until};
 
@@ -136,7 +136,7 @@ fn a_locked_manager_serves_nothing_until_it_is_unlocked() {
     assert_eq!(holding(&at_rest, key.as_bytes()), Vec::<PathBuf>::new());
     assert_eq!(holding(&at_rest, PLAIN), Vec::<PathBuf>::new(), "the manager's own key is locked too");
     assert_eq!(holding(&contents(&world.path("m1")), PLAIN).len(), 2);
-    assert!(!world.everything_said().contains(&key));
+    invariant!(!world.everything_said().contains(&key));
     manager.wait_for_log("autolock was changed at the admin socket");
 }
 
@@ -256,7 +256,7 @@ fn issuing_continues_while_the_root_is_offline_and_an_alert_comes_in_time() {
     assert_eq!((&after["root_offline"], after["root_alert"].as_str()), (&false.into(), None));
     no_root_key_in(&world, &pem);
     let said = world.everything_said();
-    assert!(!said.contains("correct horse") && !said.contains("BEGIN ENCRYPTED"), "a secret was said");
+    invariant!(!said.contains("correct horse") && !said.contains("BEGIN ENCRYPTED"), "a secret was said");
 }
 
 /// Checks that the manager's files contain neither the root's private number nor its PEM text.

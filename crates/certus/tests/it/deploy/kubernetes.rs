@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
 use serde_json::Value;
-use test_requirements::{has_program, has_python_module};
+use test_requirements::{has_program, has_python_module, invariant};
 
 use super::agrees;
 use crate::support::harness::{World, port};
@@ -168,7 +168,7 @@ fn the_objects_fit_together_and_have_no_secrets() {
         for object in &objects {
             let is_secret = object["kind"] == "Secret";
             assert!(!is_secret || object["data"].is_null() && object["stringData"].is_null(), "{object}");
-            assert!(!object.to_string().contains("PRIVATE KEY"), "{}", file.display());
+            invariant!(!object.to_string().contains("PRIVATE KEY"), "{}", file.display());
         }
         for image in pods(&objects).into_iter().flat_map(containers).map(|one| text(&one["image"])) {
             let version = image.strip_prefix("localhost/certus:");

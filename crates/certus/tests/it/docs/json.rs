@@ -48,15 +48,19 @@ const ALIASES: [&str; 15] = [
     "certus-worker-start",
 ];
 
-#[test]
-fn every_command_is_documented() {
-    let (world, book) = (World::new(), Book::read());
-    let pages = world.run(&["man", "--output-dir", "man", "--json"]).ok().json();
-    let pages: Vec<&str> =
-        pages["pages"].as_array().unwrap().iter().map(|page| page.as_str().unwrap()).collect();
-    let stems: Vec<&str> = pages.iter().map(|page| page.trim_end_matches(".1")).collect();
-    let is_leaf = |stem: &&&str| !stems.iter().any(|other| other.starts_with(&format!("{stem}-")));
-    let is_documented = |stem: &&&str| book.names(stem) || ALIASES.contains(stem);
-    let missing: Vec<_> = stems.iter().filter(is_leaf).filter(|stem| !is_documented(stem)).collect();
-    assert!(missing.is_empty(), "not in docs/reference/json.md: {missing:?}");
+mod static_checks {
+    use super::*;
+
+    #[test]
+    fn every_command_is_documented() {
+        let (world, book) = (World::new(), Book::read());
+        let pages = world.run(&["man", "--output-dir", "man", "--json"]).ok().json();
+        let pages: Vec<&str> =
+            pages["pages"].as_array().unwrap().iter().map(|page| page.as_str().unwrap()).collect();
+        let stems: Vec<&str> = pages.iter().map(|page| page.trim_end_matches(".1")).collect();
+        let is_leaf = |stem: &&&str| !stems.iter().any(|other| other.starts_with(&format!("{stem}-")));
+        let is_documented = |stem: &&&str| book.names(stem) || ALIASES.contains(stem);
+        let missing: Vec<_> = stems.iter().filter(is_leaf).filter(|stem| !is_documented(stem)).collect();
+        assert!(missing.is_empty(), "not in docs/reference/json.md: {missing:?}");
+    }
 }

@@ -8,17 +8,16 @@ mod operations;
 mod recipes;
 mod services;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use test_requirements::Bounded;
 use test_requirements::has_program;
 
-use crate::support::harness::{Daemon, World, port, until};
+use crate::support::harness::{Daemon, PUBLIC_PORT, World, note_withdrawal, port, until};
 use crate::support::pages::{Block, block_with, blocks};
-use crate::support::repository::repository;
 
 /// Replaces each text, but not in a replacement: the free port 18080 contains the manual's port 8080.
 fn replace_all(text: &str, pairs: &[(String, String)]) -> String {
@@ -70,7 +69,8 @@ impl Reader {
         for name in ["CERTUS_HOME", "CERTUS_MANAGER", "CERTUS_LOG", "CERTUS_TOKEN", "CERTUS_PASSPHRASE"] {
             shell.env_remove(name);
         }
-        shell.env("HOME", self.world.path("user")).env("USER", "ann");
+        shell.env("HOME", self.world.path("user")).env("USER", "ann").env(PUBLIC_PORT, "0");
+        note_withdrawal(line);
         shell.current_dir(self.world.path("")).stdin(Stdio::null());
         shell.args(["-c", &format!("{}{line}", self.state)]);
         shell
@@ -237,152 +237,4 @@ fn issuers_for_service_meshes_are_made_as_written() {
     reader.type_in(page, "openssl verify -CAfile mesh/ca.crt mesh/intermediate.crt mesh/intermediate-2.crt");
     // Linkerd accepts no other key.
     reader.type_in(page, "openssl pkey -in mesh/intermediate-2.key -noout -text | grep P-256");
-}
-
-/// The pages for users: README.md and those below `docs`, without the generated ones and those for contributors.
-fn manual() -> Vec<PathBuf> {
-    let (mut pages, mut folders) = (vec![repository().join("README.md")], vec![repository().join("docs")]);
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
-            match entry.extension().and_then(|kind| kind.to_str()) {
-                Some("md") => pages.push(entry),
-                None if !entry.ends_with("commands") && !entry.ends_with("internals") => folders.push(entry),
-                _ => {}
-            }
-        }
-    }
-    pages
-}
-
-/// The anchor that a page's heading gets: small letters, hyphens, no punctuation.
-fn anchor(heading: &str) -> String {
-    let kept = heading.trim_start_matches('#').trim().to_lowercase();
-    let kept = kept.chars().filter(|letter| letter.is_alphanumeric() || matches!(letter, ' ' | '-' | '_'));
-    kept.map(|letter| if letter == ' ' { '-' } else { letter }).collect()
-}
-
-#[test]
-fn every_link_in_the_manual_leads_to_a_page_and_a_heading() {
-    let (mut seen, mut broken) = (0, Vec::new());
-    for page in manual() {
-        let text = fs::read_to_string(&page).unwrap();
-        for link in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            if link.contains("://") || link.contains(char::is_whitespace) {
-                continue;
-            }
-            let (path, heading) = link.split_once('#').unwrap_or((link, ""));
-            let target = if path.is_empty() { page.clone() } else { page.with_file_name("").join(path) };
-            seen += 1;
-            let has_heading = || {
-                let text = fs::read_to_string(&target).unwrap_or_default();
-                text.lines().any(|line| line.starts_with('#') && anchor(line) == heading)
-            };
-            if !target.exists() || !heading.is_empty() && !has_heading() {
-                broken.push(format!("{}: {link}", page.display()));
-            }
-        }
-    }
-    assert!(seen > 100 && broken.is_empty(), "{seen} seen\n{}", broken.join("\n"));
-}
-
-/// The lines that a browser shows without scrolling.
-const FIRST_SCREEN: usize = 30;
-
-fn first_screen() -> String {
-    let text = fs::read_to_string(repository().join("README.md")).unwrap();
-    text.lines().take(FIRST_SCREEN).collect::<Vec<_>>().join("\n")
-}
-
-#[test]
-fn the_first_screen_has_the_two_commands_and_the_words_that_people_search_for() {
-    let screen = first_screen();
-    let commands = ["\ncargo run --release -- dev ", "\ncargo test --workspace "];
-    let words = ["certificate authority", "mTLS", "ACME", "Let's Encrypt", "root rotation", "Kubernetes"];
-    for text in commands.into_iter().chain(words) {
-        assert!(screen.contains(text), "{text}");
-    }
-}
-
-/// Reads the tour's source, because a second tour would compete with the tests of `dev` for its ports.
-#[test]
-fn the_first_screen_shows_the_steps_of_the_tour() {
-    let source = fs::read_to_string(repository().join("crates/certus/src/commands/dev/tour.rs")).unwrap();
-    let screen = first_screen();
-    let steps: BTreeSet<&str> =
-        screen.lines().filter_map(|line| line.strip_prefix(" ✓ ")?.split("  ").next()).collect();
-    // The tests of `dev` count eight steps in a real tour.
-    assert_eq!(steps.len(), 8);
-    for step in steps {
-        assert!(source.contains(&format!("\"{step}\"")), "{step}");
-    }
-}
-
-/// Every command in the manual exists and has the options that it uses.
-#[test]
-fn every_command_in_the_manual_is_known() {
-    let world = World::new();
-    let pages = manual();
-    let (mut tried, mut unknown) = (0, String::new());
-    for page in &pages {
-        for words in commands(page).iter().flat_map(|command| alternatives(command)) {
-            let words: Vec<&str> = words.iter().map(String::as_str).chain(["--help"]).collect();
-            let said = world.run(&words);
-            tried += 1;
-            // The text may mention an option alone.
-            if said.code != 0 && !said.stderr.contains("a value is required") {
-                unknown.push_str(&format!("{}: certus {}\n{}", page.display(), words.join(" "), said.stderr));
-            }
-        }
-    }
-    assert!(unknown.is_empty() && tried > 200, "{tried} tried\n{unknown}");
-}
-
-/// Returns the commands of a page, in blocks and in the text, without shell syntax.
-fn commands(page: &Path) -> Vec<String> {
-    let text = fs::read_to_string(page).unwrap().replace("\\\n", " ");
-    let mut found: Vec<&str> = Vec::new();
-    for (place, part) in text.split("\n```").enumerate() {
-        if place % 2 == 0 {
-            found.extend(part.split('`').skip(1).step_by(2));
-        } else if part.starts_with("sh\n") || part.starts_with("text\n") {
-            found.extend(part.lines().flat_map(|line| line.split("; ")));
-        }
-    }
-    let ends = ["  #", " 2> ", " > ", " >> ", " | ", " …", ")"];
-    let end = |command: &str| ends.iter().filter_map(|end| command.find(end)).min().unwrap_or(command.len());
-    let commands = found.iter().filter_map(|command| command[..end(command)].strip_prefix("certus "));
-    commands.map(|command| command.trim().to_owned()).collect()
-}
-
-/// Expands `token create|list` to two commands. Words in capitals are replaced by values.
-fn alternatives(command: &str) -> Vec<Vec<String>> {
-    let mut all: Vec<Vec<String>> = vec![Vec::new()];
-    // Quoted text is one argument.
-    let quoted = |(place, part): (usize, &str)| if place % 2 == 0 { part.to_owned() } else { "x".to_owned() };
-    let command: String = command.split(['"', '\'']).enumerate().map(quoted).collect();
-    for word in command.split(' ').filter(|word| !word.is_empty()) {
-        let each: Vec<&str> =
-            if word.chars().any(char::is_lowercase) { word.split('|').collect() } else { vec![word] };
-        all = all
-            .iter()
-            .flat_map(|begun| each.iter().map(move |word| [&begun[..], &[value(begun, word)]].concat()))
-            .collect();
-    }
-    all
-}
-
-fn value(begun: &[String], word: &str) -> String {
-    let option = begun.last().map(String::as_str).unwrap_or_default();
-    match (option, word) {
-        ("--listen" | "--metrics-listen", "ADDR") => "127.0.0.1:7443",
-        ("revoke", "ID") if begun[0] == "token" => "0123456789ab",
-        ("--token", "ID") => "0123456789ab",
-        ("--ca-key" | "--root-key" | "--issuer-key", "x") => "pkcs11:object=x",
-        (_, "DN") => "CN=x",
-        (_, "GRANT") => "read",
-        (_, "ROLE") => "worker",
-        (_, "TIME" | "DURATION") => "30d",
-        (_, word) => word,
-    }
-    .to_owned()
 }

@@ -238,25 +238,29 @@ fn used(text: &str) -> BTreeSet<String> {
     words.map(|word| word.trim_end_matches("_bucket").to_owned()).collect()
 }
 
-#[test]
-fn the_dashboard_and_the_rules_use_documented_metrics() {
-    let documented = documented();
-    assert!(documented.len() > 40, "{documented:?}");
-    for file in ["grafana/certus.json", "prometheus/alerts.yaml", "prometheus/alerts.test.yaml"] {
-        let text = fs::read_to_string(repository().join("deploy").join(file)).unwrap();
-        let used = used(&text);
-        assert!(used.len() > 8, "{file}: {used:?}");
-        let strangers: Vec<_> = used.iter().filter(|name| !documented.contains_key(*name)).collect();
-        assert!(strangers.is_empty(), "{file}: {strangers:?}");
-    }
-    let board = fs::read_to_string(repository().join("deploy/grafana/certus.json")).unwrap();
-    let board: serde_json::Value = serde_json::from_str(&board).unwrap();
-    let panels = board["panels"].as_array().unwrap();
-    let ids: BTreeSet<i64> = panels.iter().map(|panel| panel["id"].as_i64().unwrap()).collect();
-    assert_eq!(ids.len(), panels.len());
-    for panel in panels.iter().filter(|panel| panel["type"] != "row") {
-        let place = &panel["gridPos"];
-        assert!(place["x"].as_i64().unwrap() + place["w"].as_i64().unwrap() <= 24, "{panel:#}");
-        assert!(!panel["targets"].as_array().unwrap().is_empty(), "{panel:#}");
+mod static_checks {
+    use super::*;
+
+    #[test]
+    fn the_dashboard_and_the_rules_use_documented_metrics() {
+        let documented = documented();
+        assert!(documented.len() > 40, "{documented:?}");
+        for file in ["grafana/certus.json", "prometheus/alerts.yaml", "prometheus/alerts.test.yaml"] {
+            let text = fs::read_to_string(repository().join("deploy").join(file)).unwrap();
+            let used = used(&text);
+            assert!(used.len() > 8, "{file}: {used:?}");
+            let strangers: Vec<_> = used.iter().filter(|name| !documented.contains_key(*name)).collect();
+            assert!(strangers.is_empty(), "{file}: {strangers:?}");
+        }
+        let board = fs::read_to_string(repository().join("deploy/grafana/certus.json")).unwrap();
+        let board: serde_json::Value = serde_json::from_str(&board).unwrap();
+        let panels = board["panels"].as_array().unwrap();
+        let ids: BTreeSet<i64> = panels.iter().map(|panel| panel["id"].as_i64().unwrap()).collect();
+        assert_eq!(ids.len(), panels.len());
+        for panel in panels.iter().filter(|panel| panel["type"] != "row") {
+            let place = &panel["gridPos"];
+            assert!(place["x"].as_i64().unwrap() + place["w"].as_i64().unwrap() <= 24, "{panel:#}");
+            assert!(!panel["targets"].as_array().unwrap().is_empty(), "{panel:#}");
+        }
     }
 }

@@ -65,7 +65,7 @@ fn i7_a_daemon_cannot_be_looked_into_by_its_own_user() {
     std::os::unix::fs::chown(world.path(""), Some(NOBODY), Some(NOBODY)).unwrap();
     // The build may be below a directory that others cannot access.
     let program = world.path("certus");
-    fs::copy(env!("CARGO_BIN_EXE_certus"), &program).unwrap();
+    world.copy_binary(&program);
     let mut command = world.command_of(&program, &["agent", "start", "--config", "a.yaml"]);
     command.uid(NOBODY).gid(NOBODY);
     let agent = world.daemon_with(command);

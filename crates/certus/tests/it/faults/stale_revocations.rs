@@ -1,8 +1,6 @@
 //! Stale revocation data: a manager that is connected but silent, the policy for that, and the state after a
 //! restart.
 
-use std::fs;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -56,7 +54,7 @@ fn i9_a_manager_that_falls_silent_is_noticed_and_stale_trust_follows_the_policy(
 fn i10_a_node_that_starts_again_refuses_whom_it_refused() {
     let pair = Pair::start(&["tcp", "h2"], "revocation_stale_after: 20s");
     // A copy of web-2's credentials, as a thief would have it.
-    copy(&pair.world.path("web-2"), &pair.world.path("thief"));
+    pair.web_2.snapshot(&pair.world.path("web-2"), &pair.world.path("thief"));
     pair.world.run(&["cert", "revoke", "web-2", "--wait"]).ok();
     for entrance in &pair.entrances {
         assert!(!is_reached(*entrance));
@@ -82,17 +80,4 @@ fn i10_a_node_that_starts_again_refuses_whom_it_refused() {
     // Without a manager it goes on, and raises the alarm.
     web_1.wait_for_log("continuing with the last known");
     web_1.ready(&world.path("web-1"));
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    fs::set_permissions(to, fs::metadata(from).unwrap().permissions()).unwrap();
-    for entry in fs::read_dir(from).unwrap().map_while(Result::ok) {
-        let to = to.join(entry.file_name());
-        match entry.file_type().unwrap() {
-            kind if kind.is_dir() => copy(&entry.path(), &to),
-            kind if kind.is_file() => drop(fs::copy(entry.path(), &to).unwrap()),
-            _ => {}
-        }
-    }
 }

@@ -2,7 +2,7 @@
 
 use certus_pki::{Csr, JoinToken, KeyType, PrivateKey, error_code};
 use certus_wire::v1;
-use test_requirements::has_program;
+use test_requirements::{has_program, invariant};
 
 use super::managers::{init, issues_to_all, join, status};
 use super::{SOFTHSM, uri, with_tokens};
@@ -94,7 +94,7 @@ fn a_wrong_pin_is_tried_once() {
     world.write_secret("pin", super::PIN);
     wait_for_fault(&world, &manager, None);
     issues_to_all(&world, "web");
-    assert!(!world.everything_said().contains("a-wrong-pin"));
+    invariant!(!world.everything_said().contains("a-wrong-pin"));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! A CA in files whose keys are in a token.
 
+use test_requirements::invariant;
+
 use super::{PIN, issues, private_keys, tool, uri, with_tokens};
 
 #[test]
@@ -32,7 +34,7 @@ fn each_key_type_signs_and_no_key_is_in_a_file() {
         .ok();
     assert!(said.stderr.contains("2048, not P-256"), "{}", said.stderr);
     issues(&world, "card");
-    assert!(!world.everything_said().contains(PIN));
+    invariant!(!world.everything_said().contains(PIN));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! The root and the issuers of a cluster in tokens: a move, an offline root, a restore.
 
 use serde_json::Value;
+use test_requirements::invariant;
 
 use super::{PIN, private_keys, uri, with_tokens};
 use crate::support::harness::{Daemon, World, port, until};
@@ -96,7 +97,7 @@ fn a_cluster_moves_to_tokens_and_a_manager_without_one_signs_with_the_root() {
     issues_to_all(&world, "after");
     world.line("manager leave --data-dir m3").ok();
     until("its keys are destroyed", || private_keys(&world, "three") == 0, || third.log());
-    assert!(!world.everything_said().contains(PIN));
+    invariant!(!world.everything_said().contains(PIN));
 }
 
 #[test]

@@ -9,6 +9,7 @@ use std::fs;
 
 use certus_node::system_clock;
 use serde_json::Value;
+use test_requirements::no_second_run;
 
 use self::verifiers::{SERVICE, chain_of};
 use crate::support::cluster::traffic::Traffic;
@@ -78,6 +79,7 @@ fn every_pair_of_events_ends_well_with_processes() {
 
 /// Runs the events, and asks the judges after each. Only a compromise may interrupt the traffic between two workers.
 fn walk(events: &[Event]) {
+    no_second_run("a walk through the life cycle");
     if !["nginx", "openssl", "curl", "lego"].into_iter().all(test_requirements::has_program) {
         return;
     }

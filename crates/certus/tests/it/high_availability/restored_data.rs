@@ -1,19 +1,14 @@
 //! Managers that start with an older copy of their data, for example from a file backup or a machine
 //! snapshot.
 
-use std::path::Path;
-use std::process::Command;
-
 use certus_node::files::IdentityDir;
-use test_requirements::Bounded;
 
 use crate::support::cluster::Group;
 use crate::support::harness::{World, until};
 
-/// Copies a data directory like `cp` and `rsync`, with the modes of the files.
-fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-a").args([from, to]).bounded_status().unwrap();
-    assert!(copied.success());
+/// Copies the data directory of a running manager to `older`.
+fn copy(group: &Group, id: &str) {
+    group.daemon(id).snapshot(&group.world.path(id), &group.world.path("older"));
 }
 
 /// Replaces `dir` by the copy.
@@ -31,7 +26,7 @@ fn i4_a_leader_that_is_put_back_does_not_undo_a_revocation() {
     let mut group = Group::of_three();
     drop(group.worker("thief"));
     let leader = group.leader();
-    copy(&group.world.path(&leader), &group.world.path("older"));
+    copy(&group, &leader);
     revoke(&group.world, "thief");
     group.kill(&leader);
     put_back(&group.world, "older", &leader);
@@ -53,7 +48,7 @@ fn i5_a_lone_manager_that_is_put_back_says_so_and_its_later_revocations_are_enfo
     let mut group = Group::of_one(&[]);
     let service = group.worker("service");
     drop((group.worker("a"), group.worker("b")));
-    copy(&group.world.path("m1"), &group.world.path("older"));
+    copy(&group, "m1");
     revoke(&group.world, "a");
     group.kill("m1");
     put_back(&group.world, "older", "m1");

@@ -19,7 +19,7 @@ use test_requirements::Bounded;
 use test_requirements::{has_program, port, skipped};
 
 use crate::interop::nginx::{nginx, web_server};
-use crate::support::harness::{Daemon, Said, World, until};
+use crate::support::harness::{Daemon, PUBLIC_PORT, Said, World, until};
 use crate::support::namespaces::Network;
 
 /// Managers in network namespaces, and a client in another.
@@ -62,7 +62,10 @@ impl Stage {
     /// Prepares a command of a manager's machine.
     fn command_at(&self, manager: usize, words: &[&str]) -> Command {
         let within = ["netns", "exec", &self.network.manager(manager), env!("CARGO_BIN_EXE_certus")];
-        self.world.command_of(Path::new("ip"), &[&within[..], words].concat())
+        let mut command = self.world.command_of(Path::new("ip"), &[&within[..], words].concat());
+        // The machine has a network of its own, so the default port is free.
+        command.env_remove(PUBLIC_PORT);
+        command
     }
 
     /// Starts the next manager.

@@ -1,10 +1,7 @@
 //! Workers whose certificate expired while they were paused or off: back by themselves, by an approval, or not at all.
 
-use std::process::Command;
-
 use rustix::process::Signal;
 use serde_json::Value;
-use test_requirements::Bounded;
 
 use crate::support::approvals::{login_url, waiting};
 use crate::support::harness::{Daemon, World, port, until};
@@ -151,8 +148,7 @@ fn a_worker_that_was_removed_while_it_slept_learns_it_and_stops() {
 
 /// Copies the directory of web-1, and waits until the copy's keys are older than the last two of the node.
 fn copied(world: &World, node: &Daemon) {
-    let copied = Command::new("cp").args(["-r", "w1", "w2"]).current_dir(world.path("")).bounded_status();
-    assert!(copied.unwrap().success());
+    node.snapshot(&world.path("w1"), &world.path("w2"));
     let renewals = || node.log().matches("renewed with a new key").count();
     let before = renewals();
     until("it has renewed twice", || renewals() >= before + 2, || node.log());

@@ -11,9 +11,8 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use test_requirements::Bounded;
 pub(crate) use test_requirements::port;
-use test_requirements::skipped;
+use test_requirements::{Bounded, invariant, skipped, takes_access_back};
 
 use crate::support::isolation;
 
@@ -22,6 +21,12 @@ pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The limit for one command. Some wait for a minute on purpose.
 const COMMAND_MAX: Duration = Duration::from_secs(300);
+
+/// The port that a manager without `--public-listen` opens in the place of 7444. With 0, the system chooses one.
+pub(crate) const PUBLIC_PORT: &str = "CERTUS_TEST_PUBLIC_PORT";
+
+/// The words of the commands that take access back.
+const WITHDRAWALS: [&str; 5] = ["revoke", "remove", "forbid", "--compromised", "--emergency"];
 
 /// The output and exit code of a command.
 pub(crate) struct Said {
@@ -42,6 +47,12 @@ impl Said {
     #[track_caller]
     pub(crate) fn failed(self, exit: i32, code: &str) -> Said {
         let first = self.stderr.lines().find(|line| line.starts_with("error ")).unwrap_or_default();
+        invariant!(
+            self.code != 0 || exit == 0,
+            "it was not refused\nstdout: {}\nstderr: {}",
+            self.stdout,
+            self.stderr
+        );
         let right = self.code == exit && first.starts_with(&format!("error {code}:"));
         assert!(right, "exit {}\nstdout: {}\nstderr: {}", self.code, self.stdout, self.stderr);
         self
@@ -95,6 +106,13 @@ impl World {
         path
     }
 
+    /// Writes a script that can be executed at once. Another process does it, as in [`World::copy_binary`].
+    pub(crate) fn write_program(&self, name: &str, text: &str) -> PathBuf {
+        let write = self.command_of("sh".as_ref(), &["-c", r#"cat >"$0" && chmod 755 "$0""#, name]);
+        self.run_with(write, text).ok();
+        self.path(name)
+    }
+
     /// Runs a Python script with `port` as its argument, and waits until it listens there.
     pub(crate) fn python_server(&self, name: &str, script: &str, port: u16) -> OtherServer {
         self.write(name, script);
@@ -120,7 +138,8 @@ impl World {
             command.env_remove(name);
         }
         command.env("HOME", self.path("user")).env("CERTUS_HOME", self.path("home"));
-        command.envs(self.environment.iter().cloned());
+        command.env(PUBLIC_PORT, "0").envs(self.environment.iter().cloned());
+        words.iter().for_each(|words| note_withdrawal(words));
         command.env("USER", "ann").args(words).current_dir(self.dir.path()).stdin(Stdio::null());
         command
     }
@@ -227,8 +246,7 @@ impl World {
 
     /// Initialises a cluster `prod` in `m1` and runs its manager.
     pub(crate) fn manager(&self) -> Daemon {
-        // Once it serves services, it also opens the next port.
-        let listen = format!("127.0.0.1:{}", test_requirements::port_pair());
+        let listen = format!("127.0.0.1:{}", port());
         self.run(&[
             "cluster",
             "init",
@@ -259,6 +277,13 @@ impl World {
         assert_eq!((said.stdout.len(), said.stdout.trim_end().len()), (65, 64), "{}", said.stdout);
         self.write(name, &said.stdout);
         said.stdout.trim_end().to_owned()
+    }
+}
+
+/// If a command takes access back, marks the rest of the test, so that it gets no second run.
+pub(crate) fn note_withdrawal(command: &str) {
+    if command.split_whitespace().any(|word| WITHDRAWALS.contains(&word)) {
+        takes_access_back();
     }
 }
 
@@ -335,6 +360,20 @@ impl Daemon {
     pub(crate) fn signal(&self, signal: rustix::process::Signal) {
         let pid = rustix::process::Pid::from_child(&self.child);
         rustix::process::kill_process(pid, signal).unwrap();
+    }
+
+    /// Copies a directory of the running daemon, as a snapshot of its machine would. The daemon is paused meanwhile,
+    /// because `cp` fails if a file is renamed while it copies.
+    #[track_caller]
+    pub(crate) fn snapshot(&self, from: &Path, to: &Path) {
+        use rustix::process::{Signal, WaitOptions, waitpid};
+        self.signal(Signal::STOP);
+        assert!(
+            waitpid(Some(self.pid()), WaitOptions::UNTRACED).unwrap().is_some_and(|(_, how)| how.stopped())
+        );
+        let copied = Command::new("cp").arg("-a").args([from, to]).bounded_output().unwrap();
+        self.signal(Signal::CONT);
+        assert!(copied.status.success(), "{}", String::from_utf8_lossy(&copied.stderr));
     }
 
     /// Waits until the daemon exits by itself.

@@ -6,7 +6,7 @@ mod vault_source;
 
 use std::collections::BTreeSet;
 
-use test_requirements::has_program;
+use test_requirements::{has_program, invariant};
 
 use crate::support::harness::{DEADLINE, World, is_reached, port, service, until};
 use crate::support::standalone_agent::start;
@@ -91,7 +91,7 @@ fn a_node_logs_in_by_token_by_jwt_as_a_pod_and_in_a_namespace() {
     let said = world.everything_said();
     for file in ["token", "web.jwt", "pod.jwt", "secret-id"] {
         let secret = std::fs::read_to_string(world.path(file)).unwrap();
-        assert!(!said.contains(secret.trim()), "{file} was logged");
+        invariant!(!said.contains(secret.trim()), "{file} was logged");
     }
 }
 

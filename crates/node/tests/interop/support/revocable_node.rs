@@ -6,6 +6,7 @@ use std::sync::Arc;
 use certus_node::{ListenerSpec, MaterialSpec, Metrics, Proxy, ProxyContext, system_clock};
 use certus_pki::{Bundle, CertId, Certificate, Epoch, Reason, Revocation, Root, pem};
 use certus_tls::{Publisher, Snapshot};
+use test_requirements::takes_access_back;
 
 use crate::support::world::World;
 
@@ -32,6 +33,7 @@ impl<'a> Revoking<'a> {
 
     /// Revokes the certificate of `client.crt`.
     pub(crate) fn revoke(&self) {
+        takes_access_back();
         let text = std::fs::read_to_string(self.world.path("client.crt")).unwrap();
         let leaf = Certificate::from_der(&pem::decode(&text).unwrap()[0].der).unwrap();
         let issuer = Certificate::from_der(&self.world.ca.der).unwrap();

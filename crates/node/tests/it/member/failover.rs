@@ -16,6 +16,7 @@ use crate::support::authority::{Authority, key};
 use crate::support::manager::{Manager, Scripted};
 use crate::support::{soon, until};
 use proxy::{Proxy, closing, dead, dropping, silent};
+use test_requirements::takes_access_back;
 
 /// Somebody who is none of the managers that answer.
 async fn none_of_use(authority: &Arc<Authority>) -> Vec<(&'static str, String)> {
@@ -29,11 +30,13 @@ async fn status(api: &Api) -> Result<v1::ClusterStatus, ApiError> {
 
 async fn revoke(api: &Api) -> Result<v1::RevokeReply, ApiError> {
     let ask = v1::RevokeRequest { name: "web-9".into(), reason: 0 };
+    takes_access_back();
     soon("a revocation", api.cluster(async |mut c| c.revoke(ask).await)).await
 }
 
 async fn remove(api: &Api) -> Result<v1::RemoveManagerReply, ApiError> {
     let ask = v1::RemoveManagerRequest { name: "m9".into(), compromised: false };
+    takes_access_back();
     soon("a removal", api.cluster(async |mut c| c.remove_manager(ask).await)).await
 }
 

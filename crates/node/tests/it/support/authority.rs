@@ -9,6 +9,7 @@ use certus_pki::{
     Lifetime, PrivateKey, PublicKey, Reason, Revocation, Root, Serial, Signer, SpiffeId, Validity, defaults,
 };
 use certus_tls::{Clock, Identity, Publisher, Snapshot};
+use test_requirements::takes_access_back;
 
 pub(crate) struct Authority {
     pub(crate) cluster: ClusterName,
@@ -98,6 +99,7 @@ impl Authority {
 
     /// The revocation of `leaf`.
     pub(crate) fn revocation(&self, leaf: &Certificate) -> Revocation {
+        takes_access_back();
         let cert = CertId { issuer: self.issuer.key_hash(), serial: leaf.serial };
         Revocation { cert, at: self.clock()(), reason: Reason::KeyCompromise, not_after: leaf.not_after }
     }

@@ -5,7 +5,7 @@ use certus_testkit::cluster::{Cluster, eventually};
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
 use instant_acme::{Account, Identifier, NewOrder};
-use test_requirements::has_program;
+use test_requirements::{has_program, takes_access_back};
 
 use super::client::{Http, Obtained, finish_with, obtain};
 use super::status::{account_at, chain_from, revoke};
@@ -17,6 +17,7 @@ use crate::root::rotation::rotate;
 async fn remove(cluster: &mut Cluster, id: &str, compromised: bool) {
     let request = v1::RemoveManagerRequest { name: id.to_owned(), compromised };
     let api = cluster.operator_at(&cluster.address().to_string());
+    takes_access_back();
     api.cluster(async |mut c| c.remove_manager(request).await).await.unwrap();
     cluster.stop_other(id).await;
 }

@@ -7,7 +7,7 @@ use certus_server::Manager;
 use certus_testkit::cluster::{Cluster, eventually};
 use certus_wire::v1;
 use instant_acme::{Account, RevocationRequest};
-use test_requirements::has_program;
+use test_requirements::{has_program, takes_access_back};
 
 use super::client::{Http, obtain};
 use super::verifier::{Judge, get, list_at_url};
@@ -26,6 +26,7 @@ pub(super) async fn chain_from(cluster: &Cluster, manager: &Manager, name: &str)
 
 pub(super) async fn revoke(cluster: &Cluster, cert: &Certificate, reason: Reason) -> v1::RevokeReply {
     let request = v1::RevokeRequest { name: cert.serial.to_string(), reason: reason.number().into() };
+    takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.revoke(request).await).await.unwrap()
 }
 

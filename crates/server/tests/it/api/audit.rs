@@ -6,6 +6,7 @@ use certus_node::{join, system_clock};
 use certus_pki::{KeyType, PrivateKey, Role};
 use certus_testkit::cluster::Cluster;
 use certus_wire::v1;
+use test_requirements::takes_access_back;
 use tokio::net::{TcpListener, TcpSocket};
 
 /// No manager calls another one from this address.
@@ -63,6 +64,7 @@ async fn a_follower_passes_on_the_address_of_the_requester() {
 
     // The leader removes a manager in the name of the operator, at the follower's request.
     let remove = v1::RemoveManagerRequest { name: other.node.clone(), compromised: false };
+    takes_access_back();
     api.cluster(async |mut c| c.remove_manager(remove).await).await.unwrap();
     assert_eq!(newest(&cluster, "manager_removed").await.from, REQUESTER);
     // What a manager does by itself has no address.

@@ -14,6 +14,7 @@ use certus_wire::status::from_status;
 use certus_wire::v1;
 use certus_wire::v1::bootstrap_client::BootstrapClient;
 use hyper_util::rt::TokioIo;
+use test_requirements::takes_access_back;
 use tokio::net::{TcpSocket, TcpStream};
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
@@ -252,6 +253,7 @@ async fn operate_makes_no_operator() {
         denied(operate.api().cluster(async |mut c| c.approve(approve).await).await.err(), "an approval");
     }
     let revoke = v1::RevokeRequest { name: "client/cli-test".to_owned(), reason: 0 };
+    takes_access_back();
     denied(operate.api().cluster(async |mut c| c.revoke(revoke).await).await.err(), "a revocation");
     assert_eq!(operators().await, before);
 

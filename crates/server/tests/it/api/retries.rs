@@ -6,6 +6,7 @@ use certus_pki::{Csr, Explain, KeyType, PrivateKey, Role, error_code};
 use certus_testkit::cluster::{Cluster, eventually};
 use certus_testkit::proxy::{Proxy, ProxyMode};
 use certus_wire::v1;
+use test_requirements::takes_access_back;
 
 /// A real manager, reachable directly and through a proxy that drops replies.
 struct World {
@@ -107,6 +108,7 @@ async fn a_command_with_a_lost_reply_is_carried_out_once_and_reported_as_done() 
 
     let api = world.client_without_replies().await;
     let request = v1::RevokeRequest { name: "web-1".into(), reason: 0 };
+    takes_access_back();
     let revoking = async move { api.cluster(async |mut c| c.revoke(request).await).await };
     let revoked = async || world.certs_of("worker/web-1").await.iter().all(|cert| cert.revoked_at.is_some());
     let error = world.call_with_lost_reply(revoking, revoked).await.unwrap_err();
@@ -142,6 +144,7 @@ async fn removing_a_manager_is_never_retried() {
     // Without a connection the request is not sent; with a lost reply it is sent once.
     let api = world.client_without_replies().await;
     let request = v1::RemoveManagerRequest { name: "m9".into(), compromised: false };
+    takes_access_back();
     let removing = async move { api.cluster(async |mut c| c.remove_manager(request).await).await };
     let error = world.call_with_lost_reply(removing, async || true).await.unwrap_err();
     // If the connection breaks before the request is sent, it may be sent to the other manager, which has no

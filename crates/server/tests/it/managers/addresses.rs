@@ -6,7 +6,7 @@ use certus_pki::{Explain, error_code};
 use certus_server::{Manager, ManagerOptions};
 use certus_testkit::cluster::{Cluster, eventually};
 use certus_wire::v1;
-use test_requirements::free_address;
+use test_requirements::{free_address, takes_access_back};
 
 /// More entries than a leader sends at a time.
 const TOKENS: usize = 150;
@@ -71,6 +71,7 @@ async fn a_registered_manager_that_does_not_run_blocks_nothing() {
     let managers = cluster.managers().await;
     assert!(managers.iter().any(|manager| manager.node.ends_with("/m2") && !manager.voter), "{managers:?}");
     let request = v1::RemoveManagerRequest { name: "m2".into(), compromised: false };
+    takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.remove_manager(request).await).await.unwrap();
     assert_eq!(cluster.managers().await.len(), 2);
 }

@@ -12,6 +12,7 @@ use certus_wire::status::from_status;
 use certus_wire::v1;
 use certus_wire::v1::proposed::Kind;
 use certus_wire::v1::quorum_client::QuorumClient;
+use test_requirements::takes_access_back;
 use tonic::transport::Channel;
 
 /// Returns a client for the managers' internal calls at `address`, as `manager`.
@@ -50,6 +51,7 @@ async fn forge_token(cluster: &Cluster, manager: &Manager, role: Role, id: &str,
 /// Reports the manager `name` as compromised to the one at `address`.
 async fn remove_at(cluster: &Cluster, address: &str, name: &str) -> Result<v1::RemoveManagerReply, ApiError> {
     let request = v1::RemoveManagerRequest { name: name.to_owned(), compromised: true };
+    takes_access_back();
     cluster.operator_at(address).cluster(async |mut c| c.remove_manager(request).await).await
 }
 

@@ -4,6 +4,7 @@ use certus_node::{ApiError, join, system_clock};
 use certus_pki::{Explain, KeyType, PrivateKey, Role, Serial, error_code};
 use certus_testkit::cluster::{Cluster, eventually, leaf_of, serial_of};
 use certus_wire::v1;
+use test_requirements::takes_access_back;
 
 async fn three() -> Cluster {
     let mut cluster = Cluster::start().await;
@@ -38,6 +39,7 @@ async fn remove(
     compromised: bool,
 ) -> Result<v1::RemoveManagerReply, ApiError> {
     let request = v1::RemoveManagerRequest { name: name.to_owned(), compromised };
+    takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.remove_manager(request).await).await
 }
 
@@ -74,6 +76,7 @@ async fn three_managers_replicate_and_each_signs_with_its_own_issuer() {
     eventually("its own issuer signed its certificate", async || leaf().authority_key_id != first).await;
     let serial = leaf().serial;
     let request = v1::RevokeRequest { name: serial.to_string(), reason: 0 };
+    takes_access_back();
     let refused = cluster.operator().api().cluster(async |mut c| c.revoke(request).await).await.unwrap_err();
     assert_eq!(refused.explain().code, error_code::PERMISSION_DENIED, "{refused:?}");
 }

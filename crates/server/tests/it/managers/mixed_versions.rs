@@ -11,6 +11,7 @@ use certus_wire::status::from_status;
 use certus_wire::v1;
 use certus_wire::v1::quorum_client::QuorumClient;
 use redb::{Database, TableDefinition};
+use test_requirements::takes_access_back;
 
 /// Registers the manager `id`, which declares the features `understands`. Returns its number and the name of its issuer.
 async fn enlist(
@@ -71,6 +72,7 @@ async fn only_managers_that_can_read_the_log_may_join() {
     let expected = (2, "CN=prod issuer old-1".to_owned());
     assert_eq!(enlist(&cluster, "old-1", Vec::new()).await.unwrap(), expected);
     let request = v1::RemoveManagerRequest { name: "old-1".to_owned(), compromised: false };
+    takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.remove_manager(request).await).await.unwrap();
 
     let request = v1::ListAuditRequest { last: 1, ..v1::ListAuditRequest::default() };

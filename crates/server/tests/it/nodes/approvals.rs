@@ -9,6 +9,7 @@ use certus_testkit::cluster::{Cluster, Operator, eventually};
 use certus_wire::status::from_status;
 use certus_wire::v1;
 use certus_wire::v1::bootstrap_client::BootstrapClient;
+use test_requirements::takes_access_back;
 use tokio::task::JoinSet;
 
 use crate::api::authorization::anonymous_from;
@@ -70,6 +71,7 @@ async fn an_approval_holds_at_every_manager() {
 
     // A node that was removed while it slept learns of it, instead of waiting for ever.
     let revoke = v1::RevokeRequest { name: id.to_owned(), reason: 1 };
+    takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.revoke(revoke).await).await.unwrap();
     let (former_csr, new_key) = (Csr::make(&key, id).unwrap(), new_key());
     let is_refused = async || {
@@ -151,6 +153,7 @@ async fn an_approval_takes_no_id_from_a_newer_key() {
     // The node is revoked while its request waits.
     let (_, code) = ask("web-4", &replace(&cluster, "web-4").await.0).await;
     let revoke = v1::RevokeRequest { name: "web-4".to_owned(), ..v1::RevokeRequest::default() };
+    takes_access_back();
     api.cluster(async |mut c| c.revoke(revoke).await).await.unwrap();
     assert_eq!(approve(&code).await, Err(error_code::UNKNOWN_NODE));
 }

@@ -9,6 +9,7 @@ use certus_testkit::cluster::{Cluster, eventually, leaf_of};
 use certus_tls::{Action, Client, ClientOptions};
 use certus_wire::v1::watch_update::Kind;
 use certus_wire::{cert_id_to_wire, v1};
+use test_requirements::takes_access_back;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -93,6 +94,7 @@ async fn connections_survive_renewals_and_end_with_a_revocation() {
     assert!(!replies(&mut cutting).await, "this one should have ended with the certificate");
 
     let request = v1::RevokeRequest { name: "web-1".into(), reason: Reason::KeyCompromise.number().into() };
+    takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.revoke(request).await).await.unwrap();
     for (name, stream) in &mut streams {
         eventually(&format!("{name} ends"), async || !replies(stream).await).await;
@@ -130,6 +132,7 @@ async fn a_connection_ends_when_the_identity_expires() {
 async fn a_node_receives_only_the_features_that_it_declares() {
     let cluster = Cluster::start().await;
     let idle = Idle::join(&cluster, "idle").await;
+    takes_access_back();
     for understands in [Features::own_names(), Vec::new()] {
         let is_new = !understands.is_empty();
         let (reports, mut updates) = idle.watch(&cluster, understands).await;

@@ -3,6 +3,7 @@
 use certus_node::{Node, join, system_clock};
 use certus_pki::{Explain, JoinToken, KeyType, Lifetime, PrivateKey, Role, Sha256, UnixTime, error_code};
 use certus_testkit::cluster::{Cluster, eventually, serial_of};
+use test_requirements::takes_access_back;
 
 /// Returns the error code with which joining with `token` is refused.
 async fn refused(cluster: &Cluster, id: &str, role: Role, token: &JoinToken) -> certus_pki::ErrorCode {
@@ -136,6 +137,7 @@ async fn a_revoked_token_admits_no_node() {
     let cluster = Cluster::start().await;
     let token = cluster.token(|_| ()).await;
     let request = certus_wire::v1::RevokeTokenRequest { id: token.id().as_bytes().to_vec() };
+    takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.revoke_token(request).await).await.unwrap();
     assert_eq!(refused(&cluster, "a", Role::Worker, &token).await, error_code::TOKEN_REVOKED);
 }

@@ -6,6 +6,7 @@ use certus_node::{Api, system_clock};
 use certus_pki::{Certificate, Crl, Reason, defaults};
 use certus_testkit::cluster::{Cluster, eventually, serial_of};
 use certus_wire::v1;
+use test_requirements::takes_access_back;
 
 use crate::backup::{backed_up, restored};
 
@@ -21,6 +22,7 @@ async fn lists_of(api: &Api) -> (BTreeMap<Vec<u8>, (u64, Crl)>, Vec<v1::Incomple
 async fn revoke(cluster: &Cluster, name: &str) -> v1::RevokeReply {
     let request = v1::RevokeRequest { name: name.into(), reason: Reason::KeyCompromise.number().into() };
     let api = cluster.operator_at(&cluster.addresses()[1]);
+    takes_access_back();
     api.cluster(async |mut c| c.revoke(request).await).await.unwrap()
 }
 
@@ -56,6 +58,7 @@ async fn every_manager_has_the_lists_of_all_cas_also_when_one_is_away() {
 
     // Only the first manager can sign for its issuer. Its last list stays, and the reply says who is missing.
     cluster.stop_manager().await;
+    takes_access_back();
     eventually("the others notice", async || {
         let request = v1::RevokeRequest { name: "nobody".into(), reason: 0 };
         let _ = managers[1].cluster(async |mut c| c.revoke(request).await).await;

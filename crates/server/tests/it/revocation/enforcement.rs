@@ -3,9 +3,11 @@
 use certus_pki::{Explain, Reason, error_code};
 use certus_testkit::cluster::{Cluster, eventually, serial_of};
 use certus_wire::v1;
+use test_requirements::takes_access_back;
 
 async fn revoke(cluster: &Cluster, name: &str) -> v1::RevokeReply {
     let request = v1::RevokeRequest { name: name.into(), reason: Reason::KeyCompromise.number().into() };
+    takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.revoke(request).await).await.unwrap()
 }
 
@@ -91,6 +93,7 @@ async fn a_revoked_serial_cannot_be_renewed() {
         "{error}"
     );
     let again = v1::RevokeRequest { name: serial, reason: 0 };
+    takes_access_back();
     let again = cluster.operator().api().cluster(async |mut c| c.revoke(again).await).await;
     assert_eq!(again.err().unwrap().explain().code, error_code::ALREADY_REVOKED);
     let unknown = v1::RevokeRequest { name: "nobody".into(), reason: 0 };

@@ -11,6 +11,7 @@ use certus_server::JoinOptions;
 use certus_testkit::cluster::{Cluster, eventually, serial_of};
 use certus_wire::v1;
 use certus_wire::v1::rotate_root_request::Step;
+use test_requirements::takes_access_back;
 use tokio::net::TcpStream;
 
 use crate::support::scripted_node::Idle;
@@ -216,6 +217,7 @@ async fn a_node_of_a_compromised_manager_renews_after_the_root_was_replaced() {
     let before = serial_of(&node);
     node.shutdown().await;
     let remove = v1::RemoveManagerRequest { name: "m2".to_owned(), compromised: true };
+    takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.remove_manager(remove).await).await.unwrap();
     cluster.stop_other("m2").await;
     let replaced = rotate(&cluster, Step::Compromised).await;

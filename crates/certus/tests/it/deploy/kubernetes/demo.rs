@@ -2,14 +2,14 @@
 //! mock.
 
 use std::collections::BTreeMap;
-use std::fs::{self, Permissions};
+use std::fs;
 use std::net::TcpStream;
-use std::os::unix::fs::{PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
-use test_requirements::has_program;
+use test_requirements::{has_program, invariant};
 
 use super::objects::{containers, list, text};
 use super::{arguments, folder, read};
@@ -193,7 +193,7 @@ fn the_demo_reaches_its_service_with_what_was_published() {
         .replace("NAMESPACE", NAMESPACE);
     fs::create_dir(world.path("bin")).unwrap();
     fs::create_dir(world.path("tmp")).unwrap();
-    fs::set_permissions(world.write("bin/kubectl", &kubectl), Permissions::from_mode(0o700)).unwrap();
+    world.write_program("bin/kubectl", &kubectl);
     symlink(env!("CARGO_BIN_EXE_certus"), world.path("bin/certus")).unwrap();
     let mut script = world.command_of(&folder().join("demo/demo.sh"), &[]);
     let path = format!("{}:{}", world.path("bin").display(), std::env::var("PATH").unwrap());
@@ -203,5 +203,5 @@ fn the_demo_reaches_its_service_with_what_was_published() {
     assert_eq!(said.code, 0, "{}", said.stderr);
     assert_eq!(fs::read_dir(world.path("tmp")).unwrap().count(), 0);
     let token = api.secret("demo-token").unwrap().remove("token").unwrap();
-    assert!(!world.everything_said().contains(token.trim()), "a token is in a log");
+    invariant!(!world.everything_said().contains(token.trim()), "a token is in a log");
 }

@@ -94,19 +94,6 @@ impl Reader {
 }
 
 #[test]
-fn every_configuration_for_services_passes_the_check() {
-    let reader = Reader::with_service(&[]);
-    reader.create_files();
-    let configs = blocks_from(SERVICES, "## In a cluster", "yaml");
-    assert!(configs.len() > 15, "{}", configs.len());
-    for config in configs {
-        reader.world.write("certus.yaml", &config.replace("/etc/certus/", ""));
-        let said = reader.world.run(&["config", "check", "certus.yaml"]);
-        assert_eq!(said.code, 0, "{config}\n{}", said.stderr);
-    }
-}
-
-#[test]
 fn two_workers_carry_a_request_as_written() {
     let reader = Reader::with_service(&["10.0.0.7:7443", "10.0.0.8:7443", "9443", "9080"]);
     let _manager =
@@ -247,4 +234,21 @@ fn compose_understands_its_file() {
     };
     let output = compose(program, &["config", "--quiet"]).unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+}
+
+mod static_checks {
+    use super::*;
+
+    #[test]
+    fn every_configuration_for_services_passes_the_check() {
+        let reader = Reader::with_service(&[]);
+        reader.create_files();
+        let configs = blocks_from(SERVICES, "## In a cluster", "yaml");
+        assert!(configs.len() > 15, "{}", configs.len());
+        for config in configs {
+            reader.world.write("certus.yaml", &config.replace("/etc/certus/", ""));
+            let said = reader.world.run(&["config", "check", "certus.yaml"]);
+            assert_eq!(said.code, 0, "{config}\n{}", said.stderr);
+        }
+    }
 }

@@ -1,6 +1,7 @@
 //! Clients without external account binding get certificates through a secret directory URL.
 
 use serde_json::Value;
+use test_requirements::invariant;
 
 use super::Stage;
 use crate::support::harness::ask;
@@ -56,7 +57,7 @@ fn acme_tiny_gets_certificates_with_old_and_new_accounts_until_the_token_is_revo
     let metrics = ask(&stage.world.path("m1"), "/metrics");
     assert!(metrics.contains("certus_"), "{metrics}");
     for text in [stage.log(), audit(&stage), listed.concat(), metrics] {
-        assert!(!text.contains(secret(&created)), "{text}");
+        invariant!(!text.contains(secret(&created)), "{text}");
     }
     assert_eq!(stage.shell(&format!("grep -rqF -e '{}' m1", secret(&created))).code, 1, "it is not stored");
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use certus_pki::{Serial, TokenId};
 use serde_json::Value;
+use test_requirements::no_second_run;
 
 use crate::support::cluster::Group;
 use crate::support::cluster::load::{Member, operator};
@@ -52,6 +53,7 @@ impl Witness {
     /// certificate (I4), no repeated serial (I5), no reusable token, and no undone revocation (I10).
     #[track_caller]
     pub(crate) fn hold_against(&self, group: &Group) {
+        no_second_run("it compares the managers with their answers (I4, I5, I10)");
         let (certs, tokens) = same_everywhere(group);
         let mut serials: Vec<&str> = certs.iter().map(|cert| cert["serial"].as_str().unwrap()).collect();
         serials.sort_unstable();

@@ -9,6 +9,7 @@ use zeroize::Zeroizing;
 use super::*;
 use crate::support::world::echo;
 use certus_pki::Signer;
+use test_requirements::invariant;
 
 /// Ends TLS as a reverse proxy does, and passes on what is inside.
 async fn ends_tls(towards: SocketAddr) -> SocketAddr {
@@ -118,7 +119,7 @@ async fn a_websocket_goes_through_an_http_proxy() {
     is_refused("no credentials", two.dials(peer.clone()).await).await;
     two.failed_with("no credentials", error_code::HTTP_PROXY).await;
     peer.http_proxy = Some(Zeroizing::new(format!("http://user:secret@{proxy}")));
-    assert!(!format!("{peer:?}").contains("secret"));
+    invariant!(!format!("{peer:?}").contains("secret"));
     let port = two.dials(peer).await;
     assert_eq!(ask(port, b"hello").await.unwrap(), b"HELLO");
     assert_eq!(seen.load(Ordering::SeqCst), 1);
