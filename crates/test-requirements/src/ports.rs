@@ -2,9 +2,13 @@
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use socket2::{Domain, Socket, Type};
+
+/// The ports that the data of released versions name. Nodes that are started from them may connect there.
+const RELEASED: RangeInclusive<u16> = 27_443..=27_463;
 
 /// Returns a loopback port for this process alone.
 ///
@@ -29,7 +33,7 @@ fn ports(count: u16) -> u16 {
     let begin = 20_000 + u16::try_from(std::process::id() % 100).expect("it is below 100") * 100;
     loop {
         let first = begin + NEXT.fetch_add(count, Ordering::Relaxed) % 2000;
-        if (first..first + count).all(is_free) {
+        if (first..first + count).all(|port| !RELEASED.contains(&port) && is_free(port)) {
             return first;
         }
     }

@@ -4,4 +4,4 @@ mod browser;
 mod connections;
 mod dashboard;
 mod fixture;
-mod webhook;
+pub(crate) mod webhook;

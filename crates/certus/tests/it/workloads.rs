@@ -2,7 +2,7 @@
 
 mod callers;
 mod envoy;
-mod fixture;
+pub(crate) mod fixture;
 mod libraries;
 mod rules;
 mod sockets;

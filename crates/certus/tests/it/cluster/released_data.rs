@@ -4,11 +4,13 @@
 //! lists that the old version printed. Later ones have more. All programs run with a clock that shows the day on
 //! which the archive was written, so nothing in it has expired.
 
+mod others;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
-use test_requirements::has_program;
+use test_requirements::{has_program, invariant};
 
 use crate::support::harness::{World, port, until};
 
@@ -64,7 +66,7 @@ fn lists_the_same(world: &World, words: &[&str], file: &str) {
     let now: Vec<_> = now[name].as_array().unwrap().iter().map(lasting).collect();
     assert!(!before.as_array().unwrap().is_empty());
     for row in before.as_array().unwrap() {
-        assert!(now.contains(&lasting(row)), "{file}: {row:#}\nnow: {now:#?}");
+        invariant!(now.contains(&lasting(row)), "{file}: {row:#}\nnow: {now:#?}");
     }
 }
 
@@ -124,6 +126,22 @@ fn data_of_released_versions_can_be_opened() {
             let issue = ["cert", "issue", "--role", "server", "later.example.com", "--ca", ca];
             world.run(&[&issue[..], &["--passphrase-file", "pass"]].concat()).ok();
         }
+    }
+}
+
+#[test]
+fn rules_programs_a_webhook_and_imports_of_released_versions_go_on() {
+    let (archives, mut seen) = (archives(), 0);
+    for archive in &archives {
+        let Some(world) = unpacked(archive) else { return };
+        if world.path("others").exists() {
+            others::imported_ca_goes_on(&world);
+            others::cluster_goes_on(world);
+            seen += 1;
+        }
+    }
+    if seen == 0 && !archives.is_empty() {
+        test_requirements::skipped("CERTUS_RELEASED has no archive with the cluster `others`");
     }
 }
 

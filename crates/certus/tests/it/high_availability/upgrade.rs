@@ -5,9 +5,10 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use test_requirements::Bounded;
 use test_requirements::skipped;
+use test_requirements::{Bounded, has_program};
 
+use crate::company;
 use crate::high_availability::crash::restart;
 use crate::support::cluster::Group;
 use crate::support::cluster::history::renew_all;
@@ -18,9 +19,14 @@ fn an_upgrade_has_a_way_back_until_every_manager_is_upgraded() {
     let Some(older) = std::env::var_os("CERTUS_OTHER_VERSION").map(PathBuf::from) else {
         return skipped("CERTUS_OTHER_VERSION names no older binary");
     };
-    let mut help = Command::new(&older);
-    let rotates_roots =
-        help.args(["cluster", "root", "rotate", "--help"]).bounded_output().unwrap().status.success();
+    let [rotates_roots, knows_companies] = ["rotate", "request"].map(|command| {
+        Command::new(&older)
+            .args(["cluster", "root", command, "--help"])
+            .bounded_output()
+            .unwrap()
+            .status
+            .success()
+    });
     let mut group = Group::of(3, Some(older.clone()), &[]);
     let worker = group.worker("web-1");
     let load = Load::start(&group);
@@ -61,5 +67,11 @@ fn an_upgrade_has_a_way_back_until_every_manager_is_upgraded() {
     let worker = group.start_worker("web-1", &[]);
     let rotated = group.world.run(&["cluster", "root", "rotate"]).ok().stdout;
     assert!(rotated.contains("enforced  1 of 1"), "{rotated}");
+    if rotates_roots && !knows_companies && has_program("openssl") {
+        // That worker would go on presenting a chain that the company's programs refuse.
+        company::answer(&group.world, company::CA, "");
+        let refused = group.world.line(&format!("{} --yes", company::COMPLETE)).failed(1, "CT-3304");
+        assert!(refused.stderr.contains("web-1"), "{}", refused.stderr);
+    }
     assert_eq!(worker.end(), 0);
 }

@@ -19,7 +19,7 @@ const PATH: &str = "hooks/T0-very-secret";
 type Message = (String, String, Value);
 
 #[derive(Clone, Default)]
-struct Receiver {
+pub(crate) struct Receiver {
     messages: Arc<Mutex<Vec<Message>>>,
     hangs: Arc<AtomicBool>,
 }
@@ -29,6 +29,17 @@ impl Receiver {
     fn of(world: &World) -> (Receiver, hmac::Key) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/{PATH}\r\n", listener.local_addr().unwrap());
+        let receiver = Receiver::at(listener);
+        let set = world
+            .run_with(world.command(&["cluster", "set", "--notify-file", "-", "--json"]), &url)
+            .ok()
+            .json();
+        let key =
+            Base64::decode_vec(set["webhook_secret"].as_str().unwrap().trim_start_matches("whsec_")).unwrap();
+        (receiver, hmac::Key::new(hmac::HMAC_SHA256, &key))
+    }
+
+    pub(crate) fn at(listener: TcpListener) -> Receiver {
         let receiver = Receiver::default();
         let serving = receiver.clone();
         std::thread::spawn(move || {
@@ -41,13 +52,7 @@ impl Receiver {
                 }
             }
         });
-        let set = world
-            .run_with(world.command(&["cluster", "set", "--notify-file", "-", "--json"]), &url)
-            .ok()
-            .json();
-        let key =
-            Base64::decode_vec(set["webhook_secret"].as_str().unwrap().trim_start_matches("whsec_")).unwrap();
-        (receiver, hmac::Key::new(hmac::HMAC_SHA256, &key))
+        receiver
     }
 
     fn take(&self, mut stream: &TcpStream) -> Option<()> {
@@ -63,7 +68,7 @@ impl Receiver {
     }
 
     #[track_caller]
-    fn wait_for(&self, event: &str, alarm: &str) -> Value {
+    pub(crate) fn wait_for(&self, event: &str, alarm: &str) -> Value {
         let bodies =
             || self.messages.lock().unwrap().iter().map(|(_, _, body)| body.clone()).collect::<Vec<_>>();
         let find = || bodies().into_iter().find(|body| body["event"] == event && body["alarm"] == alarm);

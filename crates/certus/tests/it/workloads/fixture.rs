@@ -18,34 +18,38 @@ use tonic::{Code, Request, Status};
 use crate::support::harness::{DEADLINE, Daemon, Said, World, until};
 
 /// The cluster `prod`, without its daemons.
-pub(super) struct Site {
-    pub(super) world: World,
+pub(crate) struct Site {
+    pub(crate) world: World,
     runtime: Runtime,
 }
 
 impl Site {
-    pub(super) fn new() -> Site {
+    pub(crate) fn new() -> Site {
+        Site::of(World::new())
+    }
+
+    pub(crate) fn of(world: World) -> Site {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let site = Site { world: World::new(), runtime: runtime.unwrap() };
+        let site = Site { world, runtime: runtime.unwrap() };
         site.chmod("", 0o755);
         site
     }
 
-    pub(super) fn chmod(&self, name: &str, mode: u32) {
+    pub(crate) fn chmod(&self, name: &str, mode: u32) {
         fs::set_permissions(self.world.path(name), Permissions::from_mode(mode)).unwrap();
     }
 
     /// Runs a command whose words have no spaces.
-    pub(super) fn run(&self, line: &str) -> Said {
+    pub(crate) fn run(&self, line: &str) -> Said {
         self.world.run(&line.split(' ').collect::<Vec<_>>())
     }
 
-    pub(super) fn socket(&self, workload: &str) -> PathBuf {
+    pub(crate) fn socket(&self, workload: &str) -> PathBuf {
         self.world.path(workload).join("api.sock")
     }
 
     /// Makes the directories of workloads, and returns their section of the configuration.
-    pub(super) fn section(&self, workloads: &[&str]) -> String {
+    pub(crate) fn section(&self, workloads: &[&str]) -> String {
         let item = |name: &&str| {
             fs::create_dir_all(self.world.path(name)).unwrap();
             self.chmod(name, 0o750);
@@ -55,7 +59,7 @@ impl Site {
     }
 
     /// Writes the configuration and the token of a worker. Returns the words that start it.
-    pub(super) fn configure(&self, id: &str, config: &str) -> String {
+    pub(crate) fn configure(&self, id: &str, config: &str) -> String {
         self.world.token(&format!("{id}.token"), &["--id", id]);
         self.world.write(&format!("{id}.yaml"), config);
         let manager = self.world.manager_address();
@@ -64,18 +68,18 @@ impl Site {
         )
     }
 
-    pub(super) fn daemon(&self, line: &str) -> Daemon {
+    pub(crate) fn daemon(&self, line: &str) -> Daemon {
         self.world.daemon(&line.split(' ').collect::<Vec<_>>())
     }
 
-    pub(super) fn worker(&self, id: &str, config: &str) -> Daemon {
+    pub(crate) fn worker(&self, id: &str, config: &str) -> Daemon {
         let worker = self.daemon(&self.configure(id, config));
         worker.ready(&self.world.path(id));
         worker
     }
 
     /// Starts another program. Its output is in `NAME.out` and in its log.
-    pub(super) fn program(&self, name: &str, mut command: Command) -> Daemon {
+    pub(crate) fn program(&self, name: &str, mut command: Command) -> Daemon {
         let out = File::create(self.world.path(&format!("{name}.out"))).unwrap();
         command
             .current_dir(self.world.path(""))
@@ -85,35 +89,35 @@ impl Site {
         self.world.daemon_logging_elsewhere(command)
     }
 
-    pub(super) fn output(&self, name: &str) -> String {
+    pub(crate) fn output(&self, name: &str) -> String {
         fs::read_to_string(self.world.path(&format!("{name}.out"))).unwrap()
     }
 
     #[track_caller]
-    pub(super) fn until(&self, what: &str, so: impl FnMut() -> bool) {
+    pub(crate) fn until(&self, what: &str, so: impl FnMut() -> bool) {
         until(what, so, || self.world.everything_said());
     }
 
     #[track_caller]
-    pub(super) fn wait<T>(&self, future: impl Future<Output = T>) -> T {
+    pub(crate) fn wait<T>(&self, future: impl Future<Output = T>) -> T {
         let outcome = self.runtime.block_on(async { tokio::time::timeout(DEADLINE, future).await });
         outcome.unwrap_or_else(|_| panic!("no answer\n{}", self.world.everything_said()))
     }
 
-    pub(super) fn channel(&self, workload: &str) -> Channel {
+    pub(crate) fn channel(&self, workload: &str) -> Channel {
         let socket = self.socket(workload);
         self.until("the socket answers", || UnixStream::connect(&socket).is_ok());
         self.wait(Endpoint::try_from(format!("unix://{}", socket.display())).unwrap().connect()).unwrap()
     }
 
-    pub(super) fn svids(&self, workload: &str) -> Svids<'_> {
+    pub(crate) fn svids(&self, workload: &str) -> Svids<'_> {
         let mut client = SpiffeWorkloadApiClient::new(self.channel(workload));
         let stream = self.wait(client.fetch_x509svid(with_header(X509svidRequest {}))).unwrap().into_inner();
         Svids { site: self, stream }
     }
 
     /// Waits until the workload has a certificate, and writes it with its key to `NAME.pem`.
-    pub(super) fn save(&self, workload: &str) -> X509svid {
+    pub(crate) fn save(&self, workload: &str) -> X509svid {
         self.until("the workload has a certificate", || self.svids(workload).next().is_ok());
         let svid = self.svids(workload).next().unwrap();
         let key = PrivateKey::from_pkcs8_der(&svid.x509_svid_key).unwrap().to_pem().unwrap();
@@ -124,7 +128,7 @@ impl Site {
     }
 
     /// Returns what curl prints. It does not verify servers, because a workload has no host name.
-    pub(super) fn curl(&self, options: &str) -> String {
+    pub(crate) fn curl(&self, options: &str) -> String {
         let mut curl = Command::new("curl");
         curl.args(["-sSk", "--noproxy", "*", "--max-time", "30"])
             .args(options.split(' '))
@@ -135,33 +139,33 @@ impl Site {
 }
 
 /// A call of `FetchX509SVID`.
-pub(super) struct Svids<'a> {
+pub(crate) struct Svids<'a> {
     site: &'a Site,
     stream: Incoming<X509svidResponse>,
 }
 
 impl Svids<'_> {
     #[track_caller]
-    pub(super) fn next(&mut self) -> Result<X509svid, Status> {
+    pub(crate) fn next(&mut self) -> Result<X509svid, Status> {
         let mut response = self.site.wait(self.stream.message())?.expect("a stream ends only with an error");
         assert_eq!(response.svids.len(), 1);
         Ok(response.svids.remove(0))
     }
 
     #[track_caller]
-    pub(super) fn end(&mut self) -> Code {
+    pub(crate) fn end(&mut self) -> Code {
         self.next().unwrap_err().code()
     }
 }
 
-pub(super) fn with_header<M>(message: M) -> Request<M> {
+pub(crate) fn with_header<M>(message: M) -> Request<M> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("workload.spiffe.io", "true".parse().unwrap());
     request
 }
 
 /// Splits concatenated certificates. Each has between 256 and 65,535 bytes.
-pub(super) fn certificates(mut der: &[u8]) -> Vec<Certificate> {
+pub(crate) fn certificates(mut der: &[u8]) -> Vec<Certificate> {
     let mut all = Vec::new();
     while let [0x30, 0x82, high, low, ..] = *der {
         let (first, rest) = der.split_at(4 + usize::from(u16::from_be_bytes([high, low])));
@@ -172,6 +176,6 @@ pub(super) fn certificates(mut der: &[u8]) -> Vec<Certificate> {
     all
 }
 
-pub(super) fn leaf(svid: &X509svid) -> Certificate {
+pub(crate) fn leaf(svid: &X509svid) -> Certificate {
     certificates(&svid.x509_svid).remove(0)
 }
