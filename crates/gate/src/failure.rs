@@ -25,6 +25,7 @@ impl Failure {
         let strict = marked
             .or(has_invariant_number(test).then_some("the test of an invariant"))
             .or(output.iter().any(|line| line.contains(COUNTEREXAMPLE)).then_some("a property test"))
+            .or(output.is_empty().then_some("its output was not captured"))
             .or(program.ends_with("--doc").then_some("a documentation test"));
         Failure {
             program: program.to_owned(),
@@ -40,7 +41,7 @@ impl Failure {
             program: program.to_owned(),
             test: test.map(str::to_owned),
             message: shortened(message),
-            strict: Some("the tests did not finish".to_owned()),
+            strict: Some("not every test has a result".to_owned()),
         }
     }
 
@@ -80,7 +81,7 @@ fn first_message(output: &[&str]) -> String {
     let mut lines = output.iter().map(|line| line.trim()).filter(|line| !line.is_empty());
     let last = lines.clone().next_back();
     let Some(place) = lines.find_map(place_of_panic) else {
-        return shortened(last.unwrap_or("it printed nothing"));
+        return shortened(last.unwrap_or("its message is missing"));
     };
     let ends = ["stack backtrace:", "note: run with", NO_SECOND_RUN];
     let is_part =
@@ -126,7 +127,7 @@ mod tests {
             ("it_works", false),
             ("i_a", false),
         ] {
-            assert_eq!(failure(test, "").strict.is_some(), is_strict, "{test}");
+            assert_eq!(failure(test, "no").strict.is_some(), is_strict, "{test}");
         }
     }
 

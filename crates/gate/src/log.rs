@@ -10,7 +10,7 @@ const TEST_FAILED: i32 = 101;
 /// The exit code of `timeout`.
 const TIMED_OUT: i32 = 124;
 
-/// Returns the failures of a run. The result is empty only if the exit code is 0.
+/// Returns the failures of a run. The result is empty only if the exit code is 0, and each program has its summary.
 pub(crate) fn failures(log: &str, exit_code: i32) -> Vec<Failure> {
     let lines: Vec<&str> = log.lines().collect();
     let (mut failures, mut programs, mut rest) = (Vec::new(), 0, &lines[..]);
@@ -27,17 +27,38 @@ pub(crate) fn failures(log: &str, exit_code: i32) -> Vec<Failure> {
         let why = if exit_code == TIMED_OUT { "it has reached its time limit" } else { error };
         failures.extend(of_unfinished("", rest, &format!("exit code {exit_code}: {why}")));
     }
+    failures.extend(without_summary(&lines, exit_code == 0 || exit_code == TEST_FAILED));
     failures
 }
 
-/// Returns true if a test program has run one test, with success.
+/// Returns true if a test program has run one test, with success, and the test was not skipped.
 pub(crate) fn has_passed_one(log: &str) -> bool {
-    log.contains("test result: ok. 1 passed;")
+    log.contains("test result: ok. 1 passed;") && !log.lines().any(|line| line.starts_with("skipped "))
+}
+
+/// Returns the failures of the programs that have ended with the exit code 0 before their summary.
+fn without_summary(lines: &[&str], has_last_ended: bool) -> Vec<Failure> {
+    let begins = |line: &str| {
+        let count =
+            line.strip_prefix("running ").and_then(|rest| rest.trim_end_matches('s').strip_suffix(" test"));
+        count.is_some_and(|count| count.parse::<usize>().is_ok())
+    };
+    let starts: Vec<usize> = (0..lines.len()).filter(|at| begins(lines[*at])).collect();
+    let ends = starts.iter().skip(1).copied().chain(has_last_ended.then_some(lines.len()));
+    let is_result = |line: &&str| line.starts_with("test result: ") || failed_program(line).is_some();
+    let unfinished =
+        starts.iter().zip(ends).filter(|(start, end)| !lines[**start..*end].iter().any(is_result));
+    let failures = |(start, end): (&usize, usize)| {
+        let named = lines[..*start].iter().rev().find_map(|line| line.trim().strip_prefix("Running "));
+        let why = format!("{} has exited with 0 before its last test", named.unwrap_or("a test program"));
+        of_unfinished("", &lines[*start..end], &why)
+    };
+    unfinished.flat_map(failures).collect()
 }
 
 /// Returns Cargo's options for a program, from the line that follows its failure.
 fn failed_program(line: &str) -> Option<&str> {
-    line.strip_prefix("error: ")?.split_once("test failed, to rerun pass `")?.1.strip_suffix('`')
+    line.split_once("error: ")?.1.split_once("test failed, to rerun pass `")?.1.strip_suffix('`')
 }
 
 /// Returns the signal or exit code that Cargo adds to that line if a program has not ended in the usual way.
@@ -52,7 +73,7 @@ fn of_program(program: &str, lines: &[&str], crash: Option<&str>) -> Vec<Failure
     let summaries = lines.split_inclusive(|line| line.starts_with("test result: FAILED."));
     let mut failures: Vec<Failure> = summaries.filter_map(|lines| listed(program, lines)).flatten().collect();
     if crash.is_some() || failures.is_empty() {
-        let why = format!("the test program has ended early: {}", crash.unwrap_or("no list of failures"));
+        let why = format!("the test program has failed: {}", crash.unwrap_or("no list of failures"));
         failures.extend(of_unfinished(program, lines, &why));
     }
     failures
@@ -62,19 +83,14 @@ fn of_program(program: &str, lines: &[&str], crash: Option<&str>) -> Vec<Failure
 fn listed(program: &str, lines: &[&str]) -> Option<Vec<Failure>> {
     let count = lines.last()?.split("; ").find_map(|part| part.strip_suffix(" failed")?.parse().ok())?;
     let (outputs, list) = lines.split_at(lines.iter().rposition(|line| *line == "failures:")?);
-    let failure = |test: &str| {
-        let heading = format!("---- {test} stdout ----");
-        let output = outputs.iter().skip_while(|line| **line != heading).skip(1);
-        let is_heading = |line: &str| line.starts_with("---- ") && line.ends_with(" stdout ----");
-        Failure::of_test(
-            program,
-            test,
-            &output.copied().take_while(|line| !is_heading(line)).collect::<Vec<_>>(),
-        )
+    let tests: Vec<&str> = list.iter().filter_map(|line| line.strip_prefix("    ")).collect();
+    let headings: Vec<String> = tests.iter().map(|test| format!("---- {test} stdout ----")).collect();
+    let failure = |(test, heading): (&&str, &String)| {
+        let output = outputs.iter().copied().skip_while(|line| line != heading).skip(1);
+        let output = output.take_while(|line| !headings.iter().any(|heading| heading == line));
+        Failure::of_test(program, test, &output.collect::<Vec<_>>())
     };
-    let failures: Vec<Failure> =
-        list.iter().filter_map(|line| line.strip_prefix("    ")).map(failure).collect();
-    (failures.len() == count).then_some(failures)
+    (tests.len() == count).then(|| tests.iter().zip(&headings).map(failure).collect())
 }
 
 /// Returns the tests of a program without a summary that had failed or were still running, and the program itself.
@@ -134,6 +150,20 @@ error: test failed, to rerun pass `-p certus --test it`
         {
             assert!(found(log, code).iter().any(|(_, is_strict)| *is_strict), "{log}");
         }
+    }
+
+    #[test]
+    fn a_printed_heading_hides_no_mark_and_output_that_was_not_captured_may_have_one() {
+        let marked = ONE_FAILED.replace("\nno\n", "\n---- child stdout ----\nno second run: the model\n");
+        for log in [marked, ONE_FAILED.replace("---- a stdout ----", "")] {
+            assert_eq!(found(&format!("{log}{END}"), 101), [("a".to_owned(), true)]);
+        }
+    }
+
+    #[test]
+    fn a_test_that_is_skipped_has_not_passed() {
+        let passed = "test result: ok. 1 passed; 0 failed";
+        assert!(has_passed_one(passed) && !has_passed_one(&format!("skipped certus: a: no root\n{passed}")));
     }
 
     #[test]

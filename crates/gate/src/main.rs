@@ -16,17 +16,19 @@ use std::process::{Command, ExitCode};
 use failure::Failure;
 use verdict::{Judged, RUNS_ALONE};
 
-const USAGE: &str = "usage: gate judge LOG EXIT_CODE        runs failed tests again, alone, and names them
-       gate count [LOG EXIT_CODE]...   counts the failures of each test in several runs";
+const USAGE: &str =
+    "usage: gate judge LOG EXIT_CODE...   runs the failed tests of one run again, alone, and names them
+       gate count LOG EXIT_CODE...   counts the failures of each test in several runs";
 /// The limit of one run of one test. The slowest takes about two minutes.
 const ALONE_MAX: &str = "5m";
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();
-    let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let passed = match words[..] {
-        ["judge", log, exit_code] => judge(log, exit_code),
-        ["count", ref runs @ ..] if !runs.is_empty() && runs.len().is_multiple_of(2) => count(runs),
+    let passed = match words.split_first() {
+        Some((command, logs)) if command == "judge" => {
+            failures(logs).map(|failures| judge(failures.concat(), &logs[0]))
+        }
+        Some((command, logs)) if command == "count" => failures(logs).map(|rounds| count(&rounds)),
         _ => Err(USAGE.to_owned()),
     };
     match passed {
@@ -38,27 +40,27 @@ fn main() -> ExitCode {
     }
 }
 
+/// Reads pairs of a log and an exit code, and returns the failures of each.
+fn failures(logs: &[String]) -> Result<Vec<Vec<Failure>>, String> {
+    let (pairs @ [_, ..], []) = logs.as_chunks() else { return Err(USAGE.to_owned()) };
+    pairs.iter().map(|[log, code]| Ok(log::failures(&read(log)?, code.parse().map_err(|_| USAGE)?))).collect()
+}
+
 /// Prints the report of one run. Returns true if the run counts as passed.
-fn judge(log: &str, exit_code: &str) -> Result<bool, String> {
-    let failures = failures(log, exit_code)?;
-    let alone_log = Path::new(log).with_extension("alone.log");
+fn judge(failures: Vec<Failure>, log: &str) -> bool {
+    let alone_log = Path::new(log).with_file_name("alone.log");
     let judged = verdict::judge(failures, |failure, run| {
         eprintln!("alone, run {run} of {RUNS_ALONE}: {}", failure.name());
         run_alone(failure, &alone_log)
     });
     judged.iter().for_each(|judged| print!("{judged}"));
-    Ok(judged.iter().all(Judged::is_flaky))
+    judged.iter().all(Judged::is_flaky)
 }
 
 /// Prints how often each test has failed. Returns true if none has.
-fn count(runs: &[&str]) -> Result<bool, String> {
-    let rounds: Vec<_> = runs.chunks(2).map(|run| failures(run[0], run[1])).collect::<Result<_, _>>()?;
-    print!("{}", soak::report(&rounds));
-    Ok(rounds.iter().all(Vec::is_empty))
-}
-
-fn failures(log: &str, exit_code: &str) -> Result<Vec<Failure>, String> {
-    Ok(log::failures(&read(log)?, exit_code.parse().map_err(|_| USAGE)?))
+fn count(rounds: &[Vec<Failure>]) -> bool {
+    print!("{}", soak::report(rounds));
+    rounds.iter().all(Vec::is_empty)
 }
 
 /// Runs one test with nothing beside it. If it fails, prints its output, and returns its first message.
@@ -77,7 +79,7 @@ fn run_alone(failure: &Failure, log: &Path) -> Result<(), String> {
     }
     eprint!("{output}");
     let failure = log::failures(&output, exit_code).into_iter().next();
-    Err(failure.map_or_else(|| "the command ran no test".to_owned(), |failure| failure.message))
+    Err(failure.map_or_else(|| "it was skipped, or not found".to_owned(), |failure| failure.message))
 }
 
 fn read(log: impl AsRef<Path>) -> Result<String, String> {

@@ -75,7 +75,7 @@ mod tests {
 
     /// Returns the verdicts, and the number of runs alone. The run with the number `failing` fails.
     fn verdicts(tests: &[&str], failing: usize) -> (Vec<Verdict>, usize) {
-        let failures = tests.iter().map(|test| Failure::of_test("-p a --lib", test, &[])).collect();
+        let failures = tests.iter().map(|test| Failure::of_test("-p a --lib", test, &["no"])).collect();
         let mut runs = 0;
         let judged = judge(failures, |_, _| {
             runs += 1;

@@ -64,8 +64,8 @@ fn every_failed_test_of_every_program_is_named() {
     let expected = "FAILED first: assertion `left == right` failed | left: 1 | right: 2 (tests/a.rs:5:22)
     it failed alone too, in run 1 of 3
     cargo test --workspace --test a -- --exact first
-FAILED cargo test --test b: the test program has ended early: signal: 6, SIGABRT: process abort signal
-    no second run: the tests did not finish
+FAILED cargo test --test b: the test program has failed: signal: 6, SIGABRT: process abort signal
+    no second run: not every test has a result
     cargo test --workspace --test b
 FAILED second: Error: 7
     it failed alone too, in run 1 of 3
@@ -94,4 +94,10 @@ fn an_invariant_that_is_violated_once_fails_the_run() {
 fn a_test_program_that_does_not_compile_fails_the_run() {
     let (code, report) = judged(&[("a", "fn broken() -> u8 { missing }")]);
     assert!(code == 1 && report.starts_with("FAILED cargo test: exit code 101: error[E0425]"), "{report}");
+}
+
+#[test]
+fn a_test_that_ends_its_program_with_success_fails_the_run() {
+    let (code, report) = judged(&[("a", "#[test] fn exits() { std::process::exit(0) }"), ("b", "")]);
+    assert!(code == 1 && report.contains("tests/a.rs") && report.contains("has exited with 0"), "{report}");
 }
