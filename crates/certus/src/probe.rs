@@ -61,8 +61,15 @@ pub(crate) fn for_checks() -> Probe {
 async fn presented(check: CheckSpec) -> Result<Sha256, Diagnostic> {
     let starttls = check.starttls.and_then(|word| Starttls::from_str(word, false).ok());
     let target = Target { address: check.address, server_name: check.server_name, starttls, ca_bundle: None };
-    let verifier = verifier();
-    let fetched = fetch_with(&target, verifier.clone()).await;
+    match presented_to(&target, Arc::new(danger::AcceptAnyServer::for_key(check.key_type))).await {
+        // The server has no key of that type, for example because it has not read the new files.
+        Err(why) if why.code == error_code::HANDSHAKE_FAILED => presented_to(&target, verifier()).await,
+        result => result,
+    }
+}
+
+async fn presented_to(target: &Target, verifier: Arc<danger::AcceptAnyServer>) -> Result<Sha256, Diagnostic> {
+    let fetched = fetch_with(target, verifier.clone()).await;
     // With TLS 1.2, a server that demands a client certificate ends the handshake after it has sent its own.
     verifier.presented.get().copied().ok_or_else(|| {
         let none =

@@ -134,11 +134,13 @@ pub struct CheckSpec {
     pub server_name: String,
     /// The protocol before TLS, as for `--starttls`.
     pub starttls: Option<&'static str>,
+    /// The type of the entry's key. A server may have a certificate for each type.
+    pub key_type: KeyType,
 }
 
 impl CheckSpec {
     /// Creates a check of a server that begins with TLS.
     pub fn new(address: String, server_name: String) -> CheckSpec {
-        CheckSpec { address, server_name, starttls: None }
+        CheckSpec { address, server_name, starttls: None, key_type: KeyType::P256 }
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::OnceLock;
 
-use certus_pki::Sha256;
+use certus_pki::{KeyType, Sha256};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -23,6 +23,18 @@ impl AcceptAnyServer {
             [SignatureScheme::ED448, SignatureScheme::RSA_PKCS1_SHA1, SignatureScheme::ECDSA_SHA1_Legacy];
         let schemes = provider.signature_verification_algorithms.supported_schemes();
         AcceptAnyServer { schemes: schemes.into_iter().chain(others).collect(), presented: OnceLock::new() }
+    }
+
+    /// Offers only the signature schemes of one type of key, so that a server with several certificates presents that one.
+    pub(super) fn for_key(key_type: KeyType) -> AcceptAnyServer {
+        use SignatureScheme as Scheme;
+        let schemes = match key_type {
+            KeyType::P384 => vec![Scheme::ECDSA_NISTP384_SHA384],
+            KeyType::Ed25519 => vec![Scheme::ED25519],
+            KeyType::Rsa(_) => vec![Scheme::RSA_PSS_SHA256, Scheme::RSA_PKCS1_SHA256],
+            _ => vec![Scheme::ECDSA_NISTP256_SHA256],
+        };
+        AcceptAnyServer { schemes, presented: OnceLock::new() }
     }
 }
 

@@ -19,7 +19,7 @@ use super::outcome::{Outcome, Record, State, name_of};
 use super::reload::{self, Job};
 use super::staging::Staged;
 use super::writing::{self, Material};
-use super::{Plan, Probe, ProgramSpec, THEN_TIMEOUT, THEN_TIMEOUT_MAX};
+use super::{CheckSpec, Plan, Probe, ProgramSpec, THEN_TIMEOUT, THEN_TIMEOUT_MAX};
 
 /// The longest time of a delivery: that of its commands, and a minute for the files and the checks.
 pub(super) const DELIVERY_MAX: Duration = Duration::from_secs(THEN_TIMEOUT_MAX.secs() as u64 + 60);
@@ -183,7 +183,10 @@ impl Locked {
         )?;
         note_first(&mut job.record, is_first, certified.leaf.serial.to_string());
         job.then = spec.then.clone().map(|then| (then, spec.then_timeout));
-        job.check = spec.check.clone().map(|check| (check, certified.leaf.fingerprint()));
+        job.check = spec
+            .check
+            .clone()
+            .map(|check| (CheckSpec { key_type: spec.key_type, ..check }, certified.leaf.fingerprint()));
         job.roots = Some(roots.iter().map(|root| root.key_hash().to_string()).collect());
         Ok(true)
     }

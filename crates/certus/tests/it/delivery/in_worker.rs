@@ -116,6 +116,27 @@ fn lost_reloads_are_repeated_until_the_program_serves_the_new_certificate() {
 }
 
 #[test]
+fn a_program_with_two_types_of_keys_passes_both_checks_and_is_reloaded_once() {
+    if !has_program("openssl") {
+        return;
+    }
+    let (world, _manager) = cluster();
+    let at = port();
+    let entry = |dir: &str, key_type: &str| {
+        let steps = format!("then: 'echo >> {dir}.reloads', check: {{address: '127.0.0.1:{at}'}}");
+        format!("{{names: db.internal, dir: {dir}, key_type: {key_type}, crl: false, {steps}}}")
+    };
+    configure(&world, &format!("certificates: [{}, {}]", entry("ecdsa", "p256"), entry("rsa", "rsa2048")));
+    let node = worker(&world);
+    let files = "-cert ecdsa/tls.crt -key ecdsa/tls.key -dcert rsa/tls.crt -dkey rsa/tls.key";
+    let _program = server(&world, &format!("openssl s_server -www -accept 127.0.0.1:{at} {files}"), at);
+    for dir in ["ecdsa", "rsa"] {
+        wait_until_current(&node, &format!("\"{dir}\""), 1);
+        assert_eq!(text(&world, &format!("{dir}.reloads")), "\n", "{}", node.log());
+    }
+}
+
+#[test]
 fn each_failure_is_reported_and_harms_no_other_entry() {
     let (world, _manager) = cluster();
     fs::create_dir(world.path("taken")).unwrap();
