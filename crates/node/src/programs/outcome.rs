@@ -63,9 +63,11 @@ pub struct Record {
 }
 
 /// The runs in a row of a command that succeeded, after which the program still served another certificate.
-#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct LostReloads {
+    /// The fingerprint of the certificate that the program should serve.
+    expected: String,
     count: u32,
     /// When the latest was noticed, in seconds since 1970. Each `certus deliver` is a new process.
     at: i64,
@@ -123,12 +125,15 @@ impl Record {
 }
 
 impl LostReloads {
-    pub(super) fn add(&mut self, now: i64) {
-        *self = LostReloads { count: self.count.saturating_add(1), at: now };
+    /// Counts one more. A new certificate begins with the shortest pause; new roots and lists do not.
+    pub(super) fn add(&mut self, expected: Sha256, now: i64) {
+        let expected = expected.to_string();
+        let before = if expected == self.expected { self.count } else { 0 };
+        *self = LostReloads { expected, count: before.saturating_add(1), at: now };
     }
 
     /// Returns true if the pause after the latest one is over. A clock that was set back ends the pause.
-    pub(super) fn is_due(self, now: i64) -> bool {
+    pub(super) fn is_due(&self, now: i64) -> bool {
         let waited = u64::try_from(now.saturating_sub(self.at));
         !waited.is_ok_and(|waited| waited < RELOAD_AGAIN.pause(self.count).as_secs())
     }
@@ -168,16 +173,18 @@ mod tests {
         let mut lost = LostReloads::default();
         assert!(lost.is_due(NOW));
         let pauses = [(); 12].map(|()| {
-            lost.add(NOW);
+            lost.add(Sha256::of(b"first"), NOW);
             (0..).find(|waited| lost.is_due(NOW + waited)).unwrap()
         });
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600]);
+        lost.add(Sha256::of(b"second"), NOW);
+        assert!(lost.is_due(NOW + 1), "a new certificate has inherited the pause");
     }
 
     #[test]
     fn a_clock_that_was_set_back_does_not_put_off_a_reload() {
         let mut lost = LostReloads::default();
-        lost.add(NOW);
+        lost.add(Sha256::of(b"first"), NOW);
         assert!(lost.is_due(NOW - 86_400));
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct Job {
 /// Why a check has failed.
 enum CheckFailure {
     /// The program runs, and has not read the files.
-    OtherCertificate(Diagnostic),
+    OtherCertificate { expected: Sha256, why: Diagnostic },
     /// The check has seen no certificate.
     NoAnswer(Diagnostic),
 }
@@ -89,8 +89,8 @@ impl Job {
                 self.record.lost_reloads = LostReloads::default();
                 Ok(())
             }
-            Err(CheckFailure::OtherCertificate(why)) => {
-                self.plan_repetition(ran);
+            Err(CheckFailure::OtherCertificate { expected, why }) => {
+                self.plan_repetition(expected, ran);
                 Err(why)
             }
             Err(CheckFailure::NoAnswer(why)) => Err(why),
@@ -116,10 +116,10 @@ impl Job {
     }
 
     /// Counts a command that has succeeded without effect, or makes it pending again once its pause is over.
-    fn plan_repetition(&mut self, ran: Option<&Result<(), RunError>>) {
+    fn plan_repetition(&mut self, expected: Sha256, ran: Option<&Result<(), RunError>>) {
         let now = system_clock()().secs();
         match ran {
-            Some(Ok(())) => self.record.lost_reloads.add(now),
+            Some(Ok(())) => self.record.lost_reloads.add(expected, now),
             None if self.then.is_some() && self.record.lost_reloads.is_due(now) => {
                 tracing::info!(name = self.name, "`then` runs again, because the program has not reloaded");
                 self.record.reloaded = None;
@@ -155,7 +155,10 @@ impl Job {
         loop {
             let why = match probe(check.clone()).await {
                 Ok(served) if served == *expected => break,
-                Ok(served) => CheckFailure::OtherCertificate(self.explain_other(check, *expected, served)),
+                Ok(served) => CheckFailure::OtherCertificate {
+                    expected: *expected,
+                    why: self.explain_other(check, *expected, served),
+                },
                 Err(why) => CheckFailure::NoAnswer(
                     why.hint("start the program, or correct `address` and `starttls` of the check"),
                 ),
