@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use certus_node::{Api, ApiError, Node, NodeOptions, StartError, system_clock};
-use certus_pki::{Bundle, Certificate, JoinToken, Lifetime, NodeId, PrivateKey, Role, defaults};
+use certus_pki::{Bundle, Certificate, JoinToken, Lifetime, NodeId, PrivateKey, Role, UnixTime, defaults};
 use certus_server::{
     InitOptions, InitResult, JoinManagerError, JoinOptions, Manager, ManagerJoined, ManagerOptions,
     OperatorIdentity, PublicListen, init_cluster, join,
@@ -27,8 +27,8 @@ pub struct Cluster {
     others: BTreeMap<String, Manager>,
     address: SocketAddr,
     operator: Operator,
-    /// The number of days by which all clocks are behind.
-    days_behind: Arc<AtomicU32>,
+    /// The seconds by which all clocks are ahead of the machine's clock.
+    shift: Arc<AtomicI64>,
 }
 
 /// A client of the managers' API, with its credentials and their publisher.
@@ -88,8 +88,8 @@ impl Cluster {
 
     /// Starts a cluster in the past: all clocks are `days` behind until [`Cluster::today`].
     pub async fn days_ago(days: u32, leaf_lifetime: Lifetime, issuer_lifetime: Lifetime) -> Cluster {
-        let days_behind = Arc::new(AtomicU32::new(days));
-        let clock = behind(&days_behind);
+        let shift = Arc::new(AtomicI64::new(-i64::from(Lifetime::from_days(days).secs())));
+        let clock = shifted(&shift);
         let dir = tempfile::tempdir().expect("a temporary directory");
         let data_dir = dir.path().join("m1");
         let parse = |id: &str| id.parse::<NodeId>().expect("a node id");
@@ -106,12 +106,22 @@ impl Cluster {
         let address = manager.address();
         let OperatorIdentity { key, chain, bundle, .. } = operator;
         let operator = Operator::with_clock(&key, chain, bundle, address, clock);
-        Cluster { dir, manager: Some(manager), others: BTreeMap::new(), address, operator, days_behind }
+        Cluster { dir, manager: Some(manager), others: BTreeMap::new(), address, operator, shift }
     }
 
     /// Corrects all clocks.
     pub fn today(&self) {
-        self.days_behind.store(0, Ordering::Relaxed);
+        self.shift.store(0, Ordering::Relaxed);
+    }
+
+    /// Moves all clocks forward. Timers are monotonic, so an idle node may need 30 s to notice it.
+    pub fn advance_clock(&self, time: Lifetime) {
+        self.shift.fetch_add(time.secs().into(), Ordering::Relaxed);
+    }
+
+    /// Returns the time by the cluster's clocks.
+    pub fn now(&self) -> UnixTime {
+        shifted(&self.shift)()
     }
 
     /// The directory that contains all data.
@@ -199,7 +209,7 @@ impl Cluster {
         let managers = self.addresses();
         let parsed = id.parse().expect("a node id");
         let mut options = JoinOptions::new(self.data_dir(id), managers, parsed, free_address());
-        options.clock = behind(&self.days_behind);
+        options.clock = shifted(&self.shift);
         options.token = Some(token);
         edit(&mut options);
         join(&options).await
@@ -227,7 +237,7 @@ impl Cluster {
 
     fn options_of(&self, id: &str) -> ManagerOptions {
         let mut options = manager_options(self.data_dir(id));
-        options.clock = behind(&self.days_behind);
+        options.clock = shifted(&self.shift);
         options
     }
 
@@ -295,7 +305,7 @@ impl Cluster {
     /// The options of a worker with `token`.
     pub fn worker_options(&self, id: &str, token: Option<JoinToken>) -> NodeOptions {
         let mut options = NodeOptions::new(self.data_dir(id), Role::Worker);
-        options.clock = behind(&self.days_behind);
+        options.clock = shifted(&self.shift);
         options.managers = vec![self.address.to_string()];
         options.id = Some(id.parse().expect("a node id"));
         options.token = token;
@@ -330,11 +340,11 @@ impl Cluster {
     }
 }
 
-/// The machine's clock, this many days behind.
-fn behind(days: &Arc<AtomicU32>) -> Clock {
-    let days = days.clone();
+/// Returns the machine's clock, moved by `secs`.
+fn shifted(secs: &Arc<AtomicI64>) -> Clock {
+    let secs = secs.clone();
     let now = system_clock();
-    Arc::new(move || now().minus(Lifetime::from_days(days.load(Ordering::Relaxed))))
+    Arc::new(move || UnixTime::from_secs(now().secs() + secs.load(Ordering::Relaxed)))
 }
 
 /// The serial of a node's current certificate.

@@ -204,25 +204,23 @@ async fn issuers_follow_each_other_without_a_gap() {
 /// Nodes and managers that were off while the issuer was replaced.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_reconnect_after_the_issuer_was_replaced_meanwhile() {
-    let cluster = Cluster::with_lifetimes(Lifetime::from_secs(20), Lifetime::from_secs(60)).await;
-    let token = cluster.token(|request| request.uses = 2).await;
+    let mut cluster = Cluster::with_lifetimes(Lifetime::from_hours(20), Lifetime::from_hours(60)).await;
     // The next issuer is created after a third of the lifetime; a certificate issued shortly before outlives
     // that.
-    tokio::time::sleep(Duration::from_secs(14)).await;
-    let node = cluster.try_worker("web-1", Some(token.clone())).await.unwrap();
+    cluster.advance_clock(Lifetime::from_hours(11));
+    let node = cluster.worker("web-1").await;
     let first = node.credentials().current().identity().unwrap().chain()[1].clone();
     let first = certus_pki::Certificate::from_der(&first).unwrap().key_hash();
     node.shutdown().await;
+    cluster.stop_manager().await;
+    cluster.advance_clock(Lifetime::from_hours(10));
+    cluster.start_manager().await;
     let own = || cluster.manager().credentials().current().identity().unwrap().chain()[1].clone();
     eventually("a new issuer signed the manager's own certificate", async || {
         certus_pki::Certificate::from_der(&own()).unwrap().key_hash() != first
     })
     .await;
-    let node = match cluster.try_worker("web-1", None).await {
-        Ok(node) => node,
-        // The machine was so slow that the certificate expired.
-        Err(_) => cluster.try_worker("web-9", Some(token)).await.unwrap(),
-    };
+    let node = cluster.try_worker("web-1", None).await.unwrap();
     eventually("it has received the new issuer", async || {
         node.credentials().current().bundle().issuers().len() > 1
     })
@@ -230,6 +228,8 @@ async fn nodes_reconnect_after_the_issuer_was_replaced_meanwhile() {
     node.renew_now().await.unwrap();
     // It signs revocations until its certificates have expired.
     let key = cluster.data_dir("m1").join(format!("manager/{first}.issuer-key.sealed"));
+    assert!(key.exists());
+    cluster.advance_clock(Lifetime::from_hours(40));
     eventually("the key of the first issuer is deleted", async || !key.exists()).await;
 }
 

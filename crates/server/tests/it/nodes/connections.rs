@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use certus_node::{Backend, ListenerSpec, Node, PeerSpec, Transport, system_clock};
-use certus_pki::{AcceptPolicy, Allow, Features, IdPattern, Lifetime, Reason};
+use certus_node::{Backend, ListenerSpec, Node, PeerSpec, Transport};
+use certus_pki::{AcceptPolicy, Allow, Features, IdPattern, Lifetime, Reason, UnixTime};
 use certus_testkit::cluster::{Cluster, eventually, leaf_of};
 use certus_tls::{Action, Client, ClientOptions};
 use certus_wire::v1::watch_update::Kind;
@@ -15,8 +15,20 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::support::scripted_node::{Idle, next_change};
 
-/// The shortest lifetime that is permitted: several renewals fit into a test.
-const SHORT: Lifetime = Lifetime::from_secs(10);
+/// The time before an expiry, and after it, that a test watches in real time. Nodes check their peers each second.
+const WATCHED: Lifetime = Lifetime::from_secs(3);
+
+/// Gives later certificates a lifetime of half an hour. Running nodes keep theirs.
+async fn shorten_lifetime(cluster: &Cluster) {
+    let request = v1::SetSettingsRequest { leaf_lifetime_secs: Some(1800), ..Default::default() };
+    cluster.operator().api().cluster(async |mut c| c.set_settings(request).await).await.unwrap();
+}
+
+/// Moves the clock to [`WATCHED`] before `expiry`.
+fn approach(cluster: &Cluster, expiry: UnixTime) {
+    let left = expiry.minus(WATCHED).secs_since(cluster.now());
+    cluster.advance_clock(Lifetime::from_secs(left.try_into().unwrap()));
+}
 
 /// Echoes every byte at once.
 async fn echo() -> SocketAddr {
@@ -77,20 +89,28 @@ async fn pair(cluster: &Cluster) -> (Node, Node, Vec<(String, TcpStream)>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_survive_renewals_and_end_with_a_revocation() {
-    let cluster = Cluster::with_leaf_lifetime(SHORT).await;
+    let cluster = Cluster::start().await;
+    shorten_lifetime(&cluster).await;
     let (one, two, mut streams) = pair(&cluster).await;
-    let begun = [&one, &two].map(|node| leaf_of(&node.credentials()).not_after);
     let (_, mut cutting) = streams.pop().unwrap();
-    // Waits for two renewals, until the certificates of both were issued after their first ones had expired.
-    let is_later =
-        |node: &Node, end| leaf_of(&node.credentials()).not_before.plus(Lifetime::from_minutes(5)) > end;
-    eventually("both have renewed twice", async || {
-        for (name, stream) in &mut streams {
-            assert!(replies(stream).await, "{name} broke");
-        }
-        is_later(&one, begun[0]) && is_later(&two, begun[1])
-    })
-    .await;
+    let mut expiry = leaf_of(&two.credentials()).not_after;
+    cluster.advance_clock(Lifetime::from_minutes(15));
+    // In each round both nodes renew, and then their former certificates expire.
+    for _ in 0..2 {
+        one.renew_now().await.unwrap();
+        two.renew_now().await.unwrap();
+        let next_expiry = leaf_of(&two.credentials()).not_after;
+        approach(&cluster, expiry);
+        eventually("the former certificates have expired", async || {
+            let is_over = cluster.now() > expiry.plus(WATCHED);
+            for (name, stream) in &mut streams {
+                assert!(replies(stream).await, "{name} broke");
+            }
+            is_over
+        })
+        .await;
+        expiry = next_expiry;
+    }
     assert!(!replies(&mut cutting).await, "this one should have ended with the certificate");
 
     let request = v1::RevokeRequest { name: "web-1".into(), reason: Reason::KeyCompromise.number().into() };
@@ -103,10 +123,11 @@ async fn connections_survive_renewals_and_end_with_a_revocation() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_ends_when_the_identity_expires() {
-    let cluster = Cluster::with_leaf_lifetime(SHORT).await;
+    let cluster = Cluster::start().await;
     let mut options = cluster.worker_options("web-1", Some(cluster.token(|_| ()).await));
     options.listeners.push(listener("web", Transport::Tcp, echo().await));
     let one = Node::start(options).await.unwrap();
+    shorten_lifetime(&cluster).await;
     let idle = Idle::join(&cluster, "idle").await;
     let mut options = ClientOptions::new(AcceptPolicy::new(workers()));
     options.alpn = vec![b"certus/1".to_vec()];
@@ -115,17 +136,21 @@ async fn a_connection_ends_when_the_identity_expires() {
     let mut stream = client.connect(socket).await.unwrap();
     let not_after = leaf_of(&idle.publisher.credentials()).not_after;
     let mut answer = [0];
+    stream.write_all(b"x").await.unwrap();
+    stream.flush().await.unwrap();
+    stream.read_exact(&mut answer).await.unwrap();
+    approach(&cluster, not_after);
     while stream.write_all(b"x").await.is_ok() && stream.flush().await.is_ok() {
         if stream.read_exact(&mut answer).await.is_err() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
         assert!(
-            system_clock()() < not_after.plus(Lifetime::from_minutes(1)),
+            cluster.now() < not_after.plus(Lifetime::from_minutes(1)),
             "it continues without an identity"
         );
     }
-    assert!(system_clock()() > not_after, "it ended before its identity expired");
+    assert!(cluster.now() > not_after, "it ended before its identity expired");
 }
 
 #[tokio::test(flavor = "multi_thread")]
