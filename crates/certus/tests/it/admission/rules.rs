@@ -5,7 +5,7 @@ use serde_json::json;
 use super::fixture::{Issuer, log_in, nodes, worker};
 use crate::support::approvals::login_url;
 use crate::support::cluster::Group;
-use crate::support::harness::{World, until};
+use crate::support::harness::{World, rotate, until};
 
 #[test]
 fn i6_only_a_matching_token_gets_a_certificate_and_a_refusal_never_shows_the_rule() {
@@ -101,13 +101,19 @@ fn a_worker_renews_only_with_a_fresh_token_and_then_leaves_the_record() {
     let (group, issuer) = (Group::of_three(), Issuer::start());
     let world = &group.world;
     let (first, last) = (&group.every_address()[0], &group.every_address()[2]);
-    issuer.rule(world, "machines", &["--lifetime", "10s", "--san", "{host}.vm.internal", "--manager", first]);
+    let set_rule = |lifetime: &str| {
+        let options =
+            ["--lifetime", lifetime, "--san", "{host}.vm.internal", "--manager", first, "--replace"];
+        issuer.rule(world, "machines", &options);
+    };
+    set_rule("1h");
     world.write_secret("vm.jwt", &issuer.token(&json!({ "host": "db" })));
     let url = login_url(world);
     let url = format!("certus://{last}#{}", url.split_once('#').unwrap().1);
     let vm =
         world.daemon(&["worker", "start", "--manager", &url, "--oidc", "file:vm.jwt", "--data-dir", "vm"]);
-    vm.wait_for_log("renewed with a new key");
+    vm.wait_for_log("watching the managers");
+    rotate(world, &vm, "ci-1");
     let info = world.run(&["node", "info", "ci-1", "--json"]).ok().json();
     assert_eq!(
         (&info["admission"]["rule"], &info["names"]),
@@ -116,14 +122,19 @@ fn a_worker_renews_only_with_a_fresh_token_and_then_leaves_the_record() {
     );
 
     // A stolen token does not replace the machine.
+    until("it is connected", || nodes(world, &["--connected"]) == "ci-1", || vm.log());
     world.write_secret("thief.jwt", &issuer.token(&json!({ "host": "db" })));
     let thief = worker(world, "thief");
     thief.wait_for_log("is connected");
     drop(thief);
 
+    // Only the certificate that must expire is short-lived.
+    set_rule("10s");
+    rotate(world, &vm, "ci-1");
     world.write_secret("vm.jwt", &issuer.token(&json!({ "host": "db", "repository_id": "815" })));
     vm.wait_for_log("no rule admits this token");
     until("it is forgotten", || nodes(world, &["--all"]).is_empty(), || vm.log());
+    set_rule("1h");
     world.write_secret("vm.jwt", &issuer.token(&json!({ "host": "db" })));
     until("it joins again", || nodes(world, &["--connected"]) == "ci-1", || vm.log());
 

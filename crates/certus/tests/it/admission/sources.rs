@@ -8,10 +8,11 @@ use crate::support::harness::{World, until};
 
 #[test]
 fn each_source_gives_a_token_and_later_commands_renew_with_it() {
-    let (world, issuer) = (World::new(), Issuer::start());
+    let Some(world) = World::with_clock() else { return };
+    let issuer = Issuer::start();
     let _manager = world.manager();
     let url = login_url(&world);
-    issuer.rule(&world, "jobs", &["--grant", "read", "--lifetime", "10s"]);
+    issuer.rule(&world, "jobs", &["--grant", "read", "--lifetime", "10m"]);
     issuer.rule(&world, "azure", &["--grant", "read", "--audience", "api://certus"]);
     let run = |words: &[&str]| {
         let mut command = world.command(words);
@@ -39,6 +40,8 @@ fn each_source_gives_a_token_and_later_commands_renew_with_it() {
         assert_eq!(said.ok().json()["identity"], format!("spiffe://prod/client/ci-{number}"));
     }
     let renewals = || world.run(&["cluster", "audit"]).ok().stdout.matches("node renewed").count();
+    // The certificate is due, and the issuer's tokens of ten minutes are still valid.
+    world.advance_clock("7m");
     until(
         "the job renews",
         || run(&["--home", "4", "node", "list"]).ok().code == 0 && renewals() > 0,

@@ -89,17 +89,21 @@ fn a_token_opens_a_service_over_every_transport_that_can_carry_one() {
 
 #[test]
 fn a_connection_ends_with_its_token_and_keys_can_be_replaced() {
-    let world = world();
+    let mut world = world();
+    if !world.shift_clock(0) {
+        return;
+    }
     let (service, there, here) = (service(), port(), port());
     world.write("server.yaml", &listener("h2", there, service));
     world.write("caller.yaml", &peer("h2", there, here));
-    token(&world, "reports.jwt", &["--subject", "reports", "--audience", "db", "--ttl", "8s"]);
+    token(&world, "reports.jwt", &["--subject", "reports", "--audience", "db", "--ttl", "1h"]);
     let (server, _) = start(&world, "server", Some("server.yaml"));
     let (caller, _) = start(&world, "caller", Some("caller.yaml"));
     let both = || server.log() + &caller.log();
     until("the service is reached", || is_reached(here), both);
     let mut open = crate::support::harness::open(here);
     assert!(crate::support::harness::answers(&mut open));
+    world.advance_clock("61m");
     until("the connection ends", || !crate::support::harness::answers(&mut open), both);
     server.wait_for_log("the bearer token expired");
 

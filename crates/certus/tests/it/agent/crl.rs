@@ -167,7 +167,10 @@ fn i9_an_older_damaged_or_foreign_list_never_replaces_the_last_good_one() {
 
 #[test]
 fn an_outdated_list_alerts_and_refuses_unless_it_is_accepted() {
-    let world = site();
+    let mut world = site();
+    if !world.shift_clock(0) {
+        return;
+    }
     let listeners = Listeners::new(&["h2"]);
     let server = listeners.serve(&world, ", crl: all.crl");
     let (_ann, ports) = listeners.call(&world, "ann", "by-name", "");
@@ -178,7 +181,7 @@ fn an_outdated_list_alerts_and_refuses_unless_it_is_accepted() {
     assert_firing(&world, &metrics, 5 * 86_400, &["CertusCrlEnds"]);
     assert_firing(&world, &metrics, 8 * 86_400, &["CertusCrlEnds", "CertusCrlEnded"]);
 
-    certus(&world, "ca crl --ca pki --lifetime 3s --out all.crl");
+    world.advance_clock("8d");
     wait_until_cut(streams, &ports, &server);
     server.wait_for_log("is outdated");
     wait_for_warning(&world, "is outdated");

@@ -77,7 +77,7 @@ fn a_renewed_certificate_keeps_its_properties() {
 
 #[test]
 fn only_due_certificates_are_renewed_and_only_that_needs_the_key() {
-    let world = World::new();
+    let Some(world) = World::with_clock() else { return };
     world.write("p", "correct horse\n");
     world.run(&["cert", "ca", "--cn", "X", "-o", "certs", "--passphrase-file", "p"]).ok();
     let issue = |name: &str, lifetime: &str| {
@@ -89,10 +89,10 @@ fn only_due_certificates_are_renewed_and_only_that_needs_the_key() {
     let said = world.run(&[&due[..], &["--json"]].concat()).ok().json();
     assert_eq!(list(&said["made"]), 0);
     assert!(said["next_due"].is_string());
-    issue("short", "6s");
+    issue("short", "1h");
+    world.advance_clock("50m");
     let dry = [&due[..], &["--dry-run", "--json"]].concat();
-    let is_due = || list(&world.run(&dry).ok().json()["to_renew"]) == 1;
-    until("the short one is due", is_due, || world.run(&dry).stdout);
+    assert_eq!(list(&world.run(&dry).ok().json()["to_renew"]), 1);
     world.run(&["cert", "needs-renewal", "--ca", "certs"]).failed_check();
     world.run(&due).failed(1, "CT-1208");
     let said = world.run(&[&due[..], &["--passphrase-file", "p", "--json"]].concat()).ok().json();
@@ -106,11 +106,12 @@ fn only_due_certificates_are_renewed_and_only_that_needs_the_key() {
 
 #[test]
 fn an_expired_ca_is_replaced_with_all_its_certificates() {
-    let world = World::new();
-    world.run(&["ca", "init", "-o", "c", "--cn", "X", "--preset", "mesh", "--ca-lifetime", "4s"]).ok();
+    let Some(world) = World::with_clock() else { return };
+    world.run(&["ca", "init", "-o", "c", "--cn", "X", "--preset", "mesh", "--ca-lifetime", "1h"]).ok();
     world.run(&["cert", "agent", "--cn", "one", "-o", "c"]).ok();
     let issue = || world.run(&["cert", "agent", "--cn", "two", "-o", "c", "--force"]);
-    until("the CA has expired", || issue().code == 1, String::new);
+    issue().ok();
+    world.advance_clock("61m");
     assert!(issue().failed(1, "CT-1102").stderr.contains("certus ca rotate --compromised"));
     world.run(&["ca", "rotate", "--ca", "c", "--emergency", "--yes"]).ok();
     world.run(&["cert", "renew", "--all", "--ca", "c"]).ok();

@@ -190,25 +190,18 @@ fn an_expired_identity_is_a_failure() {
 
 #[test]
 fn a_node_that_missed_its_renewal_is_named() {
-    let world = World::new();
-    founded(&world, &["--leaf-lifetime", "30s"]);
-    let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
-    manager.ready(&world.path("m1"));
-    world.token("w1.token", &[]);
+    let Some(world) = World::with_clock() else { return };
+    let _manager = world.manager();
+    world.token("w1.token", &["--leaf-lifetime", "1h"]);
     let address = world.manager_address();
     let start = ["worker", "start", "--data-dir", "w1", "--id", "web-1", "--token-file", "w1.token"];
     let worker = world.daemon(&[&start[..], &["--manager", &address]].concat());
     worker.ready(&world.path("w1"));
     worker.end();
-    let mut report = Value::Null;
-    // With so short a lifetime the manager can be late for a moment too, before the worker is.
-    let missed = || {
-        // Every other command renews the operator's certificate.
-        world.run(&["cluster", "status"]).ok();
-        report = doctor(&world, &[]).json();
-        check(&report, "renewals")["findings"][0]["facts"]["spiffe://prod/worker/web-1"].is_string()
-    };
-    until("the worker is named", missed, || doctor(&world, &[]).stdout);
+    world.advance_clock("50m");
+    let report = doctor(&world, &[]).json();
+    let facts = &check(&report, "renewals")["findings"][0]["facts"];
+    assert!(facts["spiffe://prod/worker/web-1"].is_string(), "{report:#}");
     let (state, codes) = outcome(&report, "renewals");
     assert_eq!((state.as_str(), codes[0].as_str()), ("failure", "CT-3307"), "{report:#}");
 }

@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use test_requirements::has_program;
 use test_requirements::{Bounded, invariant};
 
-use crate::support::harness::{Daemon, Said, World, port, until};
+use crate::support::harness::{Daemon, Said, World, port, rotate, until};
 
 /// The beginning of an unencrypted private key.
 const PLAIN: &[u8] = b"-----BEGIN PRIVATE KEY-----";
@@ -83,8 +83,8 @@ fn unlock(world: &World, key: &str) -> Said {
 
 #[test]
 fn a_locked_manager_serves_nothing_until_it_is_unlocked() {
-    let world = World::new();
-    let said = found(&world, &["--autolock", "--leaf-lifetime", "45s", "--json"]);
+    let Some(world) = World::with_clock() else { return };
+    let said = found(&world, &["--autolock", "--json"]);
     let key = said.json()["unlock_key"].as_str().unwrap().to_owned();
     assert!(key.starts_with("CERTUSKEY-1-") && key.len() == 64, "{key}");
 
@@ -94,7 +94,7 @@ fn a_locked_manager_serves_nothing_until_it_is_unlocked() {
     let manager = world.daemon(&with_key);
     manager.ready(&world.path("m1"));
     assert_eq!(world.run(&["cluster", "status", "--json"]).ok().json()["autolock"], true);
-    world.token("token", &["--id", "web-1"]);
+    world.token("token", &["--id", "web-1", "--leaf-lifetime", "1h"]);
     let address = world.manager_address();
     let join = ["worker", "start", "--manager", &address, "--id", "web-1", "--data-dir", "w1"];
     let worker = world.daemon(&[&join[..], &["--token-file", "token"]].concat());
@@ -120,6 +120,7 @@ fn a_locked_manager_serves_nothing_until_it_is_unlocked() {
     let manager = start(&world);
     locked(&world, &manager);
 
+    world.advance_clock("45m");
     let cannot_renew = || worker.log().contains("renewal failed") || worker.log().contains("CT-2301");
     until("the worker cannot renew", cannot_renew, || worker.log());
     let said = unlock(&world, &key);
@@ -194,8 +195,8 @@ fn autolock_is_switched_on_rotated_and_off_while_the_manager_runs() {
 
 #[test]
 fn issuing_continues_while_the_root_is_offline_and_an_alert_comes_in_time() {
-    let world = World::new();
-    found(&world, &["--leaf-lifetime", "20s", "--issuer-lifetime", "60s"]);
+    let Some(world) = World::with_clock() else { return };
+    found(&world, &["--id", "m1", "--leaf-lifetime", "20h", "--issuer-lifetime", "60h"]);
     let manager = start(&world);
     manager.ready(&world.path("m1"));
     world.token("token", &["--id", "web-1"]);
@@ -230,11 +231,19 @@ fn issuing_continues_while_the_root_is_offline_and_an_alert_comes_in_time() {
         world.run(&["cluster", "status", "--json"]).ok().json()
     };
     assert_eq!(status()["root_offline"], true);
+    // The first certificates expire after 20 hours, so both nodes renew before that.
+    world.advance_clock("11h");
+    let serial = || world.line("node info m1 --json").ok().json()["newest"]["serial"].clone();
+    let first = serial();
+    world.line("cert rotate m1").ok();
+    until("the manager renews", || serial() != first, || manager.log());
+    rotate(&world, &worker, "web-1");
+    assert_eq!(status()["root_alert"].as_str(), None);
+    // The issuer is due after 20 hours, and the alert after 30.
+    world.advance_clock("1170m");
     let rolled = || manager.log().contains("a new issuer signs");
     until("the issuer that was signed ahead takes over", rolled, || manager.log());
-    let before = worker.log().matches("renewed").count();
-    let renewed = || worker.log().matches("renewed").count() > before;
-    until("the worker renews under it", renewed, || worker.log());
+    rotate(&world, &worker, "web-1");
     manager.wait_for_log("CT-4124");
     assert!(status()["root_alert"].as_str().unwrap().contains("expires soon"));
     let words = world.run(&["cluster", "status"]).ok().stdout;

@@ -49,7 +49,7 @@ fn the_companys_programs_accept_the_cluster_throughout_a_rotation() {
     assert!(world.line("cluster root rotate").ok().stdout.contains("cluster root request"));
     accepted("begun", "awaited");
     world.line("cluster root rotate --undo").ok();
-    world.line("cluster root rotate --overlap 1s").ok();
+    world.line("cluster root rotate --overlap 1h").ok();
     world.line("cluster root rotate --finish").failed(1, "CT-4128");
     world.line(COMPLETE).failed(1, "CT-4127");
     answer(&world, CA, "");

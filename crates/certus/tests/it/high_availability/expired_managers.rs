@@ -2,25 +2,37 @@
 
 use certus_node::files::IdentityDir;
 use certus_node::system_clock;
+use certus_pki::Certificate;
 
 use crate::support::cluster::Group;
 use crate::support::harness::until;
 
-/// Waits until the certificate on this manager's disk has expired.
-fn wait_for_its_end(group: &Group, id: &str) {
-    let stored = IdentityDir::at(group.world.path(id).join(format!("certs/manager-{id}"))).load();
-    let end = stored.unwrap().unwrap().leaf.not_after;
-    let clock = system_clock();
-    until("its certificate has ended", || clock() > end, || format!("{id}: {end}"));
+/// Returns the certificate on this manager's disk.
+fn stored(group: &Group, id: &str) -> Certificate {
+    let files = IdentityDir::at(group.world.path(id).join(format!("certs/manager-{id}")));
+    files.look().unwrap().unwrap().leaf
+}
+
+/// Makes this manager renew its certificate with a lifetime such as `1h`, and waits until it has.
+fn renew(group: &Group, id: &str, lifetime: &str) {
+    let before = stored(group, id).serial;
+    group.world.run(&["cluster", "set", "--leaf-lifetime", lifetime]).ok();
+    group.world.run(&["--manager", &group.place(id).address, "cert", "rotate", id]).ok();
+    until("the manager renews", || stored(group, id).serial != before, || group.logs());
 }
 
 #[test]
 fn managers_with_expired_certificates_continue_one_or_all() {
-    let mut group = Group::of(3, None, &["--leaf-lifetime", "15s"]);
+    let Some(mut group) = Group::of_three_with_clock(&["--leaf-lifetime", "1h"]) else { return };
     // One manager, while the others continued and renewed.
     let one = group.follower();
+    renew(&group, &one, "10s");
     assert_eq!(group.take(&one).end(), 0);
-    wait_for_its_end(&group, &one);
+    for place in group.places.iter().filter(|place| place.id != one) {
+        renew(&group, &place.id, "1h");
+    }
+    let end = stored(&group, &one).not_after;
+    until("its certificate has ended", || system_clock()() > end, || format!("{one}: {end}"));
     group.start(&one);
     group.voters(3);
     assert!(group.daemon(&one).log().contains("waits for a majority"), "{}", group.logs());
@@ -35,9 +47,7 @@ fn managers_with_expired_certificates_continue_one_or_all() {
     for id in all {
         assert_eq!(group.take(id).end(), 0);
     }
-    for id in all {
-        wait_for_its_end(&group, id);
-    }
+    group.world.advance_clock("61m");
     group.start_with("m1", &[]);
     let alone = || group.daemon("m1").log().contains("waits for a majority");
     until("the first one waits", alone, || group.logs());

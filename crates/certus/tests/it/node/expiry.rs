@@ -3,7 +3,7 @@
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::support::harness::{Daemon, World, port, until};
+use crate::support::harness::{Daemon, World, until};
 
 fn worker(world: &World, id: &str, token: &str) -> Daemon {
     let address = world.manager_address();
@@ -13,14 +13,10 @@ fn worker(world: &World, id: &str, token: &str) -> Daemon {
 
 #[test]
 fn an_expired_node_is_reported_and_renews_when_it_wakes() {
-    let world = World::new();
-    let listen = format!("127.0.0.1:{}", port());
-    let init = ["cluster", "init", "--name", "prod", "--data-dir", "m1", "--listen", &listen, "--no-start"];
-    world.run(&[&init[..], &["--leaf-lifetime", "20s"]].concat()).ok();
-    let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
-    manager.ready(&world.path("m1"));
+    let Some(world) = World::with_clock() else { return };
+    let manager = world.manager();
     for id in ["web-1", "job-7"] {
-        world.token(&format!("{id}.token"), &["--id", id]);
+        world.token(&format!("{id}.token"), &["--id", id, "--leaf-lifetime", "1h"]);
     }
     let (paused, gone) = (worker(&world, "web-1", "web-1.token"), worker(&world, "job-7", "job-7.token"));
     paused.ready(&world.path("web-1"));
@@ -28,10 +24,8 @@ fn an_expired_node_is_reported_and_renews_when_it_wakes() {
     assert_eq!(gone.end(), 0);
     // A paused process, like a laptop that sleeps.
     paused.signal(Signal::STOP);
-    let state = |id: &str| {
-        world.run(&["cluster", "status"]).ok();
-        world.run(&["node", "info", id, "--json"]).ok().json()["state"].clone()
-    };
+    world.advance_clock("61m");
+    let state = |id: &str| world.run(&["node", "info", id, "--json"]).ok().json()["state"].clone();
     let expired = || ["web-1", "job-7"].iter().all(|id| state(id) == "expired");
     until("both are called expired", expired, || world.run(&["node", "list"]).stdout);
     let status = world.run(&["cluster", "status"]).ok().stdout;

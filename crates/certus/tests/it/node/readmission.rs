@@ -4,15 +4,17 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::support::approvals::{login_url, waiting};
-use crate::support::harness::{Daemon, World, port, until};
+use crate::support::harness::{Daemon, World, port, rotate, until};
 
-/// A cluster whose certificates live for 20 seconds, and the URL for joining it.
+/// Starts a cluster whose workers get certificates for an hour. Returns the manager and the URL for joining.
 pub(crate) fn short_lived(world: &World) -> (Daemon, String) {
     let listen = format!("127.0.0.1:{}", port());
     let init = ["cluster", "init", "--name", "prod", "--data-dir", "m1", "--listen", &listen, "--no-start"];
-    let made = world.run(&[&init[..], &["--leaf-lifetime", "20s", "--json"]].concat()).ok().json();
+    let made = world.run(&[&init[..], &["--json"]].concat()).ok().json();
     let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
     manager.ready(&world.path("m1"));
+    // The manager keeps its first certificate, which outlasts those of the workers.
+    world.run(&["cluster", "set", "--leaf-lifetime", "1h"]).ok();
     let url = login_url(world);
     assert_eq!(made["login_url"], url.as_str(), "it is shown from the beginning");
     (manager, url)
@@ -33,16 +35,22 @@ pub(crate) fn state(world: &World) -> Value {
     world.run(&["node", "info", "web-1", "--json"]).ok().json()["state"].clone()
 }
 
+/// Moves the clock past the end of the certificate of web-1, which must be paused or off.
+pub(crate) fn expire(world: &World) {
+    world.advance_clock("61m");
+    assert_eq!(state(world), "expired");
+}
+
 #[test]
 fn a_worker_that_slept_renews_by_itself_or_with_an_approval() {
-    let world = World::new();
+    let Some(world) = World::with_clock() else { return };
     let (manager, url) = short_lived(&world);
     let node = worker(&world, &url);
     approve(&world, &node, false);
     node.ready(&world.path("w1"));
     let sleeps = || {
         node.signal(Signal::STOP);
-        until("its certificate expires", || state(&world) == "expired", || node.log());
+        expire(&world);
         node.signal(Signal::CONT);
     };
     sleeps();
@@ -61,14 +69,14 @@ fn a_worker_that_slept_renews_by_itself_or_with_an_approval() {
 
 #[test]
 fn a_worker_that_was_off_comes_back_or_is_forgotten() {
-    let world = World::new();
+    let Some(world) = World::with_clock() else { return };
     let (manager, url) = short_lived(&world);
     world.run(&["cluster", "set", "--recover-within", "never"]).ok();
     let node = worker(&world, &url);
     approve(&world, &node, false);
     node.ready(&world.path("w1"));
     assert_eq!(node.end(), 0);
-    until("its certificate expires", || state(&world) == "expired", || manager.log());
+    expire(&world);
     let node = worker(&world, &url);
     approve(&world, &node, true);
     until("it is back", || state(&world) == "ok", || node.log());
@@ -76,6 +84,7 @@ fn a_worker_that_was_off_comes_back_or_is_forgotten() {
 
     // What nobody needs any more leaves the lists, and its alarm with it.
     world.run(&["cluster", "set", "--forget-after", "1s"]).ok();
+    world.advance_clock("61m");
     until("it is forgotten", || state(&world) == "revoked", || manager.log());
     let status = world.run(&["cluster", "status", "--json"]).ok().json();
     assert_eq!(status["overdue"], Value::Array(Vec::new()));
@@ -90,7 +99,7 @@ fn a_worker_that_was_off_comes_back_or_is_forgotten() {
 /// A service starts its worker with the same words each time, also with the token of the first time.
 #[test]
 fn a_worker_that_was_off_past_its_end_renews_when_it_starts() {
-    let world = World::new();
+    let Some(world) = World::with_clock() else { return };
     let (manager, _) = short_lived(&world);
     world.token("token", &["--id", "web-1"]);
     let address = world.manager_address();
@@ -99,7 +108,7 @@ fn a_worker_that_was_off_past_its_end_renews_when_it_starts() {
     let node = world.daemon(&start);
     node.ready(&world.path("w1"));
     assert_eq!(node.end(), 0);
-    until("its certificate expires", || state(&world) == "expired", || manager.log());
+    expire(&world);
     let node = world.daemon(&start);
     until("it is back", || state(&world) == "ok", || node.log());
     node.ready(&world.path("w1"));
@@ -112,7 +121,7 @@ fn a_worker_that_was_off_past_its_end_renews_when_it_starts() {
 /// One was paused, the other was off.
 #[test]
 fn a_worker_that_was_removed_while_it_slept_learns_it_and_stops() {
-    let world = World::new();
+    let Some(world) = World::with_clock() else { return };
     let (manager, _) = short_lived(&world);
     let address = world.manager_address();
     let start = |id: &str| {
@@ -130,6 +139,7 @@ fn a_worker_that_was_removed_while_it_slept_learns_it_and_stops() {
     paused.signal(Signal::STOP);
     assert_eq!(off.end(), 0);
     let state = |id: &str| world.run(&["node", "info", id, "--json"]).ok().json()["state"].clone();
+    world.advance_clock("61m");
     let expired = || ids.iter().all(|id| state(id) == "expired");
     until("their certificates expire", expired, || manager.log());
     for id in ids {
@@ -146,18 +156,20 @@ fn a_worker_that_was_removed_while_it_slept_learns_it_and_stops() {
     assert_eq!(manager.end(), 0);
 }
 
-/// Copies the directory of web-1, and waits until the copy's keys are older than the last two of the node.
+/// Copies the directory of web-1, and lets the node renew twice. The copy's certificate has then expired, and its
+/// keys are older than the last two of the node.
 fn copied(world: &World, node: &Daemon) {
     node.snapshot(&world.path("w1"), &world.path("w2"));
-    let renewals = || node.log().matches("renewed with a new key").count();
-    let before = renewals();
-    until("it has renewed twice", || renewals() >= before + 2, || node.log());
+    for _ in 0..2 {
+        world.advance_clock("31m");
+        rotate(world, node, "web-1");
+    }
 }
 
 /// Only one of the two may come back by itself, whether the other is awake or not.
 #[test]
 fn a_copy_that_slept_is_refused_and_named() {
-    let world = World::new();
+    let Some(world) = World::with_clock() else { return };
     let (manager, url) = short_lived(&world);
     let node = worker(&world, &url);
     approve(&world, &node, false);
@@ -178,7 +190,7 @@ fn a_copy_that_slept_is_refused_and_named() {
     assert_eq!(copy.end(), 0);
 
     node.signal(Signal::STOP);
-    until("both are asleep, past their end", || state(&world) == "expired", || manager.log());
+    expire(&world);
     let before = named();
     let copy = world.daemon(&start);
     until("the copy that wakes first is noticed", || named() > before, || copy.log());
@@ -191,7 +203,7 @@ fn a_copy_that_slept_is_refused_and_named() {
 /// Where an operator decides who comes back, the operator sees which one is the copy.
 #[test]
 fn a_copy_that_asks_for_approval_is_named() {
-    let world = World::new();
+    let Some(world) = World::with_clock() else { return };
     let (manager, url) = short_lived(&world);
     world.run(&["cluster", "set", "--recover-within", "never"]).ok();
     let node = worker(&world, &url);
@@ -199,7 +211,7 @@ fn a_copy_that_asks_for_approval_is_named() {
     node.ready(&world.path("w1"));
     copied(&world, &node);
     node.signal(Signal::STOP);
-    until("its certificate expires", || state(&world) == "expired", || manager.log());
+    expire(&world);
     let copy = world.daemon(&["worker", "start", "--manager", &url, "--id", "web-1", "--data-dir", "w2"]);
     let code_of = |field: &str| {
         let asks = waiting(&world).into_iter().find(|one| one["id"] == "web-1" && one[field] == true);

@@ -5,7 +5,7 @@ use std::fs;
 use certus_node::IdentityDir;
 use certus_pki::{KeyType, PrivateKey, Signer};
 
-use crate::node::readmission::{approve, short_lived, state};
+use crate::node::readmission::{approve, expire, short_lived, state};
 use crate::support::approvals::{login_url, waiting};
 use crate::support::harness::{Daemon, World, until};
 
@@ -26,16 +26,19 @@ fn joined(world: &World, options: &[&str]) -> Daemon {
 
 #[test]
 fn an_expired_worker_follows_a_root_that_replaced_a_compromised_one() {
-    let world = World::new();
-    let (manager, _) = short_lived(&world);
-    let mut node = joined(&world, &[]);
+    let Some(world) = World::with_clock() else { return };
+    let _manager = world.manager();
+    // The lifetime is the token's, because the manager gets a new certificate with each root.
+    world.token("token", &["--id", "web-1", "--leaf-lifetime", "1h"]);
+    let mut node = service(&world, &[]);
+    node.wait_for_log("watching the managers");
     for needs_approval in [false, true] {
         assert_eq!(node.end(), 0);
         if needs_approval {
             world.run(&["cluster", "set", "--recover-within", "never"]).ok();
         }
         world.run(&["cluster", "root", "rotate", "--compromised", "--yes"]).ok();
-        until("its certificate expires", || state(&world) == "expired", || manager.log());
+        expire(&world);
         node = service(&world, &[]);
         if needs_approval {
             approve(&world, &node, true);
@@ -66,10 +69,11 @@ fn a_worker_joins_with_a_new_token_if_it_does_not_know_the_managers_root() {
 
 #[test]
 fn a_worker_that_expired_in_an_outage_renews_when_the_manager_is_back() {
-    let world = World::new();
+    let Some(world) = World::with_clock() else { return };
     let (manager, _) = short_lived(&world);
     let node = joined(&world, &[]);
     assert_eq!(manager.end(), 0);
+    world.advance_clock("61m");
     node.wait_for_log("and is not renewed yet");
     let renewals = || node.log().matches("renewed with a new key").count();
     let before = renewals();

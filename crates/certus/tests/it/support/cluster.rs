@@ -61,12 +61,22 @@ impl Group {
 
     /// Starts voting managers `m1`, `m2` and so on with `binary`, and `options` for `cluster init`.
     pub(crate) fn of(count: usize, binary: Option<PathBuf>, options: &[&str]) -> Group {
-        let mut group = Group::of_one_by(binary, options);
+        Group::of_one_by(binary, options).grow_to(count)
+    }
+
+    /// Starts three voting managers for which [`World::advance_clock`] works, with `options` for `cluster init`.
+    /// Returns `None`, with a message, without a C compiler.
+    pub(crate) fn of_three_with_clock(options: &[&str]) -> Option<Group> {
+        let mut group = Group::nobody();
+        group.world.shift_clock(0).then(|| group.start_first(options).grow_to(3))
+    }
+
+    fn grow_to(mut self, count: usize) -> Group {
         for number in 2..=count {
-            group.join(&format!("m{number}"));
+            self.join(&format!("m{number}"));
         }
-        group.voters(count);
-        group
+        self.voters(count);
+        self
     }
 
     /// Starts one manager, `m1`, with `options` for `cluster init`.
@@ -77,9 +87,13 @@ impl Group {
     fn of_one_by(binary: Option<PathBuf>, options: &[&str]) -> Group {
         let mut group = Group::nobody();
         group.binary = binary;
-        group.found(&format!("127.0.0.1:{}", port()), options);
-        group.start("m1");
-        group
+        group.start_first(options)
+    }
+
+    fn start_first(mut self, options: &[&str]) -> Group {
+        self.found(&format!("127.0.0.1:{}", port()), options);
+        self.start("m1");
+        self
     }
 
     /// Returns a cluster without managers.

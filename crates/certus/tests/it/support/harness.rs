@@ -3,13 +3,14 @@
 use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
+use certus_pki::Lifetime;
 use serde_json::Value;
 pub(crate) use test_requirements::port;
 use test_requirements::{Bounded, invariant, skipped, takes_access_back};
@@ -81,12 +82,31 @@ impl World {
         World { dir, said: Mutex::default(), daemons: Mutex::default(), environment: Vec::new() }
     }
 
+    /// Returns a world in which [`World::advance_clock`] works. Returns `None`, with a message, without a C compiler.
+    pub(crate) fn with_clock() -> Option<World> {
+        let mut world = World::new();
+        world.shift_clock(0).then_some(world)
+    }
+
     /// Moves the clock of all later commands by `secs`. Returns false, with a message, without a C compiler.
     pub(crate) fn shift_clock(&mut self, secs: i64) -> bool {
         let Some(library) = preloaded(self, "shift", SHIFT) else { return false };
         fs::write(self.path("clock"), secs.to_ne_bytes()).unwrap();
         self.environment = vec![("LD_PRELOAD", library), ("TEST_CLOCK_SHIFT", self.path("clock"))];
         true
+    }
+
+    /// Moves the clock forward by a time such as `2h`, also for the daemons that were started since
+    /// [`World::shift_clock`]. Their timers are monotonic, so an idle daemon may need 30 s to notice it.
+    ///
+    /// Stop a group of managers first: a leader takes the jump for a fault of its own clock, and steps down.
+    pub(crate) fn advance_clock(&self, time: &str) {
+        // The file must not be truncated, because running processes have it mapped.
+        let file = File::options().read(true).write(true).open(self.path("clock")).unwrap();
+        let mut shift = [0; 8];
+        file.read_exact_at(&mut shift, 0).unwrap();
+        let shift = i64::from_ne_bytes(shift) + i64::from(time.parse::<Lifetime>().unwrap().secs());
+        file.write_all_at(&shift.to_ne_bytes(), 0).unwrap();
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
@@ -468,6 +488,15 @@ pub(crate) fn until(what: &str, mut so: impl FnMut() -> bool, otherwise: impl Fn
         assert!(start.elapsed() < DEADLINE, "never came: {what}\n{}", otherwise());
         std::thread::sleep(Duration::from_millis(20));
     }
+}
+
+/// Makes the running worker `id` renew its certificate, and waits until it has.
+#[track_caller]
+pub(crate) fn rotate(world: &World, worker: &Daemon, id: &str) {
+    let renewals = || worker.log().matches("renewed with a new key").count();
+    let before = renewals();
+    world.run(&["cert", "rotate", id]).ok();
+    until("the worker renews", || renewals() > before, || worker.log());
 }
 
 /// Starts a plain HTTP service that answers `hello`, and runs as long as the test process.

@@ -1,7 +1,6 @@
 //! The messages on the streams of both protocols, from the first certificate to the last status.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write;
+use std::fs;
 
 use certus_pki::{KeyType, PrivateKey, Signer};
 use certus_wire::sds::secret_discovery_service_client::SecretDiscoveryServiceClient;
@@ -119,14 +118,9 @@ fn i9_without_managers_a_workload_gets_its_certificate_until_it_expires() {
     let _worker = site.worker("db-1", &site.section(&["db"]));
     let svid = site.save("db");
     assert_eq!(manager.end(), 0);
-    // Running processes have the file mapped.
-    let set_clock = |minutes: i64| {
-        let mut file = OpenOptions::new().write(true).open(site.world.path("clock")).unwrap();
-        file.write_all(&(minutes * 60).to_ne_bytes()).unwrap();
-    };
-    set_clock(50);
+    site.world.advance_clock("50m");
     assert_eq!(site.svids("db").next().unwrap(), svid);
-    set_clock(61);
+    site.world.advance_clock("11m");
     assert_eq!(site.svids("db").end(), Code::Unavailable);
 }
 

@@ -11,9 +11,10 @@ fn outstanding(world: &World, kind: &str) -> Value {
 
 #[test]
 fn a_service_that_does_not_renew_is_named_until_its_account_ends() {
-    let world = World::new();
+    let Some(world) = World::with_clock() else { return };
     let manager = manager(&world, port());
-    let token = agents(&world, &manager, &["a"], &["--leaf-lifetime", "15s", "--profile", "mutual"]);
+    let token = agents(&world, &manager, &["a"], &["--leaf-lifetime", "1h", "--profile", "mutual"]);
+    world.advance_clock("50m");
     until("it is overdue", || outstanding(&world, "overdue_services") == json!([NAME]), || manager.log());
     let doctor = world.run(&["doctor"]).stdout;
     assert!(doctor.contains("services did not renew in time"), "{doctor}");

@@ -138,21 +138,21 @@ fn the_terms_of_a_token_apply_at_the_next_renewal() {
 
 #[test]
 fn an_operator_renews_early_and_keeps_her_grant_after_the_expiry() {
-    let world = World::new();
+    let Some(world) = World::with_clock() else { return };
     let manager = world.manager();
-    world.run(&["cluster", "set", "--operator-lifetime", "15s"]).ok();
+    world.run(&["cluster", "set", "--operator-lifetime", "15h"]).ok();
     let token = world.run(&["token", "create", "--role", "client", "--id", "ann", "--grant", "admin"]).ok();
     world.write_secret("token", &token.stdout);
     world.run(&["--home", "ann", "login", &login_url(&world), "--token-file", "token"]).ok();
     let first = node(&world, "ann")["newest"].clone();
-    assert_lifetime(&first, "15s");
-    let time = |cert: &Value, name: &str| cert[name].as_str().unwrap().parse::<UnixTime>().unwrap();
-    let after_a_third = time(&first, "issued_at").plus(Lifetime::from_secs(6));
-    until("a third is over", || certus_node::system_clock()() >= after_a_third, String::new);
+    assert_lifetime(&first, "15h");
+    // A third of the lifetime is over.
+    world.advance_clock("6h");
     world.run(&["--home", "ann", "cluster", "status"]).ok();
     assert_ne!(node(&world, "ann")["newest"]["serial"], first["serial"]);
 
     world.run(&["cluster", "set", "--operator-lifetime", "default"]).ok();
+    world.advance_clock("16h");
     until("it has expired", || node(&world, "ann")["state"] == "expired", || manager.log());
     let asker = world.daemon(&["--home", "ann", "login"]);
     until("she asks", || !waiting(&world).is_empty(), || asker.log());

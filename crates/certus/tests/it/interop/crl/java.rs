@@ -35,21 +35,23 @@ fn java_asks_whether_a_worker_is_revoked() {
 /// Java looks for a list by the name of the issuer, and each manager has several issuers.
 #[test]
 fn java_accepts_workers_by_lists_after_the_issuer_was_replaced() {
-    if !has_java() {
+    let (mut world, listen) = (World::new(), format!("127.0.0.1:{}", port()));
+    // The test begins in the past, because Java's clock does not move.
+    if !has_java() || !world.shift_clock(-31 * 3600) {
         return;
     }
-    let (world, listen) = (World::new(), format!("127.0.0.1:{}", port()));
     let init = ["cluster", "init", "--name", "prod", "--data-dir", "m1", "--listen", &listen, "--no-start"];
     let init = [&init[..], &["--id", "m1"]].concat();
     // The issuer is replaced when two lifetimes of its certificates are left.
-    let lifetimes = ["--leaf-lifetime", "30s", "--issuer-lifetime", "90s"];
+    let lifetimes = ["--leaf-lifetime", "30h", "--issuer-lifetime", "90h"];
     world.run(&[&init[..], &lifetimes].concat()).ok();
-    let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
-    manager.ready(&world.path("m1"));
+    world.advance_clock("21h");
+    let manager = world.start("m1", "manager start");
     join(&world, "web-1");
+    assert_eq!(manager.end(), 0);
+    world.advance_clock("10h");
+    let manager = world.start("m1", "manager start");
     manager.wait_for_log("a new issuer signs");
-    // The operator's certificate may have expired.
-    world.run(&["cluster", "operator", "--data-dir", "m1"]).ok();
     join(&world, "web-2");
     join(&world, "web-3");
     world.run(&["cert", "revoke", "web-3"]).ok();
