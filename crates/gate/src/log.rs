@@ -33,7 +33,9 @@ pub(crate) fn failures(log: &str, exit_code: i32) -> Vec<Failure> {
 
 /// Returns true if a test program has run one test, with success, and the test was not skipped.
 pub(crate) fn has_passed_one(log: &str) -> bool {
-    log.contains("test result: ok. 1 passed;") && !log.lines().any(|line| line.starts_with("skipped "))
+    // With one thread, the name of the test begins the line.
+    let is_skip = |line: &str| line.starts_with("skipped ") || line.contains(" ... skipped ");
+    log.contains("test result: ok. 1 passed;") && !log.lines().any(is_skip)
 }
 
 /// Returns the failures of the programs that have ended with the exit code 0 before their summary.
@@ -163,7 +165,10 @@ error: test failed, to rerun pass `-p certus --test it`
     #[test]
     fn a_test_that_is_skipped_has_not_passed() {
         let passed = "test result: ok. 1 passed; 0 failed";
-        assert!(has_passed_one(passed) && !has_passed_one(&format!("skipped certus: a: no root\n{passed}")));
+        assert!(has_passed_one(passed));
+        for start in ["", "test a ... "] {
+            assert!(!has_passed_one(&format!("{start}skipped certus: a: no root\n{passed}")));
+        }
     }
 
     #[test]
