@@ -11,6 +11,8 @@ use std::sync::{Condvar, Mutex};
 enum Class {
     Offline,
     Faults,
+    /// Hundreds of joins at once, during which a leader must keep its lease.
+    SlowTokens,
     HighAvailability,
     Interop,
     Other,
@@ -29,10 +31,11 @@ thread_local! {
 pub(crate) fn wait_for_turn() {
     // The thread of a test is named after its path. Threads that a test starts are covered by the test's permit.
     let thread = std::thread::current();
-    let Some((folder, _)) = thread.name().and_then(|name| name.split_once("::")) else { return };
+    let Some((folder, rest)) = thread.name().and_then(|name| name.split_once("::")) else { return };
     let class = match folder {
         "ca" | "cert" => Class::Offline,
         "faults" => Class::Faults,
+        "hardware" if rest.starts_with("device::") => Class::SlowTokens,
         "high_availability" => Class::HighAvailability,
         "interop" => Class::Interop,
         _ => Class::Other,
