@@ -67,6 +67,7 @@ pub use read::{
     token_names, token_options,
 };
 pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
+pub use read::{bare_id_certs, node_subject};
 pub use record::{
     AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId,
     ServiceAccount, ServiceCert, ServiceEvent, ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,

@@ -14,6 +14,7 @@ mod list;
 pub(crate) mod page;
 mod population;
 mod service;
+mod subjects;
 
 pub(crate) use admission::blocked_clients;
 pub use admission::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
@@ -36,6 +37,8 @@ pub use page::{Cursor, Page};
 pub use population::{Holder, HolderKind, holders, node_holder};
 pub(crate) use population::{accounts, active_of_role, joining_managers, live_service_certs};
 pub(crate) use service::{last_of_series, series_key};
+pub(crate) use subjects::accepted_subjects;
+pub use subjects::{bare_id_certs, node_subject};
 
 pub use service::{
     ServiceCertFilter, authorization, find_service_certs, is_revoked_service_key, name_proof, proven_by,

@@ -30,6 +30,8 @@ pub(crate) const META_FORGOTTEN: &[u8] = b"forgotten/";
 pub(crate) const META_LAST_BACKUP: &[u8] = b"last backup";
 /// The webhook for alarms.
 pub(crate) const META_WEBHOOK: &[u8] = b"webhook";
+/// The time since which the subjects of nodes have their role. Without the row they have only the id.
+pub(crate) const META_ROLE_IN_SUBJECT: &[u8] = b"role in subject";
 /// A company's certificates for the roots.
 pub(crate) const META_ROOT_SIGNATURES: &[u8] = b"root signatures";
 /// The PKCS#11 token of an offline root.

@@ -169,7 +169,8 @@ impl World {
         match admission {
             IssueDecision::New(plan) => {
                 let serial = self.serial();
-                self.issuer.sign_leaf(&plan, serial, &self.issuer_key).unwrap()
+                let form = crate::node_subject(&self.store).unwrap();
+                self.issuer.sign_leaf_as(form, &plan, serial, &self.issuer_key).unwrap()
             }
             IssueDecision::Existing { der } => der,
         }

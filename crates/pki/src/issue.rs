@@ -30,6 +30,7 @@ use x509_cert::ext::pkix::{BasicConstraints, KeyUsage, KeyUsages, SubjectAltName
 use crate::base::hash::Sha256;
 use crate::key::{PublicKey, Signer};
 use crate::names::alt_name::San;
+use crate::names::node_subject::NodeSubject;
 use crate::names::subject::Subject;
 use crate::x509::cert::{Certificate, Parsed};
 use crate::x509::public_url::PublicUrl;
@@ -146,9 +147,20 @@ impl Issuer {
         Issuer::from_der(&self.content(&serial, subject, plan.validity, public_key, extensions).sign(key)?)
     }
 
-    /// Signs a node's certificate. Returns DER.
+    /// Signs a node's certificate, with its id as the common name. Returns DER.
     pub fn sign_leaf(
         &self,
+        plan: &LeafPlan,
+        serial: Serial,
+        key: &dyn Signer,
+    ) -> Result<Vec<u8>, IssueError> {
+        self.sign_leaf_as(NodeSubject::Id, plan, serial, key)
+    }
+
+    /// Signs a node's certificate, with a subject of this form. Returns DER.
+    pub fn sign_leaf_as(
+        &self,
+        form: NodeSubject,
         plan: &LeafPlan,
         serial: Serial,
         key: &dyn Signer,
@@ -157,7 +169,7 @@ impl Issuer {
         if plan.sans.len() > San::PER_CERTIFICATE_MAX {
             return Err(IssueError::TooManyNames { came: plan.sans.len() });
         }
-        let subject = plan.subject()?;
+        let subject = plan.subject(form)?;
         let extensions = plan.extensions(&self.key_id(), self.url.as_ref())?;
         self.content(&serial, &subject, plan.validity, &plan.public_key, extensions).sign(key)
     }

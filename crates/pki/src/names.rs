@@ -4,4 +4,5 @@ pub mod agent;
 pub mod alt_name;
 pub mod host_port;
 pub mod name;
+pub(crate) mod node_subject;
 pub mod subject;

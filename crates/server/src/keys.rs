@@ -29,7 +29,7 @@ use certus_os::files::replace::{Replacement, SECRET_MODE, sync_dir};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::issue::IssueError;
 use certus_pki::key::{KeyError, Passphrase};
-use certus_pki::{ClusterName, Issuer, LeafPlan, PublicUrl, Serial, Sha256, error_code};
+use certus_pki::{ClusterName, Issuer, LeafPlan, NodeSubject, PublicUrl, Serial, Sha256, error_code};
 use tracing::warn;
 use zeroize::Zeroizing;
 
@@ -323,10 +323,15 @@ pub(crate) struct IssuingKey {
 impl IssuingKey {
     /// Signs a planned certificate, with a serial of 128 new random bits (I5). `url` is where the cluster
     /// publishes its revocation lists.
-    pub(crate) fn sign(&self, plan: &LeafPlan, url: Option<PublicUrl>) -> Result<Vec<u8>, KeysError> {
+    pub(crate) fn sign(
+        &self,
+        plan: &LeafPlan,
+        form: NodeSubject,
+        url: Option<PublicUrl>,
+    ) -> Result<Vec<u8>, KeysError> {
         let issuer = self.issuer.clone().published_at(url);
         let serial = fresh_serial()?;
-        self.key.sign(|key| issuer.sign_leaf(plan, serial, key))
+        self.key.sign(|key| issuer.sign_leaf_as(form, plan, serial, key))
     }
 }
 

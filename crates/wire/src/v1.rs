@@ -603,6 +603,9 @@ pub struct Settings {
     /// Such as `p256` or `rsa2048`.
     #[prost(string, tag = "4")]
     pub key_type: ::prost::alloc::string::String,
+    /// True if the common name of a node is `worker/web-1`, false if it is `web-1`. Missing from an older manager.
+    #[prost(bool, optional, tag = "5")]
+    pub role_in_subject: ::core::option::Option<bool>,
 }
 /// A change of the settings. Missing fields keep their values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -616,6 +619,9 @@ pub struct SetSettingsRequest {
     pub operator_lifetime_secs: ::core::option::Option<u32>,
     #[prost(string, optional, tag = "4")]
     pub key_type: ::core::option::Option<::prost::alloc::string::String>,
+    /// See `Settings`.
+    #[prost(bool, optional, tag = "5")]
+    pub role_in_subject: ::core::option::Option<bool>,
 }
 /// A change of a token's terms. Missing or empty fields keep their values.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -660,6 +666,12 @@ pub struct Outstanding {
     /// Rules for workloads that wait for a confirmation, as `NAME on PATTERN`.
     #[prost(message, optional, tag = "8")]
     pub suspended_rules: ::core::option::Option<Names>,
+    /// The ids that valid certificates still have as their common name, after `role_in_subject` was set.
+    #[prost(message, optional, tag = "9")]
+    pub bare_ids: ::core::option::Option<Names>,
+    /// The expiry of the last of these certificates.
+    #[prost(int64, optional, tag = "10")]
+    pub bare_ids_until: ::core::option::Option<i64>,
     /// The admission rules that wait for a confirmation.
     #[prost(message, optional, tag = "30")]
     pub suspended_admission_rules: ::core::option::Option<Names>,

@@ -102,6 +102,13 @@ pub enum LifeCycleCommand {
         /// The requesting identity.
         by: SpiffeId,
     },
+    /// Sets the form of the subject in later certificates of nodes.
+    SetNodeSubject {
+        /// True for `worker/web-1`, false for `web-1`.
+        has_role: bool,
+        /// An admin.
+        by: SpiffeId,
+    },
     /// Revokes several holders, and ends the token or account that selects them.
     RevokeAll {
         /// The holders.
@@ -251,6 +258,7 @@ impl LifeCycleCommand {
             // Only the manager that proposes it remains, so the command itself enables the feature.
             LifeCycleCommand::BeginGeneration(_) => None,
             LifeCycleCommand::SetTermsAndRanges { .. } => Some(Feature::OtherPrograms),
+            LifeCycleCommand::SetNodeSubject { .. } => Some(Feature::GrantedNames),
             LifeCycleCommand::SetWebhook { .. } => Some(Feature::Reports),
             LifeCycleCommand::SetRootSignature { .. } => Some(Feature::CompanyRoot),
             LifeCycleCommand::PlaceRoot { .. } | LifeCycleCommand::AbandonIssuer { .. } => {
@@ -278,6 +286,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::SetTerms { by, .. }
             | LifeCycleCommand::SetTermsAndRanges { by, .. }
             | LifeCycleCommand::SetSettings { by, .. }
+            | LifeCycleCommand::SetNodeSubject { by, .. }
             | LifeCycleCommand::RevokeAll { by, .. }
             | LifeCycleCommand::RenewAll { by, .. }
             | LifeCycleCommand::RecordChain { by, .. }

@@ -156,11 +156,13 @@ pub(super) fn check_against_plan(
         return Err(Refusal::StalePlan { planned_at, at }.into());
     }
     let urls = change_set.cluster.urls.accepted();
-    let (serial, issuer) = match urls.into_iter().find_map(|url| plan.recognise_published(url, der)) {
+    let forms = read::accepted_subjects(change_set.view, at)?;
+    let recognise = |form| urls.into_iter().find_map(|url| plan.recognise_as(form, url, der));
+    let (serial, issuer) = match forms.iter().copied().find_map(recognise) {
         Some(part) => (part.serial, issuer_of(change_set.view, &part.key_id, &part.issuer_der)?),
         None => {
             let certificate = parse_certificate("certificate", der)?;
-            plan.check_published(urls[0], &certificate).map_err(|differs| Refusal::PlanMismatch {
+            plan.check_as(forms[0], urls[0], &certificate).map_err(|differs| Refusal::PlanMismatch {
                 what: format!("certificate's {}", differs.what),
                 expected: differs.expected,
                 actual: differs.came,

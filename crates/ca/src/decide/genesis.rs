@@ -4,8 +4,8 @@ use certus_pki::cert::CertificateError;
 use certus_pki::defaults::{BACKDATE, ISSUER_OVER_LEAF};
 use certus_pki::renewal::overdue_at;
 use certus_pki::{
-    Bundle, Certificate, Change, Epoch, Grant, IssuerRef, LeafPlan, Lifetime, PublicUrl, Purpose, Role, Root,
-    Sha256, SpiffeId, UnixTime, Validity, verify_peer,
+    Bundle, Certificate, Change, Epoch, Grant, IssuerRef, LeafPlan, Lifetime, NodeSubject, PublicUrl,
+    Purpose, Role, Root, Sha256, SpiffeId, UnixTime, Validity, verify_peer,
 };
 
 use super::admit::{check_issuer, check_signer_outlives, issue, parse_certificate};
@@ -16,11 +16,12 @@ use crate::plan::Abort;
 use crate::read;
 use crate::record::meta::ClusterConstants;
 use crate::record::{
-    CertRecord, ClusterState, Event, IssueReason, IssuerRecord, NodeRecord, NodeState, PublicUrls, RootRecord,
+    CertRecord, ClusterState, Event, IssueReason, IssuerRecord, NodeRecord, NodeState, PublicUrls,
+    RootRecord, Since,
 };
 use crate::refusal::Refusal;
 use crate::store::{Table, View};
-use crate::tables::META_CONSTANTS;
+use crate::tables::{META_CONSTANTS, META_ROLE_IN_SUBJECT};
 
 /// The first revision. It has no changes for watchers: they start with a bundle.
 const FIRST_REVISION: u64 = 1;
@@ -42,8 +43,11 @@ pub(super) fn genesis(
     let accepted = IssuerRef { key_hash: issuer.key_hash(), not_after: issuer.not_after };
     let bundle = Bundle::new(genesis.cluster.clone(), epoch, vec![root.clone()], [accepted], []);
     check_issuer(&issuer, &parse_certificate("root", &genesis.root_der)?)?;
-    let manager = check_initial_cert(genesis, &bundle, &issuer, at, Role::Manager)?;
-    let operator = check_initial_cert(genesis, &bundle, &issuer, at, Role::Client)?;
+    // The first certificates decide the form, so the genesis of an earlier version keeps its meaning (I2).
+    let has_role = Certificate::from_der(&genesis.manager_der).is_ok_and(|first| first.subject.contains('/'));
+    let form = if has_role { NodeSubject::RoleAndId } else { NodeSubject::Id };
+    let manager = check_initial_cert(genesis, &bundle, &issuer, at, form, Role::Manager)?;
+    let operator = check_initial_cert(genesis, &bundle, &issuer, at, form, Role::Client)?;
     if manager.cert == operator.cert {
         return Err(Refusal::SerialInUse { cert: operator.cert }.into());
     }
@@ -60,6 +64,10 @@ pub(super) fn genesis(
     let constants =
         ClusterConstants { name: genesis.cluster.clone(), settings: genesis.settings, founded_at: at };
     change_set.put(Table::Meta, META_CONSTANTS.to_vec(), &constants);
+    if has_role {
+        // Since ever: this cluster has no certificate with a bare id.
+        change_set.put(Table::Meta, META_ROLE_IN_SUBJECT.to_vec(), &Since { at: UnixTime::default() });
+    }
     put_root(&mut change_set, &root, genesis.root_key_sealed.clone());
     put_issuer(&mut change_set, issuer);
     for (record, grant) in [(&manager, Grant::None), (&operator, Grant::Admin)] {
@@ -76,6 +84,7 @@ fn check_initial_cert(
     bundle: &Bundle,
     issuer: &Certificate,
     at: UnixTime,
+    form: NodeSubject,
     role: Role,
 ) -> Result<CertRecord, Refusal> {
     let (what, der, purpose) = match role {
@@ -102,7 +111,7 @@ fn check_initial_cert(
     };
     // If there is a public URL, the next command records it.
     let url = PublicUrl::of(&certificate);
-    plan.check_published(url.as_ref(), &certificate).map_err(|differs| Refusal::PlanMismatch {
+    plan.check_as(form, url.as_ref(), &certificate).map_err(|differs| Refusal::PlanMismatch {
         what: format!("{what}: {}", differs.what),
         expected: differs.expected,
         actual: differs.came,

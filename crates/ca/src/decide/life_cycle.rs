@@ -49,6 +49,9 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::SetSettings { settings, operator_lifetime, key_type, .. } => {
             terms::set_settings(change_set, *settings, *operator_lifetime, *key_type, by)?;
         }
+        LifeCycleCommand::SetNodeSubject { has_role, .. } => {
+            terms::set_node_subject(change_set, *has_role, by)?
+        }
         LifeCycleCommand::RevokeAll { selection, reason, .. } => {
             let certs = selected::revoke(change_set, *selection, *reason, by)?;
             event = Event::LifeCycle(LifeCycleEvent::AllRevoked {
@@ -127,6 +130,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
                 key_type,
             }
         }
+        Command::SetNodeSubject { has_role, .. } => LifeCycleEvent::NodeSubjectSet { has_role },
         Command::RevokeAll { selection, reason, .. } => {
             LifeCycleEvent::AllRevoked { selection, reason, certs: 0 }
         }

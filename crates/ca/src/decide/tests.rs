@@ -15,6 +15,7 @@ mod root;
 mod root_rotation;
 mod rules;
 mod service;
+mod subjects;
 
 use certus_pki::{
     CaPlan, Change, Directive, Epoch, Explain, Grant, Lifetime, Purpose, Role, Serial, Signer, UnixTime,

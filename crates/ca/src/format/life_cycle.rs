@@ -26,6 +26,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     13 = FinishSoon { signing, by };
     14 = SetTermsAndRanges { token, terms, names, ranges, by };
     15 = SetWebhook { sealed, by };
+    16 = SetNodeSubject { has_role, by };
     20 = RecordRefusal { call, why, by };
     21 = RefuseApproval { node, key, by };
     30 = RecordChain { chain, grant, by };
@@ -53,6 +54,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     9 = FinishRequested { root };
     10 = TermsAndRangesChanged { token, terms, names, ranges };
     11 = WebhookChanged { is_set };
+    12 = NodeSubjectSet { has_role };
     20 = CallRefused { call, why };
     21 = ApprovalRefused { node, key };
     22 = TokenCreated { token, role, id, grant, uses, replace, names };

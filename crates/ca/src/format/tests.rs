@@ -8,6 +8,7 @@ pub(crate) mod examples;
 mod features;
 mod generation;
 mod life_cycle;
+mod names;
 mod policy;
 mod programs;
 mod roots;

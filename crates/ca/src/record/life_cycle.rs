@@ -198,6 +198,11 @@ pub enum LifeCycleEvent {
         /// See [`LifeCycleState::key_type`].
         key_type: Option<KeyType>,
     },
+    /// The form of the nodes' subjects was set.
+    NodeSubjectSet {
+        /// True for `worker/web-1`, false for `web-1`.
+        has_role: bool,
+    },
     /// Several holders were revoked.
     AllRevoked {
         /// The holders.

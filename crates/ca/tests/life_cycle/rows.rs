@@ -175,6 +175,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
                 Place::Absent("it is `SetTerms` with IP ranges, and has tests of its own")
             }
             LifeCycleCommand::RecordBackup { .. }
+            | LifeCycleCommand::SetNodeSubject { .. }
             | LifeCycleCommand::SetWebhook { .. }
             | LifeCycleCommand::RecordRefusal { .. }
             | LifeCycleCommand::RefuseApproval { .. } => NO_RIGHTS,

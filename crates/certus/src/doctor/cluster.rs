@@ -19,7 +19,7 @@ const BEHIND_ENTRIES: u64 = 1_000;
 /// Findings of one kind that are shown.
 pub(super) const NAMED_MAX: usize = 20;
 /// The alarms of the check `renewals`. Without a webhook that works, nobody may learn of the others.
-const RENEWALS: [Kind; 14] = [
+const RENEWALS: [Kind; 15] = [
     Kind::Overdue,
     Kind::Expired,
     Kind::Refused,
@@ -34,6 +34,7 @@ const RENEWALS: [Kind; 14] = [
     Kind::SignatureNeeded,
     Kind::TokenFails,
     Kind::WebhookFails,
+    Kind::SubjectUnsafe,
 ];
 
 pub(super) fn clock(replies: &ManagerReplies) -> Check {

@@ -186,6 +186,7 @@ const SIGNS: &[Ban] = &[
         words: &[
             "sign_ca",
             "sign_leaf",
+            "sign_leaf_as",
             "self_signed",
             "Issuer::from_der",
             "IssuingKey",

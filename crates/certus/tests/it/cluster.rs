@@ -4,6 +4,7 @@ mod adopt;
 mod audit;
 mod backup;
 mod by_hand;
+mod granted_names;
 mod key_types;
 mod keys_at_rest;
 mod listings;

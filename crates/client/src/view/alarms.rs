@@ -48,6 +48,9 @@ pub fn of(status: &v1::ClusterStatus) -> Vec<Alarm> {
     found.nodes();
     found.outstanding();
     found.routine();
+    if let Some((kind, why)) = bare_ids(status) {
+        found.of_cluster(kind, Some(why), None);
+    }
     found.alarms.sort_by_key(|alarm| (Reverse(alarm.severity), alarm.kind));
     found.alarms
 }
@@ -65,6 +68,28 @@ pub fn expiring_root(status: &v1::ClusterStatus) -> Option<Diagnostic> {
     let diagnostic =
         expiring("the root", last_end(&status.roots)?, defaults::ROOT_ENDS_SOON, at(status.now))?;
     Some(diagnostic.hint("replace it: certus cluster root rotate"))
+}
+
+/// Returns a diagnostic if other programs can take the id of a node for a user or a host.
+pub fn bare_ids(status: &v1::ClusterStatus) -> Option<(Kind, Diagnostic)> {
+    if !status.settings.as_ref()?.role_in_subject? {
+        let message = "the common name of a node is its id, which other programs take for a user or a host";
+        let hint = "let programs that match `CN=web-1` accept `CN=worker/web-1` too, then run `certus cluster set --node-subject role/id`";
+        return Some((Kind::SubjectUnsafe, Diagnostic::new(error_code::BARE_ID, message).hint(hint)));
+    }
+    let outstanding = status.outstanding.as_ref()?;
+    let until = at(outstanding.bare_ids_until?).date();
+    let ids = outstanding.bare_ids.as_ref()?;
+    let more = if ids.count > ids.names.len() as u64 {
+        format!(", … ({} in all)", ids.count)
+    } else {
+        String::new()
+    };
+    let message = format!("earlier certificates with a bare id as the common name stay valid until {until}");
+    let why = Diagnostic::new(error_code::BARE_ID, message).fact("ids", ids.names.join(", ") + &more).hint(
+        "if a user or a host has such a name, renew the node (`certus cert rotate ID`), then revoke its earlier certificates: `certus cert list --all --node ID`, `certus cert revoke SERIAL`",
+    );
+    Some((Kind::FormerSubjects, why))
 }
 
 fn expiring(what: &str, end: UnixTime, room: Lifetime, now: UnixTime) -> Option<Diagnostic> {

@@ -116,7 +116,7 @@ fn message(alarm: &Alarm) -> Message {
 fn place(kind: Kind) -> (&'static str, &'static str) {
     match kind {
         Kind::Expired => ("Nodes", "/certs?expiring=1s"),
-        Kind::Overdue => ("Certificates", "/certs"),
+        Kind::Overdue | Kind::SubjectUnsafe | Kind::FormerSubjects => ("Certificates", "/certs"),
         Kind::Away => ("Nodes", "/nodes?state=offline"),
         Kind::Refused | Kind::Copied | Kind::LaterGeneration | Kind::Behind | Kind::Unrecorded => {
             ("Nodes", "/nodes")

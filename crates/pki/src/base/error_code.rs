@@ -264,6 +264,8 @@ codes! {
     WEBHOOK = 3315;
     /// A request waits for approval, or no recent backup is on record.
     ACTION_DUE = 3316;
+    /// Certificates have the bare id of their node as the common name.
+    BARE_ID = 3317;
 
     /// There is already data at the place for new data.
     ALREADY_EXISTS = 4101;

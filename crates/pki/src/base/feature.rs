@@ -45,6 +45,9 @@ pub enum Feature {
     CompanyRoot,
     /// The keys of roots and issuers can be in PKCS#11 tokens.
     HardwareKeys,
+    /// The subject of a node can have its role. A worker that loses a name loses its programs' certificates for it. A
+    /// new account of a secret URL renews the certificate of an earlier one.
+    GrantedNames,
 }
 
 impl Feature {
@@ -66,6 +69,7 @@ impl Feature {
         Feature::AdmissionRules,
         Feature::CompanyRoot,
         Feature::HardwareKeys,
+        Feature::GrantedNames,
     ];
 
     /// Returns the name.
@@ -87,6 +91,7 @@ impl Feature {
             Feature::AdmissionRules => "admission-rules",
             Feature::CompanyRoot => "company-root",
             Feature::HardwareKeys => "hardware-keys",
+            Feature::GrantedNames => "granted-names",
         }
     }
 }

@@ -13,6 +13,7 @@ use super::plan::LeafPlan;
 use super::urls::CertUrls;
 use crate::base::hash::{Sha256, hex};
 use crate::names::alt_name::San;
+use crate::names::node_subject::NodeSubject;
 use crate::x509::cert::{CERTIFICATE_BYTES_MAX, Certificate, SignedCertificate};
 use crate::x509::profile::Usage;
 use crate::x509::public_url::PublicUrl;
@@ -31,8 +32,8 @@ pub struct IssuerPart {
 
 impl LeafPlan {
     /// Returns the subject as DER.
-    pub(super) fn subject(&self) -> Result<Vec<u8>, IssueError> {
-        common_name(self.identity.id.as_str())
+    pub(super) fn subject(&self, form: NodeSubject) -> Result<Vec<u8>, IssueError> {
+        common_name(&form.common_name(&self.identity))
     }
 
     /// Returns the extensions. `authority` is the authority key identifier, and `url` the address at which the issuer is
@@ -71,13 +72,23 @@ impl LeafPlan {
         url: Option<&PublicUrl>,
         certificate: &Certificate,
     ) -> Result<(), PlanMismatch> {
+        self.check_as(NodeSubject::Id, url, certificate)
+    }
+
+    /// Checks like [`LeafPlan::check_published`], for a subject of this form.
+    pub fn check_as(
+        &self,
+        form: NodeSubject,
+        url: Option<&PublicUrl>,
+        certificate: &Certificate,
+    ) -> Result<(), PlanMismatch> {
         let differs = |what, expected: String, came: String| {
             if expected == came { Ok(()) } else { Err(PlanMismatch { what, expected, came }) }
         };
         let list = |sans: &[San]| sans.iter().map(San::to_string).collect::<Vec<_>>().join(", ");
         let usage = Usage::of_role(self.identity.role);
         differs("identity", self.identity.to_string(), certificate.uris.join(", "))?;
-        differs("subject", format!("CN={}", self.identity.id), certificate.subject.clone())?;
+        differs("subject", format!("CN={}", form.common_name(&self.identity)), certificate.subject.clone())?;
         differs("names", list(&self.sans), list(&certificate.sans))?;
         differs("other names", "0".into(), certificate.other_names.to_string())?;
         differs("key", self.public_key.hash().to_string(), certificate.key_hash().to_string())?;
@@ -85,15 +96,20 @@ impl LeafPlan {
         differs("CA", "false".into(), certificate.is_ca.to_string())?;
         differs("not before", self.validity.not_before.to_string(), certificate.not_before.to_string())?;
         differs("not after", self.validity.not_after.to_string(), certificate.not_after.to_string())?;
-        self.check_encoding(url, certificate)
+        self.check_encoding(form, url, certificate)
     }
 
     /// Checks what remains when names, key and validity agree: key usage, further purposes, unplanned
     /// extensions, and the encoding of the subject.
-    fn check_encoding(&self, url: Option<&PublicUrl>, certificate: &Certificate) -> Result<(), PlanMismatch> {
+    fn check_encoding(
+        &self,
+        form: NodeSubject,
+        url: Option<&PublicUrl>,
+        certificate: &Certificate,
+    ) -> Result<(), PlanMismatch> {
         let unreadable =
             |what, why: String| PlanMismatch { what, expected: "readable".to_owned(), came: why };
-        let subject = self.subject().map_err(|e| unreadable("subject", e.to_string()))?;
+        let subject = self.subject(form).map_err(|e| unreadable("subject", e.to_string()))?;
         let authority = certificate.authority_key_id.clone().unwrap_or_default();
         let planned = self.extensions(&authority, url);
         let planned = planned.map_err(|e| unreadable("extensions", e.to_string()))?;
@@ -125,6 +141,16 @@ impl LeafPlan {
 
     /// Recognises a certificate like [`LeafPlan::recognise`], for an issuer that is published at `url`.
     pub fn recognise_published(&self, url: Option<&PublicUrl>, certificate: &[u8]) -> Option<IssuerPart> {
+        self.recognise_as(NodeSubject::Id, url, certificate)
+    }
+
+    /// Recognises a certificate like [`LeafPlan::recognise_published`], for a subject of this form.
+    pub fn recognise_as(
+        &self,
+        form: NodeSubject,
+        url: Option<&PublicUrl>,
+        certificate: &[u8],
+    ) -> Option<IssuerPart> {
         if certificate.len() > CERTIFICATE_BYTES_MAX {
             return None;
         }
@@ -142,7 +168,7 @@ impl LeafPlan {
         let planned = Content {
             serial: &part.serial,
             issuer: &part.issuer_der,
-            subject: &self.subject().ok()?,
+            subject: &self.subject(form).ok()?,
             validity: self.validity,
             public_key: &self.public_key,
             extensions: self.extensions(&part.key_id, url).ok()?,

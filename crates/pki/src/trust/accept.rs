@@ -10,6 +10,7 @@ use crate::base::time::Lifetime;
 use crate::names::agent::AgentId;
 use crate::names::alt_name::{AltName, San};
 use crate::names::name::{ClusterName, IdPattern};
+use crate::names::node_subject::NodeSubject;
 use crate::requests::csr_policy::NamePattern;
 use crate::trust::verify::{OtherNames, Peer, Rejection, VerifiedPeer};
 
@@ -214,10 +215,16 @@ impl<'a> Caller<'a> {
         self.peer.and(self.names)?.common_name()
     }
 
-    /// Checks whether `pattern` matches the common name.
+    /// Checks whether `pattern` matches the common name. `cn:web-1` matches both forms of a node's subject, so that a
+    /// change of the form neither locks out a node nor lets it past a `not`.
     fn has_matching_common_name(&self, pattern: &str) -> Outcome {
         match self.common_name() {
-            Some(name) => Outcome::of(allow::matches_subject(pattern, name)),
+            Some(name) => {
+                let node = self.peer.and_then(|peer| peer.identity.as_ref());
+                let node = node.filter(|node| NodeSubject::RoleAndId.common_name(node) == name);
+                let mut names = node.map(|node| node.id.as_str()).into_iter().chain([name]);
+                Outcome::of(names.any(|name| allow::matches_subject(pattern, name)))
+            }
             None if self.peer.is_some() && self.names.is_none_or(|names| names.hides("cn")) => {
                 Outcome::Unknown
             }

@@ -179,7 +179,7 @@ impl<'a> PeerQuery<'a> {
         // Issuers that outlive the leaf count until its expiry. An earlier expiry ends the path.
         let issuers_end = if path.issuers_end < leaf.not_after { path.issuers_end } else { ends };
         let names = OtherNames::of(view.names.as_deref().unwrap_or_default(), identity.as_ref());
-        // A node has its id as common name, but only its identity names it.
+        // In its cluster, only its identity names a node.
         let names = if bundle.cluster().is_none() { names.with_common_name(leaf) } else { names };
         let names = names.with_workload_of(bundle.cluster().filter(|_| workload.is_some()));
         let peer = Peer {

@@ -19,7 +19,8 @@ use certus_pki::issue::IssueError;
 use certus_pki::key::{KeyError, Passphrase};
 use certus_pki::{
     Bundle, CaPlan, Certificate, ClusterName, Feature, Issuer, KeyType, LeafPlan, Lifetime, NodeId,
-    PrivateKey, PublicUrl, Role, Sha256, Signer, SpiffeId, Subject, UnixTime, Validity, error_code,
+    NodeSubject, PrivateKey, PublicUrl, Role, Sha256, Signer, SpiffeId, Subject, UnixTime, Validity,
+    error_code,
 };
 use certus_raft::storage::{Storage, StorageError};
 use certus_raft::{InitializeReplicaError, OpenError, Replica};
@@ -289,7 +290,7 @@ impl NewCluster {
             let key = PrivateKey::generate(options.key_type).map_err(InitError::Key)?;
             let identity = SpiffeId { cluster: cluster.clone(), role, id: id.clone() };
             let plan = settings.plan(identity, key.public_key().clone(), Vec::new(), now);
-            let leaf = issuing.sign(&plan, options.url.clone()).map_err(keys)?;
+            let leaf = issuing.sign(&plan, NodeSubject::RoleAndId, options.url.clone()).map_err(keys)?;
             Ok(Member { plan, key, chain: vec![leaf, issuing.issuer.certificate().der.clone()] })
         };
         let manager = member(Role::Manager, &options.manager_id)?;

@@ -97,8 +97,10 @@ impl Issuance {
         };
         let issuing = self.key();
         let issuer = issuing.issuer.clone().published_at(self.state.public_url()?);
+        let form = self.state.read(|view| certus_ca::node_subject(view))?;
         let serial = fresh_serial()?;
-        let der = issuing.key.sign_for_caller(move |key| issuer.sign_leaf(&plan, serial, key)).await?;
+        let der =
+            issuing.key.sign_for_caller(move |key| issuer.sign_leaf_as(form, &plan, serial, key)).await?;
         let issued = match self.state.propose(&command(der.clone())).await? {
             Reply::Admitted(issued) | Reply::Renewed(issued) => issued,
             _ => return Err(StateError::Mismatched { request: "request for a certificate" }.into()),

@@ -1,17 +1,17 @@
 //! Changes the terms of a token and the settings of the cluster. Both apply at the next renewal.
 
 use certus_pki::defaults::{ISSUER_OVER_LEAF, LEAF_LIFETIME_MIN};
-use certus_pki::{Grant, KeyType, Lifetime, Role, San, SpiffeId, TokenId};
+use certus_pki::{Grant, KeyType, Lifetime, NodeSubject, Role, San, SpiffeId, TokenId};
 
 use crate::command::{Settings, check_settings};
 use crate::decide::ChangeSet;
 use crate::plan::{Abort, check_company_names, require_grant};
 use crate::read::{self, AnyToken};
 use crate::record::meta::ClusterConstants;
-use crate::record::{IpRange, ServiceToken, Terms, TokenOptions, TokenRecord, Webhook};
+use crate::record::{IpRange, ServiceToken, Since, Terms, TokenOptions, TokenRecord, Webhook};
 use crate::refusal::Refusal;
 use crate::store::Table;
-use crate::tables::{META_CONSTANTS, META_TERMS, META_WEBHOOK, decode, key, walk_meta};
+use crate::tables::{META_CONSTANTS, META_ROLE_IN_SUBJECT, META_TERMS, META_WEBHOOK, decode, key, walk_meta};
 
 /// Replaces the terms and the names of a token. Without `ranges`, the token keeps its IP ranges.
 pub(super) fn set_terms(
@@ -101,6 +101,21 @@ pub(super) fn set_settings(
         state.key_type = key_type;
         state.longest_lifetime = longest;
     });
+    Ok(())
+}
+
+/// Sets the form of the nodes' subjects. Earlier certificates stay valid: their revocation would cut live connections.
+pub(super) fn set_node_subject(
+    change_set: &mut ChangeSet<'_>,
+    has_role: bool,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(change_set.view, by, Grant::Admin)?;
+    if !has_role {
+        change_set.delete(Table::Meta, META_ROLE_IN_SUBJECT.to_vec());
+    } else if read::node_subject(change_set.view)? == NodeSubject::Id {
+        change_set.put(Table::Meta, META_ROLE_IN_SUBJECT.to_vec(), &Since { at: change_set.at });
+    }
     Ok(())
 }
 

@@ -82,6 +82,9 @@ impl Comparison<'_> {
                 Event::LifeCycle(
                     LifeCycleEvent::RootSigned { .. } | LifeCycleEvent::RootSignatureRemoved,
                 ) => settings.insert("the company's signature in `cluster status`", record.at),
+                Event::LifeCycle(LifeCycleEvent::NodeSubjectSet { .. }) => {
+                    settings.insert("--node-subject", record.at)
+                }
                 Event::PublicUrlChanged { .. } => settings.insert("--url", record.at),
                 Event::LifeCycle(LifeCycleEvent::WebhookChanged { .. }) => {
                     settings.insert("--notify-file", record.at)

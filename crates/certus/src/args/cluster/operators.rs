@@ -76,6 +76,8 @@ Examples:
   certus cluster set --leaf-lifetime 7d --operator-lifetime 30d
   certus cluster set --key-type rsa2048
       every manager replaces its issuers, for nodes and for services
+  certus cluster set --node-subject role/id
+      new certificates of nodes have the common name worker/web-1, not web-1
   certus cluster set --recover-within 7d
       a worker that was off for longer waits for `certus approve`
   certus cluster set --recover-within 1h --forget-after 1d
@@ -97,6 +99,9 @@ pub(crate) struct SetPolicy {
     /// Key type of issuers and managers; workers and services choose their own
     #[arg(long, value_name = "TYPE", value_parser = ["p256", "p384", "ed25519", "rsa2048", "rsa3072", "rsa4096"])]
     pub(crate) key_type: Option<String>,
+    /// Common name of nodes and operators; other programs take a bare id for a user or a host
+    #[arg(long, value_name = "FORM", value_parser = ["role/id", "id"])]
+    pub(crate) node_subject: Option<String>,
     /// How long after its expiry a worker's certificate can still be renewed; `never` leaves that to you
     #[arg(long, value_name = "TIME|never", value_parser = recover_within)]
     pub(crate) recover_within: Option<Lifetime>,

@@ -3,6 +3,7 @@
 
 pub(super) mod webhook;
 
+use certus_client::view::alarms;
 use certus_pki::{Diagnostic, Lifetime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
@@ -36,18 +37,33 @@ pub(super) struct SettingsData {
     operator_lifetime_secs: u32,
     issuer_lifetime_secs: u32,
     key_type: String,
+    node_subject: &'static str,
 }
 
 impl SettingsData {
     pub(super) fn of(settings: &v1::Settings) -> SettingsData {
-        let v1::Settings { leaf_lifetime_secs, issuer_lifetime_secs, operator_lifetime_secs, key_type } =
-            settings.clone();
-        SettingsData { leaf_lifetime_secs, operator_lifetime_secs, issuer_lifetime_secs, key_type }
+        let v1::Settings {
+            leaf_lifetime_secs, issuer_lifetime_secs, operator_lifetime_secs, key_type, ..
+        } = settings.clone();
+        SettingsData {
+            leaf_lifetime_secs,
+            operator_lifetime_secs,
+            issuer_lifetime_secs,
+            key_type,
+            node_subject: node_subject(settings),
+        }
     }
 }
 
+/// The value of `--node-subject` for `worker/web-1`.
+const ROLE_AND_ID: &str = "role/id";
+
+fn node_subject(settings: &v1::Settings) -> &'static str {
+    if settings.role_in_subject() { ROLE_AND_ID } else { "id" }
+}
+
 /// Formats the settings, as labels and values.
-pub(super) fn settings_text(settings: &v1::Settings) -> [(&'static str, String); 2] {
+pub(super) fn settings_text(settings: &v1::Settings) -> [(&'static str, String); 3] {
     let [leaf, operator, issuer] =
         [settings.leaf_lifetime_secs, settings.operator_lifetime_secs, settings.issuer_lifetime_secs]
             .map(Lifetime::from_secs);
@@ -57,6 +73,7 @@ pub(super) fn settings_text(settings: &v1::Settings) -> [(&'static str, String);
             format!("{leaf} for nodes and services, {operator} for operators, {issuer} for issuers"),
         ),
         ("key type", format!("{} for issuers and managers", settings.key_type)),
+        ("subject", format!("{} for nodes and operators", node_subject(settings))),
     ]
 }
 
@@ -72,10 +89,20 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         issuer_lifetime_secs: set.issuer_lifetime.map(Lifetime::secs),
         operator_lifetime_secs: set.operator_lifetime.map(OrDefault::secs),
         key_type: set.key_type.clone(),
+        role_in_subject: set.node_subject.as_ref().map(|form| form == ROLE_AND_ID),
     };
     let is_changed = change != v1::SetSettingsRequest::default();
     if is_changed {
         settings = Some(managers.set_settings(change).await?);
+    }
+    let mut bare_ids = None;
+    if set.node_subject.is_some() {
+        if settings.as_ref().is_none_or(|settings| settings.role_in_subject.is_none()) {
+            let message = "the manager is of an older version, which cannot change the subject of nodes";
+            let why = Diagnostic::new(error_code::VERSIONS_DIFFER, message);
+            return Err(why.hint("install this version on all managers"));
+        }
+        bare_ids = alarms::bare_ids(&managers.status().await?);
     }
     if set.recover_within.is_some() || set.forget_after.is_some() || set.url.is_some() {
         if let Some(within) = set.recover_within {
@@ -161,6 +188,9 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         context
             .terminal
             .info(&format!("certificates follow at their next renewal; to renew the nodes now: {renew}"));
+    }
+    if let Some((_, why)) = bare_ids {
+        context.terminal.warning(&why);
     }
     Ok(if fault.is_some() { Exit::Problems } else { Exit::Done })
 }

@@ -17,7 +17,7 @@ use crate::context::{Context, login_url};
 use crate::events::enforcement::away;
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
-use certus_client::view::alarms::expiring_root;
+use certus_client::view::alarms::{Kind, bare_ids, expiring_root};
 use certus_client::view::node_state::{NodeState, ahead, refusal};
 use outstanding::OutstandingData;
 use programs::FailingPrograms;
@@ -199,6 +199,13 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     }
     for (label, value) in status.settings.iter().flat_map(settings_text) {
         line(label, value);
+    }
+    if let Some((kind, why)) = bare_ids(status) {
+        line(if kind == Kind::SubjectUnsafe { "alert" } else { "" }, why.message);
+        for (label, value) in why.facts {
+            line("", format!("{label}: {value}"));
+        }
+        line("", why.hint.unwrap_or_default());
     }
     for (label, value) in root_text(status, now) {
         line(label, value);

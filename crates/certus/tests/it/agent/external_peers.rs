@@ -190,6 +190,24 @@ fn a_common_name_names_clients_of_an_adopted_ca_and_no_node() {
 }
 
 #[test]
+fn outside_its_cluster_a_node_matches_both_forms_of_its_common_name() {
+    if !has_program("curl") {
+        return;
+    }
+    let world = World::new();
+    let _manager = world.manager();
+    certus(&world, "cluster bundle --output roots.crt");
+    world.token("token", &[]);
+    let manager = world.manager_address();
+    let _worker =
+        world.start("w", &format!("worker start --manager {manager} --token-file token --id web-1"));
+    let rules = ["'cn:web-1'", "'cn:worker/web-1'", "{not: 'cn:web-1'}", "'cn:web-2'"];
+    let (agent, ports) = listening(&world, "ca: roots.crt", rules);
+    let admitted = ports.map(|at| admits(&world, at, "w/certs/worker-web-1/node"));
+    assert_eq!(admitted, [true, true, false, false], "{}", agent.log());
+}
+
+#[test]
 fn an_insecure_url_needs_no_verified_name() {
     let world = World::new();
     let local = port();

@@ -117,6 +117,13 @@ fn data_of_released_versions_can_be_opened() {
         let restored = world.daemon(&["manager", "start", "--data-dir", "copy", "--public-listen", "off"]);
         restored.ready(&world.path("copy"));
         lists_the_same(&world, &["--manager", &copy, "cert", "list", "--all", "--json"], "cert-list.json");
+        // Neither an upgrade nor a restore changes the subject of nodes.
+        let own = world.line("cert info web-1/certs/worker-web-1/node.crt --json").ok().json();
+        assert_eq!(own["certificates"][0]["subject"], "CN=web-1");
+        let status = world.line(&format!("--manager {copy} cluster status")).ok().stdout;
+        assert!(status.contains("--node-subject role/id"), "{status}");
+        let set = world.line(&format!("--manager {copy} cluster set --node-subject role/id")).ok();
+        assert!(set.stderr.contains("web-1"), "{}", set.stderr);
         let agent = world.daemon(&["agent", "start", "--config", "/dev/null", "--data-dir", "agent"]);
         agent.ready(&world.path("agent"));
 

@@ -74,6 +74,7 @@ kinds! {
     IssuerExpires, "issuer_expires", Warning, 60, "issuer expires";
     RootExpires, "root_expires", Warning, 0, "root expires";
     SignatureNeeded, "signature_needed", Warning, 0, "company's signature needed";
+    SubjectUnsafe, "subject_unsafe", Warning, 0, "ids pass for users and hosts";
     WebhookFails, "webhook_fails", Warning, 0, "webhook fails";
     Unrecorded, "certificate_unrecorded", Warning, 0, "certificate not on record";
     ProgramFails, "program_fails", Warning, 60, "program without its certificate";
@@ -86,5 +87,6 @@ kinds! {
     Away, "worker_away", Warning, 300, "worker away";
     Approvals, "approval_waits", Notice, 0, "approval waits";
     Behind, "node_behind", Notice, 60, "node behind";
+    FormerSubjects, "former_subjects", Notice, 0, "former subjects still valid";
     BackupOld, "backup_old", Notice, 0, "backup old";
 }

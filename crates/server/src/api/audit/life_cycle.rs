@@ -57,6 +57,9 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
                 serials.chain(issuers.iter().map(|issuer| ("issuer", issuer.to_string()))).collect(),
             )
         }
+        LifeCycleEvent::NodeSubjectSet { has_role } => {
+            ("node_subject_set", vec![("form", if *has_role { "role/id" } else { "id" }.to_owned())])
+        }
         LifeCycleEvent::WebhookChanged { is_set: true } => ("webhook_set", Vec::new()),
         LifeCycleEvent::WebhookChanged { is_set: false } => ("webhook_removed", Vec::new()),
         LifeCycleEvent::RootSigned { root, signer, serial } => {

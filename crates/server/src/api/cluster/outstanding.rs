@@ -1,6 +1,6 @@
 //! The part of the status that waits for an operator or a holder.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use certus_ca::{Holder, IssuerState, IssuerView, Standings};
 use certus_wire::v1;
@@ -32,7 +32,11 @@ impl Cluster {
             Ok((by_hand.collect::<Result<_, _>>()?, found, certus_ca::all_issuers(view, now)?))
         });
         let (first_due_by_hand, found, issuers) = read.map_err(|error| refuse(&error))?;
+        let bare = state.scan(|view| certus_ca::bare_id_certs(view, now)).map_err(|error| refuse(&error))?;
+        let bare_ids: BTreeSet<_> = bare.iter().map(|(node, _)| &node.id).collect();
         Ok(v1::Outstanding {
+            bare_ids: Some(names(&Vec::from_iter(bare_ids), ToString::to_string)),
+            bare_ids_until: bare.last().map(|(_, not_after)| not_after.secs()),
             approvals: Some(names(&waiting, |one| format!("{}/{}", one.role, one.id))),
             finish_waits_for: Some(names(&found.finish_waits_for, Holder::name)),
             overdue_services: Some(names(&found.overdue_services, Holder::name)),

@@ -6,7 +6,7 @@ use certus_ca::{
 };
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::escape::shorten;
-use certus_pki::{Certificate, Feature, KeyType, Lifetime, Role, SpiffeId, error_code};
+use certus_pki::{Certificate, Feature, KeyType, Lifetime, NodeSubject, Role, SpiffeId, error_code};
 use certus_wire::{parsed, v1};
 use tonic::Status;
 use tracing::info;
@@ -23,14 +23,17 @@ const ALL_PROFILES: &str = "all";
 
 impl Cluster {
     /// Returns the settings that apply to new certificates.
-    pub(super) fn settings(&self, cluster: &ClusterState) -> v1::Settings {
-        v1::Settings {
+    pub(super) fn settings(&self, cluster: &ClusterState) -> Result<v1::Settings, Status> {
+        let form =
+            self.context.state.read(|view| certus_ca::node_subject(view)).map_err(|error| refuse(&error))?;
+        Ok(v1::Settings {
             leaf_lifetime_secs: cluster.settings.leaf_lifetime.secs(),
             issuer_lifetime_secs: cluster.settings.issuer_lifetime.secs(),
             operator_lifetime_secs: cluster.lifetime_of(Role::Client).secs(),
             // Spelled as in command-line options.
             key_type: self.key_type(cluster).to_string().to_lowercase().replace('-', ""),
-        }
+            role_in_subject: Some(form == NodeSubject::RoleAndId),
+        })
     }
 
     fn key_type(&self, cluster: &ClusterState) -> KeyType {
@@ -66,10 +69,22 @@ impl Cluster {
         let is_new_type = key_type.is_some_and(|key_type| key_type != self.key_type(&before));
         let key_type = key_type.or(before.key_type());
         let set = LifeCycleCommand::SetSettings { settings, operator_lifetime, key_type, by: by.clone() };
-        self.propose(&set.into()).await?;
+        if request.role_in_subject.is_some() {
+            use_feature(&self.context.managers, Feature::GrantedNames)
+                .await
+                .map_err(|error| refuse(&error))?;
+        }
+        let only_subject =
+            v1::SetSettingsRequest { role_in_subject: request.role_in_subject, ..Default::default() };
+        if *request != only_subject {
+            self.propose(&set.into()).await?;
+        }
+        if let Some(has_role) = request.role_in_subject {
+            self.propose(&LifeCycleCommand::SetNodeSubject { has_role, by: by.clone() }.into()).await?;
+        }
         info!(asked = ?request, %by, "the settings were changed");
         let after = self.wait_for_issuers(&before, &issuers, is_new_type).await?;
-        Ok(self.settings(&after))
+        self.settings(&after)
     }
 
     pub(super) async fn change_terms(

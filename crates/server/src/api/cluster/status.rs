@@ -115,7 +115,7 @@ impl Cluster {
             kept: restored::count_kept(&restored.reports),
             rotation: rotation.map(|rotation| followers.added_to(rotation)),
             adopted: adopted.map(|adopted| authority(&adopted.root_der)),
-            settings: Some(self.settings(&cluster)),
+            settings: Some(self.settings(&cluster)?),
             outstanding: Some(outstanding?),
             policy: Some(policy_to_wire(policy, cluster.urls.current.as_ref())),
         })

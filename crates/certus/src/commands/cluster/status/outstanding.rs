@@ -18,6 +18,8 @@ pub(super) struct OutstandingData {
     overdue_services: Names,
     suspended_accounts: Names,
     suspended_rules: Names,
+    /// The ids that earlier, valid certificates have as their common name.
+    bare_ids: Names,
     suspended_admission_rules: Names,
     /// The certificates that a person must renew soon.
     due_by_hand: Names,
@@ -61,6 +63,7 @@ impl OutstandingData {
             suspended_accounts: names(&outstanding.suspended_accounts),
             suspended_rules: names(&outstanding.suspended_rules),
             suspended_admission_rules: names(&outstanding.suspended_admission_rules),
+            bare_ids: names(&outstanding.bare_ids),
             due_by_hand: Names {
                 count: outstanding.due_by_hand,
                 names: outstanding.first_due_by_hand.iter().map(format::service_name).collect(),

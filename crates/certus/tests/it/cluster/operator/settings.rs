@@ -70,7 +70,7 @@ fn lifetimes_grow_and_shrink() {
     let refused = set(&shorter);
     assert!(refused.code == 1 && refused.stderr.contains(&token), "{}", refused.stderr);
     world.run(&["token", "set", &token, "--leaf-lifetime", "default"]).ok();
-    let expected = json!({"leaf_lifetime_secs": 3600, "operator_lifetime_secs": 3600, "issuer_lifetime_secs": 10_800, "key_type": "p256"});
+    let expected = json!({"leaf_lifetime_secs": 3600, "operator_lifetime_secs": 3600, "issuer_lifetime_secs": 10_800, "key_type": "p256", "node_subject": "role/id"});
     set(&shorter).ok();
     assert_eq!(set(&["--json"]).ok().json()["settings"], expected);
     assert_eq!(world.run(&["cluster", "status", "--json"]).ok().json()["settings"], expected);

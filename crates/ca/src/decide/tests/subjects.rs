@@ -1,0 +1,63 @@
+//! The form of the nodes' subjects, in a cluster of an earlier version.
+
+use certus_pki::{Certificate, Feature, Lifetime, NodeSubject, defaults};
+
+use crate::limits::PLAN_TOLERANCE;
+use crate::tests::{World, key, manager, operator};
+use crate::{
+    Command, IssueDecision, LifeCycleCommand, Refusal, Target, bare_id_certs, node_subject, plan_join,
+};
+
+fn upgraded() -> World {
+    let mut world = World::initialised();
+    for feature in Feature::KNOWN.iter().map(ToString::to_string) {
+        world.apply(&Command::UseFeature { feature, members: Vec::new(), by: manager("m1") }).unwrap();
+    }
+    world
+}
+
+fn add_role(world: &mut World) {
+    world.apply(&LifeCycleCommand::SetNodeSubject { has_role: true, by: operator() }.into()).unwrap();
+}
+
+#[test]
+fn bare_ids_are_listed_until_their_certificates_are_revoked_or_expire() {
+    let mut world = upgraded();
+    let node = world.worker(1, "postgres");
+    let by_worker = LifeCycleCommand::SetNodeSubject { has_role: true, by: node.identity.clone() };
+    assert!(world.apply(&by_worker.into()).is_err());
+    assert_eq!(node_subject(&world.store).unwrap(), NodeSubject::Id);
+
+    add_role(&mut world);
+    let renewed = world.renew(&node.identity, node.cert, &key()).unwrap();
+    assert_eq!(Certificate::from_der(&renewed.der).unwrap().subject, "CN=worker/postgres");
+    let bare = |world: &World| -> Vec<String> {
+        bare_id_certs(&world.store, world.now).unwrap().iter().map(|(node, _)| node.id.to_string()).collect()
+    };
+    assert_eq!(bare(&world), ["m1", "operator", "postgres"]);
+    world.revoke(Target::Cert(node.cert)).unwrap();
+    world.wait(defaults::LEAF_LIFETIME);
+    assert_eq!(bare(&world), ["m1", "operator"]);
+    world.wait(Lifetime::from_secs(1));
+    assert!(bare(&world).is_empty());
+}
+
+#[test]
+fn a_bare_id_is_recorded_only_if_it_can_have_been_signed_before_the_change() {
+    let mut world = upgraded();
+    let join = |world: &mut World, token, id| {
+        world.create(world.token(token)).unwrap();
+        let (request, serial) = (world.request(token, id, &key()), world.serial());
+        let planned = plan_join(&world.store, world.now, &request).unwrap();
+        let Ok(IssueDecision::New(plan)) = planned else { panic!("{planned:?}") };
+        let der = world.issuer.sign_leaf(&plan, serial, &world.issuer_key).unwrap();
+        world.apply(&Command::Admit { request, planned_at: world.now, der })
+    };
+    add_role(&mut world);
+    world.wait(PLAN_TOLERANCE);
+    join(&mut world, 1, "web-1").unwrap();
+    // A repeated command does not extend that time.
+    add_role(&mut world);
+    world.wait(Lifetime::from_secs(1));
+    assert!(matches!(join(&mut world, 2, "web-2"), Err(Refusal::PlanMismatch { .. })));
+}

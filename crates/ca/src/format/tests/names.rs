@@ -1,0 +1,18 @@
+//! Golden bytes of the values of the feature `granted-names`.
+
+use super::rotation::{audit, checked};
+use crate::command::{Command, LifeCycleCommand};
+use crate::record::{Event, LifeCycleEvent};
+use crate::tests::operator;
+
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/names.hex");
+
+#[test]
+fn the_encodings_have_not_changed() {
+    let today = [
+        checked("set", &Command::from(LifeCycleCommand::SetNodeSubject { has_role: true, by: operator() })),
+        checked("audit", &audit(Event::LifeCycle(LifeCycleEvent::NodeSubjectSet { has_role: true }))),
+    ]
+    .concat();
+    assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "names.hex would now be:\n{today}");
+}

@@ -1,0 +1,57 @@
+//! Reads the form of the nodes' subjects, and the certificates that still have the former one.
+
+use std::ops::Bound;
+
+use certus_pki::{NodeSubject, SpiffeId, Subject, UnixTime};
+
+use super::cluster;
+use crate::limits::{CHUNK, PLAN_TOLERANCE};
+use crate::record::{CertRecord, Since};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{META_ROLE_IN_SUBJECT, get, get_required, key, walk};
+
+/// Returns the form of the subject in new certificates of nodes.
+pub fn node_subject(view: &dyn View) -> Result<NodeSubject, StoreError> {
+    Ok(bare_ids_end(view)?.map_or(NodeSubject::Id, |_| NodeSubject::RoleAndId))
+}
+
+/// Returns the forms that a certificate may have if it is recorded at `at`, the current one first.
+pub(crate) fn accepted_subjects(view: &dyn View, at: UnixTime) -> Result<&'static [NodeSubject], StoreError> {
+    Ok(match bare_ids_end(view)? {
+        None => &[NodeSubject::Id, NodeSubject::RoleAndId],
+        Some(end) if at <= end => &[NodeSubject::RoleAndId, NodeSubject::Id],
+        Some(_) => &[NodeSubject::RoleAndId],
+    })
+}
+
+/// Returns the node and the expiry of each valid certificate whose subject is a bare id, earliest expiry first. Returns
+/// none while the cluster issues that form.
+pub fn bare_id_certs(view: &dyn View, now: UnixTime) -> Result<Vec<(SpiffeId, UnixTime)>, StoreError> {
+    let mut found = Vec::new();
+    let (Some(end), Some(cluster)) = (bare_ids_end(view)?, cluster(view)?) else { return Ok(found) };
+    let last_expiry = end.plus(PLAN_TOLERANCE).plus(cluster.longest_lifetime());
+    if last_expiry < now {
+        return Ok(found);
+    }
+    walk(view, Table::ByExpiry, Bound::Included(&key::time(now)), Bound::Unbounded, CHUNK, |(row, _)| {
+        let id = key::cert_at_end(Table::ByExpiry, &row)?;
+        let cert: CertRecord = get_required(view, Table::Certs, &key::cert(&id))?;
+        if cert.is_live(now) && has_bare_id(&cert) {
+            found.push((cert.node, cert.not_after));
+        }
+        Ok(cert.not_after <= last_expiry)
+    })?;
+    Ok(found)
+}
+
+/// Returns the last time at which a certificate with a bare id is recorded: a manager may have signed one just before it
+/// applied the change.
+fn bare_ids_end(view: &dyn View) -> Result<Option<UnixTime>, StoreError> {
+    Ok(get::<Since>(view, Table::Meta, META_ROLE_IN_SUBJECT)?.map(|since| since.at.plus(PLAN_TOLERANCE)))
+}
+
+/// Searches for the encoded subject, so that a status does not parse every certificate.
+fn has_bare_id(cert: &CertRecord) -> bool {
+    Subject::common_name(cert.node.id.as_str())
+        .is_ok_and(|subject| cert.der.windows(subject.der().len()).any(|part| part == subject.der()))
+}
