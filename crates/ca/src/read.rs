@@ -36,7 +36,7 @@ pub use list::{
 pub use page::{Cursor, Page};
 pub use population::{Holder, HolderKind, holders, node_holder};
 pub(crate) use population::{accounts, active_of_role, joining_managers, live_service_certs};
-pub(crate) use service::{last_of_series, series_key};
+pub(crate) use service::{last_of_series, series_key, token_series_key};
 pub(crate) use subjects::accepted_subjects;
 pub use subjects::{bare_id_certs, node_subject};
 

@@ -1232,6 +1232,9 @@ pub struct Token {
     /// True if it admits ACME accounts through a secret directory URL.
     #[prost(bool, tag = "15")]
     pub secret_url: bool,
+    /// In the reply to `SetTerms`: the programs whose certificates it revoked, because they had a removed name.
+    #[prost(message, optional, tag = "16")]
+    pub revoked_programs: ::core::option::Option<Names>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TokenList {

@@ -62,6 +62,7 @@ pub(super) fn renew(
     let record = check_against_plan(change_set, &renewal.plan, planned_at, der, IssueReason::Renewed)?;
     let NewRenewal { node, plan } = renewal;
     delete_deadline(change_set, &node)?;
+    withdraw::lost_names(change_set, &node, &plan.sans)?;
     let new_window = window_is_over(&node, &change_set.cluster, change_set.at);
     let node = NodeRecord {
         sans: plan.sans,

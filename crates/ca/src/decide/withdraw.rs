@@ -2,7 +2,10 @@
 //!
 //! Every event is made of these steps, so each kind of holder and credential is handled in one place.
 
-use certus_pki::{CertId, Certificate, Change, Directive, Grant, Reason, Revocation, Role, Sha256, SpiffeId};
+use certus_pki::alt_name::is_for;
+use certus_pki::{
+    CertId, Certificate, Change, Directive, Feature, Grant, Reason, Revocation, Role, San, Sha256, SpiffeId,
+};
 
 use super::ChangeSet;
 use crate::plan::Abort;
@@ -133,6 +136,23 @@ pub(super) fn dependents(
 ) -> Result<(), Abort> {
     for cert in read::dependents(change_set.view, worker, change_set.at)? {
         service_cert(change_set, cert, reason);
+    }
+    Ok(())
+}
+
+/// Revokes the certificates of a worker's programs that have a name outside `names`, the worker's names from now on.
+pub(super) fn lost_names(
+    change_set: &mut ChangeSet<'_>,
+    worker: &NodeRecord,
+    names: &[San],
+) -> Result<(), Abort> {
+    if worker.sans == names || !read::uses(change_set.view, Feature::GrantedNames)? {
+        return Ok(());
+    }
+    for cert in read::dependents(change_set.view, &worker.identity, change_set.at)? {
+        if !cert.names.iter().all(|name| is_for(names, name)) {
+            service_cert(change_set, cert, Reason::PrivilegeWithdrawn);
+        }
     }
     Ok(())
 }

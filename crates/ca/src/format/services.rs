@@ -91,6 +91,8 @@ persist_enum!(ServiceRefusal, "refusal about services" {
     14 = TooManyDependents { node, again_at };
     15 = UnknownRule { workload, known };
     16 = NameNeedsAdmin { name };
+    17 = NameWithdrawn { name, node };
+    18 = WorkloadWithdrawn { workload, node };
 });
 
 persist_enum!(ServiceEvent, "event about services" {

@@ -93,6 +93,7 @@ impl Comparison<'_> {
         self.holders(&holders, &suspects, directed, concerns_all)?;
         self.tokens()?;
         self.open_tokens_of_revoked()?;
+        self.programs_of_revoked()?;
         self.changes_of_intruder(&suspects)?;
         if concerns_accounts {
             self.accounts_and_rules(&suspects)?;

@@ -52,7 +52,7 @@ pub fn outstanding(view: &dyn View, now: UnixTime) -> Result<Outstanding, StoreE
             continue;
         }
         let holder = Holder::Service(cert.clone());
-        if cert.renew_by < now || standings.of(&holder)?.acceptance == Acceptance::Untrusted {
+        if cert.due_at() < now || standings.of(&holder)?.acceptance == Acceptance::Untrusted {
             match cert.holder {
                 ServiceHolder::Manual { .. } => found.due_by_hand.push(cert),
                 _ => found.overdue_services.push(holder),

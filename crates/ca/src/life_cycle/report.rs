@@ -98,6 +98,8 @@ pub enum Outcome {
     GrantChanged,
     /// An account gets certificates again.
     Confirmed,
+    /// A verifier gets no further CRLs or roots: the worker that kept its files was revoked.
+    LosesWorker,
     /// A verifier must replace its file of roots.
     ReplacesRoot,
     /// A verifier that trusts one of these roots only refuses the cluster.
@@ -164,6 +166,7 @@ impl Outcome {
             Outcome::Retires => "retires",
             Outcome::GrantChanged => "grant_changed",
             Outcome::Confirmed => "confirmed",
+            Outcome::LosesWorker => "loses_worker",
             Outcome::ReplacesRoot => "replaces_root",
             Outcome::LosesRoot => "loses_root",
             Outcome::ReplacesFormerRoot => "replaces_former_root",
@@ -299,6 +302,12 @@ fn describe_verifier(outcome: Outcome) -> Description {
         Outcome::Distrusted => (
             "refuse all certificates of the distrusted issuers by the root's list; OCSP answers `unauthorized`",
             None,
+        ),
+        Outcome::LosesWorker => (
+            "get no further lists or roots from a revoked worker, so they accept certificates that are revoked later",
+            Some(
+                "stop the programs of a revoked worker, or let it join again: certus token create --id ID --replace --san NAME",
+            ),
         ),
         Outcome::ReplacesRoot => ("trust the stolen root until they get the new one", Some(NEW_ROOT_FILE)),
         Outcome::ReplacesFormerRoot => (

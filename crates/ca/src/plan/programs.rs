@@ -3,13 +3,13 @@
 use certus_pki::alt_name::is_for;
 use certus_pki::defaults::{MANUAL_LIFETIME_MAX, WORKLOAD_LIFETIME};
 use certus_pki::escape::is_unprintable;
-use certus_pki::{Grant, Lifetime, Role, San, SpiffeId, Subject, UnixTime};
+use certus_pki::{Feature, Grant, Lifetime, Role, San, SpiffeId, Subject, UnixTime};
 
-use super::{Abort, require_grant};
+use super::{Abort, require_grant, terms_and_names};
 use crate::command::ServiceRequest;
 use crate::limits::{DEPENDENTS_A_DAY_MAX, DEPENDENTS_LIVE_MAX, ENTRY_BYTES_MAX};
 use crate::read::{self, Permit};
-use crate::record::{ClusterState, DayCount, ServiceHolder, ServiceProfile, ServiceToken, Terms};
+use crate::record::{ClusterState, DayCount, NodeRecord, ServiceHolder, ServiceProfile, ServiceToken, Terms};
 use crate::refusal::{Refusal, ServiceRefusal};
 use crate::store::{Table, View};
 use crate::tables::{META_SERVICE_TOKEN, decode, get, key, walk_meta};
@@ -29,6 +29,9 @@ pub(super) fn check_worker(
     let terms = record.admitted_by.map(|token| read::terms(view, &token)).transpose()?.flatten();
     let mut lifetime = terms.and_then(|terms| terms.leaf_lifetime).unwrap_or(cluster.settings.leaf_lifetime);
     let node = worker.id.clone();
+    if read::uses(view, Feature::GrantedNames)? {
+        check_not_withdrawn(view, &record, request)?;
+    }
     if let Some(name) = request.names.iter().find(|name| !is_for(&record.sans, name)) {
         return Err(ServiceRefusal::NameNotOwn { name: name.clone(), node, own: record.sans }.into());
     }
@@ -61,6 +64,27 @@ pub(super) fn check_worker(
         _ => {}
     }
     Ok(Terms { leaf_lifetime: Some(lifetime), ..Terms::default() })
+}
+
+/// Refuses a name or a workload that an operator has taken from the worker. The worker's own certificate has such a
+/// name until its renewal.
+fn check_not_withdrawn(view: &dyn View, worker: &NodeRecord, request: &ServiceRequest) -> Result<(), Abort> {
+    let node = worker.identity.id.clone();
+    let last = read::last_of_series(view, request)?.filter(|last| last.issued_at >= worker.admitted_at);
+    if let ServiceHolder::Workload { workload, .. } = &request.holder
+        && last.is_some()
+        && read::workload_permit(view, workload, &node)? == Permit::Ended
+    {
+        return Err(ServiceRefusal::WorkloadWithdrawn { workload: workload.clone(), node }.into());
+    }
+    let (_, granted) = terms_and_names(view, worker.admitted_by, &worker.sans)?;
+    let had = |name: &San| {
+        is_for(&worker.sans, name) || last.as_ref().is_some_and(|last| last.names.contains(name))
+    };
+    match request.names.iter().find(|name| had(name) && !is_for(&granted, name)) {
+        Some(name) => Err(ServiceRefusal::NameWithdrawn { name: name.clone(), node }.into()),
+        None => Ok(()),
+    }
 }
 
 /// Counts a new certificate against the limits of `worker`. Refuses it above them (I6).

@@ -153,6 +153,15 @@ pub(crate) fn series_key(holder: &ServiceHolder, names: &[San], key_type: KeyTyp
         ServiceHolder::Program { node, entry } => return of(format!("program {} {entry}", node.id)),
         ServiceHolder::Workload { node, workload } => return of(format!("workload {} {workload}", node.id)),
     };
+    named_series_key(&holder, names, key_type)
+}
+
+/// Returns the row key of the series that all accounts of `token` share.
+pub(crate) fn token_series_key(token: &TokenId, request: &ServiceRequest) -> Vec<u8> {
+    named_series_key(&format!("token {token}"), &request.names, request.public_key.key_type())
+}
+
+fn named_series_key(holder: &str, names: &[San], key_type: KeyType) -> Vec<u8> {
     let mut names: Vec<String> = names.iter().map(ToString::to_string).collect();
     names.sort_unstable();
     let key_type = match key_type {
@@ -160,7 +169,7 @@ pub(crate) fn series_key(holder: &ServiceHolder, names: &[San], key_type: KeyTyp
         KeyType::P256 | KeyType::P384 => "ecdsa",
         KeyType::Ed25519 => "ed25519",
     };
-    of(format!("{holder} {key_type} {}", names.join(" ")))
+    key::service_series(&Sha256::of(format!("{holder} {key_type} {}", names.join(" ")).as_bytes()))
 }
 
 /// Returns true if a certificate for this key was revoked for `keyCompromise`.

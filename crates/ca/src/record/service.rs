@@ -297,6 +297,17 @@ impl ServiceCert {
         self.names.iter().map(San::to_string).chain(self.holder.own_name())
     }
 
+    /// Returns the time from which the certificate is overdue. The stored `renew_by` of a short certificate by hand is
+    /// before its issuance.
+    pub fn due_at(&self) -> UnixTime {
+        match self.holder {
+            ServiceHolder::Manual { .. } => {
+                certus_pki::renewal::due_by_hand_at(self.issued_at, self.not_after)
+            }
+            _ => self.renew_by,
+        }
+    }
+
     /// Returns the first of the certificate's names.
     pub fn name(&self) -> String {
         self.all_names().next().unwrap_or_default()

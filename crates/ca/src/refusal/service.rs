@@ -99,6 +99,22 @@ pub enum ServiceRefusal {
         /// True if a suspended rule would allow it.
         is_suspended: bool,
     },
+    /// The name was removed from the worker's token or rule.
+    #[error("the name {name} was taken from {node}")]
+    NameWithdrawn {
+        /// The name.
+        name: San,
+        /// The worker.
+        node: NodeId,
+    },
+    /// The rule that allowed the workload on the worker was removed.
+    #[error("the workload {workload} is no longer allowed on {node}")]
+    WorkloadWithdrawn {
+        /// The workload.
+        workload: NodeId,
+        /// The worker.
+        node: NodeId,
+    },
     /// The worker has reached a limit of the certificates that it requests for others.
     #[error("{node} has requested too many certificates for other programs")]
     TooManyDependents {
@@ -132,13 +148,14 @@ impl ServiceRefusal {
             }
             ServiceRefusal::KeyInUse { .. } | ServiceRefusal::OrderClosed => error_code::ALREADY_EXISTS,
             ServiceRefusal::TokenClosed { .. } => error_code::TOKEN_USED_UP,
-            ServiceRefusal::NameNotPermitted { .. } | ServiceRefusal::NameNotOwn { .. } => {
-                error_code::NAME_NOT_ALLOWED
-            }
+            ServiceRefusal::NameNotPermitted { .. }
+            | ServiceRefusal::NameNotOwn { .. }
+            | ServiceRefusal::NameWithdrawn { .. } => error_code::NAME_NOT_ALLOWED,
             ServiceRefusal::UnknownRule { .. } => error_code::UNKNOWN_NODE,
             ServiceRefusal::NotProven { .. }
             | ServiceRefusal::AccountSuspended { .. }
             | ServiceRefusal::WorkloadNotAllowed { .. }
+            | ServiceRefusal::WorkloadWithdrawn { .. }
             | ServiceRefusal::NameNeedsAdmin { .. }
             | ServiceRefusal::ProfileNotPermitted { .. } => error_code::PERMISSION_DENIED,
             ServiceRefusal::KeyRevoked => error_code::REVOKED,
@@ -183,6 +200,12 @@ impl ServiceRefusal {
             ServiceRefusal::WorkloadNotAllowed { workload, .. } => new.hint(format!(
                 "an intruder may have made its rule. Check it (certus workload list), and confirm it: certus workload allow {workload} --on PATTERN"
             )),
+            ServiceRefusal::NameWithdrawn { node, .. } => {
+                new.hint(format!("remove it from `certificates` in the configuration of {node}"))
+            }
+            ServiceRefusal::WorkloadWithdrawn { node, .. } => {
+                new.hint(format!("remove it from `workloads` in the configuration of {node}"))
+            }
             ServiceRefusal::TooManyDependents { again_at, .. } => new
                 .fact("again at", again_at)
                 .hint("give its certificates a longer `lifetime`, and check that the worker does not restart in a loop"),

@@ -541,8 +541,8 @@ impl World {
                     self.model.replace_files();
                 }
                 (Subject::Verifier, Outcome::RootOffline) => self.bring_root_online()?,
-                // The thief of this test neither changes terms nor steals a machine.
-                (_, Outcome::Changed | Outcome::StillOpen) => {}
+                // The thief of this test neither changes terms nor steals a machine, and no worker keeps a verifier's files.
+                (_, Outcome::Changed | Outcome::StillOpen | Outcome::LosesWorker) => {}
                 // Its nodes have no addresses, and its chains have room for all roots but an undone one.
                 (Subject::Holder(HolderKind::Manager), Outcome::Revoked) | (_, Outcome::LosesRoot) => {}
                 // `finish` tries this remedy.

@@ -107,6 +107,7 @@ pub(crate) struct Create {
 Examples:
   certus token set 3f09c1a2b4d5 --leaf-lifetime 1d --forget-after 7d
   certus token set 3f09c1a2b4d5 --san db.internal --remove-san db-old.internal
+      revokes the certificates that its workers keep for programs with db-old.internal
   certus token set 3f09c1a2b4d5 --profile short
       its ACME accounts can order only this profile
   certus token set 3f09c1a2b4d5 --leaf-lifetime default --profile all

@@ -143,6 +143,16 @@ impl Terminal {
         if self.json { self.data(value) } else { self.result(&text()) }
     }
 
+    /// Prints like [`Terminal::report_document`] a result that must arrive, so a closed pipe is an error too.
+    pub(crate) fn hand_over<T: Serialize>(self, value: &T, text: &str) -> Result<(), Diagnostic> {
+        let data = || serde_json::to_string_pretty(value).unwrap_or_default();
+        let line = if self.json { escape::json(&data()).into_owned() } else { text::lines(text) };
+        match to_stdout(format!("{line}\n").as_bytes())? {
+            true => Ok(()),
+            false => Err(Diagnostic::new(error_code::FILE, "the reader has closed standard output")),
+        }
+    }
+
     /// Prints one JSON object on a line of its own, for output without an end. Returns whether it was written.
     pub(crate) fn line<T: Serialize>(self, value: &T) -> bool {
         self.write_json(&(serde_json::to_string(value).unwrap_or_default() + "\n"))
@@ -150,9 +160,7 @@ impl Terminal {
 
     /// Prints the facts of a daemon that has started. The daemon continues if they cannot be written.
     pub(crate) fn announce<T: Serialize>(self, value: &T, text: &str) {
-        let data = || serde_json::to_string_pretty(value).unwrap_or_default();
-        let line = if self.json { escape::json(&data()).into_owned() } else { text::lines(text) };
-        let _ = to_stdout(format!("{line}\n").as_bytes());
+        let _ = self.hand_over(value, text);
     }
 
     /// Writes the content of a file to standard output.

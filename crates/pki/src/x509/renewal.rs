@@ -5,7 +5,9 @@
 use std::time::Duration;
 
 use crate::base::backoff::Backoff;
-use crate::base::defaults::{BACKOFF_FIRST, BACKOFF_MAX, RENEW_AT_PERMILLE, RENEW_JITTER_PERMILLE};
+use crate::base::defaults::{
+    BACKOFF_FIRST, BACKOFF_MAX, MANUAL_WARNING, RENEW_AT_PERMILLE, RENEW_JITTER_PERMILLE,
+};
 use crate::base::time::{Lifetime, UnixTime};
 use crate::x509::cert::Certificate;
 
@@ -34,6 +36,13 @@ pub fn needs_rotation(certificate: &Certificate, now: UnixTime, share_permille: 
 /// Returns the time from which a missing renewal deserves a warning: the last third of the lifetime.
 pub fn overdue_at(issued_at: UnixTime, not_after: UnixTime) -> UnixTime {
     renew_at(issued_at, not_after, 0)
+}
+
+/// Returns the time from which a person should renew a certificate: [`MANUAL_WARNING`] before its expiry, but only in
+/// the last third of its lifetime.
+pub fn due_by_hand_at(issued_at: UnixTime, not_after: UnixTime) -> UnixTime {
+    let last_third = UnixTime::from_secs(not_after.secs() - not_after.secs_since(issued_at).max(0) / 3);
+    not_after.minus(MANUAL_WARNING).max(last_third)
 }
 
 /// Returns the wait in seconds after `failures` consecutive failures.

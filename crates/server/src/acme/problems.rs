@@ -77,6 +77,8 @@ pub(super) fn refusal_problem(urls: &Urls, refusal: &Refusal) -> Problem {
         // Only workers and operators get these.
         ServiceRefusal::NameNotOwn { .. }
         | ServiceRefusal::WorkloadNotAllowed { .. }
+        | ServiceRefusal::NameWithdrawn { .. }
+        | ServiceRefusal::WorkloadWithdrawn { .. }
         | ServiceRefusal::TooManyDependents { .. }
         | ServiceRefusal::UnknownRule { .. }
         | ServiceRefusal::NameNeedsAdmin { .. } => unavailable(refusal),

@@ -156,7 +156,10 @@ fn is_forbidden(error: &IssueError) -> bool {
     matches!(
         error,
         IssueError::State(StateError::Refused(Refusal::Service(
-            ServiceRefusal::NameNotOwn { .. } | ServiceRefusal::WorkloadNotAllowed { .. }
+            ServiceRefusal::NameNotOwn { .. }
+                | ServiceRefusal::WorkloadNotAllowed { .. }
+                | ServiceRefusal::NameWithdrawn { .. }
+                | ServiceRefusal::WorkloadWithdrawn { .. }
         )))
     )
 }

@@ -48,6 +48,7 @@ fn matches(view: &dyn View, name: &str) -> Result<Result<Vec<Named>, Diagnostic>
         Ok(node) => node,
         Err(several) => return Ok(Err(several)),
     };
+    let name = without_cluster_of_workload(view, name)?;
     let own = node.as_ref().map(|node| node.identity.clone());
     let mut found: Vec<Named> = node.map(Named::Node).into_iter().collect();
     found.extend(certs(view, name)?.into_iter().map(|cert| Named::Cert(Box::new(cert))));
@@ -79,6 +80,13 @@ fn matches(view: &dyn View, name: &str) -> Result<Result<Vec<Named>, Diagnostic>
         found = if live.is_empty() { ended } else { live };
     }
     Ok(Ok(found))
+}
+
+/// Returns `workload/web` for `spiffe://prod/workload/web` in the cluster `prod`, and any other name as it is.
+fn without_cluster_of_workload<'a>(view: &dyn View, name: &'a str) -> Result<&'a str, StoreError> {
+    let path =
+        certus_ca::cluster(view)?.and_then(|cluster| name.strip_prefix(&format!("{}/", cluster.name.uri())));
+    Ok(path.filter(|path| path.starts_with("workload/")).unwrap_or(name))
 }
 
 /// Returns the valid certificates of the adopted CA with this common name, if `name` matches nothing else.

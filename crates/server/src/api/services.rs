@@ -276,7 +276,7 @@ pub(super) fn cert_to_wire(
         own_name: cert.holder.own_name().unwrap_or_default(),
         issued_at: cert.issued_at.secs(),
         not_after: cert.not_after.secs(),
-        renew_by: cert.renew_by.secs(),
+        renew_by: cert.due_at().secs(),
         key_hash: cert.key_hash.as_bytes().to_vec(),
         renewal_requested_at: cert.renewal_requested_at.map(UnixTime::secs),
         replaced: cert.replaced_by.is_some(),

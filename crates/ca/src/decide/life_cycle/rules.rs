@@ -160,6 +160,7 @@ pub(super) fn admit(
         Former::None => {}
         Former::Continues(former) => {
             admit::delete_deadline(change_set, &former)?;
+            withdraw::lost_names(change_set, &former, &node.sans)?;
             withdraw::origin(change_set, &former)?;
             if grant < former.grant {
                 withdraw::tokens_above(change_set, &former.identity, grant)?;

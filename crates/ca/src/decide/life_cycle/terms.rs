@@ -1,10 +1,10 @@
 //! Changes the terms of a token and the settings of the cluster. Both apply at the next renewal.
 
 use certus_pki::defaults::{ISSUER_OVER_LEAF, LEAF_LIFETIME_MIN};
-use certus_pki::{Grant, KeyType, Lifetime, NodeSubject, Role, San, SpiffeId, TokenId};
+use certus_pki::{Feature, Grant, KeyType, Lifetime, NodeSubject, Role, San, SpiffeId, TokenId};
 
 use crate::command::{Settings, check_settings};
-use crate::decide::ChangeSet;
+use crate::decide::{ChangeSet, withdraw};
 use crate::plan::{Abort, check_company_names, require_grant};
 use crate::read::{self, AnyToken};
 use crate::record::meta::ClusterConstants;
@@ -61,6 +61,17 @@ pub(super) fn set_terms(
 
         check_issuers_can_follow(change_set, lifetime)?;
         change_set.change_life_cycle(|state| state.longest_lifetime = state.longest_lifetime.max(lifetime));
+    }
+    if matches!(&token, AnyToken::Node(token) if token.sans != names)
+        && read::uses(change_set.view, Feature::GrantedNames)?
+    {
+        for worker in read::active_of_role(change_set.view, Role::Worker)? {
+            if worker.admitted_by == Some(*id) {
+                withdraw::lost_names(change_set, &worker, names)?;
+                // A name may be back, so the worker repeats its refused requests.
+                change_set.wake_watchers();
+            }
+        }
     }
     match token {
         AnyToken::Node(token) => change_set.put_token(&TokenRecord { sans: names.to_vec(), ..token }),

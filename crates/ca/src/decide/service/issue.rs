@@ -169,7 +169,9 @@ fn mark_replaced(change_set: &mut ChangeSet<'_>, request: &ServiceRequest, by: C
         change_set.put(Table::Meta, key::service_successor(&named.cert), &by);
     }
     replaced.extend(named);
-    for record in replaced.into_iter().filter(|record| record.holder.is_same(&request.holder)) {
+    replaced.retain(|record| record.holder.is_same(&request.holder));
+    replaced.extend(series::append_to_token(change_set, request, by)?);
+    for record in replaced {
         let record = ServiceCert { replaced_by: Some(by), ..record };
         change_set.put(Table::Meta, key::service_cert(&record.cert), &record);
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use certus_pki::{CertId, Certificate};
+use certus_pki::{CertId, Certificate, Feature};
 
 use crate::command::ServiceRequest;
 use crate::decide::ChangeSet;
@@ -11,7 +11,7 @@ use crate::plan::Abort;
 use crate::read::{self, series_key};
 use crate::record::ServiceCert;
 use crate::store::Table;
-use crate::tables::key;
+use crate::tables::{get, key};
 
 /// Makes `cert` the last of its series, and returns the one before.
 pub(super) fn append(
@@ -25,6 +25,28 @@ pub(super) fn append(
         &cert,
     );
     Ok(read::last_of_series(change_set.view, request)?)
+}
+
+/// Makes `cert` the last of its token's series, if that token has a secret URL. Many of its clients create an account at
+/// each run, so returns the certificate before if the account has none of its own to renew.
+pub(super) fn append_to_token(
+    change_set: &mut ChangeSet<'_>,
+    request: &ServiceRequest,
+    cert: CertId,
+) -> Result<Option<ServiceCert>, Abort> {
+    let view = change_set.view;
+    let Some(account) = request.holder.account() else { return Ok(None) };
+    if !read::token_options(view, &account.token)?.has_secret_url || !read::uses(view, Feature::GrantedNames)?
+    {
+        return Ok(None);
+    }
+    let row = read::token_series_key(&account.token, request);
+    let last = get::<CertId>(view, Table::Meta, &row)?;
+    change_set.put(Table::Meta, row, &cert);
+    match last {
+        Some(last) if read::last_of_series(view, request)?.is_none() => Ok(read::service_cert(view, &last)?),
+        _ => Ok(None),
+    }
 }
 
 /// Sorts the valid certificates of earlier versions into series. Those versions grouped them by the first name alone.

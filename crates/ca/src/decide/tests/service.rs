@@ -56,6 +56,11 @@ impl Services {
         }
     }
 
+    fn use_granted_names(&mut self) {
+        let feature = certus_pki::Feature::GrantedNames.to_string();
+        self.world.apply(&Command::UseFeature { feature, members: Vec::new(), by: manager("m1") }).unwrap();
+    }
+
     /// Creates a token for names below `apps.internal`, and one account.
     fn account(&mut self, proven: bool) -> AccountId {
         let create = CreateServiceToken {

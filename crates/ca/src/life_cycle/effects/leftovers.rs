@@ -1,4 +1,4 @@
-//! Lists what stays in force although an intruder may use it: open tokens, and changed terms and settings.
+//! Lists what stays in force although an intruder may use it: open tokens, the files of programs, and changed terms and settings.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,12 @@ use certus_pki::{Role, SpiffeId};
 
 use super::{Comparison, Suspects};
 use crate::life_cycle::report::{Outcome, Subject};
-use crate::read::{self, AnyToken, Permit};
-use crate::record::{Event, LifeCycleEvent, NodeRecord, NodeState, ServiceAccount};
+use crate::read::{self, AnyToken, Holder, Permit};
+use crate::record::{
+    Event, LifeCycleEvent, NodeRecord, NodeState, ServiceAccount, ServiceCert, ServiceHolder,
+};
 use crate::store::{StoreError, Table};
-use crate::tables::META_SERVICE_ACCOUNT;
+use crate::tables::{META_SERVICE_ACCOUNT, META_SERVICE_CERT};
 
 impl Comparison<'_> {
     /// Reports the open tokens with which revoked workers or ended accounts were admitted. Their machines may
@@ -28,6 +30,20 @@ impl Comparison<'_> {
                 && read::permits(self.after, token.credential(), self.now)? == Permit::Open
             {
                 self.report.add(subject_of(&token), Outcome::StillOpen, id, self.now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the programs of revoked workers. They run on with their last CRLs and roots.
+    pub(super) fn programs_of_revoked(&mut self) -> Result<(), StoreError> {
+        for cert in self.written::<ServiceCert>(Table::Meta, META_SERVICE_CERT)? {
+            if let ServiceHolder::Program { node, .. } = &cert.holder
+                && cert.replaced_by.is_none()
+                && read::active_parent(self.after, node)?.is_none()
+            {
+                let program = Holder::Service(cert);
+                self.report.add(Subject::Verifier, Outcome::LosesWorker, program.name(), program.since());
             }
         }
         Ok(())

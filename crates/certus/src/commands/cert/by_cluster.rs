@@ -2,8 +2,10 @@
 
 use std::path::Path;
 
-use certus_pki::defaults::MANUAL_WARNING;
-use certus_pki::{AltName, Certificate, Diagnostic, Explain, Lifetime, Names, Subject, error_code, pem};
+use certus_pki::renewal::due_by_hand_at;
+use certus_pki::{
+    AltName, Certificate, Diagnostic, Explain, Lifetime, Names, Reason, Subject, error_code, pem,
+};
 use certus_wire::v1;
 
 use crate::args::{CaSelection, CertificateUse};
@@ -38,8 +40,7 @@ pub(super) fn refuse_ca(ca_args: &CaSelection) -> Result<(), Diagnostic> {
     Err(Diagnostic::new(error_code::USAGE, "--ca and --cluster name two CAs").hint("leave out one of them"))
 }
 
-/// Lets the cluster sign. `outputs` are checked first: the new certificate replaces an earlier one in the
-/// cluster's records, even if it is never saved.
+/// Lets the cluster sign. `outputs` are checked first, so that few certificates need [`Signed::revoke_unsaved`].
 pub(super) async fn sign(
     context: &Context,
     order: Order,
@@ -81,6 +82,26 @@ pub(super) async fn sign(
 }
 
 impl Signed {
+    /// Revokes the certificate if `saved` is an error. It would otherwise count as the successor of the one in use, and
+    /// end the warning of that one's expiry.
+    pub(super) async fn revoke_unsaved(
+        &self,
+        context: &Context,
+        saved: Result<(), Diagnostic>,
+    ) -> Result<(), Diagnostic> {
+        let Err(why) = saved else { return Ok(()) };
+        let serial = self.leaf.serial.to_string();
+        let revoked = async { context.managers().await?.revoke(&serial, Reason::CessationOfOperation).await };
+        let state = match revoked.await {
+            Ok(_) => "the new certificate is revoked; an earlier one stays valid".to_owned(),
+            Err(_) => format!(
+                "the new certificate is on record: {}",
+                context.next_command(&format!("cert revoke {serial}"))
+            ),
+        };
+        Err(why.fact("state", state))
+    }
+
     /// Returns the report entry. `file` is `None` for standard output.
     pub(super) fn created(&self, file: Option<&Path>, key_file: Option<&Path>) -> CreatedCertificate {
         created_by_cluster(&self.leaf, super::issue::role(self.role), file, key_file)
@@ -88,8 +109,7 @@ impl Signed {
 
     /// Formats the files that were made, and the operator's next steps.
     pub(super) fn text(&self, context: &Context, made: &[CreatedCertificate]) -> String {
-        let warns_from = self.leaf.not_after.minus(MANUAL_WARNING);
-        let from = if warns_from > format::now() { warns_from.date().to_string() } else { "now".to_owned() };
+        let from = due_by_hand_at(format::now(), self.leaf.not_after).date();
         let roots = context.next_command("cluster bundle --output ca.crt");
         let key = made.iter().filter_map(|made| made.key_file.as_ref()).map(|key| format!("\n      {key}"));
         format!(

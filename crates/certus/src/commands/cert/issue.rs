@@ -95,8 +95,11 @@ async fn issue_by_cluster(
         csr: Csr::make(&key, "certus").map_err(|error| error.explain())?,
     };
     let signed = by_cluster::sign(context, order, &[&cert_file, &key_file], issue.force).await?;
-    files::write(context, &key_file, key_pem.as_bytes(), files::SECRET, issue.force)?;
-    files::write(context, &cert_file, signed.chain.as_bytes(), files::PUBLIC, issue.force)?;
+    let saved =
+        files::write(context, &key_file, key_pem.as_bytes(), files::SECRET, issue.force).and_then(|()| {
+            files::write(context, &cert_file, signed.chain.as_bytes(), files::PUBLIC, issue.force)
+        });
+    signed.revoke_unsaved(context, saved).await?;
     let report = Report { made: vec![signed.created(Some(&cert_file), Some(&key_file))] };
     context.terminal.report(&report, || signed.text(context, &report.made));
     Ok(Exit::Done)

@@ -90,12 +90,13 @@ async fn sign_by_cluster(context: &Context, sign: &Sign, order: Order) -> Result
     let signed = by_cluster::sign(context, order, &[&sign.out], sign.force).await?;
     if crate::input::is_stdio(&sign.out) {
         let report = Report { made: vec![signed.created(None, None)], pem: Some(signed.chain.clone()) };
-        context.terminal.report_document(&report, || signed.chain.trim_end().to_owned());
+        signed.revoke_unsaved(context, context.terminal.hand_over(&report, signed.chain.trim_end())).await?;
         return Ok(Exit::Done);
     }
     let is_der = Ending::of(&sign.out) == Some(Ending::Der);
     let content = if is_der { &signed.leaf.der[..] } else { signed.chain.as_bytes() };
-    files::write(context, &sign.out, content, files::PUBLIC, sign.force)?;
+    let saved = files::write(context, &sign.out, content, files::PUBLIC, sign.force);
+    signed.revoke_unsaved(context, saved).await?;
     if is_der {
         context.terminal.note(DER_LACKS_ISSUER);
     }

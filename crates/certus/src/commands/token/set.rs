@@ -1,6 +1,7 @@
 //! `certus token set`: changes the terms and the names of a token.
 
 use certus_client::operator::ManagerClient;
+use certus_client::view::alarms::named;
 use certus_pki::{Diagnostic, TokenId, error_code};
 use certus_server::TokenName;
 use certus_wire::v1;
@@ -9,7 +10,7 @@ use super::list;
 use crate::args::{OrDefault, SetToken, TokenTerms};
 use crate::context::Context;
 use crate::output::format;
-use crate::output::terminal::Exit;
+use crate::output::terminal::{Exit, count};
 
 pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagnostic> {
     let names = |names: &[TokenName]| names.iter().map(TokenName::to_string).collect();
@@ -28,6 +29,13 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
             id = set.id,
         )
     });
+    if let Some(revoked) = &token.revoked_programs {
+        context.terminal.note(&format!(
+            "revoked {} with a removed name: {}. These programs get no new ones until you remove the name from `certificates`",
+            count(revoked.count, "certificate"),
+            named(&revoked.names)
+        ));
+    }
     Ok(Exit::Done)
 }
 

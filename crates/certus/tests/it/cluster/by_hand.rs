@@ -62,12 +62,15 @@ fn an_appliance_gets_a_year_for_its_rsa_request_without_names() {
 }
 
 #[test]
-fn the_status_warns_30_days_ahead_until_the_certificate_is_issued_again() {
-    let world = World::new();
+fn the_status_warns_in_the_last_third_until_the_certificate_is_issued_again() {
+    let Some(world) = World::with_clock() else { return };
     let manager = world.manager();
     let issue = "cert issue --cluster --role client app_user --output-dir users";
     run(&world, &format!("{issue} --lifetime 20d")).ok();
     assert_eq!(mode(&world.path("users/app_user.key")), 0o600);
+    let fresh = run(&world, "cluster status").ok().stdout + &run(&world, "cert info app_user").ok().stdout;
+    assert!(!fresh.contains("by hand    app_user") && !fresh.contains("overdue"), "{fresh}");
+    world.advance_clock("14d");
     let status = run(&world, "cluster status").ok().stdout;
     assert!(status.contains("by hand    app_user   expires in "), "{status}");
     let doctor = run(&world, "doctor").stdout;
@@ -81,6 +84,13 @@ fn the_status_warns_30_days_ahead_until_the_certificate_is_issued_again() {
 
     // A certificate that cannot be saved must not end the warning.
     run(&world, issue).failed(1, "CT-4101");
+    #[cfg(target_os = "linux")]
+    {
+        run(&world, "csr create --key users/app_user.key --cn app_user --output app.csr").ok();
+        let sign = "cert sign app.csr --cluster --role client --output - > /dev/full";
+        let said = world.shell(&format!("{} {sign}", env!("CARGO_BIN_EXE_certus")));
+        assert!(said.code == 1 && said.stderr.contains("the new certificate is revoked"), "{}", said.stderr);
+    }
     let due =
         || run(&world, "cluster status --json").ok().json()["outstanding"]["due_by_hand"]["count"].as_u64();
     assert_eq!(due(), Some(1));

@@ -203,3 +203,43 @@ fn the_status_names_a_bare_id_until_its_last_certificate_is_revoked() {
     world.line(&format!("cert revoke {serial}")).ok();
     assert!(!status().contains("common name"), "{}", status());
 }
+
+#[test]
+fn commands_and_the_status_say_what_a_worker_has_lost() {
+    let site = Site::new();
+    let world = &site.world;
+    let _manager = world.manager();
+    world.line("workload allow web --on db-1").ok();
+    let config = site.section(&["web"]) + "certificates: [{names: old, dir: old}, {names: app, dir: app}]";
+    let start = site.configure("db-1", &config);
+    let token = world.line("token create --san old --san app --json").ok().json();
+    world.write("db-1.token", token["token"].as_str().unwrap());
+    let _worker = site.daemon(&start);
+    let status = || world.line("cluster status").ok().stdout;
+    site.until("the programs have their files", || {
+        ["old/tls.crt", "app/tls.crt"].iter().all(|file| world.path(file).exists())
+    });
+
+    let first = site.save("web");
+    world.line("cert rotate spiffe://prod/workload/web").ok();
+    site.until("the workload has renewed", || site.save("web") != first);
+    assert_eq!(world.line("cert revoke spiffe://other/workload/web").code, 1);
+    let said = world.line("cert revoke spiffe://prod/workload/web").ok().stdout;
+    assert!(said.contains("with this name. To revoke"), "{said}");
+    world.line("workload forbid web").ok();
+    until("the status names the workload", || status().contains("remove it from `workloads`"), status);
+
+    let set = format!("token set {}", token["id"].as_str().unwrap());
+    let said = world.line(&format!("{set} --remove-san old")).ok().stderr;
+    assert!(said.contains("revoked 1 certificate with a removed name: old on db-1"), "{said}");
+    let names_program = || status().contains("remove it from `certificates`");
+    until("the status names the program", names_program, status);
+    assert!(!status().contains("workload allow") && !status().contains("--san"), "{}", status());
+    world.line(&format!("{set} --san old")).ok();
+    until("the program has its name again", || !names_program(), status);
+
+    for command in ["cert revoke worker/db-1 --dry-run", "node remove db-1 --yes"] {
+        let said = world.line(command).ok().stdout;
+        assert!(said.contains("no further lists or roots") && said.contains("stop the programs"), "{said}");
+    }
+}

@@ -1,8 +1,8 @@
 //! Changes the lifetimes and the key type of the cluster, and the terms of its tokens.
 
 use certus_ca::{
-    AnyToken, ClusterState, IssuerState, IssuerView, LifeCycleCommand, Refusal, ServiceProfile, Settings,
-    TokenName,
+    AnyToken, ClusterState, HolderKind, IssuerState, IssuerView, LifeCycleCommand, Outcome, Refusal,
+    ServiceProfile, Settings, Subject, TokenName,
 };
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::escape::shorten;
@@ -16,7 +16,7 @@ use crate::api::programs::use_features;
 use crate::api::refuse;
 use crate::api::tokens::token_to_wire;
 use crate::issuing::issuers::REPLACED_WITHIN;
-use crate::state::features::use_feature;
+use crate::state::features::{is_older_manager, use_feature};
 
 /// The profile name that permits all profiles.
 const ALL_PROFILES: &str = "all";
@@ -138,12 +138,27 @@ impl Cluster {
         } else {
             LifeCycleCommand::SetTerms { token: id, terms, names, by: by.clone() }
         };
-        self.propose(&command.into()).await?;
+        let command = command.into();
+        let revoked_programs =
+            if removed.is_empty() { None } else { self.programs_revoked_by(&command).await? };
+        self.propose(&command).await?;
         info!(token = %id, %by, "the terms of a token were changed");
         self.wait_for_issuers(&before, &issuers, false).await?;
         let token =
             state.read(|view| AnyToken::read(view, &id)?.map(|token| token_to_wire(view, token)).transpose());
-        token.map_err(|error| refuse(&error))?.ok_or_else(unknown_token)
+        let token = token.map_err(|error| refuse(&error))?.ok_or_else(unknown_token)?;
+        Ok(v1::Token { revoked_programs, ..token })
+    }
+
+    /// Returns the programs whose certificates the removal of names revokes. With an older manager it revokes none.
+    async fn programs_revoked_by(&self, removal: &certus_ca::Command) -> Result<Option<v1::Names>, Status> {
+        match use_feature(&self.context.managers, Feature::GrantedNames).await {
+            Err(failed) if is_older_manager(&failed) => return Ok(None),
+            used => used.map_err(|error| refuse(&error))?,
+        }
+        let effects = self.context.state.preview(std::slice::from_ref(removal)).await.unwrap_or_default();
+        let revoked = effects.find(Subject::Holder(HolderKind::Program), Outcome::Revoked);
+        Ok(revoked.map(|revoked| v1::Names { count: revoked.count, names: revoked.names.clone() }))
     }
 
     /// Enables the feature, and returns the current state with its signing issuers.

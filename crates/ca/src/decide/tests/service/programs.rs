@@ -158,6 +158,42 @@ fn a_worker_is_told_to_renew_a_name_that_it_has_lost() {
 }
 
 #[test]
+fn a_name_that_a_token_loses_is_revoked_and_refused_at_once() {
+    for has_feature in [false, true] {
+        let mut services = with_worker();
+        if has_feature {
+            services.use_granted_names();
+        }
+        let certs =
+            ["web.apps.internal", "db.internal"].map(|name| services.issue(&program(&[name])).unwrap().1);
+        let record = crate::node(&services.world.store, &worker("db-1")).unwrap().unwrap();
+        let (token, terms) = (record.admitted_by.unwrap(), crate::Terms::default());
+        let change = crate::LifeCycleCommand::SetTerms {
+            token,
+            terms,
+            names: names(&["*.apps.internal"]),
+            by: operator(),
+        };
+        services.world.apply(&change.into()).unwrap();
+        assert_eq!(certs.each_ref().map(|cert| is_revoked(&services, cert)), [false, has_feature]);
+        assert_eq!(services.issue(&program(&["db.internal"])).is_err(), has_feature);
+
+        // The worker's renewal revokes what an earlier version has left.
+        services.use_granted_names();
+        services.world.renew(&record.identity, record.newest, &key()).unwrap();
+        assert_eq!(certs.each_ref().map(|cert| is_revoked(&services, cert)), [false, true]);
+        assert!(matches!(
+            refused(services.issue(&program(&["db.internal"]))),
+            ServiceRefusal::NameWithdrawn { .. }
+        ));
+        assert!(matches!(
+            refused(services.issue(&program(&["new.internal"]))),
+            ServiceRefusal::NameNotOwn { .. }
+        ));
+    }
+}
+
+#[test]
 fn a_rule_allows_a_workload_on_the_workers_that_match_and_without_names() {
     let mut services = with_worker();
     let workload = || "db".parse().unwrap();

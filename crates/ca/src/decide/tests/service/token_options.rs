@@ -113,3 +113,27 @@ fn the_tokens_that_a_thief_created_or_gave_ranges_are_traced() {
         assert!(matches!(permit(&services, Credential::Account(account)), Permit::Suspended { .. }));
     }
 }
+
+#[test]
+fn only_a_new_account_of_a_secret_url_renews_the_certificate_of_another() {
+    for has_feature in [false, true] {
+        let mut services = with_token(true, operator());
+        if has_feature {
+            services.use_granted_names();
+        }
+        let [first, second, third] = [(); 3].map(|()| services.create_account(&key()).unwrap());
+        let orders = [
+            (first, 1, "10.0.0.1"),
+            (second, 1, "10.0.0.1"),
+            (third, 1, "10.0.0.2"),
+            (second, 2, "10.0.0.2"),
+            (third, 2, "10.0.0.2"),
+        ];
+        let certs = orders.map(|(account, order, name)| {
+            services.issue(&request(account, order, name, &key())).unwrap().1.cert
+        });
+        let is_replaced =
+            |id| service_cert(&services.world.store, &id).unwrap().unwrap().replaced_by.is_some();
+        assert_eq!(certs.map(is_replaced), [has_feature, false, true, false, false]);
+    }
+}

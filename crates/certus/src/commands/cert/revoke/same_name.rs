@@ -46,6 +46,9 @@ async fn find(
     managers: &ManagerClient,
     name: &str,
 ) -> Result<Vec<StillValid>, Diagnostic> {
+    // Lists name a workload by the path of its SPIFFE ID.
+    let name =
+        name.strip_prefix("spiffe://").and_then(|id| id.split_once('/')).map_or(name, |(_, path)| path);
     let name = name.parse::<San>().map_or_else(|_| name.to_owned(), |name| name.to_string());
     let now = format::now();
     let mut found = Vec::new();
