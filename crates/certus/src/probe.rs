@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use certus_node::programs::{CheckSpec, Probe};
 use certus_pki::inspect::Details;
-use certus_pki::{Diagnostic, Explain, Sha256, UnixTime, defaults, error_code};
+use certus_pki::{Diagnostic, Explain, UnixTime, defaults, error_code};
 use clap::ValueEnum;
 use parking_lot::Mutex;
 use rustls::client::ResolvesClientCert;
@@ -57,8 +57,8 @@ pub(crate) fn for_checks() -> Probe {
     Arc::new(|check: CheckSpec| Box::pin(presented(check)))
 }
 
-/// Returns the fingerprint of a server's certificate.
-async fn presented(check: CheckSpec) -> Result<Sha256, Diagnostic> {
+/// Returns a server's chain.
+async fn presented(check: CheckSpec) -> Result<Vec<Vec<u8>>, Diagnostic> {
     let starttls = check.starttls.and_then(|word| Starttls::from_str(word, false).ok());
     let target = Target { address: check.address, server_name: check.server_name, starttls, ca_bundle: None };
     match presented_to(&target, Arc::new(danger::AcceptAnyServer::for_key(check.key_type))).await {
@@ -68,10 +68,13 @@ async fn presented(check: CheckSpec) -> Result<Sha256, Diagnostic> {
     }
 }
 
-async fn presented_to(target: &Target, verifier: Arc<danger::AcceptAnyServer>) -> Result<Sha256, Diagnostic> {
+async fn presented_to(
+    target: &Target,
+    verifier: Arc<danger::AcceptAnyServer>,
+) -> Result<Vec<Vec<u8>>, Diagnostic> {
     let fetched = fetch_with(target, verifier.clone()).await;
     // With TLS 1.2, a server that demands a client certificate ends the handshake after it has sent its own.
-    verifier.presented.get().copied().ok_or_else(|| {
+    verifier.presented.get().cloned().ok_or_else(|| {
         let none =
             || Diagnostic::new(error_code::NO_CERTIFICATE, format!("{} sent no certificate", target.address));
         fetched.err().unwrap_or_else(none)

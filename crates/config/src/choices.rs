@@ -62,8 +62,9 @@ pub(super) const PROGRAM_PROFILES: [(&str, &str); 4] =
 pub(super) const PROGRAM_FORMATS: [(&str, Format); 3] =
     [("pem", Format::Pem), ("pkcs12", Format::Pkcs12), ("truststore", Format::TrustStore)];
 /// The values of `--starttls`.
-pub(super) const STARTTLS: [(&str, &str); 6] = [
+pub(super) const STARTTLS: [(&str, &str); 7] = [
     ("postgres", "postgres"),
+    ("mysql", "mysql"),
     ("smtp", "smtp"),
     ("imap", "imap"),
     ("pop3", "pop3"),

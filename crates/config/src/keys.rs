@@ -212,7 +212,7 @@ sections! {
         /// their group, by name or number
         group: Option<Text> = "that user's group", number;
         /// their mode: `0400`, `0440`, `0600` or `0640`
-        mode: Option<Text> = "`0600`; with `group`, `0640`", number;
+        mode: Option<Text> = "`0600`; with `group`, `0640`, unless owner and group are `postgres`", number;
         /// further files: `pem` (`tls.pem`, chain and key), `pkcs12` (`tls.p12`), `truststore` (`truststore.p12`, the roots for Java)
         also: Option<Tree> = "none", || one_or_more(&one_of(&super::choices::PROGRAM_FORMATS));
         /// file with the password of `tls.p12` and `truststore.p12`
@@ -231,7 +231,7 @@ sections! {
     "check" RawCheck, shown as ShownCheck {
         /// HOST:PORT of the program
         address: Text = "", text;
-        /// the protocol before TLS: `postgres`, `smtp`, `imap`, `pop3`, `ftp` or `ldap`
+        /// the protocol before TLS: `postgres`, `mysql`, `smtp`, `imap`, `pop3`, `ftp` or `ldap`
         starttls: Option<Text> = "none", || one_of(&super::choices::STARTTLS);
         /// the name that is sent as SNI
         server_name: Option<Text> = "the first DNS name of the entry", text;

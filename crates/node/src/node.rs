@@ -33,7 +33,7 @@ use tokio_util::task::TaskTracker;
 use crate::admin::{self, Admin, AdminPorts};
 use crate::config_handle::ConfigHandle;
 use crate::member::credential_task::{CredentialTask, Disk, State, WatchedManager};
-use crate::member::dependents::Dependents;
+use crate::member::dependents::{Dependents, Reporter};
 use crate::member::enrol::{Enrolled, enrol, learned};
 use crate::member::events::{CredentialEvent, EVENTS_QUEUED_MAX, Enforced};
 use crate::member::readmission;
@@ -77,8 +77,8 @@ pub struct Node {
 struct Member {
     events: mpsc::Sender<CredentialEvent>,
     state: watch::Receiver<State>,
-    /// Set once the node runs.
-    dependents: Option<Dependents>,
+    /// Set once the node runs, with the section `workloads` of their report.
+    dependents: Option<(Dependents, Reporter)>,
     /// The entries of `certificates`.
     certificates: watch::Sender<Vec<ProgramSpec>>,
     /// True if the node reports its connections; `None` until that is decided.
@@ -125,12 +125,13 @@ impl Node {
         crls: Crls,
     ) -> Result<Node, StartError> {
         let node = Node::start_with_programs(options, succession, crls, Programs::default()).await?;
+        node.set_workloads(&[]);
         node.set_reporting(true);
         Ok(node)
     }
 
     /// Starts like [`Node::start_with_crls`], and keeps files for other programs. The node reports no
-    /// connections before [`Node::set_reporting`].
+    /// connections before [`Node::set_reporting`], and its programs as incomplete before [`Node::set_workloads`].
     #[doc(hidden)]
     #[boxed]
     pub async fn start_with_programs(
@@ -192,7 +193,9 @@ impl Node {
         let (enforced, reports) = watch::channel(enforced);
         let clocks = ClockCheck::new(credentials.clone(), metrics.clone());
         let dependents = Dependents::new(api.clone(), credentials.clone(), metrics.clone(), stop.clone());
-        node.member.iter_mut().for_each(|member| member.dependents = Some(dependents.clone()));
+        node.member
+            .iter_mut()
+            .for_each(|member| member.dependents = Some((dependents.clone(), dependents.section())));
         node.keep_programs(&data_dir, programs, options.publish, &dependents, state.clone());
         let installation = installation(identity_dir.path(), &stored.identity);
         let task = CredentialTask {

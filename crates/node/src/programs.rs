@@ -4,6 +4,7 @@
 //! worker or as root in `certus deliver`, and records its [`Outcome`]. Internal: the binary is its only user.
 
 mod delivery;
+mod job;
 mod keeper;
 mod outcome;
 mod reload;
@@ -13,7 +14,7 @@ mod writing;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use certus_pki::{Diagnostic, KeyType, Lifetime, San, Sha256};
+use certus_pki::{Diagnostic, KeyType, Lifetime, San};
 use futures_util::future::BoxFuture;
 
 use crate::crl_file::CrlFileSpec;
@@ -23,7 +24,7 @@ pub use outcome::{Outcome, Record, State};
 
 /// The time after which a command is killed, unless its entry sets another.
 pub const THEN_TIMEOUT: Lifetime = Lifetime::from_secs(60);
-/// The longest such time. The next delivery waits for the commands of this one.
+/// The longest such time. An entry's next reload waits for the running one.
 pub const THEN_TIMEOUT_MAX: Lifetime = Lifetime::from_minutes(10);
 
 /// The files that a worker keeps for other programs, and their delivery.
@@ -48,8 +49,8 @@ pub struct Plan {
     pub publish: Option<CrlFileSpec>,
 }
 
-/// Connects to a server, and returns the fingerprint of the certificate that it presents.
-pub type Probe = Arc<dyn Fn(CheckSpec) -> BoxFuture<'static, Result<Sha256, Diagnostic>> + Send + Sync>;
+/// Connects to a server, and returns the chain that it presents: DER, leaf first.
+pub type Probe = Arc<dyn Fn(CheckSpec) -> BoxFuture<'static, Result<Vec<Vec<u8>>, Diagnostic>> + Send + Sync>;
 
 /// An entry of `certificates`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -105,19 +105,21 @@ fn start(spec: &WorkloadSpec, worker: &Worker<'_>) -> DropGuard {
         worker: worker.state.clone(),
         stop: stop.clone(),
     };
-    let sds = sds::Sds {
-        source: source.clone(),
-        lists: worker.dependents.lists(),
-        metrics: worker.metrics.clone(),
-    };
-    let server = Server::new(spec.socket.clone(), source, sds, fault, worker.tasks.clone());
-    worker.tasks.spawn(stop.clone().run_until_cancelled_owned(server.run(worker.ownership.clone())));
     let order = Order {
         holder: Holder::Workload(spec.id.clone()),
         names: Vec::new(),
         key_type: spec.key_type,
         lifetime: spec.lifetime,
     };
+    let sds = sds::Sds {
+        name: order.name(),
+        dependents: worker.dependents.clone(),
+        source: source.clone(),
+        lists: worker.dependents.lists(),
+        metrics: worker.metrics.clone(),
+    };
+    let server = Server::new(spec.socket.clone(), source, sds, fault, worker.tasks.clone());
+    worker.tasks.spawn(stop.clone().run_until_cancelled_owned(server.run(worker.ownership.clone())));
     let dependent = worker.dependents.add(order, None);
     worker.tasks.spawn(stop.clone().run_until_cancelled_owned(renew(dependent, attempts, fault_seen)));
     stop.drop_guard()
@@ -135,7 +137,7 @@ async fn renew(
                 Ok(certified) => *attempts = Attempts { newest: Some(certified), failure: None },
                 Err(why) => attempts.failure = Some(why),
             }),
-            Ok(()) = fault.changed() => dependent.set_fault(fault.borrow_and_update().clone()),
+            Ok(()) = fault.changed() => dependent.reporter.set_fault(fault.borrow_and_update().clone()),
         }
     }
 }

@@ -217,6 +217,18 @@ pub struct Dependents {
     /// True if any of them has roots.
     #[prost(bool, tag = "5")]
     pub has_roots: bool,
+    /// True if a program is given CRLs, and its delivery does not fail.
+    #[prost(bool, tag = "6")]
+    pub has_lists: bool,
+    /// The authority key identifiers of the CRLs that all those programs have in force.
+    #[prost(bytes = "vec", repeated, tag = "7")]
+    pub lists: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The certificates that programs may still present, and that are not in `certs`.
+    #[prost(message, repeated, tag = "8")]
+    pub served: ::prost::alloc::vec::Vec<CertId>,
+    /// True if the report covers the whole configuration: a certificate in neither `certs` nor `served` is not in use.
+    #[prost(bool, tag = "9")]
+    pub is_complete: bool,
 }
 /// A program or workload that does not have or does not use its current certificate.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -3,7 +3,7 @@
 
 use std::sync::OnceLock;
 
-use certus_pki::{KeyType, Sha256};
+use certus_pki::KeyType;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -12,8 +12,8 @@ use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 #[derive(Debug)]
 pub(super) struct AcceptAnyServer {
     schemes: Vec<SignatureScheme>,
-    /// The fingerprint of the server's certificate, also if the handshake fails afterwards.
-    pub(super) presented: OnceLock<Sha256>,
+    /// The server's chain, also if the handshake fails afterwards.
+    pub(super) presented: OnceLock<Vec<Vec<u8>>>,
 }
 
 impl AcceptAnyServer {
@@ -42,12 +42,14 @@ impl ServerCertVerifier for AcceptAnyServer {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         _server_name: &ServerName<'_>,
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.presented.get_or_init(|| Sha256::of(end_entity));
+        self.presented.get_or_init(|| {
+            std::iter::once(end_entity).chain(intermediates).map(|der| der.to_vec()).collect()
+        });
         Ok(ServerCertVerified::assertion())
     }
 

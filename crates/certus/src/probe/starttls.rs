@@ -12,6 +12,12 @@ const REPLY_BYTES_MAX: usize = 16 << 10;
 /// LDAP's extended request 1.3.6.1.4.1.1466.20037 (RFC 4511 4.14.1), as message 1.
 const LDAP_REQUEST: &[u8; 31] = b"\x30\x1d\x02\x01\x01\x77\x18\x80\x161.3.6.1.4.1.1466.20037";
 
+/// MySQL's capability flag `CLIENT_SSL`.
+const MYSQL_SSL: u16 = 0x0800;
+/// The start of MySQL's SSLRequest: 32 bytes as packet 1; `CLIENT_LONG_PASSWORD`, `CLIENT_PROTOCOL_41`, `CLIENT_SSL` and
+/// `CLIENT_SECURE_CONNECTION`; packets up to 16 MiB; UTF-8. Zeros fill the rest.
+const MYSQL_REQUEST: [u8; 13] = [32, 0, 0, 1, 0x01, 0x8a, 0, 0, 0, 0, 0, 1, 33];
+
 /// Why a server did not change to TLS.
 pub(super) enum StarttlsError {
     /// The connection broke.
@@ -57,6 +63,7 @@ pub(super) async fn request_tls<S: AsyncRead + AsyncWrite + Unpin>(
         Starttls::Postgres => {
             certus_transport::postgres::request_tls(stream).await?.map_err(StarttlsError::Refused)
         }
+        Starttls::Mysql => request_of_mysql(stream).await,
         Starttls::Ldap => {
             stream.write_all(LDAP_REQUEST).await?;
             let mut header = [0; 2];
@@ -69,6 +76,26 @@ pub(super) async fn request_tls<S: AsyncRead + AsyncWrite + Unpin>(
             if agreed { Ok(()) } else { Err(StarttlsError::Refused("an LDAP error".to_owned())) }
         }
     }
+}
+
+/// Reads the greeting of MySQL or MariaDB (HandshakeV10), and answers with an SSLRequest.
+async fn request_of_mysql<S: AsyncRead + AsyncWrite + Unpin>(stream: &mut S) -> Result<(), StarttlsError> {
+    // Three bytes of length, and the sequence number 0.
+    let length = stream.read_u32_le().await? as usize;
+    if length > REPLY_BYTES_MAX {
+        return Err(StarttlsError::Refused("no greeting of MySQL".to_owned()));
+    }
+    let mut greeting = vec![0; length];
+    stream.read_exact(&mut greeting).await?;
+    if let [0xff, _, _, error @ ..] = &greeting[..] {
+        return Err(StarttlsError::Refused(super::plain::shortened(error)));
+    }
+    // After the server's version come a connection id, eight bytes of a nonce, a filler, and the capabilities.
+    let flags = greeting.splitn(2, |byte| *byte == 0).nth(1).and_then(|rest| rest.get(13..)?.first_chunk());
+    if flags.is_none_or(|flags| u16::from_le_bytes(*flags) & MYSQL_SSL == 0) {
+        return Err(StarttlsError::Refused("a greeting without CLIENT_SSL".to_owned()));
+    }
+    Ok(stream.write_all(&[&MYSQL_REQUEST[..], &[0; 23]].concat()).await?)
 }
 
 /// Reads an SMTP or FTP reply: lines of `NUMBER-text`, the last one `NUMBER text`.

@@ -3,6 +3,8 @@
 mod as_root;
 mod config;
 mod in_worker;
+mod independence;
+mod served;
 mod servers;
 
 use std::fs;
@@ -62,6 +64,15 @@ fn unprivileged_worker(world: &World) -> Daemon {
     let mut command = world.command_of("setpriv".as_ref(), &words);
     command.env("CERTUS_DELIVERY_DIR", "delivered");
     start(world, command)
+}
+
+/// Starts a worker of this user that leaves the delivery to [`deliver`], and waits until it is ready.
+fn staging_worker(world: &World) -> Daemon {
+    let mut command = world.command(&[]);
+    command.env("CERTUS_DELIVERY_DIR", "delivered");
+    let worker = start(world, command);
+    worker.ready(&world.path("w"));
+    worker
 }
 
 fn deliver(world: &World) -> Said {

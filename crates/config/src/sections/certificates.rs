@@ -59,7 +59,9 @@ impl Reader<'_> {
         }
         spec.owner = text(&raw.owner)?;
         spec.group = text(&raw.group)?;
-        let usual = if spec.group.is_some() { GROUP_MODE } else { spec.mode };
+        // PostgreSQL refuses a key of its own user that the group can read.
+        let is_postgres = spec.owner.as_deref() == Some("postgres") && spec.group == spec.owner;
+        let usual = if spec.group.is_some() && !is_postgres { GROUP_MODE } else { spec.mode };
         spec.mode = raw.mode.as_ref().map_or(Ok(usual), |mode| self.key_mode(mode))?;
         spec.also = raw.also.as_ref().map_or(Ok(Vec::new()), |also| self.formats(also))?;
         spec.password_file = raw.password_file.as_ref().map(|file| self.path_of(file)).transpose()?;

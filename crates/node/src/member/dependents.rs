@@ -5,22 +5,24 @@
 
 mod dependent;
 mod lists;
+mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use certus_client::api::Api;
-use certus_pki::{CertId, Diagnostic, Sha256, UnixTime};
+use certus_pki::{CertId, Diagnostic};
 use certus_runtime::metrics::Metrics;
 use certus_tls::Credentials;
-use certus_wire::status::{bound_failure, explanation_to_wire};
-use certus_wire::{FAILURES_AT_ONCE, cert_id_to_wire, v1};
+use certus_wire::v1;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use dependent::{Certified, Dependent, Holder, Order};
 pub(crate) use lists::Lists;
+pub(crate) use report::InForce;
+use report::State;
 
 /// The requests that a worker makes at once. A manager commits concurrent requests together.
 const REQUESTS_AT_ONCE: usize = 8;
@@ -36,7 +38,7 @@ struct Shared {
     stop: CancellationToken,
     requests: Semaphore,
     last_number: AtomicU64,
-    /// By the number of the dependent.
+    /// By the number of the reporter.
     states: watch::Sender<BTreeMap<u64, State>>,
     /// The certificates that a manager has asked to renew.
     to_renew: watch::Sender<BTreeSet<CertId>>,
@@ -45,19 +47,10 @@ struct Shared {
     lists: OnceLock<watch::Receiver<Lists>>,
 }
 
-/// The state of one dependent, for the managers and the metrics.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct State {
-    name: String,
-    cert: Option<(CertId, UnixTime)>,
-    /// Why it gets no new certificate.
-    refusal: Option<Diagnostic>,
-    /// Why its program does not have or does not use the current one.
-    fault: Option<Diagnostic>,
-    /// The start of either.
-    since: Option<UnixTime>,
-    /// The keys of the roots that its program has.
-    roots: Option<Vec<Sha256>>,
+/// One part of the worker's report. Dropping it removes that part.
+pub(crate) struct Reporter {
+    all: Dependents,
+    number: u64,
 }
 
 impl Dependents {
@@ -83,7 +76,22 @@ impl Dependents {
 
     /// Adds a dependent, which has the certificate `stored` or none yet. Dropping it removes it.
     pub(crate) fn add(&self, order: Order, stored: Option<Arc<Certified>>) -> Dependent {
-        Dependent::new(self.clone(), self.0.last_number.fetch_add(1, Ordering::Relaxed), order, stored)
+        Dependent::new(self.clone(), order, stored)
+    }
+
+    /// Adds a part to the report. `name` is that of its failures.
+    pub(crate) fn reporter(&self, name: String) -> Reporter {
+        let number = self.0.last_number.fetch_add(1, Ordering::Relaxed);
+        let reporter = Reporter { all: self.clone(), number };
+        reporter.update(|state| state.name = name);
+        reporter
+    }
+
+    /// Adds a section of the configuration. The report is incomplete until [`Reporter::set_complete`].
+    pub(crate) fn section(&self) -> Reporter {
+        let section = self.reporter(String::new());
+        section.set_complete(false);
+        section
     }
 
     /// Returns the cluster's CRLs. The first call starts to follow them, until the node stops.
@@ -91,7 +99,8 @@ impl Dependents {
         self.0
             .lists
             .get_or_init(|| {
-                lists::follow(self.0.api.clone(), self.0.credentials.clone(), self.0.stop.clone())
+                let connected = self.0.connected.subscribe();
+                lists::follow(self.0.api.clone(), self.0.credentials.clone(), connected, self.0.stop.clone())
             })
             .clone()
     }
@@ -103,33 +112,10 @@ impl Dependents {
 
     /// Returns the report for the watch stream.
     pub(super) fn report(&self) -> v1::Dependents {
-        let states = self.0.states.borrow();
-        let failure = |state: &State| {
-            let why = state.refusal.as_ref().or(state.fault.as_ref())?;
-            let since = state.since.unwrap_or_default().secs();
-            let mut failure = v1::ProgramFailure {
-                node: String::new(),
-                name: state.name.clone(),
-                why: Some(explanation_to_wire(why)),
-                since,
-            };
-            bound_failure(&mut failure);
-            Some(failure)
-        };
-        let with_roots = states.values().filter_map(|state| state.roots.clone());
-        let roots = with_roots.reduce(|all, own| all.into_iter().filter(|root| own.contains(root)).collect());
-        v1::Dependents {
-            certs: states
-                .values()
-                .filter_map(|state| state.cert)
-                .map(|(id, _)| cert_id_to_wire(id))
-                .collect(),
-            failing: u32::try_from(states.values().filter(|state| state.since.is_some()).count())
-                .unwrap_or(u32::MAX),
-            failures: states.values().filter_map(failure).take(FAILURES_AT_ONCE).collect(),
-            has_roots: roots.is_some(),
-            roots: roots.iter().flatten().map(|root| root.as_bytes().to_vec()).collect(),
-        }
+        let mut report = report::of(&self.0.states.borrow());
+        // The parts of a worker that stops leave the report, while their programs go on.
+        report.is_complete &= !self.0.stop.is_cancelled();
+        report
     }
 
     /// Records that a manager answers again.
@@ -143,27 +129,52 @@ impl Dependents {
             .to_renew
             .send_replace(certs.iter().filter_map(|cert| certus_wire::cert_id(Some(cert)).ok()).collect());
     }
+}
 
-    /// Changes the state of a dependent, and its metrics.
-    fn update(&self, number: u64, change: impl FnOnce(&mut State)) {
-        self.0.states.send_if_modified(|states| {
-            let state = states.entry(number).or_default();
-            let before = state.clone();
-            change(state);
-            let is_failing = state.refusal.is_some() || state.fault.is_some();
-            state.since = is_failing.then(|| state.since.unwrap_or_else(|| self.0.credentials.now()));
-            self.0.metrics.program(&state.name, is_failing, state.cert.map(|(_, not_after)| not_after));
-            *state != before
+impl Reporter {
+    /// Reports what the program has loaded, and why that is not current.
+    pub(crate) fn set(&self, in_force: InForce, fault: Option<Diagnostic>) {
+        self.update(|state| {
+            state.in_force = in_force;
+            state.fault = fault;
         });
     }
 
-    fn remove(&self, number: u64) {
-        self.0.states.send_modify(|states| {
+    /// Reports why the program does not have or does not use the current certificate; `None` if it does.
+    pub(crate) fn set_fault(&self, fault: Option<Diagnostic>) {
+        self.update(|state| state.fault = fault);
+    }
+
+    /// Reports whether all programs of a section are in the report.
+    pub(crate) fn set_complete(&self, is_complete: bool) {
+        self.update(|state| state.is_incomplete = !is_complete);
+    }
+
+    /// Changes the state, and its metrics.
+    fn update(&self, change: impl FnOnce(&mut State)) {
+        let all = &self.all.0;
+        all.states.send_if_modified(|states| {
+            let state = states.entry(self.number).or_default();
+            let before = state.clone();
+            change(state);
+            let is_failing = state.refusal.is_some() || state.fault.is_some();
+            state.since = is_failing.then(|| state.since.unwrap_or_else(|| all.credentials.now()));
+            if state.is_holder {
+                all.metrics.program(&state.name, is_failing, state.not_after());
+            }
+            *state != before
+        });
+    }
+}
+
+impl Drop for Reporter {
+    fn drop(&mut self) {
+        self.all.0.states.send_modify(|states| {
             // After a new configuration, its successor may have the same name.
-            if let Some(state) = states.remove(&number)
-                && states.values().all(|other| other.name != state.name)
+            if let Some(state) = states.remove(&self.number)
+                && !states.values().any(|other| other.is_holder && other.name == state.name)
             {
-                self.0.metrics.program_removed(&state.name);
+                self.all.0.metrics.program_removed(&state.name);
             }
         });
     }

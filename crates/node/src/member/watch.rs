@@ -193,9 +193,7 @@ async fn watch_once(
     let mut knows_holders = None;
     let mut knows_dependents = false;
     let mut dependent_changes = dependents.changes();
-    if !dependent_changes.borrow().is_empty() {
-        dependent_changes.mark_changed();
-    }
+    dependent_changes.mark_changed();
     dependents.connected();
     let mut knows_reports = false;
     let mut traffic = traffic.clone();

@@ -59,6 +59,7 @@ impl Node {
                 dir: data_dir.join(dir),
                 programs,
                 specs,
+                section: dependents.section(),
                 dependents: dependents.clone(),
                 credentials: self.credentials.clone(),
                 ownership: self.handover.ownership.clone(),

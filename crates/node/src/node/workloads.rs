@@ -13,7 +13,7 @@ impl super::Node {
     /// Outside a Tokio runtime.
     pub fn set_workloads(&self, specs: &[WorkloadSpec]) {
         let (Some(member), Some(identity)) = (&self.member, &self.identity) else { return };
-        let Some(dependents) = &member.dependents else { return };
+        let Some((dependents, section)) = &member.dependents else { return };
         let worker = Worker {
             cluster: &identity.cluster,
             dependents,
@@ -24,6 +24,8 @@ impl super::Node {
             tasks: &self.tasks,
             stop: &self.stop,
         };
+        section.set_complete(false);
         self.workloads.set(specs, &worker);
+        section.set_complete(true);
     }
 }

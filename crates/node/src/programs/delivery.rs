@@ -1,4 +1,5 @@
 //! One delivery: writes what a worker has staged, makes the programs reload, and records the outcome.
+//! While commands or checks run, it also serves each new request.
 //!
 //! Paths, owners and commands come from the plan only. It calls no manager, and writes nothing where the worker stages.
 
@@ -11,18 +12,21 @@ use std::time::Duration;
 use certus_os::files::directory::{Access, Directory};
 use certus_os::files::replace::SECRET_MODE;
 use certus_os::files::{FileError, data_file, names};
-use certus_pki::{Certificate, Diagnostic, Explain, error_code};
+use certus_pki::{Certificate, Crl, Diagnostic, Explain, error_code};
 use certus_runtime::clock::system_clock;
 use tokio::time::{Instant, sleep};
 
-use super::outcome::{Outcome, Record, State, name_of};
-use super::reload::{self, Job};
+use super::job::Job;
+use super::outcome::{Leaf, Outcome, Record, State, name_of};
+use super::reload::{Reloads, Written};
 use super::staging::Staged;
 use super::writing::{self, Material};
 use super::{CheckSpec, Plan, Probe, ProgramSpec, THEN_TIMEOUT, THEN_TIMEOUT_MAX};
 
-/// The longest time of a delivery: that of its commands, and a minute for the files and the checks.
-pub(super) const DELIVERY_MAX: Duration = Duration::from_secs(THEN_TIMEOUT_MAX.secs() as u64 + 60);
+/// The longest wait for another delivery: the time of a command, and a minute for the files and the checks.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(THEN_TIMEOUT_MAX.secs() as u64 + 60);
+/// The interval at which a delivery looks for results, and for a new request.
+const POLL: Duration = Duration::from_millis(50);
 const LOCK_POLL: Duration = Duration::from_millis(100);
 /// The worker's group reads the outcome, which has the output of failed commands.
 const OUTCOME_MODE: u32 = 0o640;
@@ -45,6 +49,13 @@ struct Locked {
     _lock: File,
 }
 
+/// The staged CRLs.
+struct Lists {
+    /// Encoded anew.
+    pem: String,
+    key_ids: Vec<Vec<u8>>,
+}
+
 impl Delivery {
     /// Creates the delivery of `certus deliver`, for the worker with this data directory.
     pub fn new(data_dir: &Path, delivery_dir: &Path, probe: Probe) -> Delivery {
@@ -56,24 +67,62 @@ impl Delivery {
         Delivery { staging, delivery_dir: None, probe }
     }
 
-    /// Delivers. If `plan` is an error, only records it for the worker.
+    /// Delivers. Calls `plan` for each request, with the locked directory of the outcome; it may block. If it
+    /// fails, only records that for the worker.
     ///
     /// # Errors
     /// Nothing could be delivered or recorded. The failures of single entries are in the outcome.
-    pub async fn run(self, plan: Result<Plan, Diagnostic>) -> Result<Outcome, Diagnostic> {
+    pub async fn run(
+        self,
+        plan: impl Fn(&Directory) -> Result<Plan, Diagnostic> + Send + Sync + 'static,
+    ) -> Result<Outcome, Diagnostic> {
         let locked = Arc::new(self.lock().await?);
-        let writer = locked.clone();
-        let (mut outcome, mut jobs) = blocking(move || writer.write(plan)).await??;
-        reload::run(&mut jobs, self.probe.as_ref()).await;
-        outcome.records.extend(jobs.into_iter().map(|job| (job.name, job.record)));
-        outcome.is_finished = true;
-        blocking(move || outcome.save(&locked.state_dir, locked.access).map(|()| outcome)).await?
+        let plan = Arc::new(plan);
+        let mut reloads = Reloads::new(self.probe);
+        let mut outcome = locked.with(|locked| Outcome::read(locked.state_dir.path())).await?;
+        let mut is_first = true;
+        loop {
+            // The request is read first, so all that was staged before it is delivered.
+            let request = match locked.with(|locked| locked.staged.request()).await? {
+                request if is_first => Some(request?.unwrap_or_default()),
+                request => request.ok().flatten().filter(|request| request.id != outcome.request),
+            };
+            let is_requested = request.is_some();
+            if let Some(request) = request {
+                let plan = plan.clone();
+                let write = move |locked: &Locked| {
+                    let written = plan(&locked.state_dir)
+                        .map(|plan| locked.write(&plan, request.publish, &mut outcome));
+                    (outcome, written)
+                };
+                let (next, written) = locked.with(write).await?;
+                let failure = written.map(|written| reloads.set(written)).err().map(Into::into);
+                outcome = Outcome { request: request.id, failure, ..next };
+            }
+            if std::mem::take(&mut is_first) {
+                // Without a record, every delivery would run the commands again.
+                outcome.is_finished = false;
+                outcome.records.values_mut().for_each(|record| record.is_busy = true);
+                locked.save(&outcome).await?;
+            }
+            let has_results = reloads.advance(&mut outcome.records);
+            outcome.is_finished = reloads.is_finished();
+            if outcome.is_finished {
+                locked.save(&outcome).await?;
+                return outcome.failure.as_ref().map(Explain::explain).map_or(Ok(outcome), Err);
+            }
+            if is_requested || has_results {
+                // A failure must not kill the commands. The last save reports it.
+                let _ = locked.save(&outcome).await;
+            }
+            sleep(POLL).await;
+        }
     }
 
     /// Waits until no other delivery runs.
     async fn lock(&self) -> Result<Locked, Diagnostic> {
         let begin = Instant::now();
-        while begin.elapsed() < DELIVERY_MAX {
+        while begin.elapsed() < LOCK_WAIT_MAX {
             let delivery = self.clone();
             if let Some(locked) = blocking(move || delivery.try_lock()).await?? {
                 return Ok(locked);
@@ -118,85 +167,88 @@ impl Delivery {
 }
 
 impl Locked {
-    /// Writes all files, and records that. Also returns the programs that have their files.
-    fn write(&self, plan: Result<Plan, Diagnostic>) -> Result<(Outcome, Vec<Job>), Diagnostic> {
-        let mut last = Outcome::read(self.state_dir.path());
-        // The request is read first, so all that was staged before it is delivered.
-        let request = self.staged.request()?.unwrap_or_default();
-        let mut outcome = Outcome { request: request.id, ..Outcome::default() };
-        let plan = match plan {
-            Ok(plan) => plan,
-            Err(why) => {
-                let failure = Some(why.clone().into());
-                let failed = Outcome { is_finished: true, failure, records: last.records, ..outcome };
-                return failed.save(&self.state_dir, self.access).and(Err(why));
-            }
-        };
-        let roots = self.staged.roots();
-        let lists = self.staged.lists();
-        let mut jobs = Vec::new();
-        let mut add = |name: String, write: &dyn Fn(&mut Job) -> Result<bool, Diagnostic>| {
-            let record = last.records.remove(&name).unwrap_or_default();
-            let mut job = Job { name, record, then: None, check: None, roots: None };
-            let written = write(&mut job);
-            if written != Ok(true) {
-                job.record.set(
-                    if written.is_ok() { State::Unstaged } else { State::Failed },
-                    written.clone().err(),
-                );
-            }
-            outcome.records.insert(job.name.clone(), job.record.clone());
-            jobs.extend((written == Ok(true)).then_some(job));
-        };
-        for spec in &plan.certificates {
-            add(spec.name(), &|job| self.write_entry(spec, &roots, &lists, job));
-        }
-        if let Some(spec) = plan.publish.as_ref().filter(|_| request.publish) {
-            add(name_of(spec), &|job| {
-                let Some(lists) = lists.as_ref().map_err(Clone::clone)? else { return Ok(false) };
-                writing::lists(&spec.path, lists, self.is_worker, &mut job.record)?;
-                job.then = spec.then.clone().map(|then| (then, THEN_TIMEOUT));
-                Ok(true)
-            });
-        }
-        outcome.save(&self.state_dir, self.access)?;
-        Ok((outcome, jobs))
+    async fn with<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Locked) -> T + Send + 'static,
+    ) -> Result<T, Diagnostic> {
+        let locked = self.clone();
+        blocking(move || work(&locked)).await
     }
 
-    /// Writes the files of an entry, and completes its job. Returns false if nothing is staged for it.
+    async fn save(self: &Arc<Self>, outcome: &Outcome) -> Result<(), Diagnostic> {
+        let outcome = outcome.clone();
+        self.with(move |locked| outcome.save(&locked.state_dir, locked.access)).await?
+    }
+
+    /// Writes all files, and updates the records. Returns the programs that have their files.
+    fn write(&self, plan: &Plan, has_publish: bool, outcome: &mut Outcome) -> Vec<Written> {
+        let mut last = std::mem::take(&mut outcome.records);
+        let roots = self.staged.roots();
+        let encode = |crls: Vec<Crl>| Lists {
+            pem: crls.iter().map(Crl::to_pem).collect(),
+            key_ids: crls.into_iter().filter_map(|crl| crl.authority_key_id).collect(),
+        };
+        let lists = self.staged.lists().map(|crls| crls.map(encode));
+        let mut written = Vec::new();
+        let mut add = |name: String, write: &dyn Fn(&mut Record) -> Result<Option<Job>, Diagnostic>| {
+            let mut record = last.remove(&name).unwrap_or_default();
+            let was_written = std::mem::take(&mut record.was_written);
+            match write(&mut record) {
+                Ok(Some(job)) => {
+                    written.push(Written { name: name.clone(), job, is_new: record.was_written })
+                }
+                Ok(None) => record.set(State::Unstaged, None),
+                Err(why) => record.set(State::Failed, Some(why)),
+            }
+            record.was_written |= was_written;
+            outcome.records.insert(name, record);
+        };
+        for spec in &plan.certificates {
+            add(spec.name(), &|record| self.write_entry(spec, &roots, &lists, record));
+        }
+        if let Some(spec) = plan.publish.as_ref().filter(|_| has_publish) {
+            add(name_of(spec), &|record| {
+                let Some(lists) = lists.as_ref().map_err(Clone::clone)? else { return Ok(None) };
+                writing::lists(&spec.path, &lists.pem, self.is_worker, record)?;
+                let then = spec.then.clone().map(|then| (then, THEN_TIMEOUT));
+                Ok(Some(Job { then, lists: Some(lists.key_ids.clone()), ..Job::default() }))
+            });
+        }
+        written
+    }
+
+    /// Writes the files of an entry. Returns `None` if nothing is staged for it.
     fn write_entry(
         &self,
         spec: &ProgramSpec,
         roots: &Result<Option<Vec<Certificate>>, Diagnostic>,
-        lists: &Result<Option<String>, Diagnostic>,
-        job: &mut Job,
-    ) -> Result<bool, Diagnostic> {
-        let Some(certified) = self.staged.certified(spec)? else { return Ok(false) };
-        let Some(roots) = roots.as_ref().map_err(Clone::clone)? else { return Ok(false) };
-        let lists = if spec.has_crl { lists.as_ref().map_err(Clone::clone)?.as_deref() } else { None };
-        let is_first = job.record.content.is_none();
-        writing::entry(
-            spec,
-            &Material { certified: &certified, roots, lists },
-            self.is_worker,
-            &mut job.record,
-        )?;
-        note_first(&mut job.record, is_first, certified.leaf.serial.to_string());
-        job.then = spec.then.clone().map(|then| (then, spec.then_timeout));
-        job.check = spec
-            .check
-            .clone()
-            .map(|check| (CheckSpec { key_type: spec.key_type, ..check }, certified.leaf.fingerprint()));
-        job.roots = Some(roots.iter().map(|root| root.key_hash().to_string()).collect());
-        Ok(true)
-    }
-}
-
-/// Records an entry's first certificate, and forgets it when the second one comes.
-fn note_first(record: &mut Record, is_first: bool, serial: String) {
-    record.first.take_if(|(first, _)| *first != serial);
-    if is_first {
-        record.first = Some((serial, system_clock()().secs()));
+        lists: &Result<Option<Lists>, Diagnostic>,
+        record: &mut Record,
+    ) -> Result<Option<Job>, Diagnostic> {
+        let Some(certified) = self.staged.certified(spec)? else { return Ok(None) };
+        let Some(roots) = roots.as_ref().map_err(Clone::clone)? else { return Ok(None) };
+        let lists = if spec.has_crl { lists.as_ref().map_err(Clone::clone)?.as_ref() } else { None };
+        let is_first = record.content.is_none();
+        let material =
+            Material { certified: &certified, roots, lists: lists.map(|lists| lists.pem.as_str()) };
+        writing::entry(spec, &material, self.is_worker, record)?;
+        let job = Job {
+            then: spec.then.clone().map(|then| (then, spec.then_timeout)),
+            check: spec.check.clone().map(|check| CheckSpec { key_type: spec.key_type, ..check }),
+            leaf: Leaf::of(&certified.chain),
+            roots: Some(roots.iter().map(|root| root.key_hash().to_string()).collect()),
+            lists: lists.map(|lists| lists.key_ids.clone()),
+        };
+        record.written.clone_from(&job.leaf);
+        let serial = certified.leaf.serial.to_string();
+        record.first.take_if(|(first, _)| *first != serial);
+        if is_first {
+            record.first = Some((serial, system_clock()().secs()));
+            // The program starts with these files.
+            record.served.clone_from(&job.leaf);
+            record.lists.clone_from(&job.lists);
+        }
+        Ok(Some(job))
     }
 }
 

@@ -1,9 +1,10 @@
 //! The worker's task for the files of other programs: it stages changes, has them delivered, and reports the outcome.
 //!
-//! One request is open at a time. Changes that come meanwhile are staged, and go into the next one.
+//! A new request replaces the open one, so no change waits for the commands of an earlier one.
 
 mod entry;
 mod requests;
+mod urgency;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -12,7 +13,8 @@ use std::time::Duration;
 
 use certus_os::files::directory::Directory;
 use certus_pki::backoff::Backoff;
-use certus_pki::{Crl, Diagnostic, error_code, pem};
+use certus_pki::{Certificate, Crl, Diagnostic, error_code};
+use certus_runtime::clock::jitter;
 use certus_runtime::metrics::{Metrics, SideTask};
 use certus_runtime::ownership::Ownership;
 use certus_tls::Credentials;
@@ -24,20 +26,17 @@ use tokio_util::sync::CancellationToken;
 use super::delivery::blocking;
 use super::outcome::{Outcome, name_of};
 use super::staging::{self, Changes, Staged};
-use super::{ProgramSpec, Programs};
-use crate::member::dependents::{Dependents, Lists};
+use super::{Plan, ProgramSpec, Programs};
+use crate::member::dependents::{Dependents, Lists, Reporter};
 use entry::{Attempt, Entry, Progress};
 use requests::OpenRequest;
+use urgency::{DEBOUNCE, Urgency};
 
-/// Changes within this time are delivered together.
-const DEBOUNCE: Duration = Duration::from_millis(200);
-/// The same for CRLs. Revocations often come in groups, and each change makes the programs reload.
-const LISTS_DEBOUNCE: Duration = Duration::from_secs(1);
-/// How long a new certificate waits for those of the other new entries, and for the CRL of its issuer.
+/// How long a change waits for the certificates of new entries, and for the CRLs of new CAs.
 const GATHER_MAX: Duration = Duration::from_secs(5);
-const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
-/// The interval at which a worker that delivers looks whether the files still exist.
-const LOOK_INTERVAL: Duration = Duration::from_secs(30);
+/// The longest time between two deliveries. Each restores damaged files, and runs the checks.
+const DELIVERY_INTERVAL: Duration = Duration::from_secs(30);
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), DELIVERY_INTERVAL);
 /// The attempts that wait for the task. An entry waits while the queue is full.
 const ATTEMPTS_QUEUED_MAX: usize = 16;
 
@@ -48,6 +47,8 @@ pub(crate) struct Keeper {
     /// The settings at the start. `specs` replaces their entries.
     pub(crate) programs: Programs,
     pub(crate) specs: watch::Receiver<Vec<ProgramSpec>>,
+    /// Complete while all entries are in the report to the managers.
+    pub(crate) section: Reporter,
     pub(crate) dependents: Dependents,
     pub(crate) credentials: Credentials,
     pub(crate) ownership: Ownership,
@@ -63,19 +64,26 @@ struct Session<'a> {
     entries: BTreeMap<String, Entry>,
     publish: Option<Progress>,
     attempts: mpsc::Sender<Attempt>,
-    /// The roots as PEM.
-    roots: String,
+    /// The plan of a worker that delivers.
+    plan: watch::Sender<Plan>,
+    roots: Vec<Certificate>,
+    /// The key identifiers of the roots that are not staged yet.
+    new_roots: Vec<Vec<u8>>,
+    /// The number of distrusted issuers. It grows with a compromise.
+    distrusted: usize,
     /// `None` until a program needs the CRLs.
     lists: Option<watch::Receiver<Lists>>,
     /// The newest CRLs that this task has seen.
     crls: Arc<[Crl]>,
-    /// True if those are not staged yet.
-    has_new_lists: bool,
-    has_staged_lists: bool,
+    staged_crls: Arc<[Crl]>,
+    /// This worker's place among those that get the next planned change.
+    jitter: u8,
+    /// True if a revocation is not staged yet.
+    has_revocation: bool,
     /// The time of the first change that is not staged, and when to stage it.
     changed: Option<(Instant, Instant)>,
     /// When to request the next delivery.
-    request_at: Option<Instant>,
+    request_at: Instant,
     request: Option<OpenRequest>,
     /// The delivery that this process runs.
     running: JoinSet<Result<Outcome, Diagnostic>>,
@@ -85,7 +93,6 @@ struct Session<'a> {
     delivery_fault: Option<Diagnostic>,
     /// The attempts in a row that left something to do.
     failures: u32,
-    look_at: Instant,
 }
 
 impl Keeper {
@@ -110,21 +117,27 @@ impl Keeper {
         let mut session = Session {
             keeper: self,
             entries: BTreeMap::new(),
-            publish: self.programs.plan.publish.as_ref().map(|spec| Progress::new(name_of(spec))),
+            publish: self.programs.plan.publish.as_ref().map(|spec| {
+                let reporter = Arc::new(self.dependents.reporter(name_of(spec)));
+                Progress::new(name_of(spec), reporter, true)
+            }),
             attempts,
+            plan: watch::Sender::new(self.programs.plan.clone()),
             roots: self.roots(),
+            new_roots: Vec::new(),
+            distrusted: self.distrusted(),
             lists: None,
             crls: Arc::default(),
-            has_new_lists: false,
-            has_staged_lists: false,
+            staged_crls: Arc::default(),
+            jitter: jitter(),
+            has_revocation: false,
             changed: None,
-            request_at: None,
+            request_at: Instant::now() + DELIVERY_INTERVAL,
             request: None,
             running: JoinSet::new(),
             staging_fault: None,
             delivery_fault: None,
             failures: 0,
-            look_at: Instant::now() + LOOK_INTERVAL,
         };
         let first = specs.borrow_and_update().clone();
         session.configure(first).await;
@@ -141,14 +154,18 @@ impl Keeper {
                 Some(attempt) = attempted.recv() => session.attempted(attempt),
                 true = credentials.changed() => session.roots_changed(),
                 () = changed(&mut session.lists) => session.lists_changed(),
-                Some(Ok(outcome)) = session.running.join_next() => session.finish(outcome),
+                Some(Ok(outcome)) = session.running.join_next() => session.delivered(outcome),
             }
         }
     }
 
-    fn roots(&self) -> String {
+    fn roots(&self) -> Vec<Certificate> {
         let current = self.credentials.current();
-        current.bundle().roots().iter().map(|root| pem::encode(pem::CERTIFICATE, root.der())).collect()
+        current.bundle().roots().iter().filter_map(|root| Certificate::from_der(root.der()).ok()).collect()
+    }
+
+    fn distrusted(&self) -> usize {
+        self.credentials.current().bundle().distrusted().len()
     }
 
     fn outcome_dir(&self) -> PathBuf {
@@ -178,12 +195,19 @@ async fn changed(lists: &mut Option<watch::Receiver<Lists>>) {
     std::future::pending().await
 }
 
+impl Drop for Session<'_> {
+    fn drop(&mut self) {
+        self.keeper.section.set_complete(false);
+    }
+}
+
 impl Session<'_> {
     /// Applies the entries of a configuration. One whose order has not changed keeps its certificate.
     async fn configure(&mut self, specs: Vec<ProgramSpec>) {
         let keeper = self.keeper;
         let files: Vec<String> = specs.iter().map(staging::file_of).collect();
-        self.entries.retain(|file, _| files.contains(file));
+        keeper.section.set_complete(false);
+        self.plan.send_modify(|plan| plan.certificates.clone_from(&specs));
         let kept = files.clone();
         // Fails if nothing was ever staged. A key that cannot be removed now is removed next time.
         let _ = keeper.write(move |dir| staging::retain(dir, &kept)).await;
@@ -193,133 +217,135 @@ impl Session<'_> {
         let read = blocking(move || {
             let staged = Directory::open(&dir).ok().map(Staged);
             let stored = |spec| staged.as_ref()?.certified(spec).ok()?;
-            let has_lists = staged.as_ref().is_some_and(|staged| matches!(staged.lists(), Ok(Some(_))));
-            (wanted.iter().map(stored).collect::<Vec<_>>(), has_lists, Outcome::read(&outcome_dir))
+            let crls = staged.as_ref().and_then(|staged| staged.lists().ok()?).unwrap_or_default();
+            (wanted.iter().map(stored).collect::<Vec<_>>(), crls, Outcome::read(&outcome_dir))
         });
-        let Ok((stored, has_lists, last)) = read.await else { return };
-        self.has_staged_lists = has_lists;
+        let Ok((stored, crls, last)) = read.await else { return };
+        self.staged_crls = crls.into();
+        // A changed entry stays in the report until its successor is there.
+        let mut former = std::mem::take(&mut self.entries);
         for ((file, spec), stored) in files.into_iter().zip(specs).zip(stored) {
-            match self.entries.get_mut(&file) {
-                Some(entry) => entry.spec = spec,
-                None => {
-                    let mut entry = Entry::start(keeper, spec, stored, self.attempts.clone());
-                    entry.progress.resume(&last);
-                    self.entries.insert(file, entry);
-                }
-            }
+            let start = || Entry::start(keeper, &spec, stored, self.attempts.clone());
+            let mut entry = former.remove(&file).unwrap_or_else(start);
+            entry.progress.has_lists = spec.has_crl;
+            self.entries.insert(file, entry);
         }
-        self.publish.iter_mut().for_each(|publish| publish.resume(&last));
-        if self.lists.is_none()
-            && (self.publish.is_some() || self.entries.values().any(|entry| entry.spec.has_crl))
-        {
+        self.progress().for_each(|progress| progress.resume(&last));
+        self.report();
+        drop(former);
+        keeper.section.set_complete(true);
+        if self.lists.is_none() && self.progress().any(|progress| progress.has_lists) {
             self.lists.insert(keeper.dependents.lists()).mark_changed();
         }
-        self.note_change(DEBOUNCE);
+        self.note_change(Urgency::Prompt);
     }
 
     fn attempted(&mut self, attempt: Attempt) {
-        if self.entries.get_mut(&attempt.file).is_some_and(|entry| entry.attempted(attempt.result)) {
-            self.note_change(DEBOUNCE);
+        let entry = self.entries.get_mut(&attempt.file);
+        if let Some(urgency) =
+            entry.and_then(|entry| entry.attempted(attempt.result, &self.keeper.credentials))
+        {
+            self.note_change(urgency);
         }
     }
 
     fn roots_changed(&mut self) {
         let roots = self.keeper.roots();
+        let distrusted = self.keeper.distrusted();
+        let is_compromise = distrusted > std::mem::replace(&mut self.distrusted, distrusted);
         if roots != self.roots {
+            let added = roots.iter().filter(|root| !self.roots.contains(root));
+            self.new_roots.extend(added.filter_map(|root| root.subject_key_id.clone()));
             self.roots = roots;
-            self.note_change(DEBOUNCE);
+            self.note_change(if is_compromise { Urgency::Revocation } else { Urgency::Planned });
         }
     }
 
     fn lists_changed(&mut self) {
-        let Some(Lists { crls, failure }) =
-            self.lists.as_mut().map(|lists| lists.borrow_and_update().clone())
-        else {
-            return;
-        };
-        if !crls.is_empty() && failure.is_none() {
-            self.crls = crls;
-            self.has_new_lists = true;
-            self.note_change(if self.has_staged_lists { LISTS_DEBOUNCE } else { DEBOUNCE });
+        if let Some(lists) = &mut self.lists {
+            self.crls = lists.borrow_and_update().crls.clone();
+        }
+        if let Some(urgency) = self.lists_urgency() {
+            self.note_change(urgency);
         }
     }
 
-    fn note_change(&mut self, debounce: Duration) {
+    fn lists_urgency(&self) -> Option<Urgency> {
+        Urgency::of_lists(&self.staged_crls, &self.crls, self.keeper.credentials.now(), self.jitter)
+    }
+
+    fn note_change(&mut self, urgency: Urgency) {
         let now = Instant::now();
-        let (since, stage_at) = self.changed.unwrap_or((now, now + debounce));
-        self.changed = Some((since, stage_at.min(now + debounce)));
+        let due = now + urgency.delay(self.jitter);
+        let (since, stage_at) = self.changed.unwrap_or((now, due));
+        self.changed = Some((since, stage_at.min(due)));
+        self.has_revocation |= urgency == Urgency::Revocation;
     }
 
     /// Returns when [`Session::step`] has something to do.
     fn step_at(&self) -> Instant {
-        let request_at = self.request.as_ref().map(OpenRequest::poll_at).or(self.request_at);
+        let poll_at = self.request.as_ref().map(OpenRequest::poll_at);
         self.changed
             .map(|(_, stage_at)| stage_at)
             .into_iter()
-            .chain(request_at)
-            .fold(self.look_at, Instant::min)
+            .chain(poll_at)
+            .fold(self.request_at, Instant::min)
     }
 
     async fn step(&mut self) {
         let now = Instant::now();
-        if let Some((since, _)) = self.changed.filter(|(_, stage_at)| *stage_at <= now) {
-            match now < since + GATHER_MAX && !self.is_gathered() {
-                true => self.changed = Some((since, now + DEBOUNCE)),
-                false => self.stage(since).await,
-            }
+        if self.request_at <= now {
+            // The staged CRLs may have become too old.
+            self.lists_changed();
         }
-        if self.look_at <= now {
-            self.look_at = now + LOOK_INTERVAL;
-            self.look_for_files().await;
+        if let Some((since, _)) = self.changed.filter(|(_, stage_at)| *stage_at <= now) {
+            match self.has_revocation || since + GATHER_MAX <= now || self.is_gathered() {
+                true => self.stage(since).await,
+                false => self.changed = Some((since, now + DEBOUNCE)),
+            }
         }
         self.drive_request().await;
     }
 
-    /// Returns true if every entry has had an answer, and the CRLs cover the new certificates.
+    /// Returns true if every entry has had an answer, and the CRLs cover the new roots and certificates.
     fn is_gathered(&self) -> bool {
-        self.entries.values().all(|entry| entry.is_gathered(&self.crls))
+        let has_list =
+            |root: &Vec<u8>| self.crls.iter().any(|crl| crl.authority_key_id.as_ref() == Some(root));
+        (self.lists.is_none() || self.new_roots.iter().all(has_list))
+            && self.entries.values().all(|entry| entry.is_gathered(&self.crls))
     }
 
     async fn stage(&mut self, since: Instant) {
         self.changed = None;
+        self.has_revocation = false;
+        self.new_roots.clear();
         if self.entries.is_empty() && self.publish.is_none() {
             return;
         }
         let entries =
             self.entries.iter().map(|(file, entry)| (file.clone(), entry.unstaged.clone())).collect();
+        let has_new_lists = self.lists_urgency().is_some();
         let changes = Changes {
             entries,
-            roots: self.roots.clone(),
-            lists: self.has_new_lists.then(|| self.crls.clone()),
+            roots: self.roots.iter().map(Certificate::to_pem).collect(),
+            lists: has_new_lists.then(|| self.crls.clone()),
         };
         self.staging_fault = self.keeper.write(move |dir| staging::stage(dir, &changes)).await.err();
         if self.staging_fault.is_some() {
             self.changed = Some((since, self.retry_at()));
             return;
         }
-        self.has_staged_lists |= std::mem::take(&mut self.has_new_lists);
+        if has_new_lists {
+            self.staged_crls = self.crls.clone();
+            self.jitter = jitter();
+        }
         for entry in self.entries.values_mut() {
             entry.progress.is_staged |= entry.unstaged.take().is_some();
         }
-        self.publish.iter_mut().for_each(|publish| publish.is_staged = self.has_staged_lists);
+        self.publish.iter_mut().for_each(|publish| publish.is_staged = !self.staged_crls.is_empty());
         // An entry that has failed for long must not slow the first retries for the new files.
         self.failures = 0;
-        self.request_at = Some(Instant::now());
-    }
-
-    /// Requests a delivery if a file was deleted. A worker that does not deliver may be unable to see the files.
-    async fn look_for_files(&mut self) {
-        let programs = &self.keeper.programs;
-        let delivered = self.entries.values().filter(|entry| entry.progress.is_staged);
-        let files = delivered.map(|entry| entry.spec.dir.join(super::writing::CHAIN));
-        let published = programs.plan.publish.iter().filter(|_| self.has_staged_lists);
-        let files: Vec<PathBuf> = files.chain(published.map(|publish| publish.path.clone())).collect();
-        if programs.delivery_dir.is_none()
-            && !files.is_empty()
-            && blocking(move || files.iter().any(|file| !file.exists())).await == Ok(true)
-        {
-            self.request_at.get_or_insert_with(Instant::now);
-        }
+        self.request_at = Instant::now();
     }
 
     fn retry_at(&mut self) -> Instant {
@@ -335,12 +361,12 @@ impl Session<'_> {
     fn report(&mut self) {
         let common = self.staging_fault.as_ref().or(self.delivery_fault.as_ref());
         let outdated = self.lists.as_ref().and_then(|lists| lists.borrow().failure.clone());
-        let missing = outdated.as_ref().filter(|_| !self.has_staged_lists);
+        let missing = outdated.as_ref().filter(|_| self.staged_crls.is_empty());
         for entry in self.entries.values_mut() {
-            entry.report(common, missing);
+            entry.progress.report(common, missing);
         }
         if let Some(publish) = &mut self.publish {
-            let is_failing = publish.report(common, None).is_some() || outdated.is_some();
+            let is_failing = publish.report(common, missing) || outdated.is_some();
             publish.is_settled |= is_failing;
             self.keeper.metrics.task_failing(SideTask::Publish, is_failing);
         }

@@ -7,20 +7,21 @@ use std::time::Duration;
 use certus_os::files::FileError;
 use certus_os::files::directory::{Access, Directory};
 use certus_pki::backoff::Backoff;
-use certus_pki::{Diagnostic, ErrorCode, Explain, Sha256};
+use certus_pki::{CertId, Certificate, Diagnostic, ErrorCode, Explain, Sha256, UnixTime};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::crl_file::CrlFileSpec;
+use crate::member::dependents::InForce;
 
 const FILE: &str = "outcome.json";
-/// A record has less than 4 KiB.
-const BYTES_MAX: u64 = 1 << 20;
+/// A record has less than 16 KiB.
+const BYTES_MAX: u64 = 4 << 20;
 /// The pauses after lost reloads. The longest is long, because the command may restart a program that reads other files.
 const RELOAD_AGAIN: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(600));
 
 /// The result of the latest delivery.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Outcome {
     /// The id of the worker's request.
@@ -46,20 +47,41 @@ pub struct Record {
     pub(super) generation: Option<String>,
     /// The digest of the content and the command, once the command has succeeded.
     pub(super) reloaded: Option<String>,
-    /// The same for the check.
-    pub(super) checked: Option<String>,
+    /// True until the command and the check have ended. `state` is that of an earlier run until then.
+    pub(super) is_busy: bool,
     /// The runs of the command that the program has missed since the last good check.
     pub(super) lost_reloads: LostReloads,
     /// The serial number of the first certificate and when it was written, until the program is known to run.
     pub(super) first: Option<(String, i64)>,
     /// The key hashes of the roots that the program has.
     pub(super) roots: Option<Vec<String>>,
+    /// The authority key identifiers of the CRLs that the program has.
+    pub(super) lists: Option<Vec<Vec<u8>>>,
+    /// The certificate in the files.
+    pub(super) written: Option<Leaf>,
+    /// The certificate that the program presents.
+    pub(super) served: Option<Leaf>,
+    /// True if a check has seen that certificate.
+    pub(super) is_seen: bool,
+    /// True if this run has changed `state`.
+    #[serde(skip)]
+    pub has_new_state: bool,
     /// True if this run has written the files.
     #[serde(skip)]
     pub was_written: bool,
     /// True if the command has succeeded in this run.
     #[serde(skip)]
     pub was_reloaded: bool,
+}
+
+/// The certificate of a program.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Leaf {
+    pub(super) fingerprint: String,
+    /// The key hash of the issuer, and the serial number. `None` if the chain lacks the issuer.
+    id: Option<(String, String)>,
+    /// `None` if the certificate cannot be parsed.
+    not_after: Option<i64>,
 }
 
 /// The runs in a row of a command that succeeded, after which the program still served another certificate.
@@ -118,16 +140,58 @@ impl Record {
         self.why.as_ref().map(Explain::explain)
     }
 
+    /// Returns what the program has loaded. It may load the written certificate at any time.
+    pub(super) fn in_force(&self) -> InForce {
+        InForce {
+            roots: self
+                .roots
+                .as_ref()
+                .map(|roots| roots.iter().filter_map(|root| root.parse().ok()).collect()),
+            lists: self.content.as_ref().map(|_| self.lists.clone().unwrap_or_default()),
+            certs: self.served.iter().chain(&self.written).filter_map(Leaf::id).collect(),
+            not_after: self.served.as_ref().and_then(Leaf::not_after),
+        }
+    }
+
     pub(super) fn set(&mut self, state: State, why: Option<Diagnostic>) {
+        self.has_new_state |= state != self.state;
         self.state = state;
         self.why = why.map(StoredDiagnostic::from);
     }
 }
 
+impl Leaf {
+    /// Describes the first certificate of a chain. Returns `None` if the chain is empty.
+    pub(super) fn of(chain: &[Vec<u8>]) -> Option<Leaf> {
+        let (der, above) = chain.split_first()?;
+        let leaf = Certificate::from_der(der).ok();
+        let id = leaf.as_ref().and_then(|leaf| {
+            let issuer = Certificate::from_der(above.first()?).ok()?;
+            leaf.verify_signed_by(&issuer).then(|| (issuer.key_hash().to_string(), leaf.serial.to_string()))
+        });
+        let not_after = leaf.map(|leaf| leaf.not_after.secs());
+        Some(Leaf { fingerprint: Sha256::of(der).to_string(), id, not_after })
+    }
+
+    /// Returns true if both are the same certificate, whatever their chains.
+    pub(super) fn is(&self, other: &Leaf) -> bool {
+        self.fingerprint == other.fingerprint
+    }
+
+    pub(super) fn not_after(&self) -> Option<UnixTime> {
+        self.not_after.map(UnixTime::from_secs)
+    }
+
+    fn id(&self) -> Option<CertId> {
+        let (issuer, serial) = self.id.as_ref()?;
+        Some(CertId { issuer: issuer.parse().ok()?, serial: serial.parse().ok()? })
+    }
+}
+
 impl LostReloads {
     /// Counts one more. A new certificate begins with the shortest pause; new roots and lists do not.
-    pub(super) fn add(&mut self, expected: Sha256, now: i64) {
-        let expected = expected.to_string();
+    pub(super) fn add(&mut self, expected: &str, now: i64) {
+        let expected = expected.to_owned();
         let before = if expected == self.expected { self.count } else { 0 };
         *self = LostReloads { expected, count: before.saturating_add(1), at: now };
     }
@@ -169,22 +233,31 @@ mod tests {
     const NOW: i64 = 1_800_000_000;
 
     #[test]
+    fn the_outcome_of_a_released_version_keeps_its_reload_and_claims_no_lists() {
+        let text = r#"{"request":7,"is_finished":true,"failure":null,"records":{"tls":{"state":"current","why":null,
+            "content":"a","generation":"b","reloaded":"c","checked":"d","first":null,"roots":[]}}}"#;
+        let record = &serde_json::from_str::<Outcome>(text).unwrap().records["tls"];
+        assert_eq!((record.state, record.reloaded.as_deref()), (State::Current, Some("c")));
+        assert_eq!(record.in_force().lists, Some(Vec::new()));
+    }
+
+    #[test]
     fn the_pause_after_a_lost_reload_doubles_up_to_ten_minutes() {
         let mut lost = LostReloads::default();
         assert!(lost.is_due(NOW));
         let pauses = [(); 12].map(|()| {
-            lost.add(Sha256::of(b"first"), NOW);
+            lost.add("first", NOW);
             (0..).find(|waited| lost.is_due(NOW + waited)).unwrap()
         });
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 600, 600]);
-        lost.add(Sha256::of(b"second"), NOW);
+        lost.add("second", NOW);
         assert!(lost.is_due(NOW + 1), "a new certificate has inherited the pause");
     }
 
     #[test]
     fn a_clock_that_was_set_back_does_not_put_off_a_reload() {
         let mut lost = LostReloads::default();
-        lost.add(Sha256::of(b"first"), NOW);
+        lost.add("first", NOW);
         assert!(lost.is_due(NOW - 86_400));
     }
 }

@@ -1,188 +1,191 @@
-//! Runs the commands that make programs read their files, and checks that the programs serve the new certificates.
+//! Runs the commands that make programs read their files, and the checks of what the programs serve.
+//!
+//! Each command and each check is a task. An entry waits for nothing but an earlier run of its own command.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use certus_os::child::{self, RunError};
-use certus_pki::{Diagnostic, Lifetime, Sha256, error_code};
+use certus_os::child;
+use certus_pki::{Diagnostic, Lifetime, error_code};
 use certus_runtime::clock::{duration, system_clock};
-use futures_util::future::join_all;
+use futures_util::FutureExt;
 use tokio::time::{Instant, sleep};
+use tokio_util::task::AbortOnDropHandle;
 
-use super::outcome::{LostReloads, Record, State, digest};
-use super::{CheckSpec, Probe};
+use super::Probe;
+use super::job::{Checked, Job, Ran};
+use super::outcome::{Leaf, Record, State};
 
-/// How long a program has to put new files in force. The check is repeated in later deliveries.
-const SETTLE: Duration = Duration::from_secs(5);
+/// A signal returns before the program has reloaded. A command counts, and may run again, only after this time.
+const RELOAD_TIME: Duration = Duration::from_secs(1);
+/// How long a check is repeated before it counts as a new failure.
+const SETTLE: Duration = Duration::from_secs(4);
 const CHECKS_APART: Duration = Duration::from_millis(250);
-/// Without a check, nothing shows whether a program runs. Its command may fail for this long after the first files.
-const FIRST_START: Lifetime = Lifetime::from_minutes(10);
-/// The exit codes of a shell that cannot run the command at all.
-const NOT_EXECUTED: [i32; 2] = [126, 127];
 
-/// A program whose files are written.
-pub(super) struct Job {
+/// The commands and checks of a delivery. Dropping it kills the commands.
+pub(super) struct Reloads {
+    probe: Option<Probe>,
+    /// The unfinished jobs, by the name of the entry.
+    jobs: BTreeMap<String, (Job, Step)>,
+    /// By the text of the command.
+    commands: BTreeMap<String, Command>,
+}
+
+/// An entry whose files are current.
+pub(super) struct Written {
     pub(super) name: String,
-    pub(super) record: Record,
-    pub(super) then: Option<(String, Lifetime)>,
-    /// The check, and the fingerprint of the certificate that it expects.
-    pub(super) check: Option<(CheckSpec, Sha256)>,
-    /// The key hashes of the roots in the files.
-    pub(super) roots: Option<Vec<String>>,
+    pub(super) job: Job,
+    /// True if the files were replaced just now.
+    pub(super) is_new: bool,
 }
 
-/// Why a check has failed.
-enum CheckFailure {
-    /// The program runs, and has not read the files.
-    OtherCertificate { expected: Sha256, why: Diagnostic },
-    /// The check has seen no certificate.
-    NoAnswer(Diagnostic),
+enum Step {
+    Due,
+    Reloading,
+    /// With the result of the command, if it was due.
+    Checking(Option<Arc<Ran>>, AbortOnDropHandle<Checked>),
 }
 
-/// Runs each command once that has not taken effect for the current files, and the checks.
-pub(super) async fn run(jobs: &mut [Job], probe: Option<&Probe>) {
-    let mut commands = BTreeMap::<Option<String>, Vec<&mut Job>>::new();
-    for job in jobs {
-        commands.entry(job.then.as_ref().map(|(command, _)| command.clone())).or_default().push(job);
+struct Command {
+    task: AbortOnDropHandle<Ran>,
+    /// The jobs as they were when it started.
+    jobs: Vec<(String, Job)>,
+}
+
+type Records = BTreeMap<String, Record>;
+
+impl Reloads {
+    pub(super) fn new(probe: Option<Probe>) -> Reloads {
+        Reloads { probe, jobs: BTreeMap::new(), commands: BTreeMap::new() }
     }
-    // Concurrently, so that a command that hangs delays no other program.
-    join_all(commands.into_iter().map(|(command, jobs)| reload(command, jobs, probe))).await;
+
+    /// Replaces the jobs. One that has not changed continues; a changed one abandons its check.
+    pub(super) fn set(&mut self, written: Vec<Written>) {
+        let mut former = std::mem::take(&mut self.jobs);
+        for Written { name, job, is_new } in written {
+            let same = former.remove(&name).filter(|(former, _)| !is_new && *former == job);
+            self.jobs.insert(name, same.unwrap_or((job, Step::Due)));
+        }
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.jobs.is_empty() && self.commands.is_empty()
+    }
+
+    /// Records the results of the tasks that have ended, and starts the next ones. Returns true if any has ended.
+    pub(super) fn advance(&mut self, records: &mut Records) -> bool {
+        let has_ended = self.end_commands(records) | self.end_checks(records);
+        self.start_due(records);
+        for (name, record) in records {
+            record.is_busy = self.jobs.contains_key(name);
+        }
+        has_ended
+    }
+
+    fn start_due(&mut self, records: &Records) {
+        let mut due = BTreeMap::<String, (Lifetime, Vec<(String, Job)>)>::new();
+        for (name, (job, step)) in &mut self.jobs {
+            let (Step::Due, Some(record)) = (&step, records.get(name)) else { continue };
+            match job.pending(record) {
+                Some((command, _)) if self.commands.contains_key(command) => {}
+                Some((command, limit)) => {
+                    let (longest, jobs) = due.entry(command.clone()).or_insert((*limit, Vec::new()));
+                    *longest = (*longest).max(*limit);
+                    jobs.push((name.clone(), job.clone()));
+                    *step = Step::Reloading;
+                }
+                // The check comes first, so that a program that has caught up is not reloaded again.
+                None => {
+                    let may_settle = matches!(record.state, State::Current | State::Unstaged);
+                    *step = Step::Checking(None, spawn(check(job.clone(), self.probe.clone(), may_settle)));
+                }
+            }
+        }
+        for (command, (limit, jobs)) in due {
+            self.commands.insert(command.clone(), Command { task: spawn(run(command, limit)), jobs });
+        }
+    }
+
+    fn end_commands(&mut self, records: &mut Records) -> bool {
+        let before = self.commands.len();
+        self.commands.retain(|_, command| {
+            let Some(ran) = (&mut command.task).now_or_never() else { return true };
+            let ran = Arc::new(ran.unwrap_or_else(|error| Err(std::io::Error::from(error).into())));
+            for (name, started) in &command.jobs {
+                let Some(((job, step), record)) = self.jobs.get_mut(name).zip(records.get_mut(name)) else {
+                    continue;
+                };
+                let is_latest = matches!(step, Step::Reloading) && job == started;
+                started.note_command(record, &ran, is_latest);
+                if is_latest {
+                    let task = spawn(check(job.clone(), self.probe.clone(), ran.is_ok()));
+                    *step = Step::Checking(Some(ran.clone()), task);
+                }
+            }
+            false
+        });
+        self.commands.len() < before
+    }
+
+    fn end_checks(&mut self, records: &mut Records) -> bool {
+        let mut has_ended = false;
+        self.jobs.retain(|name, (job, step)| {
+            let (Step::Checking(ran, task), Some(record)) = (&mut *step, records.get_mut(name)) else {
+                return true;
+            };
+            let Some(checked) = task.now_or_never() else { return true };
+            let interrupted = |_| Err(Diagnostic::new(error_code::UNAVAILABLE, "the check was interrupted"));
+            job.conclude(
+                record,
+                ran.as_deref(),
+                checked.unwrap_or_else(interrupted),
+                system_clock()().secs(),
+            );
+            has_ended = true;
+            let runs_again = ran.is_none() && job.pending(record).is_some();
+            if runs_again {
+                tracing::info!(name, "`then` runs again, because the program has not reloaded");
+                *step = Step::Due;
+            }
+            runs_again
+        });
+        has_ended
+    }
 }
 
-async fn reload(command: Option<String>, mut jobs: Vec<&mut Job>, probe: Option<&Probe>) {
-    if !jobs.iter().any(|job| job.is_pending()) {
-        // The check comes first, so that a program that has caught up is not reloaded again.
-        join_all(jobs.iter_mut().map(|job| job.conclude(None, probe))).await;
-        jobs.retain(|job| job.is_pending());
-    }
-    let limits = jobs.iter().filter(|job| job.is_pending()).filter_map(|job| Some(job.then.as_ref()?.1));
-    let Some((command, limit)) = command.zip(limits.max()) else { return };
+fn spawn<T: Send + 'static>(task: impl Future<Output = T> + Send + 'static) -> AbortOnDropHandle<T> {
+    AbortOnDropHandle::new(tokio::spawn(task))
+}
+
+async fn run(command: String, limit: Lifetime) -> Ran {
     let mut shell = child::command("/bin/sh");
     shell.args(["-c", &command]);
-    let ran = child::run(shell, duration(limit)).await;
-    join_all(jobs.into_iter().map(|job| job.conclude(job.is_pending().then_some(&ran), probe))).await;
+    child::run(shell, duration(limit)).await?;
+    sleep(RELOAD_TIME).await;
+    Ok(())
 }
 
-impl Job {
-    /// Returns true if the command has to run.
-    fn is_pending(&self) -> bool {
-        self.then.as_ref().is_some_and(|(command, _)| self.record.reloaded != Some(self.digest_with(command)))
+async fn check(job: Job, probe: Option<Probe>, may_settle: bool) -> Checked {
+    let Some((check, expected)) = job.check.zip(job.leaf) else { return Ok(None) };
+    let probe =
+        probe.ok_or_else(|| Diagnostic::new(error_code::DELIVERY, "this program cannot run `check`"))?;
+    let begin = Instant::now();
+    loop {
+        let seen = probe(check.clone()).await.map(|chain| Leaf::of(&chain));
+        if matches!(&seen, Ok(Some(seen)) if seen.is(&expected)) || !may_settle || begin.elapsed() > SETTLE {
+            return seen.map_err(with_hint);
+        }
+        sleep(CHECKS_APART).await;
     }
+}
 
-    fn digest_with(&self, step: &str) -> String {
-        digest(&[self.record.content.as_deref().unwrap_or_default(), step])
-    }
-
-    /// Runs the check, and records the result. `ran` is that of the command, if it was due.
-    async fn conclude(&mut self, ran: Option<&Result<(), RunError>>, probe: Option<&Probe>) {
-        let failure = ran.and_then(|ran| ran.as_ref().err());
-        if ran.is_some() {
-            self.record.checked = None;
+fn with_hint(why: Diagnostic) -> Diagnostic {
+    let hint = match why.code {
+        error_code::HANDSHAKE_FAILED => {
+            "correct `address` and `starttls` of the check; it needs TLS 1.3, or TLS 1.2 with ECDHE and AES-GCM or ChaCha20"
         }
-        if let (Some(Ok(())), Some((command, _))) = (ran, &self.then) {
-            self.record.reloaded = Some(self.digest_with(command));
-            self.record.was_reloaded = true;
-        }
-        let may_settle = failure.is_none() && (self.record.was_written || self.record.was_reloaded);
-        let checked = match self.verify(probe, may_settle).await {
-            Ok(()) => {
-                self.record.lost_reloads = LostReloads::default();
-                Ok(())
-            }
-            Err(CheckFailure::OtherCertificate { expected, why }) => {
-                self.plan_repetition(expected, ran);
-                Err(why)
-            }
-            Err(CheckFailure::NoAnswer(why)) => Err(why),
-        };
-        let is_starting = self.is_starting(failure, checked.as_ref().err());
-        if failure.is_none() || is_starting {
-            self.record.roots.clone_from(&self.roots);
-        }
-        // The message leaves out the command, which may contain a password.
-        let failed = |error: &RunError| {
-            let why = Diagnostic::new(error_code::DELIVERY, "the command in `then` failed");
-            error
-                .add_to(why)
-                .hint("start the program, or correct the command; it is repeated until it succeeds")
-        };
-        match failure.map(failed).or(checked.err()) {
-            None => {
-                self.record.first = None;
-                self.record.set(State::Current, None);
-            }
-            why => self.record.set(if is_starting { State::Waiting } else { State::Failed }, why),
-        }
-    }
-
-    /// Counts a command that has succeeded without effect, or makes it pending again once its pause is over.
-    fn plan_repetition(&mut self, expected: Sha256, ran: Option<&Result<(), RunError>>) {
-        let now = system_clock()().secs();
-        match ran {
-            Some(Ok(())) => self.record.lost_reloads.add(expected, now),
-            None if self.then.is_some() && self.record.lost_reloads.is_due(now) => {
-                tracing::info!(name = self.name, "`then` runs again, because the program has not reloaded");
-                self.record.reloaded = None;
-            }
-            _ => {}
-        }
-    }
-
-    /// Returns true if the program has its first files, and these failures are those of a stopped program.
-    fn is_starting(&self, command: Option<&RunError>, check: Option<&Diagnostic>) -> bool {
-        let Some((_, written_at)) = self.record.first else { return false };
-        let may_be_stopped = command.is_none_or(|error| {
-            matches!(error, RunError::Failed { status, .. } if status.code().is_some_and(|code| !NOT_EXECUTED.contains(&code)))
-        });
-        may_be_stopped
-            && match self.check {
-                Some(_) => check.is_some_and(|why| why.code == error_code::PEER_UNREACHABLE),
-                None => system_clock()().secs() - written_at < i64::from(FIRST_START.secs()),
-            }
-    }
-
-    async fn verify(&mut self, probe: Option<&Probe>, may_settle: bool) -> Result<(), CheckFailure> {
-        let Some((check, expected)) = &self.check else { return Ok(()) };
-        let done = Some(self.digest_with(&format!("{check:?}")));
-        if self.record.checked == done {
-            return Ok(());
-        }
-        let Some(probe) = probe else {
-            let why = Diagnostic::new(error_code::DELIVERY, "this program cannot run `check`");
-            return Err(CheckFailure::NoAnswer(why));
-        };
-        let begin = Instant::now();
-        loop {
-            let why = match probe(check.clone()).await {
-                Ok(served) if served == *expected => break,
-                Ok(served) => CheckFailure::OtherCertificate {
-                    expected: *expected,
-                    why: self.explain_other(check, *expected, served),
-                },
-                Err(why) => CheckFailure::NoAnswer(
-                    why.hint("start the program, or correct `address` and `starttls` of the check"),
-                ),
-            };
-            if !may_settle || begin.elapsed() > SETTLE {
-                return Err(why);
-            }
-            sleep(CHECKS_APART).await;
-        }
-        self.record.checked = done;
-        Ok(())
-    }
-
-    fn explain_other(&self, check: &CheckSpec, expected: Sha256, served: Sha256) -> Diagnostic {
-        let hint = match self.then {
-            Some(_) => {
-                "`then` is repeated, with growing pauses; if that does not help, see the program's log: its configuration must name these files"
-            }
-            None => {
-                "reload the program, or give the entry a `then`; the program's configuration must name these files"
-            }
-        };
-        Diagnostic::new(error_code::DELIVERY, format!("{} still serves another certificate", check.address))
-            .compared(format!("sha256 {}", expected.short()), format!("sha256 {}", served.short()))
-            .hint(hint)
-    }
+        _ => "start the program, or correct `address` and `starttls` of the check",
+    };
+    why.hint(hint)
 }

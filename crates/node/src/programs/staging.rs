@@ -132,11 +132,10 @@ impl Staged {
         })
     }
 
-    /// Returns the CRLs, encoded anew as PEM.
-    pub(super) fn lists(&self) -> Result<Option<String>, Diagnostic> {
+    pub(super) fn lists(&self) -> Result<Option<Vec<Crl>>, Diagnostic> {
         self.parse(LISTS, pem::TEXT_BYTES_MAX as u64, |text| {
             let blocks = pem::decode(text).ok().filter(|blocks| !blocks.is_empty())?;
-            blocks.iter().map(|block| Some(Crl::from_der(&block.der).ok()?.to_pem())).collect()
+            blocks.iter().map(|block| Crl::from_der(&block.der).ok()).collect()
         })
     }
 

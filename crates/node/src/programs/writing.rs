@@ -17,7 +17,7 @@ use super::staging::{chain_pem, combined};
 use super::{Format, ProgramSpec};
 use crate::member::dependents::Certified;
 
-pub(super) const CHAIN: &str = "tls.crt";
+const CHAIN: &str = "tls.crt";
 const KEY: &str = "tls.key";
 const ROOTS: &str = "ca.crt";
 const LISTS: &str = "crl.pem";
@@ -142,7 +142,6 @@ fn check_only_lists(path: &Path, present: &[u8]) -> Result<(), Diagnostic> {
 fn set_written(record: &mut Record, content: String) {
     record.content = Some(content);
     record.reloaded = None;
-    record.checked = None;
     record.was_written = true;
 }
 

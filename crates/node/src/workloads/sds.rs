@@ -2,8 +2,10 @@
 //!
 //! A stream waits while its secret does not exist. If it failed instead, Envoy would open its port without the secret.
 
+use std::time::Duration;
+
 use certus_pki::escape::{line, shorten};
-use certus_pki::{Crl, pem};
+use certus_pki::{Certificate, Crl, Diagnostic, error_code, pem};
 use certus_runtime::metrics::Metrics;
 use certus_wire::rpc::{Incoming, Outgoing};
 use certus_wire::sds::secret::Kind;
@@ -13,10 +15,11 @@ use certus_wire::sds::{
 };
 use futures_util::stream;
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
 use tonic::{Request, Response, Status};
 
 use super::source::Source;
-use crate::member::dependents::Lists;
+use crate::member::dependents::{Dependents, InForce, Lists, Reporter};
 
 const SECRET_TYPE: &str = "type.googleapis.com/envoy.extensions.transport_sockets.tls.v3.Secret";
 /// The names of the two secrets, as in SPIRE. The workload's SPIFFE ID and `spiffe://CLUSTER` mean the same.
@@ -26,10 +29,15 @@ const ROOTS: &str = "ROOTCA";
 const NAMES_MAX: usize = 4;
 /// The limit of a client's text in a log line or a status.
 const TEXT_CHARS_MAX: usize = 300;
+/// A client that has not answered after this time fails, so that no new issuer waits for it.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The service for one workload.
 #[derive(Clone)]
 pub(super) struct Sds {
+    /// The workload's name in the status.
+    pub(super) name: String,
+    pub(super) dependents: Dependents,
     pub(super) source: Source,
     pub(super) lists: watch::Receiver<Lists>,
     pub(super) metrics: Metrics,
@@ -47,7 +55,9 @@ impl SecretDiscoveryService for Sds {
             names: Vec::new(),
             sent: Vec::new(),
             version: 0,
-            is_answered: true,
+            unanswered: None,
+            answer_by: None,
+            reporter: self.dependents.reporter(self.name.clone()),
         };
         let responses = stream::try_unfold(subscription, |mut subscription| async move {
             Ok(subscription.next().await?.map(|response| (response, subscription)))
@@ -65,19 +75,23 @@ struct Subscription {
     sent: Vec<Resource>,
     /// The number of that response, which is its version and its nonce.
     version: u64,
-    /// True once Envoy has accepted or rejected it.
-    is_answered: bool,
+    /// Its content, until Envoy has accepted or rejected it.
+    unanswered: Option<InForce>,
+    answer_by: Option<Instant>,
+    reporter: Reporter,
 }
 
 impl Subscription {
     /// Waits until the secrets differ from those that were sent. `None` if the client has ended its stream.
     async fn next(&mut self) -> Result<Option<DiscoveryResponse>, Status> {
         loop {
-            let resources = self.resources()?;
+            let mut content = InForce::default();
+            let resources = self.resources(&mut content)?;
             if !resources.is_empty() && resources != self.sent {
                 self.sent.clone_from(&resources);
                 self.version += 1;
-                self.is_answered = false;
+                self.unanswered = Some(content);
+                self.answer_by.get_or_insert_with(|| Instant::now() + ANSWER_TIMEOUT);
                 return Ok(Some(DiscoveryResponse {
                     version_info: self.version.to_string(),
                     resources,
@@ -92,17 +106,27 @@ impl Subscription {
                 },
                 () = self.sds.source.changed() => {}
                 Ok(()) = self.sds.lists.changed() => {}
+                () = sleep_until(self.answer_by.unwrap_or_else(Instant::now)), if self.answer_by.is_some() => {
+                    self.answer_by = None;
+                    self.reporter.set_fault(Some(fault("Envoy has not acknowledged a secret")));
+                }
             }
         }
     }
 
     fn receive(&mut self, request: DiscoveryRequest) -> Result<(), Status> {
-        if !self.is_answered && request.response_nonce == self.version.to_string() {
-            self.is_answered = true;
+        if request.response_nonce == self.version.to_string()
+            && let Some(content) = self.unanswered.take()
+        {
+            self.answer_by = None;
             if let Some(error) = request.error_detail {
                 self.sds.metrics.sds_rejected();
                 let why = shorten(&error.message, TEXT_CHARS_MAX);
                 tracing::warn!(workload = self.sds.source.spiffe_id, why = %line(&why), "Envoy has rejected a secret");
+                self.reporter
+                    .set_fault(Some(fault("Envoy has rejected a secret").fact("it says", line(&why))));
+            } else {
+                self.reporter.set(content, None);
             }
         }
         if request.resource_names.len() > NAMES_MAX {
@@ -112,16 +136,16 @@ impl Subscription {
         Ok(())
     }
 
-    /// Returns those of the requested secrets that exist now.
-    fn resources(&self) -> Result<Vec<Resource>, Status> {
+    /// Returns those of the requested secrets that exist now, and describes them in `content`.
+    fn resources(&self, content: &mut InForce) -> Result<Vec<Resource>, Status> {
         let source = &self.sds.source;
         source.check_running()?;
         let mut resources = Vec::new();
         for name in &self.names {
             let kind = if name == CERTIFICATE || *name == source.spiffe_id {
-                self.certificate()?
+                self.certificate(content)?
             } else if name == ROOTS || *name == source.trust_domain {
-                self.validation_context()
+                self.validation_context(content)
             } else {
                 return Err(Status::not_found(format!(
                     "there is no secret `{}`: the certificate is `{CERTIFICATE}` or `{}`, and the roots are `{ROOTS}` or `{}`",
@@ -138,7 +162,7 @@ impl Subscription {
         Ok(resources)
     }
 
-    fn certificate(&self) -> Result<Option<Kind>, Status> {
+    fn certificate(&self, content: &mut InForce) -> Result<Option<Kind>, Status> {
         let is_certificate = |secret: &Secret| matches!(secret.kind, Some(Kind::TlsCertificate(_)));
         let had_one = || self.sent.iter().filter_map(|resource| resource.value.as_ref()).any(is_certificate);
         let certified = match self.sds.source.svid() {
@@ -146,6 +170,7 @@ impl Subscription {
             Err(status) if had_one() => return Err(status),
             _ => return Ok(None),
         };
+        content.certs = vec![certified.id];
         let key = certified.key.to_pem().map_err(|error| Status::internal(error.to_string()))?;
         Ok(Some(Kind::TlsCertificate(TlsCertificate {
             certificate_chain: Some(inline(
@@ -157,15 +182,24 @@ impl Subscription {
 
     /// Returns the roots only together with the CRLs: without those, Envoy would accept revoked callers. A forbidden
     /// workload gets them too, because its Envoy goes on with the last certificate.
-    fn validation_context(&self) -> Option<Kind> {
+    fn validation_context(&self, content: &mut InForce) -> Option<Kind> {
         let crls = self.sds.lists.borrow().crls.clone();
         (!crls.is_empty()).then(|| {
+            let current = self.sds.source.credentials.current();
+            let roots =
+                current.bundle().roots().iter().filter_map(|root| Certificate::from_der(root.der()).ok());
+            content.roots = Some(roots.map(|root| root.key_hash()).collect());
+            content.lists = Some(crls.iter().filter_map(|crl| crl.authority_key_id.clone()).collect());
             Kind::ValidationContext(ValidationContext {
                 trusted_ca: Some(inline(self.sds.source.roots(certificate_pem))),
                 crl: Some(inline(crls.iter().map(Crl::to_pem).collect::<String>())),
             })
         })
     }
+}
+
+fn fault(message: &str) -> Diagnostic {
+    Diagnostic::new(error_code::DELIVERY, message).hint("see Envoy's log")
 }
 
 fn certificate_pem(der: &[u8]) -> Vec<u8> {

@@ -72,7 +72,7 @@ impl SideTasks {
         );
         registry.register(
             "program_expiry_timestamp_seconds",
-            "When the newest certificate of a program or workload expires, Unix time",
+            "When the certificate that a program or workload uses expires, Unix time",
             self.program_expiry.clone(),
         );
         registry.register("sds_rejected", "Secrets that Envoy has rejected", self.sds_rejected.clone());

@@ -11,8 +11,8 @@ use clap::Args;
 mode, runs `then` and `check`, and exits. It does only what is not done yet, and calls no manager.
 Only root may be able to change the configuration. Exits with 3 if an entry failed.
 
-certus-deliver.path runs it when the worker has something new. A worker without --delivery-dir
-does all this itself.
+certus-deliver.path runs it when the worker has something new, and every 30 seconds. A worker
+without --delivery-dir does all this itself.
 
 Examples:
   certus deliver
@@ -32,4 +32,7 @@ pub(crate) struct Deliver {
     /// File with lines NAME=VALUE for the variables in the configuration [default: certus.env beside the configuration, if it exists]
     #[arg(long, value_name = "FILE")]
     pub(crate) env_file: Option<PathBuf>,
+    /// Print the entries only if files were written, a command ran, or a state changed
+    #[arg(long)]
+    pub(crate) changes_only: bool,
 }

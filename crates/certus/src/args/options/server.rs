@@ -22,6 +22,7 @@ pub(crate) enum Starttls {
     Pop3,
     Ftp,
     Ldap,
+    Mysql,
 }
 
 impl Starttls {
@@ -34,6 +35,7 @@ impl Starttls {
             Starttls::Pop3 => 110,
             Starttls::Ftp => 21,
             Starttls::Ldap => 389,
+            Starttls::Mysql => 3306,
         }
     }
 }

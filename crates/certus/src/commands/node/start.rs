@@ -14,7 +14,7 @@ use certus_client::home;
 use certus_config::{Config, MtlsWord, NodeKind, Overrides, warnings};
 use certus_node::admin::AdminPorts;
 use certus_node::crl_file::CrlFileSpec;
-use certus_node::{Crls, Node, NodeConfig, NodeOptions, PeerId, StartError, Succession, WorkloadSpec};
+use certus_node::{Crls, Node, NodeConfig, NodeOptions, PeerId, StartError, Succession};
 use certus_pki::{Diagnostic, Explain, NodeId, Role, error_code};
 use certus_server::{Manager, ManagerOptions};
 use certus_sources::ct_watch::CtWatchSpec;
@@ -86,7 +86,7 @@ pub(crate) async fn manager_beside(
 async fn worker(context: &Context, start: &Start) -> Result<Exit, Diagnostic> {
     refuse_managers_options(start)?;
     let mut config = read_config_and_warn(start, NodeKind::Worker)?;
-    config.workloads.iter().try_for_each(WorkloadSpec::check)?;
+    programs::check_sockets(&config.workloads)?;
     if let Some(token) = &start.service_account_token {
         config.id = Some(by_rule::pod_id(token)?);
     }
@@ -220,7 +220,7 @@ async fn reload(node: &Node, own: &FixedSettings, start: &Start, flags: &ConfigO
         let left = own.changed_keys(&FixedSettings::of(&config));
         let certificates = config.certificates.clone();
         let workloads = config.workloads.clone();
-        workloads.iter().try_for_each(WorkloadSpec::check)?;
+        programs::check_sockets(&workloads)?;
         let is_reporting = config.report_connections;
         flags.apply(config).map(|next| (next, workloads, certificates, is_reporting, left))
     });

@@ -99,6 +99,13 @@ fn ldap(stream: &mut TcpStream) {
     stream.write_all(&[0x30, 12, 2, 1, 1, 0x78, 7, 10, 1, 0, 4, 0, 4, 0]).unwrap();
 }
 
+fn mysql(stream: &mut TcpStream) {
+    stream.write_all(b"\x16\0\0\0\x0a8.4.0\0\x01\0\0\0abcdefgh\0\0\x0a").unwrap();
+    let mut request = [0; 36];
+    stream.read_exact(&mut request).unwrap();
+    assert_eq!((&request[..4], request[5] & 0x08), (&[32, 0, 0, 1][..], 0x08), "an SSLRequest");
+}
+
 fn http(stream: &mut TcpStream) {
     let mut some = [0; 16];
     let _ = stream.read(&mut some);
@@ -120,13 +127,14 @@ fn the_server_name_can_be_chosen() {
 #[test]
 fn starttls_works_for_every_protocol() {
     let world = fleet();
-    let protocols: [(&str, Dialogue); 6] = [
+    let protocols: [(&str, Dialogue); 7] = [
         ("smtp", smtp),
         ("postgres", postgres),
         ("imap", imap),
         ("pop3", pop3),
         ("ftp", ftp),
         ("ldap", ldap),
+        ("mysql", mysql),
     ];
     for (protocol, dialogue) in protocols {
         let address = format!("127.0.0.1:{}", serve(&world, dialogue));

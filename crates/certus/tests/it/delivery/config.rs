@@ -47,3 +47,16 @@ fn a_wrong_entry_is_refused_with_its_line() {
     let said = world.run(&["agent", "start", "--data-dir", "a", "--config", "w.yaml"]).failed(2, "CT-5102");
     assert!(said.stderr.contains("certificates: is for nodes of a cluster"), "{}", said.stderr);
 }
+
+#[test]
+fn a_key_of_postgres_gets_a_mode_that_postgresql_accepts() {
+    let world = World::new();
+    for (owner, mode) in [("postgres", "0600"), ("root", "0640")] {
+        world.write(
+            "w.yaml",
+            &format!("certificates: [{{names: a, dir: a, owner: {owner}, group: postgres}}]"),
+        );
+        let shown = world.run(&["config", "info", "w.yaml", "--json"]).ok().json();
+        assert_eq!(shown["configuration"]["certificates"][0]["mode"], mode);
+    }
+}

@@ -236,6 +236,7 @@ fn publish_replaces_no_key_or_certificate() {
     configure(&world, "publish: {crl: lists.pem}");
     let node = worker(&world);
     node.wait_for_log("contains a key or a certificate");
+    wait_for_status(&world, &["publish lists.pem: "]);
     assert_eq!(text(&world, "lists.pem"), roots);
     world.write("lists.pem", "");
     until("the lists are written", || text(&world, "lists.pem").contains("X509 CRL"), || node.log());

@@ -93,7 +93,7 @@ fn no_handshake_fails_through_renewals_and_a_root_rotation() {
   - {{{common}, dir: haproxy, also: pem, then: 'kill -USR2 $(cat haproxy.pid)', check: {{address: '127.0.0.1:{haproxy}'}}}}
   - {{{common}, dir: postgres, owner: 65534, then: 'kill -HUP $(head -1 db/postmaster.pid)',
      check: {{address: '127.0.0.1:{postgres}', starttls: postgres}}}}
-  - {{{common}, dir: redis, then: 'redis-cli -s redis.sock config set tls-cert-file redis/tls.crt',
+  - {{{common}, dir: redis, then: 'redis-cli -e -s redis.sock config set tls-cert-file redis/tls.crt',
      check: {{address: '127.0.0.1:{redis}'}}}}
   - {{names: app, dir: app, profile: client, also: pem}}"
     );

@@ -54,6 +54,24 @@ fn a_socket_that_others_could_reach_is_refused() {
 }
 
 #[test]
+fn a_missing_directory_stops_only_its_workload_until_it_exists() {
+    let site = Site::new();
+    let _manager = site.world.manager();
+    for workload in ["db", "web"] {
+        site.run(&format!("workload allow {workload} --on db-1")).ok();
+    }
+    let config = site.section(&["db", "web"]);
+    fs::remove_dir(site.world.path("db")).unwrap();
+    let _worker = site.worker("db-1", &config);
+    site.save("web");
+    site.until("the status names it", || {
+        site.run("cluster status").stdout.contains("workload/db: cannot use")
+    });
+    site.section(&["db"]);
+    site.save("db");
+}
+
+#[test]
 fn a_deleted_socket_is_opened_again() {
     let site = Site::new();
     let _manager = site.world.manager();
@@ -82,7 +100,8 @@ fn sockets_follow_reloads_and_restarts() {
     };
     reload(&site.section(&["db", "web"]));
     site.save("web");
-    reload(&site.section(&["db"]).replace("db/api", "none/api"));
+    // Other users can enter that directory.
+    reload(&site.section(&["db"]).replace("db/api", "api"));
     worker.wait_for_log("keeping the old one");
     assert_eq!(site.save("db"), first);
     reload(&site.section(&["web"]));

@@ -170,6 +170,9 @@ fn sds_waits_for_a_secret_and_does_not_repeat_a_rejected_one() {
         .try_send(DiscoveryRequest { response_nonce: first.nonce, error_detail, ..request("default") })
         .unwrap();
     worker.wait_for_log("a key of the wrong type");
+    site.until("the status names it", || {
+        site.run("cluster status").stdout.contains("workload/db: Envoy has rejected")
+    });
     assert_eq!(number(&site.world.path("db-1"), "certus_sds_rejected_total"), Some(1.0));
     site.run("cert rotate workload/db").ok();
     assert_ne!(site.wait(responses.message()).unwrap().unwrap().resources, first.resources);

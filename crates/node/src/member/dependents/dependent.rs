@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
-    CertId, Certificate, Csr, KeyType, Lifetime, NodeId, PrivateKey, San, Sha256, Signer, UnixTime,
-    error_code,
+    CertId, Certificate, Csr, KeyType, Lifetime, NodeId, PrivateKey, San, Signer, UnixTime, error_code,
 };
 use certus_runtime::clock::jitter;
 use certus_runtime::renewal_schedule::{CHECK_INTERVAL, renewal_due, retry_after, time_until};
@@ -17,7 +16,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-use super::Dependents;
+use super::{Dependents, Reporter};
 
 /// The shortest time between two attempts, however often the cluster changes.
 const ATTEMPTS_APART: Duration = Duration::from_millis(500);
@@ -47,7 +46,7 @@ pub(crate) struct Order {
 
 impl Order {
     /// Returns the holder's name in the status, the metrics and the log.
-    fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match &self.holder {
             Holder::Program { entry, .. } => entry.clone(),
             Holder::Workload(workload) => format!("workload/{workload}"),
@@ -102,7 +101,7 @@ impl Certified {
 /// The certificate of one program or workload.
 pub(crate) struct Dependent {
     all: Dependents,
-    number: u64,
+    pub(crate) reporter: Arc<Reporter>,
     order: Order,
     /// The newest certificate, and when it is due.
     current: Option<(Arc<Certified>, UnixTime)>,
@@ -121,14 +120,12 @@ pub(crate) struct Dependent {
 }
 
 impl Dependent {
-    pub(super) fn new(
-        all: Dependents,
-        number: u64,
-        order: Order,
-        stored: Option<Arc<Certified>>,
-    ) -> Dependent {
-        all.update(number, |state| {
-            state.name = order.name();
+    pub(super) fn new(all: Dependents, order: Order, stored: Option<Arc<Certified>>) -> Dependent {
+        let reporter = Arc::new(all.reporter(order.name()));
+        reporter.update(|state| {
+            state.is_holder = true;
+            // A workload may still use a certificate from before a restart or a reload.
+            state.is_incomplete = matches!(order.holder, Holder::Workload(_));
             state.cert = stored.as_ref().map(|stored| (stored.id, stored.leaf.not_after));
         });
         Dependent {
@@ -136,7 +133,7 @@ impl Dependent {
             to_renew: all.0.to_renew.subscribe(),
             connected: all.0.connected.subscribe(),
             all,
-            number,
+            reporter,
             order,
             current: stored.map(with_due_time),
             next_key: None,
@@ -168,7 +165,7 @@ impl Dependent {
                 self.next_key = None;
                 self.current = Some(with_due_time(certified.clone()));
                 let cert = Some((certified.id, certified.leaf.not_after));
-                self.all.update(self.number, |state| (state.cert, state.refusal) = (cert, None));
+                self.reporter.update(|state| (state.cert, state.refusal) = (cert, None));
                 tracing::info!(name, serial = %certified.id.serial, not_after = %certified.leaf.not_after,
                     "got a certificate for another program");
             }
@@ -178,7 +175,7 @@ impl Dependent {
                 self.pause = retry_after(self.failures, not_after, now, jitter());
                 // A single attempt also fails when its manager stops, or an election is held.
                 if self.failures > 1 || !certus_wire::status::is_passing(why) {
-                    self.all.update(self.number, |state| {
+                    self.reporter.update(|state| {
                         if state.refusal.replace(why.clone()).is_none_or(|last| last.code != why.code) {
                             tracing::warn!(name, code = %why.code, %why, hint = why.hint,
                                 "cannot get a certificate for another program; trying again");
@@ -187,19 +184,11 @@ impl Dependent {
                 }
             }
         }
+        if !outcome.as_ref().is_err_and(certus_wire::status::is_passing) {
+            self.reporter.set_complete(true);
+        }
         self.attempted_at = Some(Instant::now());
         outcome
-    }
-
-    /// Reports why the program does not have or does not use the current certificate; `None` if it does.
-    pub(crate) fn set_fault(&self, fault: Option<Diagnostic>) {
-        self.all.update(self.number, |state| state.fault = fault);
-    }
-
-    /// Reports the keys of the roots that the program has. A worker follows a root rotation only once all its
-    /// programs have the new root.
-    pub(crate) fn set_roots(&self, roots: Vec<Sha256>) {
-        self.all.update(self.number, |state| state.roots = Some(roots));
     }
 
     async fn wait_until_due(&mut self) {
@@ -252,12 +241,6 @@ impl Dependent {
             self.next_key = None;
         }
         certified
-    }
-}
-
-impl Drop for Dependent {
-    fn drop(&mut self) {
-        self.all.remove(self.number);
     }
 }
 

@@ -30,14 +30,24 @@ pub(crate) struct Lists {
     pub(crate) failure: Option<Diagnostic>,
 }
 
-/// Starts a task that follows the lists until `stop`.
-pub(super) fn follow(api: Api, credentials: Credentials, stop: CancellationToken) -> watch::Receiver<Lists> {
+/// Starts a task that follows the lists until `stop`. `connected` changes when a manager is back.
+pub(super) fn follow(
+    api: Api,
+    credentials: Credentials,
+    connected: watch::Receiver<()>,
+    stop: CancellationToken,
+) -> watch::Receiver<Lists> {
     let (lists, receiver) = watch::channel(Lists::default());
-    tokio::spawn(async move { stop.run_until_cancelled(run(&api, &credentials, &lists)).await });
+    tokio::spawn(async move { stop.run_until_cancelled(run(&api, &credentials, connected, &lists)).await });
     receiver
 }
 
-async fn run(api: &Api, credentials: &Credentials, lists: &watch::Sender<Lists>) {
+async fn run(
+    api: &Api,
+    credentials: &Credentials,
+    mut connected: watch::Receiver<()>,
+    lists: &watch::Sender<Lists>,
+) {
     let mut have = Vec::new();
     let mut held = Vec::new();
     let mut failures = 0;
@@ -65,7 +75,10 @@ async fn run(api: &Api, credentials: &Credentials, lists: &watch::Sender<Lists>)
                 }
                 // The next call answers at once, and so ends the failure.
                 have.clear();
-                tokio::time::sleep(RETRY.pause(failures)).await;
+                tokio::select! {
+                    () = tokio::time::sleep(RETRY.pause(failures)) => {}
+                    Ok(()) = connected.changed() => failures = failures.min(1),
+                }
             }
         }
     }

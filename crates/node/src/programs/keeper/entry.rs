@@ -2,26 +2,30 @@
 
 use std::sync::Arc;
 
-use certus_pki::{Certificate, Crl, Diagnostic, Sha256, error_code};
+use certus_pki::{Certificate, Crl, Diagnostic, Lifetime, error_code};
+use certus_tls::Credentials;
 use certus_wire::status::is_passing;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::Keeper;
-use crate::member::dependents::{Certified, Dependent, Holder, Order};
+use super::urgency::Urgency;
+use crate::member::dependents::{Certified, Dependent, Holder, InForce, Order, Reporter};
 use crate::programs::ProgramSpec;
-use crate::programs::outcome::{Outcome, Record, State};
+use crate::programs::outcome::{Outcome, State};
 use crate::programs::staging::file_of;
+
+/// The successor of a certificate that expires within this time is not delayed.
+const EXPIRES_SOON: Lifetime = Lifetime::from_secs(60);
 
 /// An entry. Dropping it ends the renewals.
 pub(super) struct Entry {
-    pub(super) spec: ProgramSpec,
     pub(super) progress: Progress,
     /// A certificate that is only in memory.
     pub(super) unstaged: Option<Arc<Certified>>,
     /// True if it has a certificate, or has failed to get one.
     has_answer: bool,
-    status: watch::Sender<Status>,
+    newest: Option<Arc<Certified>>,
     _task: AbortOnDropHandle<()>,
 }
 
@@ -32,17 +36,12 @@ pub(super) struct Attempt {
     pub(super) result: Result<Arc<Certified>, Diagnostic>,
 }
 
-/// The state of a program, as reported to the managers.
-#[derive(Clone, Default, PartialEq, Eq)]
-struct Status {
-    fault: Option<Diagnostic>,
-    roots: Option<Vec<Sha256>>,
-}
-
 /// How far the delivery of an entry, or of `publish`, is.
-#[derive(Default)]
 pub(super) struct Progress {
     name: String,
+    reporter: Arc<Reporter>,
+    /// True if the program is given the CRLs.
+    pub(super) has_lists: bool,
     pub(super) is_staged: bool,
     /// True if it was staged when the latest request was made.
     pub(super) is_requested: bool,
@@ -50,7 +49,7 @@ pub(super) struct Progress {
     pub(super) is_settled: bool,
     state: State,
     why: Option<Diagnostic>,
-    roots: Option<Vec<Sha256>>,
+    in_force: InForce,
     /// The fault that was logged last.
     logged: Option<Diagnostic>,
 }
@@ -59,7 +58,7 @@ impl Entry {
     /// Starts to keep the entry's certificate current. `stored` is the staged one.
     pub(super) fn start(
         keeper: &Keeper,
-        spec: ProgramSpec,
+        spec: &ProgramSpec,
         stored: Option<Certified>,
         attempts: mpsc::Sender<Attempt>,
     ) -> Entry {
@@ -72,84 +71,88 @@ impl Entry {
             key_type: spec.key_type,
             lifetime: spec.lifetime,
         };
-        let (status, statuses) = watch::channel(Status::default());
-        let task =
-            tokio::spawn(renew(keeper.dependents.add(order, stored), file_of(&spec), attempts, statuses));
+        let dependent = keeper.dependents.add(order, stored.clone());
+        let progress = Progress::new(spec.name(), dependent.reporter.clone(), spec.has_crl);
         Entry {
-            progress: Progress { is_staged, ..Progress::new(spec.name()) },
-            spec,
+            progress: Progress { is_staged, ..progress },
             unstaged: None,
             has_answer: is_staged,
-            status,
-            _task: AbortOnDropHandle::new(task),
+            newest: stored,
+            _task: AbortOnDropHandle::new(tokio::spawn(renew(dependent, file_of(spec), attempts))),
         }
     }
 
-    /// Takes the result of an attempt. Returns true if there is a certificate to stage.
-    pub(super) fn attempted(&mut self, result: Result<Arc<Certified>, Diagnostic>) -> bool {
+    /// Takes the result of an attempt. If that is a certificate, returns how soon to stage it.
+    pub(super) fn attempted(
+        &mut self,
+        result: Result<Arc<Certified>, Diagnostic>,
+        credentials: &Credentials,
+    ) -> Option<Urgency> {
         self.has_answer = true;
         self.progress.is_settled |= result.as_ref().is_err_and(|why| !is_passing(why));
-        result.map(|certified| self.unstaged = Some(certified)).is_ok()
+        let certified = result.ok()?;
+        self.unstaged = Some(certified.clone());
+        let current = credentials.current();
+        let can_wait = self.newest.replace(certified).is_some_and(|former| {
+            credentials.now().plus(EXPIRES_SOON) < former.leaf.not_after
+                && current.bundle().revocation(&former.id).is_none()
+                && !current.bundle().has_distrusted(&former.id.issuer)
+        });
+        Some(if can_wait { Urgency::Planned } else { Urgency::Prompt })
     }
 
     /// Returns true if a delivery need not wait for this entry's certificate, or for the CRL of its issuer.
     pub(super) fn is_gathered(&self, lists: &[Crl]) -> bool {
         let has_list =
             |new: &Arc<Certified>| lists.iter().any(|crl| crl.authority_key_id == new.leaf.authority_key_id);
-        self.has_answer && (!self.spec.has_crl || self.unstaged.as_ref().is_none_or(has_list))
-    }
-
-    /// Reports the entry's state. `common` is a fault of all entries, and `no_lists` says why there are no CRLs.
-    pub(super) fn report(&mut self, common: Option<&Diagnostic>, no_lists: Option<&Diagnostic>) {
-        let fault = self.progress.report(common, no_lists.filter(|_| self.spec.has_crl));
-        let next = Status { fault, roots: self.progress.roots.clone() };
-        self.status.send_if_modified(|status| std::mem::replace(status, next) != *status);
+        self.has_answer && (!self.progress.has_lists || self.unstaged.as_ref().is_none_or(has_list))
     }
 }
 
-async fn renew(
-    mut dependent: Dependent,
-    file: String,
-    attempts: mpsc::Sender<Attempt>,
-    mut statuses: watch::Receiver<Status>,
-) {
+async fn renew(mut dependent: Dependent, file: String, attempts: mpsc::Sender<Attempt>) {
     loop {
-        tokio::select! {
-            result = dependent.next() => {
-                // Fails only if the entry is gone, which also ends this task.
-                let _ = attempts.send(Attempt { file: file.clone(), result }).await;
-            }
-            Ok(()) = statuses.changed() => {
-                let Status { fault, roots } = statuses.borrow_and_update().clone();
-                dependent.set_fault(fault);
-                roots.into_iter().for_each(|roots| dependent.set_roots(roots));
-            }
-        }
+        let result = dependent.next().await;
+        // Fails only if the entry is gone, which also ends this task.
+        let _ = attempts.send(Attempt { file: file.clone(), result }).await;
     }
 }
 
 fn has_trusted_root(keeper: &Keeper, stored: &Certified) -> bool {
-    let current = keeper.credentials.current();
     let chain: Vec<_> = stored.chain.iter().filter_map(|der| Certificate::from_der(der).ok()).collect();
-    let mut roots = current.bundle().roots().iter().filter_map(|root| Certificate::from_der(root.der()).ok());
-    roots.any(|root| chain.iter().rev().any(|certificate| certificate.verify_signed_by(&root)))
+    keeper.roots().iter().any(|root| chain.iter().rev().any(|certificate| certificate.verify_signed_by(root)))
 }
 
 impl Progress {
-    pub(super) fn new(name: String) -> Progress {
-        Progress { name, ..Progress::default() }
-    }
-
-    /// Takes from the outcome of an earlier request whether the program has files, and which roots.
-    pub(super) fn resume(&mut self, last: &Outcome) {
-        if let Some(record) = last.records.get(&self.name) {
-            self.is_settled |= record.content.is_some();
-            self.roots = roots_of(record);
+    pub(super) fn new(name: String, reporter: Arc<Reporter>, has_lists: bool) -> Progress {
+        Progress {
+            name,
+            reporter,
+            has_lists,
+            is_staged: false,
+            is_requested: false,
+            is_settled: false,
+            state: State::Unstaged,
+            why: None,
+            in_force: InForce::default(),
+            logged: None,
         }
     }
 
-    /// Takes the outcome of the latest request. Returns true if nothing is left to do.
+    /// Takes from the outcome of any request whether the program has files, and what it has loaded.
+    pub(super) fn resume(&mut self, last: &Outcome) {
+        if let Some(record) = last.records.get(&self.name).filter(|record| record.content.is_some()) {
+            self.is_settled = true;
+            self.in_force = record.in_force();
+        }
+    }
+
+    /// Takes the outcome of the latest request, which may be unfinished. Returns true if a step must be repeated.
     pub(super) fn conclude(&mut self, outcome: &Outcome) -> bool {
+        self.is_settled = true;
+        let busy = outcome.records.get(&self.name).filter(|record| record.is_busy);
+        if busy.is_some_and(|record| record.state != State::Failed) {
+            return false;
+        }
         let record = outcome.records.get(&self.name).filter(|record| record.state != State::Unstaged);
         let (state, why) =
             record.map_or_else(|| (State::Failed, Some(unknown())), |record| (record.state, record.why()));
@@ -164,32 +167,26 @@ impl Progress {
         }
         self.state = state;
         self.why = why;
-        self.is_settled = true;
-        self.roots = record.and_then(roots_of).or(self.roots.take());
-        state == State::Current
+        state != State::Current && busy.is_none()
     }
 
-    /// Returns the fault to report, and logs it if it is new.
-    pub(super) fn report(
-        &mut self,
-        common: Option<&Diagnostic>,
-        lesser: Option<&Diagnostic>,
-    ) -> Option<Diagnostic> {
+    /// Reports the state, and logs a new fault. Returns true if there is a fault. `common` is a fault of all
+    /// entries, and `no_lists` says why there are no CRLs.
+    pub(super) fn report(&mut self, common: Option<&Diagnostic>, no_lists: Option<&Diagnostic>) -> bool {
         let grave = common.or(self.why.as_ref().filter(|_| self.state == State::Failed));
         self.is_settled |= grave.is_some();
-        let fault = grave.or(lesser);
+        let fault = grave.or(no_lists.filter(|_| self.has_lists));
         if fault != self.logged.as_ref() {
             if let Some(why) = fault {
                 tracing::warn!(name = self.name, code = %why.code, %why, hint = why.hint, "another program lacks its current files, or does not use them");
             }
             self.logged = fault.cloned();
         }
-        self.logged.clone()
+        let mut in_force = self.in_force.clone();
+        in_force.lists.take_if(|_| !self.has_lists);
+        self.reporter.set(in_force, self.logged.clone());
+        self.logged.is_some()
     }
-}
-
-fn roots_of(record: &Record) -> Option<Vec<Sha256>> {
-    Some(record.roots.as_ref()?.iter().filter_map(|root| root.parse().ok()).collect())
 }
 
 fn unknown() -> Diagnostic {

@@ -7,22 +7,25 @@ use certus_pki::backoff::Backoff;
 use certus_pki::{Diagnostic, Explain, error_code};
 use tokio::time::Instant;
 
-use super::Session;
-use crate::programs::delivery::{DELIVERY_MAX, Delivery, blocking};
+use super::{DELIVERY_INTERVAL, Session};
+use crate::programs::delivery::{Delivery, blocking};
 use crate::programs::outcome::Outcome;
 use crate::programs::staging::{self, Request};
 
 /// The pauses between two looks at the outcome.
-const POLL: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
-/// The pauses after which a request is written again. systemd misses a change while the service runs.
-const REPEAT: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(30));
+const POLL: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(400));
+/// The pauses after which a request is written again. systemd misses a change while the service ends.
+const REPEAT: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
 /// A request is a fault if no delivery has begun after this time.
 const UNANSWERED_MAX: Duration = Duration::from_secs(15);
 
 /// A request whose delivery has not finished.
 pub(super) struct OpenRequest {
     request: Request,
-    since: Instant,
+    /// The time of the first request that no delivery has seen.
+    unanswered_since: Option<Instant>,
+    /// True if the next request is planned because of a failure.
+    is_retried: bool,
     polls: u32,
     polled_at: Instant,
     writes: u32,
@@ -36,35 +39,48 @@ impl OpenRequest {
 }
 
 impl Session<'_> {
-    /// Opens a request if one is due, or looks for the outcome of the open one.
+    /// Looks for the outcome of the open request, and opens another one if that is due.
     pub(super) async fn drive_request(&mut self) {
         let now = Instant::now();
-        match self.request.take() {
-            Some(open) if open.poll_at() <= now => self.poll(open).await,
-            Some(open) => self.request = Some(open),
-            None if self.request_at.take_if(|at| *at <= now).is_some() => self.open_request().await,
-            None => {}
+        if let Some(open) = self.request.take_if(|open| open.poll_at() <= now) {
+            self.poll(open).await;
+        }
+        if self.request_at <= now {
+            self.open_request().await;
         }
     }
 
     async fn open_request(&mut self) {
+        let now = Instant::now();
+        self.request_at = now + DELIVERY_INTERVAL;
+        let since = self.request.take().and_then(|open| open.unanswered_since).unwrap_or(now);
         self.progress().for_each(|progress| progress.is_requested = progress.is_staged);
         if !self.progress().any(|progress| progress.is_requested) {
             return;
         }
         let request = Request { id: RandomState::new().hash_one(()), publish: self.publish.is_some() };
         if let Err(why) = self.write_request(request.clone()).await {
-            return self.finish(Err(why));
+            return self.fail(why);
         }
-        let now = Instant::now();
-        self.request =
-            Some(OpenRequest { request, since: now, polls: 1, polled_at: now, writes: 1, written_at: now });
+        self.request = Some(OpenRequest {
+            request,
+            unanswered_since: Some(since),
+            is_retried: false,
+            polls: 1,
+            polled_at: now,
+            writes: 1,
+            written_at: now,
+        });
+        self.start_own_delivery();
+    }
+
+    /// Starts a delivery if this worker delivers. One that still runs finds the request itself.
+    fn start_own_delivery(&mut self) {
         let programs = &self.keeper.programs;
-        if programs.delivery_dir.is_none() {
-            let mut plan = programs.plan.clone();
-            plan.certificates = self.entries.values().map(|entry| entry.spec.clone()).collect();
-            self.running
-                .spawn(Delivery::in_worker(self.keeper.dir.clone(), programs.probe.clone()).run(Ok(plan)));
+        if programs.delivery_dir.is_none() && self.running.is_empty() {
+            let plan = self.plan.subscribe();
+            let delivery = Delivery::in_worker(self.keeper.dir.clone(), programs.probe.clone());
+            self.running.spawn(delivery.run(move |_| Ok(plan.borrow().clone())));
         }
     }
 
@@ -75,16 +91,8 @@ impl Session<'_> {
     async fn poll(&mut self, mut open: OpenRequest) {
         let dir = self.keeper.outcome_dir();
         let outcome = blocking(move || Outcome::read(&dir)).await.unwrap_or_default();
-        let has_begun = outcome.request == open.request.id;
-        if has_begun {
-            self.progress().for_each(|progress| progress.is_settled |= progress.is_requested);
-        }
-        // The task of a worker's own delivery returns the outcome.
-        if self.running.is_empty() {
-            if has_begun && outcome.is_finished {
-                return self.finish(Ok(outcome));
-            }
-            if open.since.elapsed() > if has_begun { DELIVERY_MAX } else { UNANSWERED_MAX } {
+        if outcome.request != open.request.id && self.keeper.programs.delivery_dir.is_some() {
+            if open.unanswered_since.get_or_insert_with(Instant::now).elapsed() > UNANSWERED_MAX {
                 self.delivery_fault = Some(
                     Diagnostic::new(error_code::DELIVERY, "`certus deliver` has not delivered the staged files")
                         .fact("staged in", self.keeper.dir.display())
@@ -101,26 +109,47 @@ impl Session<'_> {
         open.polls = open.polls.saturating_add(1);
         open.polled_at = Instant::now();
         self.request = Some(open);
+        self.note_outcome(&outcome);
     }
 
-    /// Closes the request, and plans another one if something is left to do.
-    pub(super) fn finish(&mut self, outcome: Result<Outcome, Diagnostic>) {
-        self.request = None;
-        let outcome = outcome.and_then(|outcome| match &outcome.failure {
-            Some(why) => Err(why.explain()),
-            None => Ok(outcome),
-        });
-        let mut is_done = outcome.is_ok();
-        if let Ok(outcome) = &outcome {
-            for progress in self.progress().filter(|progress| progress.is_requested) {
-                is_done &= progress.conclude(outcome);
-            }
+    /// Takes the result of this worker's own delivery.
+    pub(super) fn delivered(&mut self, outcome: Result<Outcome, Diagnostic>) {
+        match outcome {
+            Ok(outcome) => self.note_outcome(&outcome),
+            Err(why) => self.fail(why),
         }
-        self.delivery_fault = outcome.err();
-        if is_done {
+        // It has ended before it saw the latest request.
+        if self.request.is_some() {
+            self.start_own_delivery();
+        }
+    }
+
+    /// Takes the results so far, and plans another request if a step has failed. Closes a finished request.
+    fn note_outcome(&mut self, outcome: &Outcome) {
+        self.progress().for_each(|progress| progress.resume(outcome));
+        let Some(mut open) = self.request.take_if(|open| open.request.id == outcome.request) else { return };
+        if let Some(why) = &outcome.failure {
+            return self.fail(why.explain());
+        }
+        open.unanswered_since = None;
+        self.delivery_fault = None;
+        let mut has_failed = false;
+        for progress in self.progress().filter(|progress| progress.is_requested) {
+            has_failed |= progress.conclude(outcome);
+        }
+        if has_failed && !std::mem::replace(&mut open.is_retried, true) {
+            self.request_at = self.retry_at().min(self.request_at);
+        }
+        if !outcome.is_finished {
+            self.request = Some(open);
+        } else if !has_failed {
             self.failures = 0;
-        } else if self.request_at.is_none() {
-            self.request_at = Some(self.retry_at());
         }
+    }
+
+    fn fail(&mut self, why: Diagnostic) {
+        self.request = None;
+        self.delivery_fault = Some(why);
+        self.request_at = self.retry_at().min(self.request_at);
     }
 }

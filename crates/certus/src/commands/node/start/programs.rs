@@ -1,9 +1,10 @@
-//! Decides who delivers the files of other programs: the worker, or `certus deliver`.
+//! Prepares a worker for other programs: decides who delivers their files, and checks their sockets.
 
 use std::path::{Path, PathBuf};
 
-use certus_node::NodeOptions;
 use certus_node::programs::{ProgramSpec, Programs};
+use certus_node::{NodeOptions, WorkloadSpec};
+use certus_pki::{Diagnostic, error_code};
 
 /// Returns what is delivered together. A worker that can write the file of `publish` always does so itself, and runs
 /// its command with its own rights: `publish` then stays in `options`.
@@ -19,6 +20,13 @@ pub(super) fn of(
     programs.delivery_dir = delivery_dir;
     programs.probe = Some(crate::probe::for_checks());
     programs
+}
+
+/// Refuses sockets that are unsafe. A missing or read-only directory is a failure of its workload only: the worker
+/// reports it, and tries again.
+pub(super) fn check_sockets(workloads: &[WorkloadSpec]) -> Result<(), Diagnostic> {
+    let mut failures = workloads.iter().filter_map(|workload| workload.check().err());
+    failures.find(|why| why.code != error_code::FILE).map_or(Ok(()), Err)
 }
 
 fn can_replace(file: &Path) -> bool {

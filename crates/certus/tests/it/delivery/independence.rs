@@ -1,0 +1,106 @@
+//! Neither another entry nor an error in the configuration delays a revocation, and only changes cause reloads.
+
+use std::fs;
+
+use test_requirements::is_root;
+
+use super::{cluster, configure, deliver, staging_worker, text, wait_until_current, with_path_unit, worker};
+use crate::support::harness::{Daemon, World, until};
+use crate::support::openssl::mode;
+
+/// Revokes a new certificate, and waits until these files list it.
+fn revoke(world: &World, user: &str, files: &[&str]) {
+    world.run(&["cert", "issue", "--cluster", "--role", "client", user]).ok();
+    world.run(&["cert", "revoke", user]).ok();
+    for file in files {
+        let is_listed = || {
+            let said =
+                world.run(&["cert", "verify", "--ca", "a/ca.crt", "--crl", file, &format!("{user}.crt")]);
+            said.code != 0 && (said.stdout + &said.stderr).contains("revoked")
+        };
+        until(&format!("{file} lists {user}"), is_listed, || world.everything_said());
+    }
+}
+
+fn overtakes_a_command(world: &World, start_worker: fn(&World) -> Daemon) {
+    // The command ends with this file, also if the test fails.
+    let hang = tempfile::NamedTempFile::new().unwrap();
+    let slow = format!("echo >> runs; while test -e {}; do sleep 0.2; done", hang.path().display());
+    let a = format!("{{names: app, dir: a, then: '{slow}', then_timeout: 10m}}");
+    configure(world, &format!("certificates: [{a}, {{names: app, dir: b, then: cp b/crl.pem loaded.pem}}]"));
+    let node = start_worker(world);
+    wait_until_current(&node, "\"b\"", 1);
+    revoke(world, "ann", &["a/crl.pem", "loaded.pem"]);
+    assert_eq!(text(world, "runs"), "\n", "a command never runs twice at once");
+    drop(hang);
+    wait_until_current(&node, "\"a\"", 1);
+    assert_eq!(text(world, "runs"), "\n\n", "the first run was for the former lists");
+}
+
+#[test]
+fn a_revocation_overtakes_a_command_in_the_worker() {
+    let (world, _manager) = cluster();
+    overtakes_a_command(&world, worker);
+}
+
+#[test]
+fn a_revocation_overtakes_a_command_in_deliver() {
+    if !is_root("`certus deliver`") {
+        return;
+    }
+    let (world, _manager) = cluster();
+    with_path_unit(&world, || overtakes_a_command(&world, staging_worker));
+}
+
+#[test]
+fn deliver_goes_on_with_the_last_valid_configuration() {
+    if !is_root("`certus deliver`") {
+        return;
+    }
+    let (world, _manager) = cluster();
+    let good = "certificates:\n  - {names: app, dir: a, then: 'cp a/crl.pem ${LOADED:-unset}'}\n";
+    configure(&world, good);
+    world.write_secret("certus.env", "LOADED=loaded.pem\nOTHER=unrelated\n");
+    with_path_unit(&world, || {
+        let _node = staging_worker(&world);
+        for (user, typo) in
+            [("ann", "listeners: [{adress: a}]"), ("bob", "  - {dir: b}"), ("eve", "peers: [")]
+        {
+            configure(&world, &format!("{good}{typo}"));
+            revoke(&world, user, &["loaded.pem"]);
+            assert!(deliver(&world).failed(2, "CT-5102").stderr.contains("last valid configuration"));
+        }
+        configure(&world, "");
+        revoke(&world, "joe", &["loaded.pem"]);
+    });
+    assert_eq!(mode(&world.path("delivered/last-valid-config")), 0o600);
+    assert!(!text(&world, "delivered/last-valid-config").contains("unrelated"));
+
+    let line = "deliver --config w.yaml --data-dir w --delivery-dir delivered --changes-only";
+    let changes = || world.run(&line.split(' ').collect::<Vec<_>>()).ok().stdout;
+    assert_eq!(changes(), "");
+    fs::remove_file(world.path("a/ca.crt")).unwrap();
+    assert!(changes().contains("written"));
+}
+
+#[test]
+fn a_restart_of_the_manager_reloads_nothing() {
+    let (world, manager) = cluster();
+    let a = "{names: app, dir: a, then: 'echo >> reloads'}";
+    configure(&world, &format!("certificates: [{a}]"));
+    let node = worker(&world);
+    wait_until_current(&node, "", 1);
+    let before = text(&world, "a/crl.pem");
+    assert_eq!((node.end(), manager.end()), (0, 0));
+    let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
+    manager.ready(&world.path("m1"));
+    let has_other_lists = || {
+        world.run(&["cluster", "crl", "--output", "all.crl", "--force"]).ok();
+        text(&world, "all.crl").lines().any(|line| !before.contains(line))
+    };
+    until("the lists are signed again", has_other_lists, || manager.log());
+    // The first files of an entry wait for the manager's lists.
+    configure(&world, &format!("certificates: [{a}, {{names: app, dir: b}}]"));
+    wait_until_current(&worker(&world), "", 2);
+    assert_eq!((text(&world, "a/crl.pem"), text(&world, "reloads")), (before, "\n".to_owned()));
+}
