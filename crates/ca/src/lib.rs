@@ -34,7 +34,7 @@ pub use command::{
 pub use decide::{Decision, Write, apply, apply_from, decide};
 pub use life_cycle::{
     Acceptance, Effect, Effects, Notice, Outcome, Outstanding, Presence, RenewReason, Standing, Standings,
-    Subject, dependents_to_renew, finish_waits_for, next_steps, outstanding, preview, standing,
+    Subject, Usage, dependents_to_renew, finish_waits_for, next_steps, outstanding, preview, standing,
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use matching::{Difference, Granted, check_rule, match_rule};
@@ -43,12 +43,13 @@ pub use plan::{
     plan_renew, plan_service, plan_token, service_lifetime, unconfirmed,
 };
 pub use read::company::{
-    Company, CompanyState, NameLimits, company, current_roots, name_limits, names_outside, root_signatures,
-    valid_signatures,
+    Company, CompanyState, NameLimits, company, current_roots, name_limits, names_outside,
+    root_awaiting_lists, root_signatures, valid_signatures,
 };
 pub use read::{
     AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit, all_issuers,
-    compromise, grant_to_admit, holders, node_holder, open_tokens, permits, terms, workload_rules,
+    compromise, grant_to_admit, holders, live_service_certs, node_holder, open_tokens, permits, terms,
+    workload_rules,
 };
 pub use read::{
     CertFilter, CertOrder, Cursor, Deltas, ListingCa, NodeFilter, Page, RestoredCopy, Successor,

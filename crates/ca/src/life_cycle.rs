@@ -11,6 +11,7 @@
 //! connections.
 
 mod effects;
+mod finishing;
 mod outstanding;
 mod overlay;
 mod report;
@@ -18,7 +19,8 @@ mod standing;
 mod steps;
 
 pub use effects::preview;
+pub use finishing::{Usage, finish_waits_for};
 pub use outstanding::{Outstanding, outstanding};
 pub use report::{Effect, Effects, Outcome, Subject};
 pub use standing::{Acceptance, Notice, RenewReason, Standing, Standings, dependents_to_renew, standing};
-pub use steps::{Presence, finish_waits_for, next_steps};
+pub use steps::{Presence, next_steps};

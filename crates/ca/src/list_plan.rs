@@ -60,7 +60,7 @@ pub fn list_is_due(ca: &ListingCa, cluster: &ClusterState, last: &Crl, now: Unix
 /// Returns the upper bound on the lifetime of the certificates of `ca`.
 fn longest_lifetime(ca: &ListingCa, cluster: &ClusterState) -> Lifetime {
     let of_nodes = cluster.longest_lifetime();
-    if ca.has_long_lived { of_nodes.max(MANUAL_LIFETIME_MAX) } else { of_nodes }
+    if ca.signed_until.is_some() { of_nodes.max(MANUAL_LIFETIME_MAX) } else { of_nodes }
 }
 
 /// Returns the revocations of `ca` that `list` lacks.

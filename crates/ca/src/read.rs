@@ -34,8 +34,8 @@ pub use list::{
     before_last, certs, certs_by_serial, certs_like, due, find_node, nodes, tokens,
 };
 pub use page::{Cursor, Page};
-pub use population::{Holder, HolderKind, holders, node_holder};
-pub(crate) use population::{accounts, active_of_role, joining_managers, live_service_certs};
+pub use population::{Holder, HolderKind, holders, live_service_certs, node_holder};
+pub(crate) use population::{accounts, active_of_role, joining_managers};
 pub(crate) use service::{last_of_series, series_key, token_series_key};
 pub(crate) use subjects::accepted_subjects;
 pub use subjects::{bare_id_certs, node_subject};

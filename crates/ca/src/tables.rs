@@ -371,6 +371,16 @@ pub(crate) mod key {
         [&b"signed until/"[..], issuer.as_bytes()].concat()
     }
 
+    /// Returns the row key that marks a new root whose CRL other programs have not loaded yet.
+    pub(crate) fn held_root(root: &Sha256) -> Vec<u8> {
+        [&b"held root/"[..], root.as_bytes()].concat()
+    }
+
+    /// Returns the row key for the last root to which the programs of a worker have followed.
+    pub(crate) fn followed_root(worker: &SpiffeId) -> Vec<u8> {
+        [&b"followed root/"[..], &node(worker)].concat()
+    }
+
     pub(crate) fn chain_root(id: &CertId) -> Vec<u8> {
         [&b"chain root/"[..], &cert(id)].concat()
     }

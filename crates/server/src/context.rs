@@ -1,5 +1,6 @@
 //! The components of a running manager. Each owns its state and holds only the handles that it uses.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use certus_pki::SpiffeId;
@@ -65,6 +66,8 @@ pub(crate) struct ManagerContext {
 
     pub(crate) issuance: Arc<Issuance>,
     pub(crate) issuers: Arc<Issuers>,
+    /// True while the issuers with which this manager started wait for other programs to load their CRLs.
+    pub(crate) has_new_issuers: AtomicBool,
     pub(crate) own_certificate: OwnCertificate,
     pub(crate) unknown_certificates: UnknownCertificates,
     pub(crate) revocation_lists: Arc<RevocationLists>,

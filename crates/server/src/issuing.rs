@@ -16,6 +16,7 @@ pub(crate) mod issuance;
 pub(crate) mod issuer_keeper;
 pub(crate) mod issuers;
 pub(crate) mod kept_reports;
+pub(crate) mod list_gate;
 pub(crate) mod overdue;
 pub(crate) mod own_certificate;
 pub(crate) mod port_certificate;

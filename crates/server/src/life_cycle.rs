@@ -15,12 +15,15 @@ use tracing::{debug, info, warn};
 
 use crate::approvals;
 use crate::context::ManagerContext;
-use crate::state::replicated_state::StateError;
+use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// How often the states of the issuers are read. That is a table of a few rows.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// How often the steps are computed if nothing has changed. That asks all managers for their nodes.
 const PASS_EVERY: Duration = Duration::from_secs(15);
+/// The same during the first [`ROTATION_BUSY_SECS`] after a rotation has begun or become due.
+const ROTATION_PASS_EVERY: Duration = Duration::from_secs(2);
+const ROTATION_BUSY_SECS: i64 = 60;
 /// The time after a change of the issuers during which every check computes the steps: the nodes of a removed
 /// manager are connecting to the other managers.
 const CHANGED_FOR: Duration = Duration::from_secs(10);
@@ -58,7 +61,7 @@ pub(crate) async fn run(context: &ManagerContext) {
             false => leader = None,
         }
         let is_urgent = !known.is_empty() && changed_at.elapsed() < CHANGED_FOR;
-        if !(has_more || is_urgent || last_pass_at.elapsed() >= PASS_EVERY) {
+        if !(has_more || is_urgent || last_pass_at.elapsed() >= pass_interval(state)) {
             continue;
         }
         last_pass_at = Instant::now();
@@ -70,6 +73,18 @@ pub(crate) async fn run(context: &ManagerContext) {
             warn!(explanation = %failed.explain(), "a step that is due has failed, and is tried again");
             false
         });
+    }
+}
+
+/// Returns the time between two passes. It is short while programs follow a new root, or a rotation has just become due.
+fn pass_interval(state: &ReplicatedState) -> Duration {
+    let rotation = state.read(|view| certus_ca::root_rotation(view)).ok().flatten();
+    let is_recent = |at| (0..ROTATION_BUSY_SECS).contains(&state.now().secs_since(at));
+    match rotation.filter(|rotation| rotation.replaced.is_some()) {
+        Some(rotation) if is_recent(rotation.began_at) || is_recent(rotation.finish_at) => {
+            ROTATION_PASS_EVERY
+        }
+        _ => PASS_EVERY,
     }
 }
 
@@ -91,19 +106,10 @@ impl Leader {
         let is_recent = |(at, times): &(Instant, u32)| at.elapsed() < DIRECTING.pause(*times);
         presence.directed =
             self.directed.iter().filter(|(_, last)| is_recent(last)).map(|(node, _)| node.clone()).collect();
-        let mut steps = state.scan(|view| certus_ca::next_steps(view, &presence, now))?;
-        let finishes = |step: &Command| match step {
-            Command::FinishRootRotation { signing, .. } => Some(*signing),
-            _ => None,
-        };
-        match steps.iter().find_map(finishes) {
-            // Such a program still presents a certificate below the former root.
-            Some(root) if !context.view.programs_without_root(&root).await.is_empty() => {
-                steps.retain(|step| finishes(step).is_none())
-            }
+        let steps = state.scan(|view| certus_ca::next_steps(view, &presence, now))?;
+        if steps.iter().any(|step| matches!(step, Command::FinishRootRotation { .. })) {
             // Wait for the last CRL of the former root.
-            Some(_) => context.revocation_lists.settle().await,
-            None => {}
+            context.revocation_lists.settle().await;
         }
         let mut has_progress = false;
         for (step, reply) in steps.iter().zip(join_all(steps.iter().map(|step| state.propose(step))).await) {
@@ -139,6 +145,7 @@ async fn presence(context: &ManagerContext, leads_since: UnixTime) -> Result<Pre
     Ok(Presence {
         leader: context.identity.clone(),
         leads_since,
+        usage: context.view.usage_of(&connected)?,
         connected: connected.into_keys().chain(managers).collect(),
         waiting: waiting.collect(),
         directed: BTreeSet::new(),

@@ -229,6 +229,11 @@ pub struct Dependents {
     /// True if the report covers the whole configuration: a certificate in neither `certs` nor `served` is not in use.
     #[prost(bool, tag = "9")]
     pub is_complete: bool,
+    /// As `has_lists` and `lists`, for the programs whose delivery fails.
+    #[prost(bool, tag = "10")]
+    pub has_failing_lists: bool,
+    #[prost(bytes = "vec", repeated, tag = "11")]
+    pub failing_lists: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 /// A program or workload that does not have or does not use its current certificate.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -687,6 +692,12 @@ pub struct Outstanding {
     /// The admission rules that wait for a confirmation.
     #[prost(message, optional, tag = "30")]
     pub suspended_admission_rules: ::core::option::Option<Names>,
+    /// The workers whose programs have not loaded the CRL of a new issuer or root. That CA waits for them.
+    #[prost(message, optional, tag = "40")]
+    pub lists_awaited: ::core::option::Option<Names>,
+    /// The programs of workers that are not connected. They get no CRL of a new issuer or root.
+    #[prost(message, optional, tag = "41")]
+    pub programs_away: ::core::option::Option<Names>,
 }
 /// A number, and the first names.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -816,6 +827,9 @@ pub struct RootRotation {
     /// The subjects of the earlier roots that lead to the newest one, the newest first.
     #[prost(string, repeated, tag = "8")]
     pub old_files_roots: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True while chains stay below the former root, because programs have not loaded the CRL of the new one.
+    #[prost(bool, tag = "9")]
+    pub is_held: bool,
 }
 /// A connected node that does not have the current roots.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -958,6 +972,9 @@ pub struct RotateRootReply {
     pub key_uri: ::prost::alloc::string::String,
     #[prost(string, tag = "12")]
     pub former_key_uri: ::prost::alloc::string::String,
+    /// As in RootRotation.
+    #[prost(bool, tag = "13")]
+    pub is_held: bool,
 }
 /// A node on record whose certificate a manager rejects.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1100,12 +1117,15 @@ pub struct Presence {
     /// True if the node can follow the managers to another root.
     #[prost(bool, tag = "6")]
     pub follows_roots: bool,
-    /// Its last report, without the certificates.
+    /// Its last report. Managers of earlier versions leave out the certificates.
     #[prost(message, optional, tag = "7")]
     pub dependents: ::core::option::Option<Dependents>,
     /// True if the node presents a company's signature of the root at once.
     #[prost(bool, tag = "8")]
     pub follows_company: bool,
+    /// True if the node and its manager report what its programs have in force.
+    #[prost(bool, tag = "9")]
+    pub reports_in_force: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OverdueNode {

@@ -249,6 +249,26 @@ pub enum LifeCycleCommand {
         /// The manager.
         by: SpiffeId,
     },
+    /// Keeps chains below the former root until other programs have the CRL of the new one, or ends that. The hold
+    /// precedes the rotation.
+    HoldRoot {
+        /// The new root's key.
+        root: Sha256,
+        /// False to end the hold.
+        is_held: bool,
+        /// A manager.
+        by: SpiffeId,
+    },
+    /// Records that the programs of these workers no longer need the former root, so that the rotation can finish
+    /// while they are away.
+    RecordFollowers {
+        /// The new root's key.
+        root: Sha256,
+        /// The workers.
+        workers: Vec<SpiffeId>,
+        /// The leader.
+        by: SpiffeId,
+    },
 }
 
 impl LifeCycleCommand {
@@ -263,6 +283,9 @@ impl LifeCycleCommand {
             LifeCycleCommand::SetRootSignature { .. } => Some(Feature::CompanyRoot),
             LifeCycleCommand::PlaceRoot { .. } | LifeCycleCommand::AbandonIssuer { .. } => {
                 Some(Feature::HardwareKeys)
+            }
+            LifeCycleCommand::HoldRoot { .. } | LifeCycleCommand::RecordFollowers { .. } => {
+                Some(Feature::ProgramsInForce)
             }
             LifeCycleCommand::SetRule { .. }
             | LifeCycleCommand::RemoveRule { .. }
@@ -303,6 +326,8 @@ impl LifeCycleCommand {
             | LifeCycleCommand::SetRootSignature { by, .. }
             | LifeCycleCommand::PlaceRoot { by, .. }
             | LifeCycleCommand::AbandonIssuer { by, .. }
+            | LifeCycleCommand::HoldRoot { by, .. }
+            | LifeCycleCommand::RecordFollowers { by, .. }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }

@@ -93,6 +93,12 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::AbandonIssuer { issuer, signs_lists, .. } => {
             abandon_issuer(change_set, issuer, *signs_lists, by)?
         }
+        LifeCycleCommand::HoldRoot { root, is_held, .. } => {
+            root_rotation::hold(change_set, root, *is_held, by)?
+        }
+        LifeCycleCommand::RecordFollowers { root, workers, .. } => {
+            root_rotation::record_followers(change_set, root, workers, by)?
+        }
         LifeCycleCommand::FinishSoon { signing, .. } => root_rotation::finish_soon(change_set, signing)?,
     }
     change_set.audit(Some(by.clone()), event, refused);
@@ -151,6 +157,10 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::SetRootSignature { signature, .. } => company::event(signature.as_ref()),
         Command::PlaceRoot { place, .. } => LifeCycleEvent::RootPlaced { place },
         Command::AbandonIssuer { issuer, .. } => LifeCycleEvent::IssuerAbandoned { issuer },
+        Command::HoldRoot { root, is_held, .. } => LifeCycleEvent::RootHeld { root, is_held },
+        Command::RecordFollowers { root, workers, .. } => {
+            LifeCycleEvent::RootFollowed { root, workers: workers.len() as u64 }
+        }
         Command::RecordBackup { .. } => LifeCycleEvent::BackupMade,
         Command::RecordRefusal { call, why, .. } => LifeCycleEvent::CallRefused { call, why },
         Command::RefuseApproval { node, key, .. } => LifeCycleEvent::ApprovalRefused { node, key },

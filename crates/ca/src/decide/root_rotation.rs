@@ -141,6 +141,46 @@ pub(super) fn finish_soon(change_set: &mut ChangeSet<'_>, signing: &Sha256) -> R
     Ok(())
 }
 
+/// Holds back a root that a rotation is about to bring, or lets chains move below it.
+pub(super) fn hold(
+    change_set: &mut ChangeSet<'_>,
+    root: &Sha256,
+    is_held: bool,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    let view = change_set.view;
+    if is_held {
+        if read::root(view, root)?.is_some() {
+            return Err(Refusal::AlreadyExists { what: format!("root {}", root.short()) }.into());
+        }
+        change_set.mark(Table::Meta, key::held_root(root));
+        return Ok(());
+    }
+    let (rotation, _) = unfinished_rotation(change_set, root)?;
+    change_set.delete(Table::Meta, key::held_root(root));
+    let signatures = company::root_signatures(view)?;
+    let roots = company::roots_for_chains(view, &signatures, Some(&rotation), false, change_set.at)?;
+    change_set.change(Change::RootsReplaced(roots));
+    Ok(())
+}
+
+/// Records that the programs of `workers` no longer need the root that `root` replaces.
+pub(super) fn record_followers(
+    change_set: &mut ChangeSet<'_>,
+    root: &Sha256,
+    workers: &[SpiffeId],
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    unfinished_rotation(change_set, root)?;
+    let followed = ChainRoot { root_id: signing_root(change_set)?.key_id() };
+    for worker in workers {
+        change_set.put(Table::Meta, key::followed_root(worker), &followed);
+    }
+    Ok(())
+}
+
 /// Undoes a root rotation. The former root signs again, and the new one is no longer trusted. Issuers that it
 /// signed stay valid through its cross-certificate.
 pub(super) fn undo(change_set: &mut ChangeSet<'_>, signing: &Sha256, by: &SpiffeId) -> Result<Reply, Abort> {

@@ -40,6 +40,8 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     50 = SetRootSignature { signature, by };
     51 = PlaceRoot { place, by };
     52 = AbandonIssuer { issuer, signs_lists, by };
+    70 = HoldRoot { root, is_held, by };
+    71 = RecordFollowers { root, workers, by };
 });
 
 persist_enum!(LifeCycleEvent, "event of the life cycle" {
@@ -70,6 +72,8 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     51 = RootSignatureRemoved;
     52 = RootPlaced { place };
     53 = IssuerAbandoned { issuer };
+    70 = RootHeld { root, is_held };
+    71 = RootFollowed { root, workers };
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });

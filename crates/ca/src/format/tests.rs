@@ -7,6 +7,7 @@ mod company;
 pub(crate) mod examples;
 mod features;
 mod generation;
+mod in_force;
 mod life_cycle;
 mod names;
 mod policy;

@@ -2,8 +2,8 @@
 
 use certus_pki::{Lifetime, UnixTime};
 
+use super::finishing::{Usage, finish_waits_for};
 use super::standing::{Acceptance, Standings};
-use super::steps::finish_waits_for;
 use crate::read::{self, Credential, Holder, Permit};
 use crate::record::{AccountId, ServiceCert, ServiceHolder, WorkloadRule};
 use crate::store::{StoreError, View};
@@ -22,7 +22,7 @@ pub struct Outstanding {
     pub overdue_services: Vec<Holder>,
     /// The accounts that wait for a confirmation.
     pub suspended_accounts: Vec<AccountId>,
-    /// The certificates that a person must renew: they expire soon or are no longer trusted. Earliest expiry first.
+    /// The certificates that a person must renew: they expire soon, or their issuer has ended. Earliest expiry first.
     pub due_by_hand: Vec<ServiceCert>,
     /// The rules for workloads that wait for a confirmation.
     pub suspended_rules: Vec<WorkloadRule>,
@@ -31,11 +31,11 @@ pub struct Outstanding {
 }
 
 /// Returns the unfinished work at `now`.
-pub fn outstanding(view: &dyn View, now: UnixTime) -> Result<Outstanding, StoreError> {
+pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outstanding, StoreError> {
     let mut found = Outstanding::default();
     if let Some(rotation) = read::root_rotation(view)?.filter(|rotation| rotation.replaced.is_some()) {
         found.finish_at = Some(rotation.finish_at);
-        found.finish_waits_for = finish_waits_for(view, now)?;
+        found.finish_waits_for = finish_waits_for(view, usage, now)?;
     }
     let standings = Standings::read(view, now)?;
     let permit = |account| read::permits(view, Credential::Account(account), now);
@@ -52,7 +52,10 @@ pub fn outstanding(view: &dyn View, now: UnixTime) -> Result<Outstanding, StoreE
             continue;
         }
         let holder = Holder::Service(cert.clone());
-        if cert.due_at() < now || standings.of(&holder)?.acceptance == Acceptance::Untrusted {
+        let standing = standings.of(&holder)?;
+        // No list can take its revocation, and only a person can replace it.
+        let is_stranded = standing.issuer_retires && matches!(cert.holder, ServiceHolder::Manual { .. });
+        if cert.due_at() < now || standing.acceptance == Acceptance::Untrusted || is_stranded {
             match cert.holder {
                 ServiceHolder::Manual { .. } => found.due_by_hand.push(cert),
                 _ => found.overdue_services.push(holder),

@@ -114,6 +114,8 @@ pub enum Outcome {
     ListCannotGrow,
     /// A verifier does not learn of a revocation: the cluster has no list of the adopted CA.
     NoList,
+    /// A verifier refuses the certificates below a new CA, until it has the CRL of that CA.
+    LacksList,
     /// The subject continues under other roots.
     Follows,
     /// The subject is not affected.
@@ -174,6 +176,7 @@ impl Outcome {
             Outcome::RootOffline => "root_offline",
             Outcome::ListCannotGrow => "list_cannot_grow",
             Outcome::NoList => "no_list",
+            Outcome::LacksList => "lacks_list",
             Outcome::Follows => "follows",
             Outcome::Unchanged => "unchanged",
         }
@@ -227,7 +230,7 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
         }
         (Outcome::Distrusted, Manual) => ("refused", Some(SIGN_AGAIN)),
         (Outcome::BelowFormerRoot, Program | Workload) => (
-            "valid; their workers renew them at once, or when they are back; finishing waits, also until those of removed entries are revoked",
+            "valid; their workers renew them at once, or when they are back; finishing waits until the programs use the new ones",
             None,
         ),
         (Outcome::Renews, Program | Workload) => {
@@ -267,7 +270,11 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
         }
         (Outcome::Renews, Operator | JoiningManager) => ("valid; renew when they are used", None),
         (Outcome::Renews, Service) => ("valid; ARI says now", None),
-        (Outcome::Renews, PodCertificate | Manual | Adopted) => ("valid until they expire", None),
+        (Outcome::Renews, Manual) => (
+            "valid until they expire, below a CA whose list can take no further revocation",
+            Some(SIGN_AGAIN),
+        ),
+        (Outcome::Renews, PodCertificate | Adopted) => ("valid until they expire", None),
         (Outcome::Listed, Worker | Pod) => (
             "stay; check that you know them",
             Some(
@@ -333,7 +340,14 @@ fn describe_verifier(outcome: Outcome) -> Description {
         Outcome::NoList => {
             ("are not told: the cluster has no list of an adopted CA or of a lost issuer", None)
         }
-        Outcome::Follows => ("go on with the file of roots that they had before the rotation", None),
+        Outcome::LacksList => (
+            "refuse chains below the new root if they check lists, until their workers deliver its list",
+            Some("start the workers that are away: certus node list"),
+        ),
+        Outcome::Follows => (
+            "go on with the file of roots that they had before the rotation; a file of lists that no worker keeps must be fetched again",
+            None,
+        ),
         _ => ("not affected; lists and OCSP go on", None),
     }
 }

@@ -6,11 +6,12 @@ use std::collections::BTreeSet;
 
 use certus_pki::{Directive, Feature, Reason, SpiffeId, UnixTime};
 
-use super::standing::{Acceptance, Notice, Standings};
+use super::finishing::{Usage, finish_waits_for, new_followers};
+use super::standing::{Notice, Standings};
 use crate::command::{Command, LifeCycleCommand, Target};
 use crate::limits::{FORGETS_AFTER_LEADING, STEPS_AT_ONCE};
 use crate::read::{self, Holder, HolderKind, IssuerState};
-use crate::record::{ClusterState, NodeState, ServiceCert, ServiceHolder};
+use crate::record::{ClusterState, NodeState};
 use crate::store::{StoreError, View};
 use crate::tables::{META_ADMITTED_UNTIL, META_REVOKED_POD, key, walk_meta};
 
@@ -27,6 +28,8 @@ pub struct Presence {
     pub waiting: BTreeSet<SpiffeId>,
     /// The nodes that were directed to renew a moment ago.
     pub directed: BTreeSet<SpiffeId>,
+    /// The certificates and roots that other programs use.
+    pub usage: Usage,
 }
 
 /// Returns at most [`STEPS_AT_ONCE`] commands that are due at `now`. They do not depend on each other.
@@ -44,11 +47,22 @@ pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result
     }
     if let Some(rotation) = read::root_rotation(view)?
         && rotation.replaced.is_some()
-        && rotation.finish_at <= now
         && read::company::held_root(view, now)?.is_none()
-        && finish_waits_for(view, now)?.is_empty()
     {
-        steps.push(Command::FinishRootRotation { signing: rotation.signing, by: by() });
+        let usage = &presence.usage;
+        let root = rotation.signing;
+        if rotation.finish_at <= now
+            && usage.without_root.is_empty()
+            && finish_waits_for(view, usage, now)?.is_empty()
+        {
+            steps.push(Command::FinishRootRotation { signing: root, by: by() });
+        } else if usage.is_recorded {
+            for workers in new_followers(view, usage, now)?.chunks(STEPS_AT_ONCE) {
+                steps.push(
+                    LifeCycleCommand::RecordFollowers { root, workers: workers.to_vec(), by: by() }.into(),
+                );
+            }
+        }
     }
     if cluster.life_cycle.is_none() {
         let outdated = read::outdated_tokens(view, now)?.into_iter();
@@ -67,29 +81,6 @@ pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result
     steps.extend(forget(view, &cluster, presence, now)?);
     steps.truncate(STEPS_AT_ONCE);
     Ok(steps)
-}
-
-/// Returns the valid certificates that may be in use and that lead to the former root only. Their
-/// holders cannot follow to the new root without a renewal, so a rotation does not finish by itself while
-/// there are any.
-pub fn finish_waits_for(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
-    let standings = Standings::read(view, now)?;
-    let mut waited_for = Vec::new();
-    // A person needs time to install a successor, and then revokes the former certificate.
-    let may_be_in_use = |cert: &ServiceCert| {
-        cert.replaced_by.is_none() || matches!(cert.holder, ServiceHolder::Manual { .. })
-    };
-    for cert in read::live_service_certs(view, now)?.into_iter().filter(may_be_in_use) {
-        let holder = Holder::Service(cert);
-        let standing = standings.of(&holder)?;
-        if standing.needs_former_root
-            && standing.acceptance == Acceptance::Accepted
-            && standing.notice != Notice::State
-        {
-            waited_for.push(holder);
-        }
-    }
-    Ok(waited_for)
 }
 
 /// Forgets the nodes that are due to be forgotten, unless they are connected or wait for approval.

@@ -8,7 +8,7 @@ use super::{Holder, HolderKind, holders, issuer, root_rotation, trusted_roots};
 use crate::record::{RootRotation, RootSignature, RootSignatures};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_ROOT_SIGNATURES, get};
+use crate::tables::{META_ROOT_SIGNATURES, get, key};
 
 /// The signature that matters now, and its state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,8 +94,24 @@ pub fn company(view: &dyn View, now: UnixTime) -> Result<Option<Company>, StoreE
     Ok(Company::select(&signatures, root_rotation(view)?.as_ref(), now))
 }
 
-/// Returns the former root, while chains stay below it because the company has not signed the new one.
+/// Returns the new root of a rotation, until other programs have loaded its CRL.
+pub fn root_awaiting_lists(view: &dyn View) -> Result<Option<Sha256>, StoreError> {
+    let Some(rotation) = root_rotation(view)? else { return Ok(None) };
+    Ok(awaits_lists(view, &rotation)?.then_some(rotation.signing))
+}
+
+fn awaits_lists(view: &dyn View, rotation: &RootRotation) -> Result<bool, StoreError> {
+    Ok(rotation.replaced.is_some() && view.get(Table::Meta, &key::held_root(&rotation.signing))?.is_some())
+}
+
+/// Returns the former root, while chains stay below it: other programs lack the CRL of the new one, or the company has
+/// not signed it.
 pub(crate) fn held_root(view: &dyn View, now: UnixTime) -> Result<Option<Sha256>, StoreError> {
+    if let Some(rotation) = root_rotation(view)?
+        && awaits_lists(view, &rotation)?
+    {
+        return Ok(rotation.replaced);
+    }
     Ok(company(view, now)?
         .filter(|company| company.state == CompanyState::Awaited)
         .map(|company| company.signature.root))
@@ -106,37 +122,59 @@ pub fn current_roots(view: &dyn View, now: UnixTime) -> Result<TrustedRoots, Sto
     distributed_roots(view, &root_signatures(view)?, root_rotation(view)?.as_ref(), now)
 }
 
-/// Returns the roots as nodes get them, with these records. A node builds its chain from the first certificate of each
-/// CA, so the path to the company comes first.
+/// Returns the roots as nodes get them, with these records.
 pub(crate) fn distributed_roots(
     view: &dyn View,
     signatures: &[RootSignature],
     rotation: Option<&RootRotation>,
     now: UnixTime,
 ) -> Result<TrustedRoots, StoreError> {
+    let awaits_lists = rotation.map_or(Ok(false), |rotation| awaits_lists(view, rotation))?;
+    roots_for_chains(view, signatures, rotation, awaits_lists, now)
+}
+
+/// Orders the CA certificates. A node builds its chain from the first certificate of each CA, so the path to the company
+/// comes first, and that to the former root while the new one waits.
+pub(crate) fn roots_for_chains(
+    view: &dyn View,
+    signatures: &[RootSignature],
+    rotation: Option<&RootRotation>,
+    awaits_lists: bool,
+    now: UnixTime,
+) -> Result<TrustedRoots, StoreError> {
     let mut trusted =
         rotation.map_or_else(|| trusted_roots(view), |rotation| Ok(rotation.trusted.clone()))?;
-    let Some(company) = Company::select(signatures, rotation, now).filter(Company::is_presented) else {
-        return Ok(trusted);
-    };
-    let mut first = company.signature.presented();
-    let before = rotation.and_then(|rotation| rotation.before.as_ref());
-    if let Some(before) = before.filter(|_| company.state == CompanyState::Awaited) {
+    let company = Company::select(signatures, rotation, now).filter(Company::is_presented);
+    let mut first = company.as_ref().map(|company| company.signature.presented()).unwrap_or_default();
+    let is_held = awaits_lists || company.is_some_and(|company| company.state == CompanyState::Awaited);
+    if let Some(before) = rotation.and_then(|rotation| rotation.before.as_ref()).filter(|_| is_held) {
         for key in trusted.intermediates.iter().filter(|ca| ca.path_len == Some(0)).map(Certificate::key_hash)
         {
             let former = match before.intermediates.iter().find(|ca| ca.key_hash() == key) {
                 Some(signed_again) => Some(signed_again.clone()),
                 None => issuer(view, &key)?.and_then(|record| Certificate::from_der(&record.der).ok()),
             };
-            let is_below = |ca: &Certificate| {
-                before.roots.iter().any(|root| ca.authority_key_id.as_deref() == Some(root.key_id()))
-            };
-            let former = former.filter(|ca| is_below(ca) && !first.contains(ca));
-            first.extend(former);
+            for ca in former.map(|issuer| path_to_root(issuer, before)).unwrap_or_default() {
+                first.extend(Some(ca).filter(|ca| !first.contains(ca)));
+            }
         }
     }
     trusted.intermediates.splice(..0, first);
     Ok(trusted)
+}
+
+/// Returns `issuer` and, if an undone root has signed it, that root's cross-certificate. Empty if they lead to none of
+/// the roots in `trusted`.
+fn path_to_root(issuer: Certificate, trusted: &TrustedRoots) -> Vec<Certificate> {
+    let is_below_root = |ca: &Certificate| {
+        trusted.roots.iter().any(|root| ca.authority_key_id.as_deref() == Some(root.key_id()))
+    };
+    if is_below_root(&issuer) {
+        return vec![issuer];
+    }
+    let leads_on = |ca: &&Certificate| ca.subject_key_id == issuer.authority_key_id && is_below_root(ca);
+    let cross = trusted.intermediates.iter().find(leads_on).cloned();
+    cross.map_or_else(Vec::new, |cross| vec![issuer, cross])
 }
 
 /// The name constraints of the CAs in a path.

@@ -3,7 +3,7 @@
 use certus_pki::cert::CertificateError;
 use certus_pki::{CertId, Certificate, Reason, Revocation, RevokedCert, Root, Sha256, SpiffeId, UnixTime};
 
-use super::issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, further_certs, signed_until};
+use super::issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, further_certs};
 use super::{cluster, company, revocations_from, root_rotation, roots, signing_root, trusted_roots};
 use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::record::{ChainRoot, RootRecord};
@@ -28,8 +28,8 @@ pub struct ListingCa {
     pub is_frozen: bool,
     /// True if the CA is a root.
     pub is_root: bool,
-    /// True if the CA has signed a valid certificate that may outlive those of nodes.
-    pub has_long_lived: bool,
+    /// The latest expiry of the CA's valid certificates that may outlive those of nodes.
+    pub signed_until: Option<UnixTime>,
 }
 
 /// Returns the certificates of the issuers whose leaves are accepted at `at`.
@@ -65,7 +65,7 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
             revoked,
             is_frozen,
             is_root: true,
-            has_long_lived: false,
+            signed_until: None,
         });
     }
     let revocations = revocations_from(view, &cluster, at.minus(LISTED_AFTER_EXPIRY))?;
@@ -83,13 +83,13 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
             revoked,
             is_frozen: !issuer.signs_lists,
             is_root: false,
-            has_long_lived: signed_until(view, &issuer.key_hash)?.is_some_and(|latest| latest >= at),
+            signed_until: issuer.signed_until.filter(|latest| *latest >= at),
         });
     }
     Ok(cas)
 }
 
-/// Returns the root below which chains are built: the signing one, unless a rotation waits for the company.
+/// Returns the root below which chains are built: the signing one, unless a rotation holds them back.
 pub(crate) fn chain_root(view: &dyn View, now: UnixTime) -> Result<Option<RootRecord>, StoreError> {
     company::held_root(view, now)?.map_or_else(|| signing_root(view), |held| super::root(view, &held))
 }

@@ -64,6 +64,8 @@ pub struct IssuerView {
     pub added_at: UnixTime,
     /// The time at which the issuer was retired or distrusted; `None` if it is trusted, or has only expired.
     pub ended_at: Option<UnixTime>,
+    /// The latest expiry of its certificates that outlive those of nodes, if it has signed any.
+    pub signed_until: Option<UnixTime>,
 }
 
 /// Returns all issuers, also former ones: first those for nodes, each purpose by key.
@@ -80,6 +82,7 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
             let removed_at = abandoned.map(|since| since.at).or(removed_at);
             let end =
                 if active { None } else { get::<IssuerEnd>(view, Table::Meta, &key::issuer_end(&key_hash))? };
+            let signed_until = signed_until(view, &key_hash)?;
             let state = match (active, end, removed_at) {
                 (_, Some(IssuerEnd { distrusted: true, .. }), _) => IssuerState::Distrusted,
                 (_, Some(_), _) => IssuerState::Retired,
@@ -88,7 +91,7 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
                 (true, None, None) => IssuerState::Signing,
                 (true, None, Some(since)) => {
                     let until = since.plus(cluster.longest_lifetime()).plus(PLAN_TOLERANCE);
-                    let until = signed_until(view, &key_hash)?.map_or(until, |latest| latest.max(until));
+                    let until = signed_until.map_or(until, |latest| latest.max(until));
                     IssuerState::Retiring { until: until.min(not_after) }
                 }
             };
@@ -109,6 +112,7 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
                 not_after,
                 added_at,
                 ended_at,
+                signed_until,
             });
             Ok::<_, StoreError>(())
         };

@@ -250,7 +250,7 @@ pub(crate) fn joining_managers(view: &dyn View) -> Result<Vec<NodeRecord>, Store
 }
 
 /// Returns the service certificates that are neither revoked nor expired at `now`.
-pub(crate) fn live_service_certs(view: &dyn View, now: UnixTime) -> Result<Vec<ServiceCert>, StoreError> {
+pub fn live_service_certs(view: &dyn View, now: UnixTime) -> Result<Vec<ServiceCert>, StoreError> {
     let mut live = Vec::new();
     walk_meta(view, META_SERVICE_EXPIRY, &key::time(now), |(row, _)| {
         let cert = service_cert(view, &key::cert_at_end(Table::Meta, &row)?)?;

@@ -143,6 +143,20 @@ pub enum LifeCycleEvent {
         /// The issuer's key.
         issuer: Sha256,
     },
+    /// A new root began or ceased to wait for other programs to load its CRL.
+    RootHeld {
+        /// The root's key.
+        root: Sha256,
+        /// False at the end of the wait.
+        is_held: bool,
+    },
+    /// The programs of some workers have followed to a new root.
+    RootFollowed {
+        /// The root's key.
+        root: Sha256,
+        /// The number of workers.
+        workers: u64,
+    },
     /// An issuer is no longer trusted.
     IssuerEnded {
         /// The issuer's key.

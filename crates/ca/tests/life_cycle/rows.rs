@@ -170,6 +170,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
                 Place::Event(Event::RemoveSignature)
             }
             LifeCycleCommand::PlaceRoot { .. } => Place::Event(Event::RootOffline),
+            LifeCycleCommand::HoldRoot { .. } | LifeCycleCommand::RecordFollowers { .. } => PART,
             LifeCycleCommand::DisownIssuer { .. } | LifeCycleCommand::AbandonIssuer { .. } => PART,
             LifeCycleCommand::SetTermsAndRanges { .. } => {
                 Place::Absent("it is `SetTerms` with IP ranges, and has tests of its own")

@@ -157,6 +157,7 @@ impl World {
         };
         let connected: BTreeSet<Name> = self.parties.keys().filter(is_connected).cloned().collect();
         let presence = Presence {
+            usage: Default::default(),
             leader: self.keeper(),
             leads_since: self.leads_since,
             connected: connected.iter().map(|name| self.identity_of(name)).collect(),

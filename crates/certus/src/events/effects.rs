@@ -103,7 +103,7 @@ pub(crate) fn lines(effects: &[EffectReport]) -> String {
 fn line(effect: &EffectReport) -> String {
     let shown = match &effect.outcome[..] {
         "unchanged" | "follows" => 0,
-        "listed" | "suspended" | "distrusted" | "closed" => NAMES_TO_CHECK,
+        "listed" | "suspended" | "distrusted" | "closed" | "lacks_list" => NAMES_TO_CHECK,
         _ if effect.subject == "certificate" => 0,
         _ => NAMES_SHOWN,
     };

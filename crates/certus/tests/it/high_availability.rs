@@ -12,6 +12,7 @@ mod keys_at_rest;
 mod life_cycle;
 mod long_life;
 mod membership;
+mod new_issuers;
 mod no_quorum;
 mod partition;
 mod recovery;

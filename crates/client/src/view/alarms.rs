@@ -344,6 +344,14 @@ impl Found<'_> {
             "renew these services and restart these pods, or break them: certus cluster root rotate --finish --force",
         );
         add(
+            Kind::ListsAwaited,
+            outstanding.lists_awaited.as_ref(),
+            error_code::DELIVERY,
+            "worker",
+            "programs have not loaded the revocation list of a new issuer or root",
+            "if that lasts, mend or remove the entries that `certus cluster status` names",
+        );
+        add(
             Kind::Approvals,
             outstanding.approvals.as_ref(),
             error_code::ACTION_DUE,

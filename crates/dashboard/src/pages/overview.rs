@@ -118,9 +118,12 @@ fn place(kind: Kind) -> (&'static str, &'static str) {
         Kind::Expired => ("Nodes", "/certs?expiring=1s"),
         Kind::Overdue | Kind::SubjectUnsafe | Kind::FormerSubjects => ("Certificates", "/certs"),
         Kind::Away => ("Nodes", "/nodes?state=offline"),
-        Kind::Refused | Kind::Copied | Kind::LaterGeneration | Kind::Behind | Kind::Unrecorded => {
-            ("Nodes", "/nodes")
-        }
+        Kind::Refused
+        | Kind::Copied
+        | Kind::LaterGeneration
+        | Kind::Behind
+        | Kind::ListsAwaited
+        | Kind::Unrecorded => ("Nodes", "/nodes"),
         Kind::ProgramFails | Kind::ServicesOverdue | Kind::DueByHand => {
             ("Certificates", "/certs?kind=services")
         }

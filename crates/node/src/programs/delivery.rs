@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use super::job::Job;
 use super::outcome::{Leaf, Outcome, Record, State, name_of};
 use super::reload::{Reloads, Written};
-use super::staging::Staged;
+use super::staging::{Source, Staged};
 use super::writing::{self, Material};
 use super::{CheckSpec, Plan, Probe, ProgramSpec, THEN_TIMEOUT, THEN_TIMEOUT_MAX};
 
@@ -225,16 +225,23 @@ impl Locked {
         lists: &Result<Option<Lists>, Diagnostic>,
         record: &mut Record,
     ) -> Result<Option<Job>, Diagnostic> {
-        let Some(certified) = self.staged.certified(spec)? else { return Ok(None) };
+        let former = record.source.clone().filter(|former| former.may_serve(spec));
+        let sources = [Source::of(spec)].into_iter().chain(former);
+        let mut staged =
+            sources.filter_map(|source| Some((self.staged.certified(&source).transpose()?, source)));
+        let Some((certified, source)) = staged.next() else { return Ok(None) };
+        let certified = certified?;
         let Some(roots) = roots.as_ref().map_err(Clone::clone)? else { return Ok(None) };
         let lists = if spec.has_crl { lists.as_ref().map_err(Clone::clone)?.as_ref() } else { None };
         let is_first = record.content.is_none();
         let material =
             Material { certified: &certified, roots, lists: lists.map(|lists| lists.pem.as_str()) };
         writing::entry(spec, &material, self.is_worker, record)?;
+        record.source = Some(source);
+        let key_type = certified.leaf.public_key.key_type();
         let job = Job {
             then: spec.then.clone().map(|then| (then, spec.then_timeout)),
-            check: spec.check.clone().map(|check| CheckSpec { key_type: spec.key_type, ..check }),
+            check: spec.check.clone().map(|check| CheckSpec { key_type, ..check }),
             leaf: Leaf::of(&certified.chain),
             roots: Some(roots.iter().map(|root| root.key_hash().to_string()).collect()),
             lists: lists.map(|lists| lists.key_ids.clone()),

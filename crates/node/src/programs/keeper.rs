@@ -25,7 +25,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::delivery::blocking;
 use super::outcome::{Outcome, name_of};
-use super::staging::{self, Changes, Staged};
+use super::staging::{self, Changes, Source, Staged};
 use super::{Plan, ProgramSpec, Programs};
 use crate::member::dependents::{Dependents, Lists, Reporter};
 use entry::{Attempt, Entry, Progress};
@@ -208,15 +208,12 @@ impl Session<'_> {
         let files: Vec<String> = specs.iter().map(staging::file_of).collect();
         keeper.section.set_complete(false);
         self.plan.send_modify(|plan| plan.certificates.clone_from(&specs));
-        let kept = files.clone();
-        // Fails if nothing was ever staged. A key that cannot be removed now is removed next time.
-        let _ = keeper.write(move |dir| staging::retain(dir, &kept)).await;
         let dir = keeper.dir.clone();
         let outcome_dir = keeper.outcome_dir();
         let wanted = specs.clone();
         let read = blocking(move || {
             let staged = Directory::open(&dir).ok().map(Staged);
-            let stored = |spec| staged.as_ref()?.certified(spec).ok()?;
+            let stored = |spec| staged.as_ref()?.certified(&Source::of(spec)).ok()?;
             let crls = staged.as_ref().and_then(|staged| staged.lists().ok()?).unwrap_or_default();
             (wanted.iter().map(stored).collect::<Vec<_>>(), crls, Outcome::read(&outcome_dir))
         });
@@ -225,7 +222,7 @@ impl Session<'_> {
         // A changed entry stays in the report until its successor is there.
         let mut former = std::mem::take(&mut self.entries);
         for ((file, spec), stored) in files.into_iter().zip(specs).zip(stored) {
-            let start = || Entry::start(keeper, &spec, stored, self.attempts.clone());
+            let start = || Entry::start(keeper, &spec, stored, &last, self.attempts.clone());
             let mut entry = former.remove(&file).unwrap_or_else(start);
             entry.progress.has_lists = spec.has_crl;
             self.entries.insert(file, entry);
@@ -233,11 +230,19 @@ impl Session<'_> {
         self.progress().for_each(|progress| progress.resume(&last));
         self.report();
         drop(former);
+        self.remove_unused_keys().await;
         keeper.section.set_complete(true);
         if self.lists.is_none() && self.progress().any(|progress| progress.has_lists) {
             self.lists.insert(keeper.dependents.lists()).mark_changed();
         }
         self.note_change(Urgency::Prompt);
+    }
+
+    async fn remove_unused_keys(&mut self) {
+        let former = self.entries.values().filter_map(|entry| entry.former_file.as_ref());
+        let kept: Vec<String> = self.entries.keys().chain(former).cloned().collect();
+        // Fails if nothing was ever staged. A key that cannot be removed now is removed next time.
+        let _ = self.keeper.write(move |dir| staging::retain(dir, &kept)).await;
     }
 
     fn attempted(&mut self, attempt: Attempt) {
@@ -340,8 +345,12 @@ impl Session<'_> {
             self.jitter = jitter();
         }
         for entry in self.entries.values_mut() {
-            entry.progress.is_staged |= entry.unstaged.take().is_some();
+            if entry.unstaged.take().is_some() {
+                entry.progress.is_staged = true;
+                entry.former_file = None;
+            }
         }
+        self.remove_unused_keys().await;
         self.publish.iter_mut().for_each(|publish| publish.is_staged = !self.staged_crls.is_empty());
         // An entry that has failed for long must not slow the first retries for the new files.
         self.failures = 0;

@@ -11,6 +11,7 @@ use certus_pki::{CertId, Certificate, Diagnostic, ErrorCode, Explain, Sha256, Un
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
+use super::staging::Source;
 use crate::crl_file::CrlFileSpec;
 use crate::member::dependents::InForce;
 
@@ -43,6 +44,8 @@ pub struct Record {
     pub(super) why: Option<StoredDiagnostic>,
     /// The digest of all that the files were made from. PKCS#12 has other bytes each time.
     pub(super) content: Option<String>,
+    /// The staged key and certificate in the files.
+    pub(super) source: Option<Source>,
     /// The generation that has this content.
     pub(super) generation: Option<String>,
     /// The digest of the content and the command, once the command has succeeded.

@@ -34,6 +34,31 @@ pub(super) struct Request {
     pub(super) publish: bool,
 }
 
+/// The staged file of an entry. A changed entry keeps its former one until it has another certificate, so that its
+/// program still gets new roots and CRLs.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Source {
+    pub(super) file: String,
+    names: Vec<String>,
+    /// The owner, group and mode of the key.
+    access: (Option<String>, Option<String>, u32),
+}
+
+impl Source {
+    pub(super) fn of(spec: &ProgramSpec) -> Source {
+        Source {
+            file: file_of(spec),
+            names: spec.names.iter().map(ToString::to_string).collect(),
+            access: (spec.owner.clone(), spec.group.clone(), spec.mode),
+        }
+    }
+
+    /// Returns true if `spec` gives the key to the same users.
+    pub(super) fn may_serve(&self, spec: &ProgramSpec) -> bool {
+        self.access == Source::of(spec).access
+    }
+}
+
 /// What a worker stages at once. `None` keeps a file as it is.
 pub(super) struct Changes {
     /// The files of all entries.
@@ -111,8 +136,8 @@ impl Staged {
     }
 
     /// Returns the key of an entry, with a chain that is for this key and for the entry's names.
-    pub(super) fn certified(&self, spec: &ProgramSpec) -> Result<Option<Certified>, Diagnostic> {
-        self.parse(&file_of(spec), CERTIFICATES_BYTES_MAX, |text| {
+    pub(super) fn certified(&self, source: &Source) -> Result<Option<Certified>, Diagnostic> {
+        self.parse(&source.file, CERTIFICATES_BYTES_MAX, |text| {
             let blocks = pem::decode(text).ok()?;
             let (key, chain) = blocks.split_last()?;
             let key = PrivateKey::from_pkcs8_der(&key.der).ok()?;
@@ -120,7 +145,10 @@ impl Staged {
             let is_chain = chain.windows(2).all(|pair| pair[0].verify_signed_by(&pair[1]));
             let certified =
                 Certified::new(Arc::new(key), chain.into_iter().map(|one| one.der).collect()).ok()?;
-            let has_names = spec.names.iter().all(|name| certified.leaf.sans.contains(name));
+            let has_names = source
+                .names
+                .iter()
+                .all(|name| certified.leaf.sans.iter().any(|san| san.to_string() == *name));
             (is_chain && has_names).then_some(certified)
         })
     }

@@ -45,6 +45,8 @@ pub enum Feature {
     CompanyRoot,
     /// The keys of roots and issuers can be in PKCS#11 tokens.
     HardwareKeys,
+    /// Workers report the CRLs and certificates that their programs have in force, and a root rotation waits for them.
+    ProgramsInForce,
     /// The subject of a node can have its role. A worker that loses a name loses its programs' certificates for it. A
     /// new account of a secret URL renews the certificate of an earlier one.
     GrantedNames,
@@ -69,6 +71,7 @@ impl Feature {
         Feature::AdmissionRules,
         Feature::CompanyRoot,
         Feature::HardwareKeys,
+        Feature::ProgramsInForce,
         Feature::GrantedNames,
     ];
 
@@ -91,6 +94,7 @@ impl Feature {
             Feature::AdmissionRules => "admission-rules",
             Feature::CompanyRoot => "company-root",
             Feature::HardwareKeys => "hardware-keys",
+            Feature::ProgramsInForce => "programs-in-force",
             Feature::GrantedNames => "granted-names",
         }
     }

@@ -33,10 +33,13 @@ impl RevocationLists {
         catalogue.cas.iter().filter_map(|ca| self.store.list(&ca.key_hash)).collect()
     }
 
-    /// Returns the CAs that can still sign, and whose CRL is missing or lacks a revocation.
+    /// Returns the CAs that can still sign, and whose CRL is missing, lacks a revocation, or ends before a certificate.
     pub(crate) fn awaited<'a>(&self, catalogue: &'a Catalogue) -> impl Iterator<Item = &'a ListingCa> {
         catalogue.cas.iter().filter(|ca| {
-            let is_complete = |list: Arc<SignedList>| certus_ca::unlisted(ca, &list.long).next().is_none();
+            let is_complete = |list: Arc<SignedList>| {
+                certus_ca::unlisted(ca, &list.long).next().is_none()
+                    && ca.signed_until <= list.long.next_update
+            };
             !ca.is_frozen && !self.store.list(&ca.key_hash).is_some_and(is_complete)
         })
     }

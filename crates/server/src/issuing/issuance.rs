@@ -9,11 +9,12 @@ use certus_ca::{
 };
 use certus_pki::cert::Certificate;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, LeafPlan, SpiffeId, UnixTime};
+use certus_pki::{CertId, LeafPlan, Role, SpiffeId, UnixTime};
 use certus_runtime::log_throttle::{LineLimits, LogThrottle};
 use parking_lot::RwLock;
 use tracing::debug;
 
+use crate::issuing::list_gate::ListGate;
 use crate::keys::{IssuingKey, KeysError, fresh_serial};
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
@@ -25,13 +26,14 @@ const COPIES_RECORDED: LineLimits = LineLimits { per_key: 1, total: 100, period:
 /// Signs with this manager's current issuer.
 pub(crate) struct Issuance {
     pub(super) state: Arc<ReplicatedState>,
+    pub(crate) gate: Arc<ListGate>,
     key: RwLock<Arc<IssuingKey>>,
     copies: LogThrottle<CertId>,
 }
 
 impl Issuance {
-    pub(crate) fn new(state: Arc<ReplicatedState>, key: IssuingKey) -> Issuance {
-        Issuance { state, key: RwLock::new(Arc::new(key)), copies: LogThrottle::new(COPIES_RECORDED) }
+    pub(crate) fn new(state: Arc<ReplicatedState>, gate: Arc<ListGate>, key: IssuingKey) -> Issuance {
+        Issuance { state, gate, key: RwLock::new(Arc::new(key)), copies: LogThrottle::new(COPIES_RECORDED) }
     }
 
     /// Returns the current issuer.
@@ -96,6 +98,10 @@ impl Issuance {
             IssueDecision::New(plan) => plan,
         };
         let issuing = self.key();
+        // Managers call no other program, and must be able to renew before any worker can report.
+        if plan.identity.role != Role::Manager {
+            self.gate.require(issuing.issuer.certificate()).await?;
+        }
         let issuer = issuing.issuer.clone().published_at(self.state.public_url()?);
         let form = self.state.read(|view| certus_ca::node_subject(view))?;
         let serial = fresh_serial()?;

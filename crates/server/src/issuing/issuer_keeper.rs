@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use certus_ca::{ClusterState, Command, IssuerPurpose, IssuerView, Reply, ServiceCommand};
+use certus_ca::{ClusterState, Command, IssuerPurpose, IssuerState, IssuerView, Reply, ServiceCommand};
 use certus_pki::issue::IssueError;
 use certus_pki::{
     CaPlan, Certificate, Feature, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Sha256, SpiffeId, Subject,
@@ -16,10 +16,14 @@ use certus_pki::{
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::issuing::error::MaintenanceError;
+use crate::issuing::list_gate::{ListGate, Meanwhile};
 use crate::keys::signing_root::{SigningRoot, signing_root};
 use crate::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
 use crate::state::group::Managers;
 use crate::state::replicated_state::{ReplicatedState, StateError};
+
+/// An issuer is replaced this long before it can no longer sign, even if other programs lack the next one's CRL.
+const HANDOVER_MARGIN: Lifetime = Lifetime::from_minutes(1);
 
 /// The steps that keep this manager's issuer for one purpose.
 pub(crate) struct IssuerKeeper {
@@ -91,6 +95,29 @@ impl IssuerKeeper {
         let cluster_key = self.dir.cluster_key()?;
         let load = || self.dir.issuing_key(self.purpose, &cluster.name, &cluster_key);
         self.dir.has_issuer(self.purpose).then(load).transpose()
+    }
+
+    /// Returns true if `next` must not replace `current` yet: other programs lack its CRL, and `current` can still sign.
+    pub(super) async fn holds_back(
+        &self,
+        gate: &ListGate,
+        current: &IssuingKey,
+        next: &Issuer,
+        now: UnixTime,
+    ) -> Result<bool, MaintenanceError> {
+        let (cluster, _) = self.signing_root()?;
+        let needed_until = now.plus(cluster.signed_lifetime()).plus(HANDOVER_MARGIN);
+        let can_sign = |issuer: &IssuerView| {
+            issuer.key_hash == current.issuer.key_hash()
+                && issuer.state == IssuerState::Signing
+                && issuer.not_after > needed_until
+        };
+        Ok(self.recorded(now).map_err(MaintenanceError::State)?.iter().any(can_sign)
+            && !gate
+                .passes(next.certificate(), Meanwhile::FormerSigns)
+                .await
+                .map_err(MaintenanceError::State)?
+            && current.key.in_own_token().is_none_or(|key| key.check().is_ok()))
     }
 
     /// Stores `issuing` as the current issuer. The keys of issuers that are still trusted stay, because they

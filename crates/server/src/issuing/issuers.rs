@@ -3,10 +3,11 @@
 //!
 //! The next issuer starts when the current issuer is due for replacement. Its key is generated and sealed
 //! here, and every bundle contains it long before it signs. So issuing continues for another issuer lifetime
-//! without a root. Both issuers are replaced at once if the cluster's URL or key type changes, or the
+//! without a root. Both issuers are replaced if the cluster's URL or key type changes, or the
 //! place of this manager's keys.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use certus_ca::{ClusterState, IssuerPurpose};
@@ -42,6 +43,8 @@ pub(crate) struct Issuers {
     pub(crate) presence: Arc<Presence>,
     pub(crate) trust: Arc<TrustUpdates>,
     pub(crate) keeper: IssuerKeeper,
+    /// True while the next issuer waits for other programs to load its CRL.
+    pub(crate) is_held_back: AtomicBool,
 }
 
 impl Issuers {
@@ -60,14 +63,17 @@ impl Issuers {
     }
 
     /// Waits a moment until this manager signs with an issuer that has the cluster's URL and key type, and
-    /// lives long enough for its certificates.
+    /// lives long enough for its certificates. A wait for other programs would outlast the call: the status shows it.
     pub(crate) async fn wait_until_current(&self) {
         let until = Instant::now() + REPLACED_WITHIN;
         let expires_too_soon = || {
             let longest = self.signing_root().map(|(cluster, _)| cluster.signed_lifetime());
             longest.is_ok_and(|longest| self.current_not_after() < self.managers.state.now().plus(longest))
         };
-        while (self.needs_new_settings() || expires_too_soon()) && Instant::now() < until {
+        while (self.needs_new_settings() || expires_too_soon())
+            && !self.is_held_back.load(Ordering::Relaxed)
+            && Instant::now() < until
+        {
             tokio::time::sleep(REPLACED_CHECK).await;
         }
     }
@@ -97,6 +103,7 @@ impl Issuers {
         let (cluster, root) = self.signing_root()?;
         let due = issuer_due(&self.issuance.key().issuer, &cluster);
         if now < due && !self.needs_new_settings() {
+            self.is_held_back.store(false, Ordering::Relaxed);
             return Ok(due);
         }
         let issuing = match self.signed_ahead(&cluster, &root, now)? {
@@ -108,6 +115,12 @@ impl Issuers {
             }
             None => self.create_current(&cluster, &root, now).await?,
         };
+        let is_held_back =
+            self.keeper.holds_back(&self.issuance.gate, &self.issuance.key(), &issuing.issuer, now).await?;
+        self.is_held_back.store(is_held_back, Ordering::Relaxed);
+        if is_held_back {
+            return Ok(now);
+        }
         self.keeper.store(&cluster, &issuing, now)?;
         let not_after = issuing.issuer.certificate().not_after;
         self.issuance.replace_key(issuing);

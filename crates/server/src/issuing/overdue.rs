@@ -11,7 +11,7 @@ use certus_runtime::renewal_schedule::CHECK_INTERVAL;
 use tracing::warn;
 
 use crate::metrics::ManagerMetrics;
-use crate::state::group::Managers;
+use crate::state::view::ClusterView;
 
 /// The maximum number of overdue nodes that are counted and logged.
 const OVERDUE_MAX: usize = 1000;
@@ -45,16 +45,19 @@ pub(crate) fn overdue(
 
 /// Warns when a node misses its renewal, once for each deadline, so that no certificate expires unnoticed.
 /// Also updates the metrics that need many rows. Runs until the manager stops.
-pub(crate) async fn watch_deadlines(managers: &Managers, metrics: &ManagerMetrics) {
-    let state = &managers.state;
+pub(crate) async fn watch_deadlines(nodes: &ClusterView, metrics: &ManagerMetrics) {
+    let state = &nodes.managers.state;
     let mut logged: HashMap<SpiffeId, UnixTime> = HashMap::new();
     loop {
         let now = state.now();
         if let Ok(open) = state.scan(|view| certus_ca::open_tokens(view, now)) {
             metrics.tokens(open.iter().filter(|token| matches!(token, AnyToken::Node(_))).count());
         }
-        let read =
-            state.scan(|view| Ok((certus_ca::outstanding(view, now)?, certus_ca::all_issuers(view, now)?)));
+        let read = nodes.usage().await.and_then(|usage| {
+            state.scan(|view| {
+                Ok((certus_ca::outstanding(view, &usage, now)?, certus_ca::all_issuers(view, now)?))
+            })
+        });
         if let Ok((outstanding, issuers)) = read {
             metrics.outstanding(&outstanding, &issuers);
         }

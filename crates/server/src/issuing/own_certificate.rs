@@ -26,6 +26,7 @@ use tracing::{error, info, warn};
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::issuance::Issuance;
 use crate::issuing::issuers::Issuers;
+use crate::issuing::list_gate::Meanwhile;
 use crate::issuing::trust_updates::TrustUpdates;
 use crate::state::group::Managers;
 use crate::state::manager_clients::{says_revoked, with_causes};
@@ -122,7 +123,15 @@ impl OwnCertificate {
         // The manager's own issuer signs it, so that the removal of another manager does not affect it.
         let issuing = self.issuance.key();
         let is_self_issued = own.leaf().authority_key_id == issuing.issuer.certificate().subject_key_id;
-        if now < due && is_self_issued { Ok(due) } else { self.renew(own).await }
+        if now < due && is_self_issued {
+            return Ok(due);
+        }
+        // After a restart, this certificate shows that the issuer need not wait again.
+        let passes = self.issuance.gate.passes(issuing.issuer.certificate(), Meanwhile::NothingSigns);
+        if now < due && !passes.await.map_err(MaintenanceError::State)? {
+            return Ok(now);
+        }
+        self.renew(own).await
     }
 
     /// Signs a certificate over a new key, and records it in the log like every other.

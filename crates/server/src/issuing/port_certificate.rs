@@ -61,6 +61,7 @@ impl PortCertificate {
         let mut failures = 0_u32;
         loop {
             self.services.ready().await;
+            self.services.until_published().await;
             let now = state.now();
             match self.renew(issued.take()).await {
                 Ok(current) => {

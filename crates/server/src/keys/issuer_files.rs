@@ -76,6 +76,15 @@ impl ManagerDir {
         self.put(NEXT_ISSUER, &next.issuer.certificate().der)
     }
 
+    /// Stores the key of the next issuer for services. Its certificate is only on record.
+    pub(crate) fn write_next_service_key(
+        &self,
+        cluster: &ClusterName,
+        next: &IssuingKey,
+    ) -> Result<(), KeysError> {
+        self.write_issuer_key(&IssuerFiles::of(IssuerPurpose::Services), cluster, &self.cluster_key()?, next)
+    }
+
     /// Returns true if a current issuer is stored. The issuer for services does not exist until the
     /// cluster serves services.
     pub(crate) fn has_issuer(&self, purpose: IssuerPurpose) -> bool {

@@ -15,16 +15,18 @@ pub(crate) struct SigningRoot {
     pub(crate) data_key: Sha256,
     /// True while a rotation waits for the company to sign this root.
     pub(crate) is_awaited: bool,
+    /// True while a rotation waits for other programs to load the CRL of this root.
+    pub(crate) awaits_lists: bool,
 }
 
 impl SigningRoot {
     pub(crate) fn new(record: RootRecord, data_key: Sha256) -> SigningRoot {
-        SigningRoot { record, data_key, is_awaited: false }
+        SigningRoot { record, data_key, is_awaited: false, awaits_lists: false }
     }
 
     /// Returns true if an issuer that can wait should not be signed now.
     pub(crate) fn defers_issuers(&self) -> bool {
-        self.is_offline() || self.is_awaited
+        self.is_offline() || self.is_awaited || self.awaits_lists
     }
 }
 
@@ -51,5 +53,6 @@ pub(crate) fn signing_root(view: &dyn View) -> Result<Option<(ClusterState, Sign
     };
     root.is_awaited = certus_ca::company(view, cluster.last_at)?
         .is_some_and(|company| company.state == CompanyState::Awaited);
+    root.awaits_lists = certus_ca::root_awaiting_lists(view)?.is_some();
     Ok(Some((cluster, root)))
 }

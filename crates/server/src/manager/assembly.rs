@@ -18,6 +18,7 @@ use crate::issuing::approval_queue::ApprovalQueue;
 use crate::issuing::issuance::Issuance;
 use crate::issuing::issuer_keeper::IssuerKeeper;
 use crate::issuing::issuers::Issuers;
+use crate::issuing::list_gate::ListGate;
 use crate::issuing::own_certificate::OwnCertificate;
 use crate::issuing::services::ServiceIssuance;
 use crate::issuing::trust_updates::TrustUpdates;
@@ -123,13 +124,20 @@ impl Handles {
             under_way: Mutex::default(),
         });
 
-        let issuance = Arc::new(Issuance::new(state.clone(), issuing));
+        let issuer = issuing.issuer.certificate();
+        let has_signed = publisher
+            .current()
+            .identity()
+            .is_some_and(|own| own.leaf().authority_key_id == issuer.subject_key_id);
+        let gate = Arc::new(ListGate::new(view.clone(), has_signed.then(|| issuer.key_hash())));
+        let issuance = Arc::new(Issuance::new(state.clone(), gate.clone(), issuing));
         let issuers = Arc::new(Issuers {
             managers: managers.clone(),
             dir: dir.clone(),
             issuance: issuance.clone(),
             presence: presence.clone(),
             trust: trust.clone(),
+            is_held_back: false.into(),
             keeper: IssuerKeeper::new(IssuerPurpose::Nodes, managers.clone(), dir.clone()),
         });
         let own_certificate = OwnCertificate {
@@ -163,11 +171,13 @@ impl Handles {
             trust: trust.clone(),
             presence: presence.clone(),
             view: view.clone(),
+            gate,
             prepared: Mutex::default(),
         };
 
         ManagerContext {
             stopping: CancellationToken::new(),
+            has_new_issuers: (!has_signed).into(),
             reports: Reports::default(),
             fan_out: FanOut::new(),
             webhook: Webhook::new(

@@ -1,10 +1,13 @@
 //! A manager's readiness, its warnings, and the metrics that are computed on request.
 
+use std::sync::atomic::Ordering;
+
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Root, SpiffeId, error_code};
 use certus_wire::v1;
 
 use crate::context::ManagerContext;
+use crate::issuing::list_gate;
 use crate::metrics::RaftStatus;
 use crate::state::clock_check;
 use crate::state::group::Managers;
@@ -44,6 +47,10 @@ pub(crate) fn not_ready(context: &ManagerContext) -> Vec<Diagnostic> {
     if reasons.is_empty() && context.state.replica.is_on_probation() {
         let message = "this manager is catching up with the leader, and does not vote yet";
         reasons.push(Diagnostic::new(error_code::UNAVAILABLE, message));
+    }
+    // Whoever replaces managers removes the next one once this one is ready.
+    if reasons.is_empty() && context.has_new_issuers.load(Ordering::Relaxed) {
+        reasons.push(list_gate::explain_wait());
     }
     reasons.extend(clock_check::why_not_ready(&context.state));
     reasons.extend(context.own_certificate.explain_need_of_root());

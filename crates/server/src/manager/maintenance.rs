@@ -2,6 +2,7 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use certus_tls::sweep_each_second;
@@ -10,6 +11,7 @@ use tracing::error;
 
 use crate::api::Cluster;
 use crate::context::ManagerContext;
+use crate::issuing::list_gate::LOOK_MIN;
 use crate::issuing::overdue::watch_deadlines;
 use crate::managers::membership_sync::MembershipSync;
 use crate::state::features::{FEATURE_POLL_INTERVAL, adopt_features};
@@ -48,6 +50,8 @@ const TASKS: &[Task] = &[
             context.offline_root.watch().await;
         })
     },
+    |context| Box::pin(async move { publish_new_issuers(&context).await }),
+    |context| Box::pin(async move { context.root_rotation.release_in_time().await }),
     |context| Box::pin(async move { context.root_data_key.delete_in_time().await }),
     |context| Box::pin(async move { crate::life_cycle::key_places::keep(&context).await }),
     |context| Box::pin(async move { crate::life_cycle::run(&context).await }),
@@ -58,7 +62,7 @@ const TASKS: &[Task] = &[
     |context| Box::pin(async move { context.copies.watch(&context.managers).await }),
     |context| Box::pin(async move { context.addresses.run().await }),
     |context| Box::pin(MembershipSync::new(context.managers.clone(), context.removal.clone()).run()),
-    |context| Box::pin(async move { watch_deadlines(&context.managers, &context.metrics).await }),
+    |context| Box::pin(async move { watch_deadlines(&context.view, &context.metrics).await }),
     |context| Box::pin(async move { adopt_features(&context.managers, FEATURE_POLL_INTERVAL).await }),
     |context| Box::pin(async move { sweep_reports(&context).await }),
     |context| {
@@ -84,6 +88,16 @@ pub(crate) fn start(context: &Arc<ManagerContext>, tasks: &TaskTracker) {
             }
         });
     }
+}
+
+/// Ends the wait of a new manager for other programs to load the CRLs of its issuers.
+async fn publish_new_issuers(context: &ManagerContext) {
+    context.own_certificate.usable().await;
+    while context.issuance.gate.require(context.issuance.key().issuer.certificate()).await.is_err() {
+        tokio::time::sleep(LOOK_MIN).await;
+    }
+    context.services.until_published().await;
+    context.has_new_issuers.store(false, Ordering::Relaxed);
 }
 
 /// Cuts connections whose certificates expired.

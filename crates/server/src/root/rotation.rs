@@ -3,6 +3,7 @@
 //!
 //! `docs/internals/decisions/0013-root-rotation.md` has the reasons.
 
+mod hold;
 mod new_root;
 mod preview;
 mod signature;
@@ -22,6 +23,7 @@ use parking_lot::Mutex;
 use tracing::{info, warn};
 
 use crate::issuing::error::MaintenanceError;
+use crate::issuing::list_gate::ListGate;
 use crate::issuing::trust_updates::TrustUpdates;
 use crate::keys::sealing::SealingKey;
 use crate::keys::signing_key::SigningKey;
@@ -55,6 +57,7 @@ pub(crate) struct RootRotator {
     pub(crate) trust: Arc<TrustUpdates>,
     pub(crate) presence: Arc<Presence>,
     pub(crate) view: Arc<ClusterView>,
+    pub(crate) gate: Arc<ListGate>,
     /// A new root that waits for the signature of the current one, whose key is offline.
     pub(crate) prepared: Mutex<Option<(Instant, NewRoot)>>,
 }
@@ -156,13 +159,16 @@ impl RootRotator {
             _ if request.force == Some(true) => {}
             _ => company::require_answer(state).map_err(|error| error.explain())?,
         }
+        let usage = self.view.usage().await.map_err(|error| error.explain())?;
         let waits_for = state
-            .scan(|view| certus_ca::finish_waits_for(view, state.now()))
+            .scan(|view| certus_ca::finish_waits_for(view, &usage, state.now()))
             .map_err(|error| error.explain())?;
         let mut waits_for: Vec<String> = waits_for.iter().map(certus_ca::Holder::name).collect();
         if waits_for.is_empty() {
-            let workers = self.view.programs_without_root(&signing).await;
-            waits_for.extend(workers.iter().map(|worker| format!("a program on {}", worker.id)));
+            waits_for.extend(usage.without_root.iter().map(|worker| format!("a program on {}", worker.id)));
+        }
+        if waits_for.is_empty() && self.is_held().map_err(|error| error.explain())? {
+            waits_for.push("those of all nodes, until other programs have the new root's list".to_owned());
         }
         if waits_for.is_empty() || request.force == Some(true) {
             return Ok((Command::FinishRootRotation { signing, by }, 0));
@@ -328,6 +334,7 @@ impl RootRotator {
         let state = &self.managers.state;
         let finish_at = state.now().plus(overlap);
         let compromised = cross.is_none();
+        let is_held = !compromised && self.hold(new.certificate.certificate()).await?;
         let mut rotate = RotateRoot {
             replaces: new.replaces,
             root_der: new.certificate.certificate().der.clone(),
@@ -351,6 +358,7 @@ impl RootRotator {
                     answer.former = former.der.clone();
                     answer.finish_at = finish_at.secs();
                     answer.was_offline = former.is_offline();
+                    answer.is_held = is_held;
                     return Ok(answer);
                 }
             }

@@ -21,6 +21,10 @@ const RECONNECTED_WITHIN: Duration = Duration::from_secs(1);
 pub(crate) const MOVES_WITHIN: Duration = Duration::from_secs(60);
 /// The number of roots in a report: more than a cluster trusts at once.
 const ROOTS_MAX: usize = 4;
+/// The number of CRLs in a report: nine managers with their current, next and former issuers have far fewer.
+const LISTS_MAX: usize = 512;
+/// The number of certificates in each part of a report: one for each program and each workload, and as many former ones.
+const CERTS_MAX: usize = 4 * certus_pki::defaults::PROGRAMS_MAX;
 
 /// The connected nodes.
 pub(crate) struct Presence {
@@ -98,6 +102,8 @@ struct Connected {
     follows_roots: bool,
     /// True if it supports a company's signature of the root.
     follows_company: bool,
+    /// True if it reports what its programs have in force.
+    reports_in_force: bool,
     /// The node's last report about its programs and workloads.
     dependents: Option<Box<v1::Dependents>>,
 }
@@ -158,6 +164,7 @@ impl Presence {
     ) -> u64 {
         let follows_roots = understands.contains(Feature::RootRotation);
         let follows_company = understands.contains(Feature::CompanyRoot);
+        let reports_in_force = understands.contains(Feature::ProgramsInForce);
         let mut state = self.lock();
         state.last_stream += 1;
         let stream = state.last_stream;
@@ -165,7 +172,15 @@ impl Presence {
         state.moving.remove(node);
         let replaced = state.connected.insert(
             node.clone(),
-            Connected { stream, since, enforced, follows_roots, follows_company, dependents: None },
+            Connected {
+                stream,
+                since,
+                enforced,
+                follows_roots,
+                follows_company,
+                reports_in_force,
+                dependents: None,
+            },
         );
         replaced.into_iter().for_each(|replaced| state.uncount_node_at(replaced.enforced));
         state.count_node_at(enforced);
@@ -237,10 +252,21 @@ impl Presence {
         self.notify(state);
     }
 
-    /// Records a worker's report about its programs and workloads, without their certificates. The worker
+    /// Records a worker's report about its programs and workloads. The worker
     /// chooses the texts, so they are bounded and made printable.
     pub(crate) fn dependents_reported(&self, node: &SpiffeId, stream: u64, mut report: v1::Dependents) {
-        report.certs = Vec::new();
+        for certs in [&mut report.certs, &mut report.served] {
+            let valid = certs.iter().take(CERTS_MAX).filter_map(|cert| certus_wire::cert_id(Some(cert)).ok());
+            *certs = valid.map(certus_wire::cert_id_to_wire).collect();
+        }
+        for lists in [&mut report.lists, &mut report.failing_lists] {
+            *lists = lists
+                .drain(..)
+                .take(LISTS_MAX)
+                .filter(|key_id| key_id.len() <= size_of::<Sha256>())
+                .collect();
+            lists.shrink_to_fit();
+        }
         report.roots.truncate(ROOTS_MAX);
         report.roots.retain(|root| root.len() == size_of::<Sha256>());
         report.failures.truncate(certus_wire::FAILURES_AT_ONCE);
@@ -344,6 +370,7 @@ impl Presence {
             enforced: Some(epoch_to_wire(connected.enforced)),
             follows_roots: connected.follows_roots,
             follows_company: connected.follows_company,
+            reports_in_force: connected.reports_in_force,
             dependents: connected.dependents.as_deref().cloned(),
             ..v1::Presence::default()
         };

@@ -5,13 +5,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use certus_pki::{Sha256, SpiffeId};
+use certus_ca::Usage;
+use certus_pki::{Feature, Sha256, SpiffeId};
 use certus_wire::v1;
 
 use crate::state::copies::Copies;
 use crate::state::group::Managers;
 use crate::state::presence::Presence;
 use crate::state::rejected_nodes::RejectedNodes;
+use crate::state::replicated_state::StateError;
 
 /// Nodes that hold a watch stream at any manager.
 pub(crate) type Connected = BTreeMap<SpiffeId, v1::Presence>;
@@ -25,6 +27,8 @@ pub(crate) struct Seen {
     pub(crate) refused: BTreeMap<String, v1::RefusedNode>,
     /// The generation of the cluster.
     pub(crate) generation: u64,
+    /// True if every manager has answered.
+    pub(crate) is_complete: bool,
 }
 
 /// Combines what this manager knows of nodes with what the others know.
@@ -41,16 +45,43 @@ impl ClusterView {
         self.seen_everywhere().await.connected
     }
 
-    /// Returns the connected workers with a program that does not have the root with this key yet.
-    pub(crate) async fn programs_without_root(&self, root: &Sha256) -> Vec<SpiffeId> {
-        let connected = self.connected_everywhere().await.into_iter();
-        connected.filter(|(_, presence)| programs_lack_root(presence, root)).map(|(node, _)| node).collect()
+    /// Returns what other programs use. Only an unfinished rotation needs that, so otherwise no manager is asked.
+    pub(crate) async fn usage(&self) -> Result<Usage, StateError> {
+        let state = &self.managers.state;
+        if state
+            .read(|view| certus_ca::root_rotation(view))?
+            .is_none_or(|rotation| rotation.replaced.is_none())
+        {
+            return Ok(Usage::default());
+        }
+        self.usage_of(&self.connected_everywhere().await)
+    }
+
+    /// Returns what the programs of the `connected` workers use.
+    pub(crate) fn usage_of(&self, connected: &Connected) -> Result<Usage, StateError> {
+        let state = &self.managers.state;
+        let signing = state.read(|view| certus_ca::signing_root(view))?;
+        let mut usage = Usage { is_recorded: state.uses(Feature::ProgramsInForce)?, ..Usage::default() };
+        for (node, presence) in connected {
+            if signing.as_ref().is_some_and(|root| programs_lack_root(presence, &root.key_hash)) {
+                usage.without_root.insert(node.clone());
+            }
+            if !presence.reports_in_force {
+                usage.reported.insert(node.clone(), None);
+            } else if let Some(report) = presence.dependents.as_ref().filter(|report| report.is_complete) {
+                let certs = report.certs.iter().chain(&report.served);
+                let certs = certs.filter_map(|cert| certus_wire::cert_id(Some(cert)).ok());
+                usage.reported.insert(node.clone(), Some(certs.collect()));
+            }
+        }
+        Ok(usage)
     }
 
     /// Returns the connected nodes, the identities in use twice and the rejected nodes of all managers that
     /// answer.
     pub(crate) async fn seen_everywhere(&self) -> Seen {
         let elsewhere = self.managers.connected_elsewhere().await;
+        let is_complete = elsewhere.len() >= self.managers.others().len();
         let mut copied: BTreeMap<String, v1::Copied> = BTreeMap::new();
         let copied_elsewhere = elsewhere.iter().flat_map(|list| list.copied.iter().cloned());
         for found in self.copies.copied().into_iter().chain(copied_elsewhere) {
@@ -80,7 +111,7 @@ impl ClusterView {
         // If the state cannot be read, the caller's own read fails.
         let generation =
             self.managers.state.read(|view| certus_ca::epoch(view)).unwrap_or_default().generation;
-        Seen { connected, copied, refused, generation }
+        Seen { connected, copied, refused, generation, is_complete }
     }
 }
 

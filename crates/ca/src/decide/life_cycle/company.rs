@@ -55,6 +55,11 @@ fn accept(change_set: &mut ChangeSet<'_>, signature: &RootSignature) -> Result<(
     if signing != Some(signature.root) || path[0].key_hash() != signature.root {
         return Err(Refusal::RootNotActive { actual: path[0].key_hash() }.into());
     }
+    // Chains are still below the former root, and would lose their path to the company.
+    if company::root_awaiting_lists(change_set.view)?.is_some() {
+        let expected = "a new root whose revocation list other programs have loaded".to_owned();
+        return Err(Refusal::RotationState { expected, actual: "one that waits for them".to_owned() }.into());
+    }
     for ca in &path[1..] {
         if read::root(change_set.view, &ca.key_hash())?.is_some() {
             return Err(Refusal::mismatch("company's chain", "CAs outside the cluster", &ca.subject).into());

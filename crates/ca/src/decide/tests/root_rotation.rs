@@ -13,7 +13,7 @@ use crate::{
 
 /// A new root for `world`, and the command that puts it in place. Without `cross`, the current one is
 /// compromised.
-fn rotation(world: &mut World, cross: bool) -> (Issuer, PrivateKey, RotateRoot) {
+pub(super) fn rotation(world: &mut World, cross: bool) -> (Issuer, PrivateKey, RotateRoot) {
     let key = key();
     let number = crate::roots(&world.store).unwrap().len() + 1;
     let plan = CaPlan {

@@ -101,7 +101,14 @@ fn is_blocked(joined: Result<Issued, Refusal>) -> bool {
 /// Waits, and applies the leader's steps.
 fn pass(world: &mut World, hours: u32) {
     let (leader, leads_since, none) = (manager("m1"), world.now, BTreeSet::new);
-    let presence = Presence { leader, leads_since, connected: none(), waiting: none(), directed: none() };
+    let presence = Presence {
+        leader,
+        leads_since,
+        connected: none(),
+        waiting: none(),
+        directed: none(),
+        usage: Default::default(),
+    };
     world.wait(Lifetime::from_hours(hours));
     for _ in 0..10 {
         for step in crate::next_steps(&world.store, &presence, world.now).unwrap() {

@@ -95,6 +95,7 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
     if is_changed {
         settings = Some(managers.set_settings(change).await?);
     }
+    let may_make_issuers = is_changed || set.url.is_some();
     let mut bare_ids = None;
     if set.node_subject.is_some() {
         if settings.as_ref().is_none_or(|settings| settings.role_in_subject.is_none()) {
@@ -119,6 +120,9 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             let why = Diagnostic::new(error_code::VERSIONS_DIFFER, message);
             return Err(why.hint("install this version on all managers"));
         }
+    }
+    if may_make_issuers {
+        crate::events::lists::wait_for_issuers(context, &managers, &status.issuers).await;
     }
     // Last, so that no error follows the secret, which is shown once.
     let mut notified = v1::SetWebhookReply::default();

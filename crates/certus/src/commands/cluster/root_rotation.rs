@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 use crate::args::{DistrustAdopted, RotateRoot};
 use crate::commands::cluster::company;
 use crate::context::Context;
-use crate::events::effects;
 use crate::events::enforcement::{EnforcementData, enforced, wait};
+use crate::events::{effects, lists};
 use crate::files::ca_dir::serials;
 use crate::files::secret;
 use crate::local::manager::LocalManager;
@@ -34,6 +34,8 @@ struct Report {
     former_key_hash: Option<String>,
     /// When the former root is no longer trusted.
     finish_at: Option<String>,
+    /// True if the new root still waits for other programs to load its CRL.
+    held: bool,
     /// The number of revoked tokens.
     tokens: u64,
     revision: u64,
@@ -143,7 +145,7 @@ async fn apply_step(
     request: v1::RotateRootRequest,
     timeout: Lifetime,
 ) -> Result<Exit, Diagnostic> {
-    let reply = match managers.rotate_root(request).await {
+    let mut reply = match managers.rotate_root(request).await {
         // The operator's bundle was outdated. Update it, so that the next attempt names the current root.
         Err(why) if why.code == error_code::ROOT_ROTATION && step == Step::Compromised => {
             managers.update_trust(context.home()?, managers.list().await?.epoch).await?;
@@ -151,10 +153,17 @@ async fn apply_step(
         }
         reply => reply?,
     };
+    let timeout = Duration::from_secs(timeout.secs().into());
+    if reply.is_held
+        && let Some(released) = lists::wait_for_root(context, managers, timeout).await
+    {
+        reply.is_held = false;
+        reply.epoch = Some(released);
+    }
     let epoch = reply.epoch.unwrap_or_default();
     // Store the new bundle, so that the next command accepts managers that chain to the new root.
     managers.keep_trust(context.home()?, reply.epoch).await;
-    let enforcement = wait(managers, epoch, Duration::from_secs(timeout.secs().into())).await?;
+    let enforcement = wait(managers, epoch, timeout).await?;
     let hash = |der: &[u8]| Certificate::from_der(der).map(|root| root.key_hash().to_string());
     let begun = step == Step::Begin;
     let report = Report {
@@ -162,6 +171,7 @@ async fn apply_step(
         root_key_hash: hash(&reply.root).unwrap_or_default(),
         former_key_hash: hash(&reply.former).ok().filter(|_| begun),
         finish_at: begun.then(|| format::rfc3339(reply.finish_at)),
+        held: reply.is_held,
         tokens: reply.tokens,
         revision: epoch.revision,
         enforcement: EnforcementData::of(&enforcement),
@@ -190,7 +200,11 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
     if let Ok(root) = Certificate::from_der(&reply.root) {
         let key = root.key_hash().short();
         let end = root.not_after;
-        let signs = if step == Step::DistrustAdopted { "still signs" } else { "signs from now on" };
+        let signs = match step {
+            Step::DistrustAdopted => "still signs",
+            _ if reply.is_held => lists::HELD,
+            _ => "signs from now on",
+        };
         line("root", format!("{key}   {}, until {}; it {signs}", root.subject, end.date()));
     }
     if !reply.key_uri.is_empty() {
@@ -250,7 +264,7 @@ fn next_steps(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
         }
         Step::Finish if reply.waits_for > 0 => {
             add(
-                "nothing: it finishes by itself when they have renewed or expired; certus cluster status shows that",
+                "nothing: it finishes by itself when their successors are in use, or they have expired; certus cluster status shows that",
             );
             add("to finish now and break them: certus cluster root rotate --finish --force");
         }

@@ -84,6 +84,21 @@ fn deliver_goes_on_with_the_last_valid_configuration() {
 }
 
 #[test]
+fn an_entry_with_a_refused_name_keeps_its_certificate_and_gets_revocations() {
+    let (world, _manager) = cluster();
+    configure(&world, "certificates: [{names: app, dir: a}]");
+    let node = worker(&world);
+    wait_until_current(&node, "", 1);
+    let chain = text(&world, "a/tls.crt");
+    assert_eq!(node.end(), 0);
+    configure(&world, "certificates: [{names: [app, typo], dir: a}]");
+    let node = worker(&world);
+    node.wait_for_log("cannot get a certificate");
+    revoke(&world, "ann", &["a/crl.pem"]);
+    assert_eq!(text(&world, "a/tls.crt"), chain);
+}
+
+#[test]
 fn a_restart_of_the_manager_reloads_nothing() {
     let (world, manager) = cluster();
     let a = "{names: app, dir: a, then: 'echo >> reloads'}";

@@ -3,6 +3,7 @@
 //! `crates/ca/tests/life_cycle` has all pairs of events in memory. These walks add what only processes show: key files,
 //! printed reports, kills and kept connections. `.ci/nightly events` runs every pair here too.
 
+mod programs;
 mod verifiers;
 
 use std::fs;
@@ -12,6 +13,7 @@ use serde_json::Value;
 use test_requirements::no_second_run;
 
 use self::verifiers::{SERVICE, chain_of};
+use crate::support::cluster::gateway::Gateway;
 use crate::support::cluster::traffic::Traffic;
 use crate::support::cluster::{Group, Place};
 use crate::support::harness::{Daemon, port, service, until};
@@ -25,6 +27,8 @@ enum Event {
     Rotate,
     Finish,
     Undo,
+    SetUrl,
+    SetKeyType,
     RemoveAdmin,
     Revoke,
     CompromiseManager,
@@ -33,10 +37,17 @@ enum Event {
     Recover,
 }
 
+impl Event {
+    fn is_planned(self) -> bool {
+        use Event::*;
+        matches!(self, JoinManager | ReplaceManager | Rotate | Finish | Undo | SetUrl | SetKeyType)
+    }
+}
+
 #[test]
 fn planned_work_cuts_no_connection_and_invalidates_no_certificate() {
-    use Event::{Finish, ReplaceManager, Rotate};
-    walk(&[ReplaceManager, Rotate, ReplaceManager, Finish, ReplaceManager]);
+    use Event::{Finish, ReplaceManager, Rotate, SetKeyType, SetUrl, Undo};
+    walk(&[ReplaceManager, Rotate, ReplaceManager, Finish, ReplaceManager, Undo, SetUrl, SetKeyType]);
 }
 
 #[test]
@@ -78,6 +89,7 @@ fn every_pair_of_events_ends_well_with_processes() {
 }
 
 /// Runs the events, and asks the judges after each. Only a compromise may interrupt the traffic between two workers.
+/// If all events are planned, an nginx whose reload takes four seconds must refuse no request.
 fn walk(events: &[Event]) {
     no_second_run("a walk through the life cycle");
     if !["nginx", "openssl", "curl", "lego"].into_iter().all(test_requirements::has_program) {
@@ -85,6 +97,8 @@ fn walk(events: &[Event]) {
     }
     let mut stage = Stage::new();
     let traffic = Traffic::start(&stage.group);
+    stage.gateway =
+        events.iter().all(|event| event.is_planned()).then(|| Gateway::start(&stage.group, "sleep 4"));
     stage.judge();
     for (number, event) in events.iter().enumerate() {
         eprintln!("{}: event {number} of {events:?}", system_clock()());
@@ -92,6 +106,7 @@ fn walk(events: &[Event]) {
         stage.run(*event);
         stage.judge();
     }
+    stage.gateway.take().into_iter().for_each(Gateway::require_no_refusal);
     traffic.begin("at the end");
     let (_, mut interruptions) = traffic.stop();
     interruptions.retain(|interruption| !interruption.contains("CompromiseManager"));
@@ -102,6 +117,7 @@ fn walk(events: &[Event]) {
 
 /// Three managers, of which the first has the port for other programs and is removed next.
 struct Stage {
+    gateway: Option<Gateway>,
     group: Group,
     /// The address of that port.
     public: String,
@@ -141,6 +157,7 @@ impl Stage {
             (group.start_worker("door", &["--config", "door.yaml", "--token-file", "door.token"]), listener);
         let [valid, withdrawn, later, unknown] = Default::default();
         let mut stage = Stage {
+            gateway: None,
             group,
             public,
             binding: String::new(),
@@ -186,9 +203,13 @@ impl Stage {
                 // The public port renews after a rotation, which would make the dry run differ from the command.
                 let plan = || self.group.world.run(&[&undo[..], &["--dry-run"]].concat()).ok().stdout;
                 until("the port has renewed", || !plan().contains("public ports: not affected"), plan);
+                self.until_programs_have_renewed();
                 self.reported(&undo);
                 self.is_rotating = false;
             }
+            Event::SetUrl => self
+                .replace_issuers(&format!("--url http://{}", self.public.replace("127.0.0.1", "localhost"))),
+            Event::SetKeyType => self.replace_issuers("--key-type p384"),
             Event::RemoveAdmin => self.remove_admin(),
             Event::Revoke => self.revoke(),
             Event::CompromiseManager => self.compromise_manager(),
@@ -246,6 +267,7 @@ impl Stage {
             let options = ["--data-dir", &id, "--listen", &address, "--public-listen", "off"];
             let daemon = Some(world.daemon(&[&join[..], &options].concat()));
             self.group.places.push(Place { id: id.clone(), address, daemon });
+            self.call_with_new_certificates(self.group.places.len() - 1);
             self.group.ready(&id);
         }
         self.group.voters(self.group.places.len());

@@ -1,5 +1,6 @@
 //! A cluster of several managers, each a process with its own data directory and address.
 
+pub(crate) mod gateway;
 pub(crate) mod history;
 pub(crate) mod intermittent_workers;
 pub(crate) mod load;

@@ -87,6 +87,7 @@ kinds! {
     Away, "worker_away", Warning, 300, "worker away";
     Approvals, "approval_waits", Notice, 0, "approval waits";
     Behind, "node_behind", Notice, 60, "node behind";
+    ListsAwaited, "lists_awaited", Notice, 120, "new CA waits for programs";
     FormerSubjects, "former_subjects", Notice, 0, "former subjects still valid";
     BackupOld, "backup_old", Notice, 0, "backup old";
 }

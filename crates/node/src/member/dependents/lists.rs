@@ -52,7 +52,7 @@ async fn run(
     let mut held = Vec::new();
     let mut failures = 0;
     loop {
-        match next(api, &mut have).await {
+        match next(api, &mut have, &held).await {
             Ok(newest) => {
                 failures = 0;
                 let crls = newest.map(|newest| {
@@ -103,7 +103,11 @@ fn most_complete(newest: ByCa, held: &[(Sha256, Crl)], bundle: &Bundle) -> ByCa 
 }
 
 /// Waits for a newer CRL than those in `have`, and returns all of them; `None` if there is none within [`WAIT`].
-async fn next(api: &Api, have: &mut Vec<v1::RevocationListNumber>) -> Result<Option<ByCa>, Diagnostic> {
+async fn next(
+    api: &Api,
+    have: &mut Vec<v1::RevocationListNumber>,
+    held: &[(Sha256, Crl)],
+) -> Result<Option<ByCa>, Diagnostic> {
     if !have.is_empty() && fetch(api, have.clone(), WAIT).await?.lists.is_empty() {
         return Ok(None);
     }
@@ -117,7 +121,10 @@ async fn next(api: &Api, have: &mut Vec<v1::RevocationListNumber>) -> Result<Opt
         let ca = certus_wire::hash("ca", &list.ca).map_err(|error| error.explain())?;
         Ok((ca, Crl::from_der(&list.der).map_err(|error| error.explain())?))
     };
-    let crls = answer.lists.iter().map(parse).collect::<Result<_, Diagnostic>>()?;
+    let mut crls = answer.lists.iter().map(parse).collect::<Result<ByCa, Diagnostic>>()?;
+    // This manager may not have copied a CRL yet that programs already need.
+    let is_missing = |ca: &Sha256| answer.incomplete.iter().any(|one| one.missing && one.ca == ca.as_bytes());
+    crls.extend(held.iter().filter(|(ca, _)| is_missing(ca)).cloned());
     *have = answer
         .lists
         .into_iter()

@@ -50,7 +50,8 @@ impl State {
 
     /// Returns true if new CRLs reach the program. A refused renewal does not stop them.
     fn follows_lists(&self) -> bool {
-        self.fault.is_none() && (self.refusal.is_none() || self.cert.is_some())
+        self.fault.is_none()
+            && (self.refusal.is_none() || self.cert.is_some() || self.in_force.not_after.is_some())
     }
 
     fn failure(&self) -> Option<v1::ProgramFailure> {
@@ -72,6 +73,8 @@ pub(super) fn of(states: &BTreeMap<u64, State>) -> v1::Dependents {
     let roots = intersection(all().filter_map(|state| state.in_force.roots.clone()));
     let following = all().filter(|state| state.follows_lists());
     let lists = intersection(following.filter_map(|state| state.in_force.lists.clone()));
+    let stuck = all().filter(|state| state.fault.is_some() && state.refusal.is_none());
+    let failing_lists = intersection(stuck.filter_map(|state| state.in_force.lists.clone()));
     let certs: BTreeSet<CertId> = all().filter_map(|state| Some(state.cert?.0)).collect();
     let presented = all().flat_map(|state| state.in_force.certs.iter().copied());
     let served: BTreeSet<CertId> = presented.filter(|id| !certs.contains(id)).collect();
@@ -89,6 +92,8 @@ pub(super) fn of(states: &BTreeMap<u64, State>) -> v1::Dependents {
         roots: roots.iter().flatten().map(|root| root.as_bytes().to_vec()).collect(),
         has_lists: lists.is_some(),
         lists: lists.unwrap_or_default(),
+        has_failing_lists: failing_lists.is_some(),
+        failing_lists: failing_lists.unwrap_or_default(),
     }
 }
 
@@ -125,6 +130,7 @@ mod tests {
         assert!(!report([failing.clone(), State::default()]).has_lists);
         let all = report([program(&[1, 2]), failing, not_renewed, refused, State::default()]);
         assert_eq!((all.has_lists, all.lists), (true, vec![vec![2]]));
+        assert_eq!((all.has_failing_lists, all.failing_lists.len()), (true, 0));
     }
 
     #[test]

@@ -23,6 +23,8 @@ pub(super) struct Entry {
     pub(super) progress: Progress,
     /// A certificate that is only in memory.
     pub(super) unstaged: Option<Arc<Certified>>,
+    /// The staged file from before a change of the entry, until it has another certificate.
+    pub(super) former_file: Option<String>,
     /// True if it has a certificate, or has failed to get one.
     has_answer: bool,
     newest: Option<Arc<Certified>>,
@@ -60,6 +62,7 @@ impl Entry {
         keeper: &Keeper,
         spec: &ProgramSpec,
         stored: Option<Certified>,
+        last: &Outcome,
         attempts: mpsc::Sender<Attempt>,
     ) -> Entry {
         // The worker may have joined another cluster since.
@@ -73,8 +76,12 @@ impl Entry {
         };
         let dependent = keeper.dependents.add(order, stored.clone());
         let progress = Progress::new(spec.name(), dependent.reporter.clone(), spec.has_crl);
+        let source = last.records.get(&spec.name()).and_then(|record| record.source.as_ref());
+        let former =
+            source.filter(|source| !is_staged && source.file != file_of(spec) && source.may_serve(spec));
         Entry {
-            progress: Progress { is_staged, ..progress },
+            progress: Progress { is_staged: is_staged || former.is_some(), ..progress },
+            former_file: former.map(|former| former.file.clone()),
             unstaged: None,
             has_answer: is_staged,
             newest: stored,

@@ -74,6 +74,13 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
         LifeCycleEvent::IssuerAbandoned { issuer } => {
             ("issuer_abandoned", vec![("issuer", issuer.to_string())])
         }
+        LifeCycleEvent::RootHeld { root, is_held: true } => ("root_held", vec![("root", root.to_string())]),
+        LifeCycleEvent::RootHeld { root, is_held: false } => {
+            ("root_released", vec![("root", root.to_string())])
+        }
+        LifeCycleEvent::RootFollowed { root, workers } => {
+            ("root_followed", vec![("root", root.to_string()), ("workers", workers.to_string())])
+        }
         LifeCycleEvent::RuleSet { rule } => {
             let mut facts = vec![("rule", rule.name.to_string()), ("issuer", rule.issuer.clone())];
             facts.extend(rule.claims.iter().map(|(name, value)| ("claim", format!("{name}={value}"))));

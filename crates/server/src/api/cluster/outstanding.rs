@@ -9,20 +9,27 @@ use tonic::Status;
 use super::Cluster;
 use crate::api::refuse;
 use crate::api::services::cert_to_wire;
-use crate::approvals;
 use crate::state::view::Connected;
 
 /// The maximum number of names of one kind in a status.
 const NAMES_MAX: usize = 20;
 
 impl Cluster {
-    pub(super) async fn outstanding(&self) -> Result<v1::Outstanding, Status> {
-        let waiting = approvals::waiting(&self.context).await.map_err(|error| refuse(&error))?;
+    pub(super) async fn outstanding(
+        &self,
+        waiting: &[v1::Waiting],
+        connected: &Connected,
+    ) -> Result<v1::Outstanding, Status> {
+        let usage = self.context.view.usage_of(connected).map_err(|error| refuse(&error))?;
+        let gate = &self.context.issuance.gate;
+        let catalogue = self.context.revocation_lists.last_catalogue();
+        let lists_awaited = gate.awaited(connected, catalogue.as_ref().map_or(&[], |all| &all.cas)).await;
+        let programs_away = gate.programs_away(connected).map_err(|error| refuse(&error))?;
         let waiting: Vec<&v1::Waiting> = waiting.iter().filter(|one| one.approved_by.is_empty()).collect();
         let state = &self.context.state;
         let now = self.context.state.now();
         let read = state.scan(|view| {
-            let found = certus_ca::outstanding(view, now)?;
+            let found = certus_ca::outstanding(view, &usage, now)?;
             let standings = Standings::read(view, now)?;
             let by_hand = found
                 .due_by_hand
@@ -41,6 +48,8 @@ impl Cluster {
             finish_waits_for: Some(names(&found.finish_waits_for, Holder::name)),
             overdue_services: Some(names(&found.overdue_services, Holder::name)),
             suspended_accounts: Some(names(&found.suspended_accounts, ToString::to_string)),
+            lists_awaited: Some(names(&lists_awaited, Clone::clone)),
+            programs_away: Some(names(&programs_away, Clone::clone)),
             retiring: retiring(issuers),
             due_by_hand: found.due_by_hand.len() as u64,
             first_due_by_hand,

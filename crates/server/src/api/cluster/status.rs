@@ -45,12 +45,15 @@ impl Cluster {
             .iter()
             .filter(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.ended_at.is_none());
         let issuers = issuers.map(|issuer| authority(&issuer.der));
-        let (seen, poll, restored, outstanding) = tokio::join!(
+        let (seen, poll, restored, waiting) = tokio::join!(
             context.view.seen_everywhere(),
             context.managers.poll(),
             restored::everywhere(context),
-            self.outstanding()
+            crate::approvals::waiting(context)
         );
+        let outstanding =
+            self.outstanding(&waiting.map_err(|error| refuse(&error))?, &seen.connected).await?;
+        let is_held = context.root_rotation.is_held().map_err(|error| refuse(&error))?;
         let restored = restored.map_err(|error| refuse(&error))?;
         let poll = poll.map_err(|error| refuse(&error))?;
         let followers = context.state.scan(|view| Followers::read(view, &seen.connected));
@@ -113,10 +116,10 @@ impl Cluster {
             offline,
             last_backup_at: cluster.life_cycle.as_ref().map(|_| last_backup.map_or(0, UnixTime::secs)),
             kept: restored::count_kept(&restored.reports),
-            rotation: rotation.map(|rotation| followers.added_to(rotation)),
+            rotation: rotation.map(|rotation| followers.added_to(v1::RootRotation { is_held, ..rotation })),
             adopted: adopted.map(|adopted| authority(&adopted.root_der)),
+            outstanding: Some(outstanding),
             settings: Some(self.settings(&cluster)?),
-            outstanding: Some(outstanding?),
             policy: Some(policy_to_wire(policy, cluster.urls.current.as_ref())),
         })
     }

@@ -1,6 +1,7 @@
 //! The issuer for services across an upgrade.
 
 use certus_ca::store::{Store, Table};
+use certus_pki::Feature;
 use certus_raft::storage::{Durability, Storage, StorageError};
 use certus_runtime::clock::system_clock;
 

@@ -29,7 +29,11 @@ impl RootRotator {
             }
             _ => self.end_command(request, by.clone(), will_adopt).await?.0,
         });
-        state.preview(&commands).await.map_err(|error| error.explain())
+        let mut effects = state.preview(&commands).await.map_err(|error| error.explain())?;
+        if request.step() == Step::Begin {
+            effects.effects.extend(self.effect_on_absent().await.map_err(|error| error.explain())?);
+        }
+        Ok(effects)
     }
 
     /// Builds a rotation to a throwaway root.

@@ -1,5 +1,7 @@
 //! Certificates that workers and operators request for other programs.
 
+mod rotation;
+
 use certus_pki::{Grant, Purpose, Role, SpiffeId, verify_peer};
 
 use super::life_cycle::adopt;
@@ -265,7 +267,7 @@ fn the_grant_operate_gives_only_what_a_token_for_services_would() {
 fn a_certificate_by_hand_is_due_30_days_ahead_until_it_is_issued_again() {
     let mut services = with_worker();
     let due = |services: &Services| {
-        outstanding(&services.world.store, services.world.now).unwrap().due_by_hand.len()
+        outstanding(&services.world.store, &Default::default(), services.world.now).unwrap().due_by_hand.len()
     };
     services.issue(&by_hand(&operator(), "CN=ann", &[])).unwrap();
     services.world.wait(Lifetime::from_days(60));

@@ -15,6 +15,7 @@ const NAMED_MAX: usize = 5;
 pub(super) struct OutstandingData {
     approvals: Names,
     finish_waits_for: Names,
+    lists_awaited: Names,
     overdue_services: Names,
     suspended_accounts: Names,
     suspended_rules: Names,
@@ -59,6 +60,7 @@ impl OutstandingData {
         OutstandingData {
             approvals: names(&outstanding.approvals),
             finish_waits_for: names(&outstanding.finish_waits_for),
+            lists_awaited: names(&outstanding.lists_awaited),
             overdue_services: names(&outstanding.overdue_services),
             suspended_accounts: names(&outstanding.suspended_accounts),
             suspended_rules: names(&outstanding.suspended_rules),
@@ -105,7 +107,14 @@ pub(super) fn text(outstanding: &v1::Outstanding) -> Vec<(&'static str, String)>
             &outstanding.finish_waits_for,
             "certificate",
             "below the former root",
-            "the rotation finishes after their renewal",
+            "the rotation finishes once their successors are in use; for one that nothing uses: certus cert revoke NAME",
+        ),
+        line(
+            "lists",
+            &outstanding.lists_awaited,
+            "worker",
+            "whose programs have not loaded the revocation list of a new issuer or root",
+            "if that lasts, mend or remove their entries",
         ),
         line(
             "services",

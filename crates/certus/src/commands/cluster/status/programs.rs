@@ -65,8 +65,17 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
     };
     for cert in &outstanding.first_due_by_hand {
         let end = format::at(cert.not_after);
+        let mut retiring = outstanding.retiring.iter().flat_map(|issuers| &issuers.key_hashes);
         let state = match cert.untrusted {
             true => "is no longer trusted".to_owned(),
+            false
+                if now <= end && retiring.any(|key| cert.id.as_ref().is_some_and(|id| id.issuer == *key)) =>
+            {
+                format!(
+                    "is below a retiring issuer, whose list may not take its revocation; it expires {}",
+                    end.date()
+                )
+            }
             false => format!(
                 "{} {} ({})",
                 if end < now { "expired" } else { "expires" },

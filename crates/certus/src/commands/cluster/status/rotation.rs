@@ -22,6 +22,8 @@ pub(super) struct RotationData {
     old_files_until: Option<String>,
     /// The subjects of these roots.
     old_files_roots: Vec<String>,
+    /// True until other programs have loaded the new root's CRL.
+    held: bool,
     /// The number of connected nodes that have the new root.
     following: u64,
     /// The number of connected nodes without the new root.
@@ -56,6 +58,7 @@ impl RotationData {
             finish_at: former.map(|_| format::rfc3339(rotation.finish_at)),
             old_files_until: rotation.old_files_until.map(format::rfc3339),
             old_files_roots: rotation.old_files_roots.clone(),
+            held: rotation.is_held,
             following: rotation.following,
             behind: rotation.behind,
             nodes_behind: rotation.nodes_behind.iter().map(node).collect(),
@@ -87,6 +90,9 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
                  new root"
             ),
         ));
+        if rotation.is_held {
+            lines.push(("", format!("the new root {}", crate::events::lists::HELD)));
+        }
         let finish = if end > now { "--finish" } else { "--finish --force" };
         if !is_awaited {
             let undo = if company == Some("signed") { "" } else { ", or --undo" };

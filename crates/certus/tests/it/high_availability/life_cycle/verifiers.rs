@@ -21,6 +21,7 @@ impl Stage {
     /// Waits until the workers' and the service's certificates are accepted everywhere. Those of earlier steps must
     /// still be valid then, and what was withdrawn must be refused.
     pub(super) fn judge(&mut self) {
+        self.until_programs_have_renewed();
         let name = self.name("client");
         let worker = chain_of("door");
         let verdict = || {
@@ -55,7 +56,9 @@ impl Stage {
     fn require_renewed(&self) -> Result<(), String> {
         self.group.world.run(&["node", "list"]).ok();
         let managers = self.group.places.iter().map(|place| &*place.id);
-        for worker in ["door", "web-1", "web-2"] {
+        for worker in
+            ["door", "web-1", "web-2"].into_iter().chain(self.gateway.iter().flat_map(|_| ["edge", "app"]))
+        {
             let text = fs::read_to_string(self.group.world.path(&chain_of(worker))).unwrap();
             let issuer = Certificate::from_der(&pem::decode(&text).unwrap()[1].der).unwrap();
             if !managers.clone().any(|id| issuer.common_name().ends_with(id)) {
