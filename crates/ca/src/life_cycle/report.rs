@@ -225,12 +225,13 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
         (Outcome::Distrusted, Workload) => {
             ("may be refused until their workers renew them, which needs a rule that is not suspended", None)
         }
-        (Outcome::Distrusted, Program) => {
-            ("refused until their workers renew them: at once, or when they are back", None)
-        }
+        (Outcome::Distrusted, Program) => (
+            "refused until their workers renew them: at once, or when they are back, unless their entries were removed",
+            None,
+        ),
         (Outcome::Distrusted, Manual) => ("refused", Some(SIGN_AGAIN)),
         (Outcome::BelowFormerRoot, Program | Workload) => (
-            "valid; their workers renew them at once, or when they are back; finishing waits until the programs use the new ones",
+            "valid; their workers renew them at once, or when they are back; finishing waits until the programs use the new ones; removed entries do not count",
             None,
         ),
         (Outcome::Renews, Program | Workload) => {
@@ -342,7 +343,7 @@ fn describe_verifier(outcome: Outcome) -> Description {
         }
         Outcome::LacksList => (
             "refuse chains below the new root if they check lists, until their workers deliver its list",
-            Some("start the workers that are away: certus node list"),
+            Some("start the workers that are away, and mend the entries that fail: certus cluster status"),
         ),
         Outcome::Follows => (
             "go on with the file of roots that they had before the rotation; a file of lists that no worker keeps must be fetched again",

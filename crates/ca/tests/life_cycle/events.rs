@@ -524,7 +524,7 @@ impl World {
                 }
                 (
                     Subject::Holder(HolderKind::Service | HolderKind::PodCertificate | HolderKind::Manual),
-                    Outcome::Distrusted,
+                    Outcome::Distrusted | Outcome::Renews,
                 ) => {
                     for name in own {
                         if self.is_present(&name) && self.model.may_renew(&name) {

@@ -349,7 +349,7 @@ impl Found<'_> {
             error_code::DELIVERY,
             "worker",
             "programs have not loaded the revocation list of a new issuer or root",
-            "if that lasts, mend or remove the entries that `certus cluster status` names",
+            "if that lasts, mend the programs that `certus cluster status` names",
         );
         add(
             Kind::Approvals,

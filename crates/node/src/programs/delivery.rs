@@ -17,7 +17,7 @@ use certus_runtime::clock::system_clock;
 use tokio::time::{Instant, sleep};
 
 use super::job::Job;
-use super::outcome::{Leaf, Outcome, Record, State, name_of};
+use super::outcome::{Leaf, Outcome, Record, State, digest, name_of};
 use super::reload::{Reloads, Written};
 use super::staging::{Source, Staged};
 use super::writing::{self, Material};
@@ -54,6 +54,8 @@ struct Lists {
     /// Encoded anew.
     pem: String,
     key_ids: Vec<Vec<u8>>,
+    /// The digest of their entries.
+    revoked: String,
 }
 
 impl Delivery {
@@ -186,6 +188,11 @@ impl Locked {
         let roots = self.staged.roots();
         let encode = |crls: Vec<Crl>| Lists {
             pem: crls.iter().map(Crl::to_pem).collect(),
+            revoked: digest(&[&crls
+                .iter()
+                .flat_map(Crl::entries)
+                .map(|entry| entry.serial.to_string())
+                .collect::<String>()]),
             key_ids: crls.into_iter().filter_map(|crl| crl.authority_key_id).collect(),
         };
         let lists = self.staged.lists().map(|crls| crls.map(encode));
@@ -204,14 +211,26 @@ impl Locked {
             outcome.records.insert(name, record);
         };
         for spec in &plan.certificates {
-            add(spec.name(), &|record| self.write_entry(spec, &roots, &lists, record));
+            add(spec.name(), &|record| {
+                self.write_entry(spec, &roots, &lists, record).or_else(|why| match &lists {
+                    Ok(Some(lists)) if writing::only_lists(spec, &lists.pem, record) => {
+                        Ok(Some(job_for_lists(spec, lists, record, why)))
+                    }
+                    _ => Err(why),
+                })
+            });
         }
         if let Some(spec) = plan.publish.as_ref().filter(|_| has_publish) {
             add(name_of(spec), &|record| {
                 let Some(lists) = lists.as_ref().map_err(Clone::clone)? else { return Ok(None) };
                 writing::lists(&spec.path, &lists.pem, self.is_worker, record)?;
                 let then = spec.then.clone().map(|then| (then, THEN_TIMEOUT));
-                Ok(Some(Job { then, lists: Some(lists.key_ids.clone()), ..Job::default() }))
+                Ok(Some(Job {
+                    then,
+                    lists: Some(lists.key_ids.clone()),
+                    revoked: Some(lists.revoked.clone()),
+                    ..Job::default()
+                }))
             });
         }
         written
@@ -225,12 +244,16 @@ impl Locked {
         lists: &Result<Option<Lists>, Diagnostic>,
         record: &mut Record,
     ) -> Result<Option<Job>, Diagnostic> {
-        let former = record.source.clone().filter(|former| former.may_serve(spec));
+        let former = record.source.clone();
         let sources = [Source::of(spec)].into_iter().chain(former);
         let mut staged =
             sources.filter_map(|source| Some((self.staged.certified(&source).transpose()?, source)));
         let Some((certified, source)) = staged.next() else { return Ok(None) };
         let certified = certified?;
+        if !source.may_serve(spec) {
+            let why = Diagnostic::new(error_code::DELIVERY, "the changed entry has no certificate yet");
+            return Err(why.hint("reload the worker; its log says why it gets none"));
+        }
         let Some(roots) = roots.as_ref().map_err(Clone::clone)? else { return Ok(None) };
         let lists = if spec.has_crl { lists.as_ref().map_err(Clone::clone)?.as_ref() } else { None };
         let is_first = record.content.is_none();
@@ -245,6 +268,8 @@ impl Locked {
             leaf: Leaf::of(&certified.chain),
             roots: Some(roots.iter().map(|root| root.key_hash().to_string()).collect()),
             lists: lists.map(|lists| lists.key_ids.clone()),
+            revoked: lists.map(|lists| lists.revoked.clone()),
+            fault: None,
         };
         record.written.clone_from(&job.leaf);
         let serial = certified.leaf.serial.to_string();
@@ -254,8 +279,22 @@ impl Locked {
             // The program starts with these files.
             record.served.clone_from(&job.leaf);
             record.lists.clone_from(&job.lists);
+            record.roots.clone_from(&job.roots);
         }
         Ok(Some(job))
+    }
+}
+
+/// Returns the job of an entry of which only the CRLs could be written, because of `fault`.
+fn job_for_lists(spec: &ProgramSpec, lists: &Lists, record: &Record, fault: Diagnostic) -> Job {
+    Job {
+        then: spec.then.clone().map(|then| (then, spec.then_timeout)),
+        check: None,
+        leaf: record.served.clone(),
+        roots: record.roots.clone(),
+        lists: Some(lists.key_ids.clone()),
+        revoked: Some(lists.revoked.clone()),
+        fault: Some(fault),
     }
 }
 

@@ -6,10 +6,12 @@ use certus_os::child::RunError;
 use certus_pki::{Diagnostic, Lifetime, Sha256, error_code};
 
 use super::CheckSpec;
-use super::outcome::{Leaf, LostReloads, Record, State, digest};
+use super::outcome::{LastReload, Leaf, LostReloads, Record, State, digest};
 
 /// Without a check, nothing shows whether a program runs. Its command may fail for this long after the first files.
 const FIRST_START: Lifetime = Lifetime::from_minutes(10);
+/// How long a program may take to reload after its command has ended. HAProxy ignores further signals meanwhile.
+const BUSY_SECS: u64 = 10;
 /// The exit codes of a shell that cannot run the command at all.
 const NOT_EXECUTED: [i32; 2] = [126, 127];
 
@@ -24,6 +26,10 @@ pub(super) struct Job {
     pub(super) roots: Option<Vec<String>>,
     /// The authority key identifiers of the CRLs.
     pub(super) lists: Option<Vec<Vec<u8>>>,
+    /// The digest of their entries.
+    pub(super) revoked: Option<String>,
+    /// Why only the CRLs could be written.
+    pub(super) fault: Option<Diagnostic>,
 }
 
 /// The result of a command.
@@ -63,6 +69,24 @@ impl Job {
         }
     }
 
+    /// Records the time of a command that has succeeded. No check shows whether a program has read a CRL, so a reload
+    /// for a revocation is repeated once if it closely follows another.
+    pub(super) fn note_time(&self, record: &mut Record, started_at: i64, now: i64) {
+        let may_be_lost = record.last_reload.as_ref().is_some_and(|last| {
+            started_at.abs_diff(last.at) < BUSY_SECS && (last.may_be_lost || last.revoked != self.revoked)
+        });
+        record.last_reload = Some(LastReload { at: now, revoked: self.revoked.clone(), may_be_lost });
+    }
+
+    /// Records that files which have been replaced since are in force, if the program presents their certificate.
+    pub(super) fn confirm(&self, record: &mut Record, seen: &Leaf) {
+        if self.leaf.as_ref().is_some_and(|own| own.is(seen)) {
+            record.served.clone_from(&self.leaf);
+            record.is_seen = true;
+            self.put_in_force(record);
+        }
+    }
+
     /// Records the result of the check. `ran` is that of the command, if it was due.
     pub(super) fn conclude(&self, record: &mut Record, ran: Option<&Ran>, checked: Checked, now: i64) {
         let failure = ran.and_then(|ran| ran.as_ref().err());
@@ -71,6 +95,10 @@ impl Job {
             Ok(Some(seen)) => self.note_seen(record, seen, ran, now),
             other => other.err(),
         };
+        if record.last_reload.take_if(|last| last.may_be_lost && now.abs_diff(last.at) >= BUSY_SECS).is_some()
+        {
+            record.reloaded = None;
+        }
         // A program that is stopped reads the files when it starts.
         record.is_seen &= self.check.is_some() && !is_stopped;
         let is_starting = failure.is_none_or(may_be_stopped)
@@ -78,8 +106,11 @@ impl Job {
                 Some(_) => is_stopped,
                 None => now - written_at < i64::from(FIRST_START.secs()),
             });
-        if (failure.is_none() || is_starting) && (!record.is_seen || self.is_served(record)) {
+        if (failure.is_none() || (is_starting && is_stopped)) && (!record.is_seen || self.is_served(record)) {
             self.put_in_force(record);
+        }
+        if self.fault.is_some() {
+            return record.set(State::Failed, self.fault.clone());
         }
         match failure.map(explain_command).or(check_failure) {
             None => {
@@ -97,7 +128,10 @@ impl Job {
     fn put_in_force(&self, record: &mut Record) {
         record.roots.clone_from(&self.roots);
         record.lists.clone_from(&self.lists);
-        record.served.clone_from(&self.leaf);
+        // With a check, only what it has seen counts.
+        if self.check.is_none() || record.served.is_none() {
+            record.served.clone_from(&self.leaf);
+        }
     }
 
     /// Records the certificate that the program presents. If it is another one, returns the failure, and makes the
@@ -167,6 +201,8 @@ mod tests {
             leaf: Leaf::of(&[vec![number]]),
             roots: Some(vec![number.to_string()]),
             lists: Some(vec![vec![number]]),
+            revoked: Some(number.to_string()),
+            fault: None,
         }
     }
 
@@ -203,6 +239,43 @@ mod tests {
         assert!(second.pending(&record).is_some(), "the files have changed during the command");
         deliver(&second, &mut record, &Err(RunError::TimedOut(std::time::Duration::ZERO)), Ok(None));
         assert!(has(&record, &first) && record.state == State::Failed);
+    }
+
+    #[test]
+    fn a_reload_for_a_revocation_is_repeated_if_it_closely_followed_another() {
+        let is_repeated = |runs: &[(u8, i64)], now| {
+            let mut record = Record::default();
+            for (number, at) in runs {
+                job(*number).note_command(&mut record, &Ok(()), true);
+                job(*number).note_time(&mut record, *at, *at);
+            }
+            job(2).conclude(&mut record, None, Ok(job(2).leaf), now);
+            job(2).pending(&record).is_some()
+        };
+        assert!(is_repeated(&[(1, 0), (2, 9)], 19));
+        assert!(is_repeated(&[(1, 0), (2, 1), (2, 2)], 30));
+        assert!(!is_repeated(&[(1, 0), (2, 9)], 18), "the program may still be busy");
+        assert!(!is_repeated(&[(1, 0), (2, 10)], 30));
+        assert!(!is_repeated(&[(2, 0), (2, 1)], 30), "nothing was revoked");
+        assert!(!is_repeated(&[(1, 0), (2, 1), (2, 30)], 60), "once is enough");
+    }
+
+    #[test]
+    fn a_check_that_cannot_connect_confirms_no_certificate() {
+        let mut record = Record::default();
+        deliver(&job(1), &mut record, &Ok(()), Ok(job(1).leaf));
+        deliver(&job(2), &mut record, &Ok(()), Err(Diagnostic::new(error_code::PEER_UNREACHABLE, "refused")));
+        assert_eq!((record.served, record.lists), (job(1).leaf, job(2).lists));
+    }
+
+    #[test]
+    fn a_command_that_has_never_succeeded_puts_no_list_in_force() {
+        use std::os::unix::process::ExitStatusExt;
+        let mut record = Record { first: Some((String::new(), 0)), lists: job(1).lists, ..Record::default() };
+        let failed =
+            RunError::Failed { status: std::process::ExitStatus::from_raw(1 << 8), said: String::new() };
+        deliver(&Job { check: None, ..job(2) }, &mut record, &Err(failed), Ok(None));
+        assert_eq!((record.state, record.lists), (State::Waiting, job(1).lists));
     }
 
     #[test]

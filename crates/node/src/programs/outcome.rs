@@ -54,6 +54,8 @@ pub struct Record {
     pub(super) is_busy: bool,
     /// The runs of the command that the program has missed since the last good check.
     pub(super) lost_reloads: LostReloads,
+    /// The last run of the command that succeeded.
+    pub(super) last_reload: Option<LastReload>,
     /// The serial number of the first certificate and when it was written, until the program is known to run.
     pub(super) first: Option<(String, i64)>,
     /// The key hashes of the roots that the program has.
@@ -85,6 +87,17 @@ pub(super) struct Leaf {
     id: Option<(String, String)>,
     /// `None` if the certificate cannot be parsed.
     not_after: Option<i64>,
+}
+
+/// A run of a command that succeeded.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct LastReload {
+    /// Its end, in seconds since 1970.
+    pub(super) at: i64,
+    /// The digest of the revocations in the files.
+    pub(super) revoked: Option<String>,
+    /// True if it was for a revocation, and the program may have been busy with the reload before.
+    pub(super) may_be_lost: bool,
 }
 
 /// The runs in a row of a command that succeeded, after which the program still served another certificate.
@@ -152,6 +165,7 @@ impl Record {
                 .map(|roots| roots.iter().filter_map(|root| root.parse().ok()).collect()),
             lists: self.content.as_ref().map(|_| self.lists.clone().unwrap_or_default()),
             certs: self.served.iter().chain(&self.written).filter_map(Leaf::id).collect(),
+            may_be_stopped: self.state == State::Waiting,
             not_after: self.served.as_ref().and_then(Leaf::not_after),
         }
     }

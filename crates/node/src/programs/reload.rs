@@ -30,6 +30,9 @@ pub(super) struct Reloads {
     jobs: BTreeMap<String, (Job, Step)>,
     /// By the text of the command.
     commands: BTreeMap<String, Command>,
+    /// The checks of files that were replaced while their command ran, by the name of the entry. Without them, nothing
+    /// would be confirmed during a series of revocations.
+    interim_checks: BTreeMap<String, (Job, AbortOnDropHandle<Checked>)>,
 }
 
 /// An entry whose files are current.
@@ -49,6 +52,8 @@ enum Step {
 
 struct Command {
     task: AbortOnDropHandle<Ran>,
+    /// In seconds since 1970.
+    started_at: i64,
     /// The jobs as they were when it started.
     jobs: Vec<(String, Job)>,
 }
@@ -57,7 +62,7 @@ type Records = BTreeMap<String, Record>;
 
 impl Reloads {
     pub(super) fn new(probe: Option<Probe>) -> Reloads {
-        Reloads { probe, jobs: BTreeMap::new(), commands: BTreeMap::new() }
+        Reloads { probe, jobs: BTreeMap::new(), commands: BTreeMap::new(), interim_checks: BTreeMap::new() }
     }
 
     /// Replaces the jobs. One that has not changed continues; a changed one abandons its check.
@@ -103,7 +108,9 @@ impl Reloads {
             }
         }
         for (command, (limit, jobs)) in due {
-            self.commands.insert(command.clone(), Command { task: spawn(run(command, limit)), jobs });
+            let started_at = system_clock()().secs();
+            self.commands
+                .insert(command.clone(), Command { task: spawn(run(command, limit)), started_at, jobs });
         }
     }
 
@@ -118,9 +125,16 @@ impl Reloads {
                 };
                 let is_latest = matches!(step, Step::Reloading) && job == started;
                 started.note_command(record, &ran, is_latest);
+                if ran.is_ok() {
+                    started.note_time(record, command.started_at, system_clock()().secs());
+                }
+                self.interim_checks.remove(name);
                 if is_latest {
                     let task = spawn(check(job.clone(), self.probe.clone(), ran.is_ok()));
                     *step = Step::Checking(Some(ran.clone()), task);
+                } else if ran.is_ok() {
+                    let task = spawn(check(started.clone(), self.probe.clone(), true));
+                    self.interim_checks.insert(name.clone(), (started.clone(), task));
                 }
             }
             false
@@ -130,6 +144,14 @@ impl Reloads {
 
     fn end_checks(&mut self, records: &mut Records) -> bool {
         let mut has_ended = false;
+        self.interim_checks.retain(|name, (job, task)| {
+            let Some(checked) = task.now_or_never() else { return true };
+            if let (Ok(Ok(Some(seen))), Some(record)) = (checked, records.get_mut(name)) {
+                job.confirm(record, &seen);
+                has_ended = true;
+            }
+            false
+        });
         self.jobs.retain(|name, (job, step)| {
             let (Step::Checking(ran, task), Some(record)) = (&mut *step, records.get_mut(name)) else {
                 return true;
@@ -145,7 +167,7 @@ impl Reloads {
             has_ended = true;
             let runs_again = ran.is_none() && job.pending(record).is_some();
             if runs_again {
-                tracing::info!(name, "`then` runs again, because the program has not reloaded");
+                tracing::info!(name, "`then` runs again, because the program may have missed a reload");
                 *step = Step::Due;
             }
             runs_again

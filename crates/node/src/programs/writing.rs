@@ -83,6 +83,21 @@ pub(super) fn entry(
     Ok(())
 }
 
+/// Updates the CRLs among the last good files of an entry, so that its fault keeps no revocation from the program.
+/// Returns true if they are current.
+pub(super) fn only_lists(spec: &ProgramSpec, lists: &str, record: &mut Record) -> bool {
+    let update = || {
+        let last = record.generation.as_ref()?;
+        let out = Generations::of(Directory::make(&spec.dir).ok()?, Access::mode(spec.mode));
+        out.update_public(last, LISTS, lists.as_bytes(), pem::TEXT_BYTES_MAX as u64)
+    };
+    let Some(has_changed) = update() else { return false };
+    if has_changed {
+        set_written(record, digest(&[lists]));
+    }
+    true
+}
+
 /// Writes the file of `publish`. An existing file keeps its owner and mode. Only a worker follows a link there.
 pub(super) fn lists(
     path: &Path,

@@ -222,8 +222,9 @@ impl<'a> Caller<'a> {
             Some(name) => {
                 let node = self.peer.and_then(|peer| peer.identity.as_ref());
                 let node = node.filter(|node| NodeSubject::RoleAndId.common_name(node) == name);
-                let mut names = node.map(|node| node.id.as_str()).into_iter().chain([name]);
-                Outcome::of(names.any(|name| allow::matches_subject(pattern, name)))
+                // A pattern without a slash means the id: `w*` must not match every worker.
+                let id = node.filter(|_| !pattern.contains('/')).map(|node| node.id.as_str());
+                Outcome::of(allow::matches_subject(pattern, id.unwrap_or(name)))
             }
             None if self.peer.is_some() && self.names.is_none_or(|names| names.hides("cn")) => {
                 Outcome::Unknown

@@ -108,6 +108,8 @@ impl Issuers {
         }
         let issuing = match self.signed_ahead(&cluster, &root, now)? {
             Some(next) => {
+                // After a crash, the bundle of a starting manager lacks what it has replayed from the log.
+                self.trust.apply()?;
                 let cluster_key = self.dir.cluster_key().map_err(MaintenanceError::Keys)?;
                 let issuing =
                     self.dir.issuing_key_of(IssuerPurpose::Nodes, &cluster.name, &cluster_key, next);

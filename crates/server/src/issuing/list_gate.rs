@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{Holder, ListingCa};
+use certus_ca::{Holder, HolderKind, ListingCa, ServiceHolder};
 use certus_client::view::alarms::named;
 use certus_pki::{Certificate, Diagnostic, Lifetime, Sha256, SpiffeId, UnixTime, error_code};
 use parking_lot::Mutex;
@@ -19,7 +19,7 @@ use crate::keys::signing_root::signing_root;
 use crate::state::replicated_state::StateError;
 use crate::state::view::{ClusterView, Connected};
 pub(crate) use wait::Meanwhile;
-use wait::{UNKNOWN_FOR, Wait, lacks_list};
+use wait::{Managers, UNKNOWN_FOR, Wait, lacks_list};
 
 /// The shortest and the longest time between two looks at all nodes. Between them, it is a tenth of the wait.
 pub(crate) const LOOK_MIN: Duration = Duration::from_millis(250);
@@ -93,7 +93,7 @@ impl ListGate {
         if self.has_passed(&key) {
             return Ok(true);
         }
-        all.retain(|other, waiting| *other == key || waiting.look_at.elapsed() < ABANDONED_AFTER);
+        all.retain(|_, waiting| waiting.look_at.elapsed() < ABANDONED_AFTER);
         if !all.contains_key(&key) {
             if !state.catch_up().await {
                 return Err(StateError::Behind);
@@ -125,10 +125,14 @@ impl ListGate {
             return Ok(false);
         }
         let seen = self.view.seen_everywhere().await;
-        let may_be_moving = !seen.is_complete || self.started_at.elapsed() < UNKNOWN_FOR;
+        let managers = match seen.is_complete {
+            false => Managers::OneIsSilent,
+            true if self.started_at.elapsed() < UNKNOWN_FOR => Managers::Started,
+            true => Managers::Steady,
+        };
         let waited = waiting.since.elapsed();
         let is_first = waiting.pending.is_empty();
-        waiting.pending = waiting.wait.pending(&seen.connected, may_be_moving, meanwhile, waited);
+        waiting.pending = waiting.wait.pending(&seen.connected, managers, meanwhile, waited);
         waiting.look_at = Instant::now() + (waited / 10).clamp(LOOK_MIN, LOOK_MAX);
         if !waiting.pending.is_empty() {
             if is_first {
@@ -140,9 +144,7 @@ impl ListGate {
             }
             return Ok(false);
         }
-        let lacking = lacking(&seen.connected, &waiting.wait.needed);
-        let mut programs = self.programs_away(&seen.connected)?;
-        programs.extend(lacking.map(|worker| format!("a program on {}", worker.id)));
+        let programs = self.programs_without(&seen.connected, &waiting.wait.needed)?;
         if !programs.is_empty() {
             warn!(
                 ca = ca.common_name(),
@@ -164,6 +166,17 @@ impl ListGate {
             workers.extend(open.flat_map(|waiting| waiting.pending.iter().cloned()));
         }
         ids(&workers)
+    }
+
+    /// Returns the programs that lack a CRL with these key identifiers, or whose workers are away.
+    pub(crate) fn programs_without(
+        &self,
+        connected: &Connected,
+        needed: &[Vec<u8>],
+    ) -> Result<Vec<String>, StateError> {
+        let mut programs = self.programs_away(connected)?;
+        programs.extend(lacking(connected, needed).map(|worker| format!("a program on {}", worker.id)));
+        Ok(programs)
     }
 
     /// Returns the names of the programs and workloads whose workers are not connected.
@@ -195,6 +208,7 @@ fn plan_wait(
 ) -> Result<Option<Wait>, StoreError> {
     let key = ca.key_hash();
     let record = certus_ca::service_issuer(view, key.key_id())?;
+    let is_for_nodes = record.is_none();
     if meanwhile == Meanwhile::NothingSigns
         && record.is_some_and(|record| record.added_at.plus(NEW_FOR) < now)
     {
@@ -205,17 +219,30 @@ fn plan_wait(
         return Ok(None);
     }
     let held = signing_root(view)?.filter(|(_, root)| root.awaits_lists).map(|(_, root)| root.key_id());
+    let mut expected: BTreeSet<SpiffeId> =
+        certs.iter().filter_map(|cert| cert.holder.parent().cloned()).collect();
+    // Some program has caused the hold, and one of `publish` has no certificate on record.
+    if held == Some(ca.key_id()) {
+        for holder in certus_ca::holders(view, now)? {
+            if let Holder::Node(HolderKind::Worker, node) = holder {
+                expected.insert(node.identity);
+            }
+        }
+    }
+    let has_others =
+        certus_ca::managers(view)?.iter().filter(|manager| manager.removed_at.is_none()).count() > 1;
+    let serves_services = certs.iter().any(|cert| !matches!(cert.holder, ServiceHolder::Workload { .. }));
     let above = held.filter(|root| ca.authority_key_id.as_ref() == Some(root));
     Ok(Some(Wait {
         needed: above.into_iter().chain([ca.key_id()]).collect(),
-        expected: certs.iter().filter_map(|cert| cert.holder.parent().cloned()).collect(),
+        expected,
+        others_sign: has_others && (is_for_nodes || serves_services),
         lacked_at: BTreeMap::new(),
     }))
 }
 
 fn lacking<'a>(connected: &'a Connected, needed: &'a [Vec<u8>]) -> impl Iterator<Item = &'a SpiffeId> {
-    let lacking =
-        connected.iter().filter(|(_, presence)| lacks_list(presence, needed, Meanwhile::FormerSigns));
+    let lacking = connected.iter().filter(|(_, presence)| lacks_list(presence, needed, true));
     lacking.map(|(worker, _)| worker)
 }
 

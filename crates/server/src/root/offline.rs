@@ -143,6 +143,12 @@ impl OfflineRoot {
     /// in a token, returns its URI.
     fn export(&self, passphrase: &Passphrase) -> Result<Value, Diagnostic> {
         let (cluster, root) = self.issuers.signing_root().map_err(|error| error.explain())?;
+        if root.awaits_lists {
+            let message =
+                "the new root has issuers to sign, once other programs have loaded its revocation list";
+            return Err(Diagnostic::new(error_code::ROOT_ROTATION, message)
+                .hint("try again then; `certus cluster status` names the workers that it waits for"));
+        }
         let key = self.root_key(&cluster, &root).map_err(|error| error.explain())?;
         let Some(key) = key.in_memory() else {
             return Ok(json!({ "root": root.key_hash.to_string(), "uri": key.location_text() }));

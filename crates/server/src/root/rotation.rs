@@ -351,8 +351,8 @@ impl RootRotator {
                 Err(StateError::Refused(Refusal::PlanMismatch { .. })) if attempt < ATTEMPTS => {}
                 proposed => {
                     let reply = proposed?;
-                    warn!(root = %new.certificate.key_hash().short(), former = %former.key_hash.short(), compromised,
-                        "a new root signs");
+                    warn!(root = %new.certificate.key_hash().short(), former = %former.key_hash.short(), compromised, is_held,
+                        "the root was replaced");
                     let mut answer = self.answer(reply).map_err(StateError::Explained)?;
                     answer.root = rotate.root_der;
                     answer.former = former.der.clone();
@@ -377,7 +377,12 @@ impl RootRotator {
         // A new data key means that the former root's key was not in the cluster.
         let is_finished = matches!(command, Command::FinishRootRotation { .. });
         let was_offline = is_finished && !root.is_offline() && root.data_key == root.key_hash;
-        Ok(v1::RotateRootReply { root: root.der.clone(), was_offline, ..self.answer(reply)? })
+        Ok(v1::RotateRootReply {
+            root: root.der.clone(),
+            was_offline,
+            is_held: root.awaits_lists,
+            ..self.answer(reply)?
+        })
     }
 
     /// Applies the change here, so that this manager serves the new roots when the command returns.

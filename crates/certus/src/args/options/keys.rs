@@ -48,7 +48,7 @@ pub(crate) enum RootCommand {
     TakeOffline(TakeOffline),
     /// Give the managers the root's key again, and sign the next issuers
     BringOnline(BringOnline),
-    /// Replace the root while the cluster runs; no certificate is issued again
+    /// Replace the root while the cluster runs; nodes keep their certificates
     Rotate(RotateRoot),
     /// Write a request with which your company's CA signs the root
     Request(RequestRoot),
@@ -141,7 +141,7 @@ pub(crate) struct RotateRoot {
     /// prompt]
     #[arg(long, value_name = "FILE|-", requires = "root_key")]
     pub(crate) passphrase_file: Option<PathBuf>,
-    /// How long to wait until all connected nodes trust the new root
+    /// How long to wait for other programs, and then for the nodes
     #[arg(long, value_name = "TIME", default_value = "30s")]
     pub(crate) timeout: Lifetime,
     /// Show what it would do, and change nothing

@@ -2,7 +2,7 @@
 
 use certus_cadir::{Existing, LeafKey, NameSelection, NewLeaf, Output};
 use certus_pki::csr_policy::NamePolicy;
-use certus_pki::{Certificate, Diagnostic, Explain, Names, PrivateKey, Signer, Subject};
+use certus_pki::{AltName, Certificate, Diagnostic, Explain, Names, PrivateKey, Signer, Subject};
 use serde::Serialize;
 
 use crate::args::{CertificateUse, Sign};
@@ -52,6 +52,10 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
         );
     }
     if sign.cluster {
+        let subject = match selection.is_subject_given {
+            true => subject,
+            false => granted_subject(context, subject, &names, sign.role),
+        };
         let order =
             Order { role: sign.role, subject, names, lifetime: sign.lifetime.given(), csr: parsed.der };
         return sign_by_cluster(context, &sign, order).await;
@@ -82,6 +86,24 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
         None => context.terminal.report(&report, || created_text(&report.made)),
     }
     Ok(Exit::Done)
+}
+
+/// Returns the subject of a request, unless its common name would pass for a user or a host that is not among `names`.
+fn granted_subject(context: &Context, requested: Subject, names: &Names, role: CertificateUse) -> Subject {
+    let Some(common_name) = requested.first_common_name() else { return requested };
+    let Some(first) = names.iter().next().map(AltName::value) else {
+        context.terminal.note(&format!("the subject is that of the request, {requested}; programs take its common name for a user or a host, and --cn sets another"));
+        return requested;
+    };
+    // Verifiers ignore the common name of a server that has a DNS name.
+    let is_ignored = !usage(role).client && names.iter().any(|name| matches!(name, AltName::Dns(_)));
+    let is_granted = names.iter().any(|name| name.value() == common_name)
+        && requested.to_string().matches("CN=").count() == 1;
+    if is_ignored || is_granted {
+        return requested;
+    }
+    context.terminal.note(&format!("the requested subject {requested} is left out, because programs take its common name for a user or a host; to grant it, use --cn or --subject"));
+    Subject::common_name(&first).unwrap_or_else(|_| Subject::empty())
 }
 
 async fn sign_by_cluster(context: &Context, sign: &Sign, order: Order) -> Result<Exit, Diagnostic> {

@@ -121,7 +121,11 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             return Err(why.hint("install this version on all managers"));
         }
     }
-    if may_make_issuers {
+    if may_make_issuers && status.rotation.as_ref().is_some_and(|rotation| rotation.is_held) {
+        context
+            .terminal
+            .note(&format!("new issuers wait for the new root, which {}", crate::events::lists::HELD));
+    } else if may_make_issuers {
         crate::events::lists::wait_for_issuers(context, &managers, &status.issuers).await;
     }
     // Last, so that no error follows the secret, which is shown once.

@@ -155,6 +155,7 @@ async fn apply_step(
     };
     let timeout = Duration::from_secs(timeout.secs().into());
     if reply.is_held
+        && step == Step::Begin
         && let Some(released) = lists::wait_for_root(context, managers, timeout).await
     {
         reply.is_held = false;
@@ -219,7 +220,8 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
         line("former", format!("{key}   trusted until {} ({}){and}", end.date(), end.relative_to(now)));
     }
     if reply.waits_for > 0 {
-        let certs = count(reply.waits_for, "certificate");
+        let certs =
+            if reply.is_held { "all chains".to_owned() } else { count(reply.waits_for, "certificate") };
         line("waiting", format!("not finished yet: the former root stays trusted for {certs}"));
     }
     lines.push(enforced(enforcement, now) + &effects::lines(&effects::of(&reply.effects)));
@@ -237,7 +239,15 @@ fn next_steps(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
     let mut steps: Vec<String> = Vec::new();
     let mut add = |text: &str| steps.push(text.to_owned());
     let state = reply.company.as_ref().map(|company| company.state.as_str());
+    if reply.is_held {
+        add(
+            "first see which workers the new root waits for, and mend their entries: certus cluster status. Until then, renewals stay below the former root",
+        );
+    }
     match step {
+        Step::Finish if reply.is_held => {
+            add("after that it finishes by itself, once no certificate needs the former root")
+        }
         Step::Begin if state == Some("awaited") => {
             add(
                 "have the company sign the new root: certus cluster root request --output FILE. Until then, chains stay below the former root",

@@ -201,10 +201,17 @@ fn outside_its_cluster_a_node_matches_both_forms_of_its_common_name() {
     let manager = world.manager_address();
     let _worker =
         world.start("w", &format!("worker start --manager {manager} --token-file token --id web-1"));
-    let rules = ["'cn:web-1'", "'cn:worker/web-1'", "{not: 'cn:web-1'}", "'cn:web-2'"];
+    let rules = [
+        "'cn:web-1'",
+        "'cn:worker/web-1'",
+        "{not: 'cn:web-1'}",
+        "'cn:web-2'",
+        "'cn:wo*'",
+        "{all: ['cn:web-1', {not: 'cn:*/*'}]}",
+    ];
     let (agent, ports) = listening(&world, "ca: roots.crt", rules);
     let admitted = ports.map(|at| admits(&world, at, "w/certs/worker-web-1/node"));
-    assert_eq!(admitted, [true, true, false, false], "{}", agent.log());
+    assert_eq!(admitted, [true, true, false, false, false, false], "{}", agent.log());
 }
 
 #[test]

@@ -149,3 +149,25 @@ fn a_rotation_waits_until_the_former_certificate_is_revoked() {
     run(&world, &format!("cert revoke {former}")).ok();
     until("the rotation has finished", || !status().contains("was replaced and stays trusted"), status);
 }
+
+#[test]
+fn a_request_cannot_add_a_user_or_a_host_by_its_common_name() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let _manager = world.manager();
+    for (requested, options, expected) in [
+        ("/CN=postgres", "--role agent --dns printer.internal", "CN=printer.internal"),
+        ("/CN=printer/CN=postgres", "--role client --dns printer", "CN=printer"),
+        ("/CN=db.internal", "--role server --ip 10.0.0.9", "CN=10.0.0.9"),
+        ("/O=Example/CN=printer", "--role agent --dns printer", "CN=printer,O=Example"),
+        ("/CN=postgres", "--role client --dns printer --cn ann", "CN=ann"),
+    ] {
+        let key = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout a.key";
+        agrees(&world, &format!("req -new {key} -subj {requested} -out a.csr"));
+        run(&world, &format!("cert sign a.csr --cluster {options} --output a.crt --force")).ok();
+        let subject = agrees(&world, "x509 -in a.crt -noout -subject -nameopt RFC2253");
+        assert_eq!(subject.trim(), format!("subject={expected}"));
+    }
+}

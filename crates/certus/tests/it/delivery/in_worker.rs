@@ -258,7 +258,7 @@ fn a_damaged_file_is_written_again() {
 #[test]
 fn a_rotation_waits_for_a_program_that_has_not_reloaded() {
     let (world, _manager) = cluster();
-    configure(&world, "certificates: [{names: app, dir: a, then: 'test ! -e down'}]");
+    configure(&world, "certificates: [{names: app, dir: a, crl: false, then: 'test ! -e down'}]");
     let node = worker(&world);
     wait_until_current(&node, "", 1);
     world.write("down", "");

@@ -84,18 +84,26 @@ fn deliver_goes_on_with_the_last_valid_configuration() {
 }
 
 #[test]
-fn an_entry_with_a_refused_name_keeps_its_certificate_and_gets_revocations() {
+fn an_entry_with_a_fault_keeps_its_certificate_and_gets_revocations() {
     let (world, _manager) = cluster();
     configure(&world, "certificates: [{names: app, dir: a}]");
     let node = worker(&world);
     wait_until_current(&node, "", 1);
     let chain = text(&world, "a/tls.crt");
     assert_eq!(node.end(), 0);
-    configure(&world, "certificates: [{names: [app, typo], dir: a}]");
-    let node = worker(&world);
-    node.wait_for_log("cannot get a certificate");
-    revoke(&world, "ann", &["a/crl.pem"]);
-    assert_eq!(text(&world, "a/tls.crt"), chain);
+    for (user, keys, fault) in [
+        ("ann", "names: [app, typo]", "cannot get a certificate"),
+        ("bob", "names: app, owner: no-such-user", "no user `no-such-user`"),
+        ("eve", "names: app, also: [pkcs12], password_file: absent", "absent"),
+        ("joe", "names: typo, owner: no-such-user", "cannot get a certificate"),
+    ] {
+        configure(&world, &format!("certificates: [{{{keys}, dir: a, then: cp a/crl.pem loaded.pem}}]"));
+        let node = worker(&world);
+        node.wait_for_log(fault);
+        revoke(&world, user, &["loaded.pem"]);
+        assert!(text(&world, "a/tls.crt") == chain && super::is_failing(&world, "a"));
+        assert_eq!(node.end(), 0);
+    }
 }
 
 #[test]

@@ -40,6 +40,8 @@ fn a_new_root_waits_for_a_failing_reload_across_a_restart() {
     let broken = group.world.write("broken", "");
     assert_eq!(group.world.line("cluster root rotate --timeout 2s --json").json()["held"], true);
     assert_eq!(group.world.line("cluster root rotate --finish --json").ok().json()["step"], "waiting");
+    let forced = group.world.line("cluster root rotate --finish --force --dry-run").ok().stdout;
+    assert!(forced.contains("a program on edge)"), "{forced}");
     group.kill("m1");
     group.start("m1");
     let world = &group.world;
@@ -135,7 +137,7 @@ fn the_list_of_the_next_issuer_for_services_is_published_weeks_ahead() {
     drop(manager);
     let later = |time: &str| {
         world.advance_clock(time);
-        let manager = world.start("m1", "manager start");
+        let manager = world.start("m1", "manager start --accept-clock");
         world.line("cluster operator --data-dir m1").ok();
         manager
     };

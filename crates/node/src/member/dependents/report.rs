@@ -38,6 +38,8 @@ pub(crate) struct InForce {
     pub(crate) lists: Option<Vec<Vec<u8>>>,
     /// The certificates that it may present.
     pub(crate) certs: Vec<CertId>,
+    /// True if it has its first files, and no reload has succeeded yet.
+    pub(crate) may_be_stopped: bool,
     /// The expiry of the one that it was last known to present.
     pub(crate) not_after: Option<UnixTime>,
 }
@@ -48,10 +50,13 @@ impl State {
         self.in_force.not_after.or(self.cert.map(|(_, not_after)| not_after))
     }
 
-    /// Returns true if new CRLs reach the program. A refused renewal does not stop them.
-    fn follows_lists(&self) -> bool {
-        self.fault.is_none()
-            && (self.refusal.is_none() || self.cert.is_some() || self.in_force.not_after.is_some())
+    /// Returns true if the program is offered new CRLs. A refused renewal does not stop them.
+    fn gets_lists(&self) -> bool {
+        self.refusal.is_none() || self.cert.is_some() || self.in_force.not_after.is_some()
+    }
+
+    fn is_stuck(&self) -> bool {
+        self.fault.is_some() || self.in_force.may_be_stopped
     }
 
     fn failure(&self) -> Option<v1::ProgramFailure> {
@@ -71,9 +76,9 @@ impl State {
 pub(super) fn of(states: &BTreeMap<u64, State>) -> v1::Dependents {
     let all = || states.values();
     let roots = intersection(all().filter_map(|state| state.in_force.roots.clone()));
-    let following = all().filter(|state| state.follows_lists());
+    let following = all().filter(|state| state.gets_lists() && !state.is_stuck());
     let lists = intersection(following.filter_map(|state| state.in_force.lists.clone()));
-    let stuck = all().filter(|state| state.fault.is_some() && state.refusal.is_none());
+    let stuck = all().filter(|state| state.gets_lists() && state.is_stuck());
     let failing_lists = intersection(stuck.filter_map(|state| state.in_force.lists.clone()));
     let certs: BTreeSet<CertId> = all().filter_map(|state| Some(state.cert?.0)).collect();
     let presented = all().flat_map(|state| state.in_force.certs.iter().copied());

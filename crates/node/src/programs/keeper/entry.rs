@@ -77,8 +77,7 @@ impl Entry {
         let dependent = keeper.dependents.add(order, stored.clone());
         let progress = Progress::new(spec.name(), dependent.reporter.clone(), spec.has_crl);
         let source = last.records.get(&spec.name()).and_then(|record| record.source.as_ref());
-        let former =
-            source.filter(|source| !is_staged && source.file != file_of(spec) && source.may_serve(spec));
+        let former = source.filter(|source| !is_staged && source.file != file_of(spec));
         Entry {
             progress: Progress { is_staged: is_staged || former.is_some(), ..progress },
             former_file: former.map(|former| former.file.clone()),

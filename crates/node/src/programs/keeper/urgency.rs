@@ -7,6 +7,8 @@ use certus_pki::{Crl, Lifetime, UnixTime};
 
 /// Changes within this time are delivered together.
 pub(super) const DEBOUNCE: Duration = Duration::from_millis(200);
+/// The workers of a cluster spread a revocation over this time.
+const REVOCATION_SPREAD: Duration = Duration::from_secs(1);
 /// The least delay of a planned change: a new root and its CRL arrive apart.
 const PLANNED_MIN: Duration = Duration::from_millis(500);
 /// The workers of a cluster spread a planned change over this time. A new issuer waits for the last of them.
@@ -19,7 +21,7 @@ const ROUTINE_SPREAD: Lifetime = Lifetime::from_hours(11);
 /// How soon a change must reach the programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// It waits for nothing.
+    /// It waits for no other work.
     Revocation,
     /// First files, a new configuration, or the successor of a certificate that is no longer usable.
     Prompt,
@@ -31,7 +33,7 @@ impl Urgency {
     /// Returns the time until the change is staged.
     pub(super) fn delay(self, jitter: u8) -> Duration {
         match self {
-            Urgency::Revocation => Duration::ZERO,
+            Urgency::Revocation => REVOCATION_SPREAD * u32::from(jitter) / 255,
             Urgency::Prompt => DEBOUNCE,
             Urgency::Planned => PLANNED_MIN + PLANNED_SPREAD * u32::from(jitter) / 255,
         }
@@ -83,11 +85,11 @@ mod tests {
     const LIFETIME: i64 = 92 * 24 * HOUR;
 
     #[test]
-    fn only_planned_changes_are_spread() {
+    fn changes_that_reach_all_workers_are_spread() {
         let delays = |urgency: Urgency| [0, 255].map(|jitter| urgency.delay(jitter).as_millis());
         assert_eq!(
             [Urgency::Revocation, Urgency::Prompt, Urgency::Planned].map(delays),
-            [[0, 0], [200, 200], [500, 3500]]
+            [[0, 1000], [200, 200], [500, 3500]]
         );
     }
 

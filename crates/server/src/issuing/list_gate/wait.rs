@@ -6,9 +6,10 @@ use std::time::Duration;
 use certus_pki::SpiffeId;
 use certus_wire::v1;
 
+use crate::state::presence::MOVES_WITHIN;
 use crate::state::view::Connected;
 
-/// How long a worker counts although nothing is known of its programs: it moves to another manager, it restarts, or it
+/// How long a worker counts although nothing is known of its programs: it or its manager restarts, or it
 /// is of a version that does not report their CRLs.
 pub(super) const UNKNOWN_FOR: Duration = Duration::from_secs(15);
 /// How long any other worker counts that is not connected. It opens a new stream after each renewal.
@@ -21,55 +22,73 @@ const SOLE_ISSUER_WAIT_MAX: Duration = Duration::from_secs(120);
 pub(crate) enum Meanwhile {
     /// Its predecessor signs. So it waits without a limit, and also for programs whose delivery fails.
     FormerSigns,
-    /// Its manager signs nothing. So it waits only for programs whose delivery works, and not for long.
+    /// Its manager signs nothing. So it waits not for long, and for failing programs only if other managers sign.
     NothingSigns,
+}
+
+/// Whether the managers can know all workers that run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Managers {
+    Steady,
+    /// This manager has just started, and its workers are connecting.
+    Started,
+    /// A manager does not answer. Its workers may not have noticed that yet.
+    OneIsSilent,
 }
 
 /// The wait for the CRLs of one new CA.
 pub(super) struct Wait {
     /// The key identifiers of the CRLs that programs need.
     pub(super) needed: Vec<Vec<u8>>,
-    /// The workers that have certificates for programs on record, until they report the CRLs.
+    /// The workers that may have programs, until they report the CRLs.
     pub(super) expected: BTreeSet<SpiffeId>,
+    /// True if other managers sign such certificates meanwhile.
+    pub(super) others_sign: bool,
     /// When each worker last reported that a program lacks a CRL.
     pub(super) lacked_at: BTreeMap<SpiffeId, Duration>,
 }
 
 impl Wait {
-    /// Returns the workers to wait for, `waited` after the start. With `may_be_moving`, a manager has just started or
-    /// does not answer.
+    /// Returns the workers to wait for, `waited` after the start.
     pub(super) fn pending(
         &mut self,
         connected: &Connected,
-        may_be_moving: bool,
+        managers: Managers,
         meanwhile: Meanwhile,
         waited: Duration,
     ) -> BTreeSet<SpiffeId> {
         if meanwhile == Meanwhile::NothingSigns && waited >= SOLE_ISSUER_WAIT_MAX {
             return BTreeSet::new();
         }
+        let is_harmless = meanwhile == Meanwhile::FormerSigns || self.others_sign;
+        let away_for = match managers {
+            Managers::OneIsSilent if is_harmless => MOVES_WITHIN,
+            Managers::OneIsSilent | Managers::Started => UNKNOWN_FOR,
+            Managers::Steady => AWAY_FOR,
+        };
         for (worker, presence) in connected {
-            if lacks_list(presence, &self.needed, meanwhile) {
+            if lacks_list(presence, &self.needed, is_harmless) {
                 self.lacked_at.insert(worker.clone(), waited);
             } else if presence.dependents.as_ref().is_some_and(|report| report.is_complete) {
                 self.lacked_at.remove(worker);
                 self.expected.remove(worker);
             }
         }
-        self.lacked_at.retain(|_, at| waited < *at + UNKNOWN_FOR);
-        let unknown = self.expected.iter().filter(|worker| {
-            waited < if may_be_moving || connected.contains_key(worker) { UNKNOWN_FOR } else { AWAY_FOR }
-        });
+        self.lacked_at.retain(|_, at| waited < *at + away_for.max(UNKNOWN_FOR));
+        let unknown = self
+            .expected
+            .iter()
+            .filter(|worker| waited < if connected.contains_key(worker) { UNKNOWN_FOR } else { away_for });
         unknown.chain(self.lacked_at.keys()).cloned().collect()
     }
 }
 
 /// Returns true if a worker reports that one of its programs checks CRLs, and lacks one with these key identifiers.
-pub(super) fn lacks_list(presence: &v1::Presence, needed: &[Vec<u8>], meanwhile: Meanwhile) -> bool {
+pub(super) fn lacks_list(presence: &v1::Presence, needed: &[Vec<u8>], includes_failing: bool) -> bool {
     let Some(report) = &presence.dependents else { return false };
     let lacks = |lists: &[Vec<u8>]| needed.iter().any(|key_id| !lists.contains(key_id));
     (report.has_lists && lacks(&report.lists))
-        || (meanwhile == Meanwhile::FormerSigns && report.has_failing_lists && lacks(&report.failing_lists))
+        || (includes_failing && report.has_failing_lists && lacks(&report.failing_lists))
 }
 
 #[cfg(test)]
@@ -86,13 +105,18 @@ mod tests {
         Older,
         Away,
         Moving,
+        AtSilentManager,
     }
 
     /// Returns true if the CA still waits after these states of one worker, each at a second of the wait.
     fn waits(meanwhile: Meanwhile, states: &[(u64, Worker)]) -> bool {
         let web: SpiffeId = "spiffe://prod/worker/web".parse().unwrap();
-        let mut wait =
-            Wait { needed: vec![vec![2]], expected: [web.clone()].into(), lacked_at: BTreeMap::new() };
+        let mut wait = Wait {
+            needed: vec![vec![2]],
+            expected: [web.clone()].into(),
+            others_sign: false,
+            lacked_at: BTreeMap::new(),
+        };
         let mut pending = BTreeSet::new();
         for (second, state) in states {
             let base = v1::Dependents { is_complete: true, ..Default::default() };
@@ -106,17 +130,17 @@ mod tests {
                 }
                 Worker::ChecksNothing => Some(base),
                 Worker::Older => Some(v1::Dependents::default()),
-                Worker::Away | Worker::Moving => None,
+                Worker::Away | Worker::Moving | Worker::AtSilentManager => None,
             };
             let presence =
                 |report| (web.clone(), v1::Presence { dependents: Some(report), ..Default::default() });
             let connected = report.into_iter().map(presence).collect();
-            pending = wait.pending(
-                &connected,
-                matches!(state, Worker::Moving),
-                meanwhile,
-                Duration::from_secs(*second),
-            );
+            let managers = match state {
+                Worker::Moving => Managers::Started,
+                Worker::AtSilentManager => Managers::OneIsSilent,
+                _ => Managers::Steady,
+            };
+            pending = wait.pending(&connected, managers, meanwhile, Duration::from_secs(*second));
         }
         !pending.is_empty()
     }
@@ -143,6 +167,9 @@ mod tests {
         check(&[(2, Away)], [false, false]);
         check(&[(14, Moving)], [true, true]);
         check(&[(15, Moving)], [false, false]);
+        check(&[(30, Lacks), (89, AtSilentManager)], [true, false]);
+        check(&[(59, AtSilentManager)], [true, false]);
+        check(&[(60, AtSilentManager)], [false, false]);
         check(&[(0, Has), (1, Moving)], [false, false]);
         check(&[(30, Lacks), (44, Away)], [true, true]);
         check(&[(30, Lacks), (45, Away)], [false, false]);

@@ -58,9 +58,12 @@ impl RootRotator {
         self.managers.state.propose(&command.into()).await.map(drop)
     }
 
-    /// Returns the effect of a new root on the programs of workers that are away, if there are any.
-    pub(super) async fn effect_on_absent(&self) -> Result<Option<Effect>, StateError> {
-        let mut names = self.gate.programs_away(&self.view.connected_everywhere().await)?;
+    /// Returns the effect of a new root on the programs of workers that are away, and on those that a hold waits for.
+    pub(super) async fn effect_on_programs(&self) -> Result<Option<Effect>, StateError> {
+        let root = self.managers.state.read(|view| signing_root(view))?;
+        let needed = root.filter(|(_, root)| root.awaits_lists).map(|(_, root)| root.key_id());
+        let mut names =
+            self.gate.programs_without(&self.view.connected_everywhere().await, needed.as_slice())?;
         let count = names.len() as u64;
         names.truncate(certus_ca::limits::PAGE_MAX);
         let effect =

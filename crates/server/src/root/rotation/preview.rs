@@ -30,8 +30,9 @@ impl RootRotator {
             _ => self.end_command(request, by.clone(), will_adopt).await?.0,
         });
         let mut effects = state.preview(&commands).await.map_err(|error| error.explain())?;
-        if request.step() == Step::Begin {
-            effects.effects.extend(self.effect_on_absent().await.map_err(|error| error.explain())?);
+        let finishes = matches!(commands.last(), Some(Command::FinishRootRotation { .. }));
+        if request.step() == Step::Begin || (finishes && self.is_held().map_err(|error| error.explain())?) {
+            effects.effects.extend(self.effect_on_programs().await.map_err(|error| error.explain())?);
         }
         Ok(effects)
     }

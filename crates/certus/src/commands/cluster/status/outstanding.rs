@@ -107,14 +107,14 @@ pub(super) fn text(outstanding: &v1::Outstanding) -> Vec<(&'static str, String)>
             &outstanding.finish_waits_for,
             "certificate",
             "below the former root",
-            "the rotation finishes once their successors are in use; for one that nothing uses: certus cert revoke NAME",
+            "the rotation finishes once they are replaced. Revoke a replaced one by hand, and one that nothing uses: certus cert revoke SERIAL (certus cert list --services)",
         ),
         line(
             "lists",
             &outstanding.lists_awaited,
             "worker",
             "whose programs have not loaded the revocation list of a new issuer or root",
-            "if that lasts, mend or remove their entries",
+            "if that lasts, mend the programs that fail there",
         ),
         line(
             "services",

@@ -94,7 +94,7 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
             lines.push(("", format!("the new root {}", crate::events::lists::HELD)));
         }
         let finish = if end > now { "--finish" } else { "--finish --force" };
-        if !is_awaited {
+        if !is_awaited && !rotation.is_held {
             let undo = if company == Some("signed") { "" } else { ", or --undo" };
             lines.push(("", format!("certus cluster root rotate {finish}{undo}")));
         }
