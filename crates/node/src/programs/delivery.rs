@@ -212,9 +212,9 @@ impl Locked {
         };
         for spec in &plan.certificates {
             add(spec.name(), &|record| {
-                self.write_entry(spec, &roots, &lists, record).or_else(|why| match &lists {
-                    Ok(Some(lists)) if writing::only_lists(spec, &lists.pem, record) => {
-                        Ok(Some(job_for_lists(spec, lists, record, why)))
+                self.write_entry(spec, &roots, &lists, record).or_else(|why| match (&roots, &lists) {
+                    (Ok(Some(roots)), Ok(lists)) => {
+                        write_trust(spec, roots, lists.as_ref(), record, why).map(Some)
                     }
                     _ => Err(why),
                 })
@@ -285,17 +285,28 @@ impl Locked {
     }
 }
 
-/// Returns the job of an entry of which only the CRLs could be written, because of `fault`.
-fn job_for_lists(spec: &ProgramSpec, lists: &Lists, record: &Record, fault: Diagnostic) -> Job {
-    Job {
+/// Writes only the roots and CRLs of an entry that has this `fault`.
+fn write_trust(
+    spec: &ProgramSpec,
+    roots: &[Certificate],
+    lists: Option<&Lists>,
+    record: &mut Record,
+    fault: Diagnostic,
+) -> Result<Job, Diagnostic> {
+    let lists = lists.filter(|_| spec.has_crl);
+    if !writing::only_trust(spec, roots, lists.map(|lists| lists.pem.as_str()), record) {
+        return Err(fault);
+    }
+    Ok(Job {
         then: spec.then.clone().map(|then| (then, spec.then_timeout)),
         check: None,
         leaf: record.served.clone(),
+        // A trust store still has the former ones.
         roots: record.roots.clone(),
-        lists: Some(lists.key_ids.clone()),
-        revoked: Some(lists.revoked.clone()),
+        lists: lists.map(|lists| lists.key_ids.clone()),
+        revoked: lists.map(|lists| lists.revoked.clone()),
         fault: Some(fault),
-    }
+    })
 }
 
 /// Runs work that blocks.

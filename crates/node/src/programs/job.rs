@@ -28,7 +28,7 @@ pub(super) struct Job {
     pub(super) lists: Option<Vec<Vec<u8>>>,
     /// The digest of their entries.
     pub(super) revoked: Option<String>,
-    /// Why only the CRLs could be written.
+    /// Why only the roots and CRLs could be written.
     pub(super) fault: Option<Diagnostic>,
 }
 

@@ -83,17 +83,23 @@ pub(super) fn entry(
     Ok(())
 }
 
-/// Updates the CRLs among the last good files of an entry, so that its fault keeps no revocation from the program.
-/// Returns true if they are current.
-pub(super) fn only_lists(spec: &ProgramSpec, lists: &str, record: &mut Record) -> bool {
-    let update = || {
-        let last = record.generation.as_ref()?;
-        let out = Generations::of(Directory::make(&spec.dir).ok()?, Access::mode(spec.mode));
-        out.update_public(last, LISTS, lists.as_bytes(), pem::TEXT_BYTES_MAX as u64)
-    };
-    let Some(has_changed) = update() else { return false };
-    if has_changed {
-        set_written(record, digest(&[lists]));
+/// Updates the roots and CRLs among the last good files of an entry, so that its fault keeps no revocation from the
+/// program. Returns false if there are no such files, or the CRLs cannot be written.
+pub(super) fn only_trust(
+    spec: &ProgramSpec,
+    roots: &[Certificate],
+    lists: Option<&str>,
+    record: &mut Record,
+) -> bool {
+    let Some(last) = &record.generation else { return false };
+    let Ok(dir) = Directory::make(&spec.dir) else { return false };
+    let out = Generations::of(dir, Access::mode(spec.mode));
+    let update =
+        |file, text: &str| out.update_public(last, file, text.as_bytes(), pem::TEXT_BYTES_MAX as u64);
+    let roots: String = roots.iter().map(Certificate::to_pem).collect();
+    let Some(has_new_lists) = lists.map_or(Some(false), |lists| update(LISTS, lists)) else { return false };
+    if update(ROOTS, &roots) == Some(true) || has_new_lists {
+        set_written(record, digest(&[&roots, lists.unwrap_or_default()]));
     }
     true
 }

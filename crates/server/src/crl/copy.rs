@@ -109,6 +109,20 @@ impl RevocationLists {
         without
     }
 
+    /// Returns the revoked certificates that the CRLs of `manager` lack because it is away.
+    pub(crate) fn unlisted_by(&self, manager: &SpiffeId) -> Vec<CertId> {
+        let Ok(catalogue) = self.catalogue() else { return Vec::new() };
+        let mut unlisted = Vec::new();
+        for ca in catalogue.cas.iter().filter(|ca| ca.manager.as_ref() == Some(manager) && !ca.is_frozen) {
+            let Some(list) = self.store.list(&ca.key_hash) else { continue };
+            unlisted.extend(
+                certus_ca::unlisted(ca, &list.long)
+                    .map(|one| CertId { issuer: ca.key_hash, serial: one.serial }),
+            );
+        }
+        if self.without_signer(&unlisted).away.is_empty() { Vec::new() } else { unlisted }
+    }
+
     fn numbers(&self) -> Vec<v1::RevocationListNumber> {
         let lists = self.store.lists().into_iter();
         lists

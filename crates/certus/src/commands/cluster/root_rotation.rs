@@ -274,7 +274,7 @@ fn next_steps(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
         }
         Step::Finish if reply.waits_for > 0 => {
             add(
-                "nothing: it finishes by itself when their successors are in use, or they have expired; certus cluster status shows that",
+                "it finishes by itself once they are replaced or have expired; certus cluster status names them, and the entries that you must mend",
             );
             add("to finish now and break them: certus cluster root rotate --finish --force");
         }

@@ -124,7 +124,7 @@ fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_tok
     let revision = reply.epoch.unwrap_or_default().revision;
     let certificates = count(reply.leaves, "certificate");
     let renewed = match reply.leaves {
-        0 => "no valid certificate was signed by it".to_owned(),
+        0 => "no node has a valid certificate from it".to_owned(),
         1 => format!("{certificates} that it signed is renewed at another manager"),
         _ => format!("{certificates} that it signed are renewed at other managers"),
     };

@@ -70,6 +70,8 @@ fn deliver_goes_on_with_the_last_valid_configuration() {
             revoke(&world, user, &["loaded.pem"]);
             assert!(deliver(&world).failed(2, "CT-5102").stderr.contains("last valid configuration"));
         }
+        fs::remove_file(world.path("w.yaml")).unwrap();
+        revoke(&world, "kim", &["loaded.pem"]);
         configure(&world, "");
         revoke(&world, "joe", &["loaded.pem"]);
     });
@@ -104,6 +106,9 @@ fn an_entry_with_a_fault_keeps_its_certificate_and_gets_revocations() {
         assert!(text(&world, "a/tls.crt") == chain && super::is_failing(&world, "a"));
         assert_eq!(node.end(), 0);
     }
+    let (node, stolen) = (worker(&world), text(&world, "a/ca.crt"));
+    world.line("cluster root rotate --compromised --yes").ok();
+    until("the stolen root is gone", || !text(&world, "a/ca.crt").contains(&stolen), || node.log());
 }
 
 #[test]

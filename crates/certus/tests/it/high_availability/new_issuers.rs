@@ -149,3 +149,18 @@ fn the_list_of_the_next_issuer_for_services_is_published_weeks_ahead() {
     let next = issuer_of("eve");
     assert!(next != first && lists.contains(&next), "{next}\n{lists}");
 }
+
+#[test]
+fn the_removal_of_an_absent_manager_names_the_revocations_that_it_has_not_listed() {
+    let mut group = Group::of_three();
+    let [m1, m2] = ["m1", "m2"].map(|id| format!("--manager {}", group.place(id).address));
+    let issued = group.world.line(&format!("{m2} cert issue --cluster --role client ann --json")).ok().json();
+    let lists = || group.world.line(&format!("{m1} cluster crl --json")).stdout;
+    until("its list is copied", || lists().contains("services m2"), lists);
+    group.kill("m2");
+    let revoke = || group.world.line(&format!("{m1} cert revoke ann"));
+    until("it is revoked", || revoke().code == 0, || group.logs());
+    let plan = || group.world.line(&format!("{m1} manager remove m2 --dry-run")).stdout;
+    let named = format!("has not listed them ({})", issued["made"][0]["serial"].as_str().unwrap());
+    until("the dry run names it", || plan().contains(&named), plan);
+}

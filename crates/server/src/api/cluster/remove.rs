@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use certus_ca::Command;
-use certus_pki::{Feature, IssuerRef, SpiffeId, UnixTime};
+use certus_pki::{CertId, Feature, IssuerRef, SpiffeId, UnixTime};
 use certus_wire::{KEPT_AT_ONCE, epoch_to_wire, kept_from_wire, v1};
 use tonic::Status;
 
@@ -101,6 +101,7 @@ impl Cluster {
         };
         let mut effects = crate::effects::to_wire(&context.state.preview(&commands).await?);
         if !compromised {
+            effects.extend(never_listed(node, &context.revocation_lists.unlisted_by(node)));
             return Ok(effects);
         }
         effects.extend(context.managers.root_is_online()?.then(exposed_root));
@@ -132,6 +133,21 @@ fn left_undone(node: &SpiffeId) -> v1::Effect {
         remedy: Some(format!("upgrade and start all managers, then repeat: certus manager remove {} --compromised", node.id)),
         ..v1::Effect::default()
     }
+}
+
+/// Returns the effect that names the revoked `certs`, which the CRLs of the absent manager `node` lack.
+fn never_listed(node: &SpiffeId, certs: &[CertId]) -> Option<v1::Effect> {
+    (!certs.is_empty()).then(|| v1::Effect {
+        subject: "verifier".to_owned(),
+        outcome: "never_listed".to_owned(),
+        count: certs.len() as u64,
+        names: certs.iter().take(certus_ca::limits::PAGE_MAX).map(|cert| cert.serial.to_string()).collect(),
+        text: "other programs: accept these revoked certificates until they expire, unless they ask by OCSP: the manager was away and has not listed them".to_owned(),
+        remedy: Some(format!(
+            "start the manager before you remove it; or, also afterwards, end the trust in all that it signed: certus manager remove {} --compromised",
+            node.id
+        )),
+    })
 }
 
 fn exposed_root() -> v1::Effect {

@@ -38,11 +38,14 @@ impl PlanSource {
         self.parse(&read(&self.config)?, &self.variables()?).map(drop)
     }
 
-    /// Returns the plan of the files, and keeps a copy in `dir`. If they are invalid or empty, returns the plan of
+    /// Returns the plan of the files, and keeps a copy in `dir`. If they are invalid, empty or missing, returns the plan of
     /// that copy. Files that cannot be trusted are an error.
     pub(super) fn current_or_last(&self, dir: &Directory) -> Result<Plan, Diagnostic> {
-        let document = read(&self.config)?;
         let last = read_trusted(&dir.path().join(LAST_VALID), 2 * CONFIG_BYTES_MAX).unwrap_or_default();
+        let document = match read(&self.config) {
+            Err(why) if !self.config.exists() => return self.parse_copy(&last).ok_or(why),
+            document => document?,
+        };
         match self.parse(&document, &self.variables()?) {
             Ok((plan, _)) if document.trim_ascii().is_empty() => Ok(self.parse_copy(&last).unwrap_or(plan)),
             Ok((plan, copy)) => {
@@ -86,9 +89,13 @@ impl PlanSource {
 
 fn read(file: &Path) -> Result<Bytes, Diagnostic> {
     read_trusted(file, CONFIG_BYTES_MAX).map_err(|error| {
+        let hint = match error.kind() {
+            std::io::ErrorKind::NotFound => "create the file, or name another one",
+            _ => "it runs commands from this file, so only root may be able to change the file and the directories above it: chown root, chmod go-w",
+        };
         Diagnostic::new(error_code::CONFIGURATION, format!("`certus deliver` cannot use {}", file.display()))
             .fact("because", error)
-            .hint("it runs commands from this file, so only root may be able to change the file and the directories above it: chown root, chmod go-w")
+            .hint(hint)
     })
 }
 
