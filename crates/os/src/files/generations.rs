@@ -97,17 +97,22 @@ impl Generations {
         Some(format!("{name} {}", Sha256::of(states.join("\n").as_bytes())))
     }
 
-    /// Replaces one existing public file in the generation that [`current`](Self::current) described as `last`. Returns
+    /// Writes one public file in the generation that [`current`](Self::current) described as `last`. Returns
     /// whether its content was another; `None` if that generation is not in use, or the file cannot be written.
     pub fn update_public(&self, last: &str, file: &str, content: &[u8], bytes_max: u64) -> Option<bool> {
         let (name, _) = last.split_once(' ')?;
-        let is_in_use = self.dir.read_link(DATA_LINK).ok()? == Path::new(name) && self.is_linked(file);
+        let is_in_use = self.dir.read_link(DATA_LINK).ok()? == Path::new(name);
         let generation = is_in_use.then(|| self.dir.directory(name).ok())??;
-        let has_changed = *generation.read(file, bytes_max).ok()??.0 != content;
+        let has_changed = generation.read(file, bytes_max).ok()?.is_none_or(|(old, _)| *old != content);
         if has_changed {
             generation.replace(file, content, Access::mode(PUBLIC_MODE)).ok()?;
         }
-        Some(has_changed)
+        let lacks_link = !self.is_linked(file);
+        if lacks_link {
+            // Fails if another file has the name.
+            self.dir.link(file, &Path::new(DATA_LINK).join(file)).ok()?;
+        }
+        Some(has_changed || lacks_link)
     }
 
     /// Replaces all files by one rename.

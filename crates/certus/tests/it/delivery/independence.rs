@@ -102,6 +102,7 @@ fn an_entry_with_a_fault_keeps_its_certificate_and_gets_revocations() {
         configure(&world, &format!("certificates: [{{{keys}, dir: a, then: cp a/crl.pem loaded.pem}}]"));
         let node = worker(&world);
         node.wait_for_log(fault);
+        fs::remove_file(world.path("a/crl.pem")).unwrap();
         revoke(&world, user, &["loaded.pem"]);
         assert!(text(&world, "a/tls.crt") == chain && super::is_failing(&world, "a"));
         assert_eq!(node.end(), 0);
