@@ -14,10 +14,10 @@ use crate::events::effects;
 use crate::output::format;
 use crate::output::terminal::{Exit, Terminal, count};
 
-/// The JSON output; its fields are stable.
 /// How long to wait for the place of the root's key.
 const STATUS_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
 
+/// The JSON output; its fields are stable.
 #[derive(Default, Serialize)]
 struct Report {
     removed: String,
@@ -224,7 +224,8 @@ mod tests {
         let text = report_text(&v1::RemoveManagerReply { tokens: 1, clients, ..reply(true, 1) }, true, false);
         assert!(text.contains("1 token invalidated") && text.contains("created them: x\n"), "{text}");
         let text = report_text(&reply(false, 0), true, false);
-        assert!(text.contains("it could not decrypt") && text.contains("no valid certificate"), "{text}");
+        assert!(text.contains("it could not decrypt"), "{text}");
+        assert!(text.contains("issued    no node has a valid certificate from it\n"), "{text}");
         let before = v1::RemoveManagerReply { removed_at: Some(1_764_000_000), ..reply(true, 0) };
         let text = report_text(&before, true, false);
         assert!(text.starts_with("distrust  m2   revision 7") && text.contains("removed   2025-"), "{text}");
