@@ -9,6 +9,7 @@ mod keeper;
 mod outcome;
 mod reload;
 mod staging;
+mod writes;
 mod writing;
 
 use std::path::PathBuf;

@@ -1,5 +1,5 @@
 //! One delivery: writes what a worker has staged, makes the programs reload, and records the outcome.
-//! While commands or checks run, it also serves each new request.
+//! While writes, commands or checks run, it also serves each new request.
 //!
 //! Paths, owners and commands come from the plan only. It calls no manager, and writes nothing where the worker stages.
 
@@ -12,14 +12,14 @@ use std::time::Duration;
 use certus_os::files::directory::{Access, Directory};
 use certus_os::files::replace::SECRET_MODE;
 use certus_os::files::{FileError, data_file, names};
-use certus_pki::{Certificate, Crl, Diagnostic, Explain, error_code};
-use certus_runtime::clock::system_clock;
+use certus_pki::{Certificate, Crl, Diagnostic, Explain, Lifetime, error_code};
 use tokio::time::{Instant, sleep};
 
 use super::job::Job;
-use super::outcome::{Leaf, Outcome, Record, State, digest, name_of};
-use super::reload::{Reloads, Written};
+use super::outcome::{Files, Leaf, Outcome, digest, name_of};
+use super::reload::Reloads;
 use super::staging::{Source, Staged};
+use super::writes::{Places, Write, Writes};
 use super::writing::{self, Material};
 use super::{CheckSpec, Plan, Probe, ProgramSpec, THEN_TIMEOUT, THEN_TIMEOUT_MAX};
 
@@ -28,6 +28,9 @@ const LOCK_WAIT_MAX: Duration = Duration::from_secs(THEN_TIMEOUT_MAX.secs() as u
 /// The interval at which a delivery looks for results, and for a new request.
 const POLL: Duration = Duration::from_millis(50);
 const LOCK_POLL: Duration = Duration::from_millis(100);
+/// How long a delivery goes on without a saved outcome, and so the shortest time until its commands run again.
+const UNSAVED_MAX: Duration = Duration::from_secs(600);
+const SAVES_APART: Duration = Duration::from_millis(500);
 /// The worker's group reads the outcome, which has the output of failed commands.
 const OUTCOME_MODE: u32 = 0o640;
 
@@ -47,6 +50,12 @@ struct Locked {
     access: Access,
     is_worker: bool,
     _lock: File,
+}
+
+/// The staged roots and CRLs.
+struct Trust {
+    roots: Result<Option<Vec<Certificate>>, Diagnostic>,
+    lists: Result<Option<Lists>, Diagnostic>,
 }
 
 /// The staged CRLs.
@@ -80,8 +89,10 @@ impl Delivery {
     ) -> Result<Outcome, Diagnostic> {
         let locked = Arc::new(self.lock().await?);
         let plan = Arc::new(plan);
+        let mut writes = Writes::default();
         let mut reloads = Reloads::new(self.probe);
         let mut outcome = locked.with(|locked| Outcome::read(locked.state_dir.path())).await?;
+        let mut unsaved_since = None;
         let mut is_first = true;
         loop {
             // The request is read first, so all that was staged before it is delivered.
@@ -89,32 +100,38 @@ impl Delivery {
                 request if is_first => Some(request?.unwrap_or_default()),
                 request => request.ok().flatten().filter(|request| request.id != outcome.request),
             };
-            let is_requested = request.is_some();
+            let mut has_news = request.is_some();
             if let Some(request) = request {
                 let plan = plan.clone();
-                let write = move |locked: &Locked| {
-                    let written = plan(&locked.state_dir)
-                        .map(|plan| locked.write(&plan, request.publish, &mut outcome));
-                    (outcome, written)
+                let planned = move |locked: &Arc<Locked>| {
+                    plan(&locked.state_dir).map(|plan| locked.writes(plan, request.publish))
                 };
-                let (next, written) = locked.with(write).await?;
-                let failure = written.map(|written| reloads.set(written)).err().map(Into::into);
-                outcome = Outcome { request: request.id, failure, ..next };
+                outcome.request = request.id;
+                outcome.failure = None;
+                match locked.with(planned).await? {
+                    Ok(planned) => reloads.set(writes.start(planned, &mut outcome.records).await),
+                    Err(why) => outcome.failure = Some(why.into()),
+                }
             }
             if std::mem::take(&mut is_first) {
-                // Without a record, every delivery would run the commands again.
+                // After a crash, the next delivery must not take new files for loaded ones.
                 outcome.is_finished = false;
                 outcome.records.values_mut().for_each(|record| record.is_busy = true);
-                locked.save(&outcome).await?;
+                let _ = locked.save(&outcome).await;
             }
-            let has_results = reloads.advance(&mut outcome.records);
-            outcome.is_finished = reloads.is_finished();
+            let late = writes.advance(&mut outcome.records);
+            has_news |= !late.is_empty();
+            reloads.set(late);
+            has_news |= reloads.advance(&mut outcome.records);
+            has_news |= writes.mark(&mut outcome.records);
+            outcome.is_finished = writes.is_finished() && reloads.is_finished();
             if outcome.is_finished {
-                locked.save(&outcome).await?;
-                return outcome.failure.as_ref().map(Explain::explain).map_or(Ok(outcome), Err);
-            }
-            if is_requested || has_results {
-                // A failure must not kill the commands. The last save reports it.
+                match locked.save(&outcome).await {
+                    Ok(()) => return outcome.failure.as_ref().map(Explain::explain).map_or(Ok(outcome), Err),
+                    Err(why) => stay_unsaved(why, &outcome, &mut unsaved_since).await?,
+                }
+            } else if has_news {
+                // A failure must not stop the commands. The last save reports it.
                 let _ = locked.save(&outcome).await;
             }
             sleep(POLL).await;
@@ -171,7 +188,7 @@ impl Delivery {
 impl Locked {
     async fn with<T: Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&Locked) -> T + Send + 'static,
+        work: impl FnOnce(&Arc<Locked>) -> T + Send + 'static,
     ) -> Result<T, Diagnostic> {
         let locked = self.clone();
         blocking(move || work(&locked)).await
@@ -182,70 +199,40 @@ impl Locked {
         self.with(move |locked| outcome.save(&locked.state_dir, locked.access)).await?
     }
 
-    /// Writes all files, and updates the records. Returns the programs that have their files.
-    fn write(&self, plan: &Plan, has_publish: bool, outcome: &mut Outcome) -> Vec<Written> {
-        let mut last = std::mem::take(&mut outcome.records);
-        let roots = self.staged.roots();
-        let encode = |crls: Vec<Crl>| Lists {
-            pem: crls.iter().map(Crl::to_pem).collect(),
-            revoked: digest(&[&crls
-                .iter()
-                .flat_map(Crl::entries)
-                .map(|entry| entry.serial.to_string())
-                .collect::<String>()]),
-            key_ids: crls.into_iter().filter_map(|crl| crl.authority_key_id).collect(),
-        };
-        let lists = self.staged.lists().map(|crls| crls.map(encode));
-        let mut written = Vec::new();
-        let mut add = |name: String, write: &dyn Fn(&mut Record) -> Result<Option<Job>, Diagnostic>| {
-            let mut record = last.remove(&name).unwrap_or_default();
-            let was_written = std::mem::take(&mut record.was_written);
-            match write(&mut record) {
-                Ok(Some(job)) => {
-                    written.push(Written { name: name.clone(), job, is_new: record.was_written })
-                }
-                Ok(None) => record.set(State::Unstaged, None),
-                Err(why) => record.set(State::Failed, Some(why)),
-            }
-            record.was_written |= was_written;
-            outcome.records.insert(name, record);
-        };
-        for spec in &plan.certificates {
-            add(spec.name(), &|record| {
-                self.write_entry(spec, &roots, &lists, record).or_else(|why| match (&roots, &lists) {
-                    (Ok(Some(roots)), Ok(lists)) => {
-                        write_trust(spec, roots, lists.as_ref(), record, why).map(Some)
-                    }
-                    _ => Err(why),
-                })
-            });
+    /// Reads the roots and CRLs, and returns the write of each entry.
+    fn writes(self: &Arc<Self>, plan: Plan, has_publish: bool) -> Vec<(String, Write)> {
+        let lists = self.staged.lists().map(|crls| crls.map(Lists::of));
+        let trust = Arc::new(Trust { roots: self.staged.roots(), lists });
+        let mut writes: Vec<(String, Write)> = Vec::new();
+        for spec in plan.certificates {
+            let (locked, trust, name) = (self.clone(), trust.clone(), spec.name());
+            let write = move |files: &mut Files, others: &Places| {
+                let written = locked.write_entry(&spec, &trust, others, files);
+                written.or_else(|fault| write_trust(&spec, &trust, files, fault).map(Some))
+            };
+            writes.push((name, Box::new(write)));
         }
-        if let Some(spec) = plan.publish.as_ref().filter(|_| has_publish) {
-            add(name_of(spec), &|record| {
-                let Some(lists) = lists.as_ref().map_err(Clone::clone)? else { return Ok(None) };
-                writing::lists(&spec.path, &lists.pem, self.is_worker, record)?;
-                let then = spec.then.clone().map(|then| (then, THEN_TIMEOUT));
-                Ok(Some(Job {
-                    then,
-                    lists: Some(lists.key_ids.clone()),
-                    revoked: Some(lists.revoked.clone()),
-                    ..Job::default()
-                }))
-            });
+        if let Some(spec) = plan.publish.filter(|_| has_publish) {
+            let (locked, name) = (self.clone(), name_of(&spec));
+            let write = move |files: &mut Files, _: &Places| {
+                let Some(lists) = trust.lists.as_ref().map_err(Clone::clone)? else { return Ok(None) };
+                writing::lists(&spec.path, &lists.pem, locked.is_worker, files)?;
+                Ok(Some(job(spec.then, THEN_TIMEOUT, Some(lists))))
+            };
+            writes.push((name, Box::new(write)));
         }
-        written
+        writes
     }
 
     /// Writes the files of an entry. Returns `None` if nothing is staged for it.
     fn write_entry(
         &self,
         spec: &ProgramSpec,
-        roots: &Result<Option<Vec<Certificate>>, Diagnostic>,
-        lists: &Result<Option<Lists>, Diagnostic>,
-        record: &mut Record,
+        trust: &Trust,
+        others: &Places,
+        files: &mut Files,
     ) -> Result<Option<Job>, Diagnostic> {
-        let former = record.source.clone();
-        let sources = [Source::of(spec)].into_iter().chain(former);
+        let sources = [Source::of(spec)].into_iter().chain(files.source.clone());
         let mut staged =
             sources.filter_map(|source| Some((self.staged.certified(&source).transpose()?, source)));
         let Some((certified, source)) = staged.next() else { return Ok(None) };
@@ -254,59 +241,80 @@ impl Locked {
             let why = Diagnostic::new(error_code::DELIVERY, "the changed entry has no certificate yet");
             return Err(why.hint("reload the worker; its log says why it gets none"));
         }
-        let Some(roots) = roots.as_ref().map_err(Clone::clone)? else { return Ok(None) };
-        let lists = if spec.has_crl { lists.as_ref().map_err(Clone::clone)?.as_ref() } else { None };
-        let is_first = record.content.is_none();
+        let Some(roots) = trust.roots.as_ref().map_err(Clone::clone)? else { return Ok(None) };
+        let lists = if spec.has_crl { trust.lists.as_ref().map_err(Clone::clone)?.as_ref() } else { None };
         let material =
             Material { certified: &certified, roots, lists: lists.map(|lists| lists.pem.as_str()) };
-        writing::entry(spec, &material, self.is_worker, record)?;
-        record.source = Some(source);
+        writing::entry(spec, &material, self.is_worker, others, files)?;
+        files.source = Some(source);
         let key_type = certified.leaf.public_key.key_type();
-        let job = Job {
-            then: spec.then.clone().map(|then| (then, spec.then_timeout)),
+        Ok(Some(Job {
             check: spec.check.clone().map(|check| CheckSpec { key_type, ..check }),
             leaf: Leaf::of(&certified.chain),
             roots: Some(roots.iter().map(|root| root.key_hash().to_string()).collect()),
-            lists: lists.map(|lists| lists.key_ids.clone()),
-            revoked: lists.map(|lists| lists.revoked.clone()),
-            fault: None,
-        };
-        record.written.clone_from(&job.leaf);
-        let serial = certified.leaf.serial.to_string();
-        record.first.take_if(|(first, _)| *first != serial);
-        if is_first {
-            record.first = Some((serial, system_clock()().secs()));
-            // The program starts with these files.
-            record.served.clone_from(&job.leaf);
-            record.lists.clone_from(&job.lists);
-            record.roots.clone_from(&job.roots);
+            ..job(spec.then.clone(), spec.then_timeout, lists)
+        }))
+    }
+}
+
+impl Lists {
+    fn of(crls: Vec<Crl>) -> Lists {
+        let serials: String =
+            crls.iter().flat_map(Crl::entries).map(|entry| entry.serial.to_string()).collect();
+        Lists {
+            pem: crls.iter().map(Crl::to_pem).collect(),
+            revoked: digest(&[&serials]),
+            key_ids: crls.into_iter().filter_map(|crl| crl.authority_key_id).collect(),
         }
-        Ok(Some(job))
     }
 }
 
 /// Writes only the roots and CRLs of an entry that has this `fault`.
 fn write_trust(
     spec: &ProgramSpec,
-    roots: &[Certificate],
-    lists: Option<&Lists>,
-    record: &mut Record,
+    trust: &Trust,
+    files: &mut Files,
     fault: Diagnostic,
 ) -> Result<Job, Diagnostic> {
-    let lists = lists.filter(|_| spec.has_crl);
-    if !writing::only_trust(spec, roots, lists.map(|lists| lists.pem.as_str()), record) {
+    let (Ok(Some(roots)), Ok(lists)) = (&trust.roots, &trust.lists) else { return Err(fault) };
+    let lists = lists.as_ref().filter(|_| spec.has_crl);
+    if !writing::only_trust(spec, roots, lists.map(|lists| lists.pem.as_str()), files) {
         return Err(fault);
     }
-    Ok(Job {
-        then: spec.then.clone().map(|then| (then, spec.then_timeout)),
-        check: None,
-        leaf: record.served.clone(),
-        // A trust store still has the former ones.
-        roots: record.roots.clone(),
+    Ok(Job { fault: Some(fault), ..job(spec.then.clone(), spec.then_timeout, lists) })
+}
+
+/// Returns the job for files with these CRLs.
+fn job(then: Option<String>, limit: Lifetime, lists: Option<&Lists>) -> Job {
+    Job {
+        then: then.map(|then| (then, limit)),
         lists: lists.map(|lists| lists.key_ids.clone()),
         revoked: lists.map(|lists| lists.revoked.clone()),
-        fault: Some(fault),
-    })
+        ..Job::default()
+    }
+}
+
+/// Keeps a delivery running whose outcome cannot be saved: the next one would run its commands again.
+///
+/// # Errors
+/// Returns `why` if no command has run, or the delivery has stayed for long enough.
+async fn stay_unsaved(
+    why: Diagnostic,
+    outcome: &Outcome,
+    since: &mut Option<Instant>,
+) -> Result<(), Diagnostic> {
+    if !outcome.records.values().any(|record| record.was_reloaded) {
+        return Err(why);
+    }
+    let since = since.get_or_insert_with(|| {
+        tracing::warn!(code = %why.code, %why, "the outcome cannot be saved; delivering goes on, and saving is tried again");
+        Instant::now()
+    });
+    if since.elapsed() > UNSAVED_MAX {
+        return Err(why);
+    }
+    sleep(SAVES_APART).await;
+    Ok(())
 }
 
 /// Runs work that blocks.

@@ -38,6 +38,25 @@ pub(super) type Ran = Result<(), RunError>;
 pub(super) type Checked = Result<Option<Leaf>, Diagnostic>;
 
 impl Job {
+    /// Records that the files are written, and returns the job that puts them in force.
+    pub(super) fn note_files(self, record: &mut Record, is_first: bool, now: i64) -> Job {
+        if self.fault.is_some() {
+            // A trust store still has the former roots.
+            return Job { leaf: record.served.clone(), roots: record.roots.clone(), ..self };
+        }
+        let Some(leaf) = &self.leaf else { return self };
+        record.written = Some(leaf.clone());
+        let serial = leaf.id().map(|id| id.serial.to_string()).unwrap_or_default();
+        record.first.take_if(|(first, _)| *first != serial);
+        if is_first {
+            record.first = Some((serial, now));
+            // The program starts with these files.
+            record.served = Some(leaf.clone());
+            self.put_in_force(record);
+        }
+        self
+    }
+
     /// Returns the command and its time limit, if it has to run.
     pub(super) fn pending(&self, record: &Record) -> Option<&(String, Lifetime)> {
         self.then.as_ref().filter(|_| record.reloaded != self.reload_digest(record))
@@ -45,7 +64,7 @@ impl Job {
 
     fn reload_digest(&self, record: &Record) -> Option<String> {
         let (command, _) = self.then.as_ref()?;
-        Some(digest(&[record.content.as_deref().unwrap_or_default(), command]))
+        Some(digest(&[record.files.content.as_deref().unwrap_or_default(), command]))
     }
 
     /// Records the end of the command. `is_latest` is false if the files have changed while it ran.

@@ -27,7 +27,7 @@ const RELOAD_AGAIN: Backoff = Backoff::new(Duration::from_secs(1), Duration::fro
 pub struct Outcome {
     /// The id of the worker's request.
     pub(super) request: u64,
-    /// False while the commands and checks run. The files are written by then.
+    /// False while writes, commands or checks run.
     pub(super) is_finished: bool,
     /// Why nothing was delivered.
     pub(super) failure: Option<StoredDiagnostic>,
@@ -42,15 +42,11 @@ pub struct Record {
     /// The result.
     pub state: State,
     pub(super) why: Option<StoredDiagnostic>,
-    /// The digest of all that the files were made from. PKCS#12 has other bytes each time.
-    pub(super) content: Option<String>,
-    /// The staged key and certificate in the files.
-    pub(super) source: Option<Source>,
-    /// The generation that has this content.
-    pub(super) generation: Option<String>,
+    #[serde(flatten)]
+    pub(super) files: Files,
     /// The digest of the content and the command, once the command has succeeded.
     pub(super) reloaded: Option<String>,
-    /// True until the command and the check have ended. `state` is that of an earlier run until then.
+    /// True until the write, the command and the check have ended. `state` is that of an earlier run until then.
     pub(super) is_busy: bool,
     /// The runs of the command that the program has missed since the last good check.
     pub(super) lost_reloads: LostReloads,
@@ -77,6 +73,25 @@ pub struct Record {
     /// True if the command has succeeded in this run.
     #[serde(skip)]
     pub was_reloaded: bool,
+}
+
+pub(super) type Records = BTreeMap<String, Record>;
+
+/// The files of one entry, as they were last written.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Files {
+    /// The digest of all that they were made from. PKCS#12 has other bytes each time.
+    pub(super) content: Option<String>,
+    /// The staged key and certificate in them.
+    pub(super) source: Option<Source>,
+    /// The generation that has this content.
+    pub(super) generation: Option<String>,
+    /// Identifies that generation by whichever path it is reached.
+    pub(super) place: Option<String>,
+    /// True if the latest write has changed them.
+    #[serde(skip)]
+    pub(super) is_new: bool,
 }
 
 /// The certificate of a program.
@@ -163,11 +178,18 @@ impl Record {
                 .roots
                 .as_ref()
                 .map(|roots| roots.iter().filter_map(|root| root.parse().ok()).collect()),
-            lists: self.content.as_ref().map(|_| self.lists.clone().unwrap_or_default()),
+            lists: self.files.content.as_ref().map(|_| self.lists.clone().unwrap_or_default()),
             certs: self.served.iter().chain(&self.written).filter_map(Leaf::id).collect(),
             may_be_stopped: self.state == State::Waiting,
             not_after: self.served.as_ref().and_then(Leaf::not_after),
         }
+    }
+
+    /// Takes the result of a write. New files need a reload.
+    pub(super) fn set_files(&mut self, files: Files) {
+        self.reloaded.take_if(|_| files.is_new);
+        self.was_written |= files.is_new;
+        self.files = files;
     }
 
     pub(super) fn set(&mut self, state: State, why: Option<Diagnostic>) {
@@ -199,7 +221,7 @@ impl Leaf {
         self.not_after.map(UnixTime::from_secs)
     }
 
-    fn id(&self) -> Option<CertId> {
+    pub(super) fn id(&self) -> Option<CertId> {
         let (issuer, serial) = self.id.as_ref()?;
         Some(CertId { issuer: issuer.parse().ok()?, serial: serial.parse().ok()? })
     }
@@ -256,6 +278,7 @@ mod tests {
         let record = &serde_json::from_str::<Outcome>(text).unwrap().records["tls"];
         assert_eq!((record.state, record.reloaded.as_deref()), (State::Current, Some("c")));
         assert_eq!(record.in_force().lists, Some(Vec::new()));
+        assert_eq!(record.files.generation.as_deref(), Some("b"));
     }
 
     #[test]

@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::Probe;
 use super::job::{Checked, Job, Ran};
-use super::outcome::{Leaf, Record, State};
+use super::outcome::{Leaf, Records, State};
 
 /// A signal returns before the program has reloaded. A command counts, and may run again, only after this time.
 const RELOAD_TIME: Duration = Duration::from_secs(1);
@@ -35,10 +35,11 @@ pub(super) struct Reloads {
     interim_checks: BTreeMap<String, (Job, AbortOnDropHandle<Checked>)>,
 }
 
-/// An entry whose files are current.
+/// The end of a write.
 pub(super) struct Written {
     pub(super) name: String,
-    pub(super) job: Job,
+    /// `None` if the entry has no current files.
+    pub(super) job: Option<Job>,
     /// True if the files were replaced just now.
     pub(super) is_new: bool,
 }
@@ -58,19 +59,19 @@ struct Command {
     jobs: Vec<(String, Job)>,
 }
 
-type Records = BTreeMap<String, Record>;
-
 impl Reloads {
     pub(super) fn new(probe: Option<Probe>) -> Reloads {
         Reloads { probe, jobs: BTreeMap::new(), commands: BTreeMap::new(), interim_checks: BTreeMap::new() }
     }
 
-    /// Replaces the jobs. One that has not changed continues; a changed one abandons its check.
+    /// Replaces the jobs of these entries. One that has not changed continues; a changed one abandons its check.
     pub(super) fn set(&mut self, written: Vec<Written>) {
-        let mut former = std::mem::take(&mut self.jobs);
         for Written { name, job, is_new } in written {
-            let same = former.remove(&name).filter(|(former, _)| !is_new && *former == job);
-            self.jobs.insert(name, same.unwrap_or((job, Step::Due)));
+            let former = self.jobs.remove(&name);
+            if let Some(job) = job {
+                let same = former.filter(|(former, _)| !is_new && *former == job);
+                self.jobs.insert(name, same.unwrap_or((job, Step::Due)));
+            }
         }
     }
 
@@ -80,6 +81,7 @@ impl Reloads {
 
     /// Records the results of the tasks that have ended, and starts the next ones. Returns true if any has ended.
     pub(super) fn advance(&mut self, records: &mut Records) -> bool {
+        self.jobs.retain(|name, _| records.contains_key(name));
         let has_ended = self.end_commands(records) | self.end_checks(records);
         self.start_due(records);
         for (name, record) in records {

@@ -12,8 +12,9 @@ use certus_os::files::{FileError, data_file};
 use certus_pki::{Certificate, Diagnostic, Explain, Passphrase, error_code, pem, pkcs12};
 use zeroize::Zeroizing;
 
-use super::outcome::{Record, digest};
+use super::outcome::{Files, digest};
 use super::staging::{chain_pem, combined};
+use super::writes::Places;
 use super::{Format, ProgramSpec};
 use crate::member::dependents::Certified;
 
@@ -39,7 +40,8 @@ pub(super) fn entry(
     spec: &ProgramSpec,
     material: &Material<'_>,
     is_worker: bool,
-    record: &mut Record,
+    others: &Places,
+    last: &mut Files,
 ) -> Result<(), Diagnostic> {
     let owner = spec.owner.as_deref().map(accounts::user).transpose()?;
     let group = spec.group.as_deref().map(accounts::group).transpose()?;
@@ -64,8 +66,16 @@ pub(super) fn entry(
     let with_hint = |why| with_hint(why, is_worker);
     let dir = Directory::make(&spec.dir).map_err(|error| with_hint(cannot("open", &spec.dir, error)))?;
     let out = Generations::of(dir, Access { mode: spec.mode, owner, group });
+    let place = out.place();
+    if let Some((other, _)) = others.iter().find(|(_, theirs)| place.as_ref() == Some(theirs)) {
+        let why = Diagnostic::new(error_code::ALREADY_EXISTS, "another entry has the same directory");
+        return Err(why
+            .fact("entry", other)
+            .hint("give each entry its own, or put all names into one entry"));
+    }
     let current = out.current(&names, pem::TEXT_BYTES_MAX as u64);
-    if current.is_some() && current == record.generation && record.content.as_ref() == Some(&content) {
+    if current.is_some() && current == last.generation && last.content.as_ref() == Some(&content) {
+        last.place = place;
         return Ok(());
     }
     let mut files = vec![
@@ -78,8 +88,9 @@ pub(super) fn entry(
         files.push(NewFile::secret(format.file(), format.encode(material, &password)?));
     }
     out.replace(&files).map_err(with_hint)?;
-    record.generation = out.current(&names, pem::TEXT_BYTES_MAX as u64);
-    set_written(record, content);
+    last.generation = out.current(&names, pem::TEXT_BYTES_MAX as u64);
+    last.place = out.place();
+    set_written(last, content);
     Ok(())
 }
 
@@ -89,35 +100,30 @@ pub(super) fn only_trust(
     spec: &ProgramSpec,
     roots: &[Certificate],
     lists: Option<&str>,
-    record: &mut Record,
+    last: &mut Files,
 ) -> bool {
-    let Some(last) = &record.generation else { return false };
+    let Some(generation) = &last.generation else { return false };
     let Ok(dir) = Directory::make(&spec.dir) else { return false };
     let out = Generations::of(dir, Access::mode(spec.mode));
     let update =
-        |file, text: &str| out.update_public(last, file, text.as_bytes(), pem::TEXT_BYTES_MAX as u64);
+        |file, text: &str| out.update_public(generation, file, text.as_bytes(), pem::TEXT_BYTES_MAX as u64);
     let roots: String = roots.iter().map(Certificate::to_pem).collect();
     let Some(has_new_lists) = lists.map_or(Some(false), |lists| update(LISTS, lists)) else { return false };
     if update(ROOTS, &roots) == Some(true) || has_new_lists {
-        set_written(record, digest(&[&roots, lists.unwrap_or_default()]));
+        set_written(last, digest(&[&roots, lists.unwrap_or_default()]));
     }
     true
 }
 
 /// Writes the file of `publish`. An existing file keeps its owner and mode. Only a worker follows a link there.
-pub(super) fn lists(
-    path: &Path,
-    lists: &str,
-    is_worker: bool,
-    record: &mut Record,
-) -> Result<(), Diagnostic> {
+pub(super) fn lists(path: &Path, lists: &str, is_worker: bool, last: &mut Files) -> Result<(), Diagnostic> {
     let written = match is_worker {
         true => write_unless_equal(path, lists.as_bytes()),
         false => replace_unless_equal(path, lists.as_bytes()),
     };
     let content = digest(&[lists]);
-    if written? || record.content.as_ref() != Some(&content) {
-        set_written(record, content);
+    if written? || last.content.as_ref() != Some(&content) {
+        set_written(last, content);
     }
     Ok(())
 }
@@ -160,10 +166,9 @@ fn check_only_lists(path: &Path, present: &[u8]) -> Result<(), Diagnostic> {
     Err(Diagnostic::new(error_code::ALREADY_EXISTS, message).hint("choose another file for `publish.crl`"))
 }
 
-fn set_written(record: &mut Record, content: String) {
-    record.content = Some(content);
-    record.reloaded = None;
-    record.was_written = true;
+fn set_written(last: &mut Files, content: String) {
+    last.content = Some(content);
+    last.is_new = true;
 }
 
 impl Format {

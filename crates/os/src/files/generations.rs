@@ -97,6 +97,12 @@ impl Generations {
         Some(format!("{name} {}", Sha256::of(states.join("\n").as_bytes())))
     }
 
+    /// Returns a text that identifies the current generation: it is the same by every path, and another for a copy.
+    pub fn place(&self) -> Option<String> {
+        let name = self.dir.read_link(DATA_LINK).ok()?;
+        Some(format!("{} {}", name.display(), self.dir.metadata().ok()?.ino()))
+    }
+
     /// Writes one public file in the generation that [`current`](Self::current) described as `last`. Returns
     /// whether its content was another; `None` if that generation is not in use, or the file cannot be written.
     pub fn update_public(&self, last: &str, file: &str, content: &[u8], bytes_max: u64) -> Option<bool> {

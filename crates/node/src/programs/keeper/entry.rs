@@ -76,7 +76,7 @@ impl Entry {
         };
         let dependent = keeper.dependents.add(order, stored.clone());
         let progress = Progress::new(spec.name(), dependent.reporter.clone(), spec.has_crl);
-        let source = last.records.get(&spec.name()).and_then(|record| record.source.as_ref());
+        let source = last.records.get(&spec.name()).and_then(|record| record.files.source.as_ref());
         let former = source.filter(|source| !is_staged && source.file != file_of(spec));
         Entry {
             progress: Progress { is_staged: is_staged || former.is_some(), ..progress },
@@ -146,7 +146,7 @@ impl Progress {
 
     /// Takes from the outcome of any request whether the program has files, and what it has loaded.
     pub(super) fn resume(&mut self, last: &Outcome) {
-        if let Some(record) = last.records.get(&self.name).filter(|record| record.content.is_some()) {
+        if let Some(record) = last.records.get(&self.name).filter(|record| record.files.content.is_some()) {
             self.is_settled = true;
             self.in_force = record.in_force();
         }
@@ -154,11 +154,11 @@ impl Progress {
 
     /// Takes the outcome of the latest request, which may be unfinished. Returns true if a step must be repeated.
     pub(super) fn conclude(&mut self, outcome: &Outcome) -> bool {
-        self.is_settled = true;
         let busy = outcome.records.get(&self.name).filter(|record| record.is_busy);
         if busy.is_some_and(|record| record.state != State::Failed) {
             return false;
         }
+        self.is_settled = true;
         let record = outcome.records.get(&self.name).filter(|record| record.state != State::Unstaged);
         let (state, why) =
             record.map_or_else(|| (State::Failed, Some(unknown())), |record| (record.state, record.why()));
@@ -197,5 +197,5 @@ impl Progress {
 
 fn unknown() -> Diagnostic {
     Diagnostic::new(error_code::DELIVERY, "the delivery found nothing staged for this entry")
-        .hint("`certus deliver` and the worker need the same configuration: reload the worker, or restart it")
+        .hint("`certus deliver` and the worker need the same configuration: reload the worker. Its log says if it keeps the old one, or needs a restart")
 }
