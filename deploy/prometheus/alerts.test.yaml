@@ -667,7 +667,7 @@ tests:
               task: 'publish'
             exp_annotations:
               summary: 'The task publish of w1:9744 fails'
-              description: 'Its log has the reason. Until it works, other programs lack revocations (publish) or audit entries.'
+              description: 'Its log has the reason. Until it works, other programs lack revocations (publish) or audit entries, or the node keeps its former configuration and may not start again (reload).'
   - interval: 1m
     input_series:
       - series: 'certus_handshake_duration_seconds_bucket{instance="w1:9744",side="server",le="1.0"}'

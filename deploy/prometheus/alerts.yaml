@@ -302,7 +302,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The task {{ $labels.task }} of {{ $labels.instance }} fails'
-          description: 'Its log has the reason. Until it works, other programs lack revocations (publish) or audit entries.'
+          description: 'Its log has the reason. Until it works, other programs lack revocations (publish) or audit entries, or the node keeps its former configuration and may not start again (reload).'
       - alert: CertusProgramFails
         expr: 'certus_program_failing == 1'
         for: 5m

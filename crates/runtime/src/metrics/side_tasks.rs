@@ -1,5 +1,5 @@
 //! The metrics of tasks whose failure stops no connection: `publish`, the certificates of other programs,
-//! audit files, the webhook, and the CT watch.
+//! audit files, the webhook, reloads, and the CT watch.
 //!
 //! Every series exists before the first failure, because Prometheus sees no increase in a new series.
 
@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 
 use super::{Metrics, NameLabel};
 
-/// A task that writes for other programs.
+/// A task whose failure stops no connection.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
@@ -25,6 +25,8 @@ pub enum SideTask {
     AuditLog,
     /// The delivery of alarms to the webhook.
     Webhook,
+    /// The latest reload of the configuration.
+    Reload,
 }
 
 impl SideTask {
@@ -34,6 +36,7 @@ impl SideTask {
             SideTask::AuditFile => "audit_file",
             SideTask::AuditLog => "audit_log",
             SideTask::Webhook => "webhook",
+            SideTask::Reload => "reload",
         };
         TaskLabel { task }
     }
@@ -57,12 +60,14 @@ pub(super) struct SideTasks {
 
 impl SideTasks {
     pub(super) fn register(&self, registry: &mut Registry) {
-        for task in [SideTask::Publish, SideTask::AuditFile, SideTask::AuditLog, SideTask::Webhook] {
+        for task in
+            [SideTask::Publish, SideTask::AuditFile, SideTask::AuditLog, SideTask::Webhook, SideTask::Reload]
+        {
             let _ = self.failing.get_or_create(&task.label());
         }
         registry.register(
             "task_failing",
-            "1 while a task cannot write its output, or its command fails",
+            "1 while a task cannot write its output, its command fails, or a reload is refused",
             self.failing.clone(),
         );
         registry.register(

@@ -16,6 +16,7 @@ use certus_node::admin::AdminPorts;
 use certus_node::crl_file::CrlFileSpec;
 use certus_node::{Crls, Node, NodeConfig, NodeOptions, PeerId, StartError, Succession};
 use certus_pki::{Diagnostic, Explain, NodeId, Role, error_code};
+use certus_runtime::metrics::SideTask;
 use certus_server::{Manager, ManagerOptions};
 use certus_sources::ct_watch::CtWatchSpec;
 use certus_sources::{MaterialSpec, Pem};
@@ -192,7 +193,8 @@ async fn run_node(
             }
             event = signals.next() => match event {
                 SignalEvent::Reload => {
-                    reload(&node, &own, start, &flags).await;
+                    let is_applied = reload(&node, &own, start, &flags).await;
+                    node.metrics().task_failing(SideTask::Reload, !is_applied);
                     signals.keep(&node.listening().await);
                 }
                 SignalEvent::Stop(signal) => {
@@ -213,8 +215,8 @@ async fn run_node(
     Ok(Exit::Done)
 }
 
-/// Applies another configuration completely, or not at all.
-async fn reload(node: &Node, own: &FixedSettings, start: &Start, flags: &ConfigOverrides) {
+/// Applies another configuration completely, or not at all. Returns false if it is refused.
+async fn reload(node: &Node, own: &FixedSettings, start: &Start, flags: &ConfigOverrides) -> bool {
     let next = read_config_and_warn(start, flags.node).and_then(|config| {
         refuse_empty(&config, start.config.as_deref())?;
         let left = own.changed_keys(&FixedSettings::of(&config));
@@ -228,7 +230,7 @@ async fn reload(node: &Node, own: &FixedSettings, start: &Start, flags: &ConfigO
         Ok(next) => next,
         Err(why) => {
             tracing::error!(code = %why.code, %why, hint = why.hint, "invalid configuration; keeping the old one");
-            return;
+            return false;
         }
     };
     if !left.is_empty() {
@@ -245,10 +247,12 @@ async fn reload(node: &Node, own: &FixedSettings, start: &Start, flags: &ConfigO
             node.set_reporting(is_reporting);
             let certus_node::Reloaded { added, changed, removed, cut, own, .. } = done;
             tracing::info!(added, changed, removed, cut, own, "the configuration was reloaded");
+            true
         }
         Err(error) => {
             let why = error.explain();
             tracing::error!(code = %why.code, %why, "cannot use the new configuration; keeping the old one");
+            false
         }
     }
 }

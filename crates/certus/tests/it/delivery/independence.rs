@@ -2,10 +2,14 @@
 
 use std::fs;
 
+use rustix::process::Signal;
 use test_requirements::is_root;
 
-use super::{cluster, configure, deliver, staging_worker, text, wait_until_current, with_path_unit, worker};
-use crate::support::harness::{Daemon, World, until};
+use super::{
+    cluster, configure, deliver, staging_worker, text, wait_for_status, wait_until_current, with_path_unit,
+    worker,
+};
+use crate::support::harness::{Daemon, World, ask, until};
 use crate::support::openssl::mode;
 
 /// Revokes a new certificate, and waits until these files list it.
@@ -132,4 +136,57 @@ fn a_restart_of_the_manager_reloads_nothing() {
     configure(&world, &format!("certificates: [{a}, {{names: app, dir: b}}]"));
     wait_until_current(&worker(&world), "", 2);
     assert_eq!((text(&world, "a/crl.pem"), text(&world, "reloads")), (before, "\n".to_owned()));
+}
+
+#[test]
+fn an_entry_does_not_take_the_directory_of_another_by_a_link() {
+    let (world, _manager) = cluster();
+    let a = "{names: app, dir: a}";
+    configure(&world, &format!("certificates: [{a}]"));
+    let node = worker(&world);
+    wait_until_current(&node, "", 1);
+    let chain = text(&world, "a/tls.crt");
+    world.shell("ln -s a link && cp -a a copy").ok();
+    let others = ["link", "copy"].map(|dir| format!("{{names: db.internal, dir: {dir}}}")).join(", ");
+    configure(&world, &format!("certificates: [{others}, {a}]"));
+    node.signal(Signal::HUP);
+    wait_for_status(&world, &["link: another entry has the same directory", "entry: a"]);
+    wait_until_current(&node, "\"copy\"", 1);
+    revoke(&world, "ann", &["a/crl.pem", "copy/crl.pem"]);
+    assert!(text(&world, "a/tls.crt") == chain && text(&world, "copy/tls.crt") != chain);
+}
+
+#[test]
+fn deliver_reloads_once_for_a_revocation_although_it_cannot_save_its_outcome() {
+    if !is_root("`certus deliver`") {
+        return;
+    }
+    let (world, _manager) = cluster();
+    configure(&world, "certificates: [{names: app, dir: a, then: 'echo >> runs; cp a/crl.pem loaded.pem'}]");
+    with_path_unit(&world, || {
+        let node = staging_worker(&world);
+        wait_until_current(&node, "", 1);
+        // In the place of the temporary file. Dropping it lets the delivery end, also if the test fails.
+        let mut name = tempfile::Builder::new();
+        let obstacle =
+            name.prefix(".outcome.json.new").rand_bytes(0).tempdir_in(world.path("delivered")).unwrap();
+        revoke(&world, "ann", &["loaded.pem"]);
+        node.wait_for_log("has not delivered");
+        assert_eq!(text(&world, "runs"), "\n\n");
+        drop(obstacle);
+        until("the outcome is saved", || !super::is_failing(&world, "a"), || node.log());
+    });
+}
+
+#[test]
+fn a_metric_shows_that_a_reload_was_refused() {
+    let (world, _manager) = cluster();
+    configure(&world, "certificates: [{names: app, dir: a}]");
+    let node = worker(&world);
+    for (key, value) in [("dri", 1), ("dir", 0)] {
+        configure(&world, &format!("certificates: [{{names: app, {key}: a}}]"));
+        node.signal(Signal::HUP);
+        let line = format!("certus_task_failing{{task=\"reload\"}} {value}");
+        until(&line, || ask(&world.path("w"), "/metrics").contains(&line), || node.log());
+    }
 }
