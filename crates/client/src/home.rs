@@ -118,7 +118,7 @@ impl Home {
 
     /// Returns the files of this user's identity.
     pub fn identity_dir(&self) -> IdentityDir {
-        IdentityDir::at(self.dir.join(CERTS).join("cli"))
+        IdentityDir::shared(self.dir.join(CERTS).join("cli"))
     }
 
     /// Returns an error with the current identity if there is one: a new one would replace it.

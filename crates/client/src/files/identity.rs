@@ -2,6 +2,7 @@
 //! pending key.
 
 use std::collections::HashMap;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -27,6 +28,8 @@ use super::{KeyLock, NewCredentials, reserve};
 pub struct IdentityDir {
     path: PathBuf,
     lock: Option<Arc<KeyLock>>,
+    /// True if several processes write here.
+    is_shared: bool,
     /// New keys that could not be written, by the name of their file.
     unwritten: Arc<Mutex<HashMap<&'static str, UnwrittenKey>>>,
 }
@@ -81,9 +84,14 @@ impl Stored {
 }
 
 impl IdentityDir {
-    /// Returns the files of an identity in any directory, including an operator's in `CERTUS_HOME`.
+    /// Returns the files of an identity in any directory.
     pub fn at(path: PathBuf) -> IdentityDir {
-        IdentityDir { path, lock: None, unwritten: Arc::default() }
+        IdentityDir { path, lock: None, is_shared: false, unwritten: Arc::default() }
+    }
+
+    /// Returns the files of an operator, whose commands may run at the same time.
+    pub(crate) fn shared(path: PathBuf) -> IdentityDir {
+        IdentityDir { is_shared: true, ..IdentityDir::at(path) }
     }
 
     /// Returns the same directory, with the private key encrypted while `lock` is on.
@@ -121,12 +129,12 @@ impl IdentityDir {
     /// Stores key, chain and bundle. Key and chain are replaced together. The bundle is written first,
     /// because an old chain with a newer bundle is still usable.
     pub fn store(&self, fresh: &NewCredentials<'_>) -> Result<(), FileError> {
+        modes::make_dir(&self.path)?;
         let _guard = self.writing();
         self.store_unlocked(fresh)
     }
 
     fn store_unlocked(&self, fresh: &NewCredentials<'_>) -> Result<(), FileError> {
-        modes::make_dir(&self.path)?;
         self.store_bundle_unlocked(fresh.bundle)?;
         let key = self.store_credentials(fresh.key, fresh.chain)?;
         self.store_derived(&key, fresh.chain, fresh.bundle)?;
@@ -205,6 +213,10 @@ impl IdentityDir {
     ///
     /// Derived files that a crash left outdated are written again.
     pub fn load(&self) -> Result<Option<Stored>, FileError> {
+        // A directory that appears now could not be locked.
+        if matches!(self.path.try_exists(), Ok(false)) {
+            return Ok(None);
+        }
         let _guard = self.writing();
         let path = self.path.join(CREDENTIALS);
         let Some(text) = read_text(&path)? else { return Ok(None) };
@@ -415,9 +427,11 @@ impl IdentityDir {
         self.lock.as_ref().is_some_and(|lock| lock.is_on())
     }
 
-    /// Serialises access to the files if their encryption may change.
-    fn writing(&self) -> Option<MutexGuard<'_, ()>> {
-        self.lock.as_ref().map(|lock| lock.writing.lock())
+    /// Serialises access to the files if their encryption may change, or other processes write them.
+    fn writing(&self) -> (Option<MutexGuard<'_, ()>>, Option<File>) {
+        // Some network file systems have no locks. Commands then work as long as they run one at a time.
+        let directory = self.is_shared.then(|| File::open(&self.path).ok()).flatten();
+        (self.lock.as_ref().map(|lock| lock.writing.lock()), directory.filter(|file| file.lock().is_ok()))
     }
 
     fn key_pem(&self, key: &PrivateKey, path: &Path) -> Result<Zeroizing<String>, FileError> {

@@ -81,3 +81,18 @@ fn an_operator_saves_nothing_from_a_drill_and_follows_a_restore_on_request() {
     world.run(&["cluster", "root", "rotate", "--compromised", "--yes"]).ok();
     world.run(&["cluster", "status"]).ok();
 }
+
+#[test]
+fn commands_of_one_operator_write_her_files_one_after_the_other() {
+    let world = World::new();
+    let _manager = world.manager();
+    for _ in 0..5 {
+        // Each command that finds these files missing writes them again.
+        world.shell("cd home/certs/cli && rm client.key client.crt").ok();
+        std::thread::scope(|scope| {
+            for _ in 0..8 {
+                scope.spawn(|| world.run(&["node", "list"]).ok());
+            }
+        });
+    }
+}
