@@ -75,6 +75,7 @@ pub struct Node {
 
 /// The state that only a node of a cluster has.
 struct Member {
+    data_dir: std::path::PathBuf,
     events: mpsc::Sender<CredentialEvent>,
     state: watch::Receiver<State>,
     /// Set once the node runs, with the section `workloads` of their report.
@@ -156,6 +157,7 @@ impl Node {
             watch::channel(State { awaited: programs::awaited(&programs), ..State::default() });
         let (is_reporting, reporting) = watch::channel(None);
         let member = Member {
+            data_dir: options.data_dir.clone(),
             is_reporting,
             events: events.clone(),
             state: seen,

@@ -3,6 +3,7 @@
 //! A process that can open the socket is the workload; nothing inspects the caller. The workload's key stays in
 //! memory, and is sent over this socket only (decision 0026).
 
+mod accepted;
 mod authority;
 mod directory;
 mod sds;
@@ -10,8 +11,9 @@ mod socket;
 mod source;
 mod workload_api;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use certus_os::files::names::WORKLOADS;
 use certus_pki::{ClusterName, Diagnostic, KeyType, Lifetime, NodeId};
 use certus_runtime::metrics::Metrics;
 use certus_runtime::ownership::Ownership;
@@ -67,6 +69,7 @@ impl WorkloadSpec {
 /// The parts of a worker that its workloads use.
 pub(crate) struct Worker<'a> {
     pub(crate) cluster: &'a ClusterName,
+    pub(crate) data_dir: &'a Path,
     pub(crate) dependents: &'a Dependents,
     pub(crate) credentials: &'a Credentials,
     pub(crate) state: &'a watch::Receiver<State>,
@@ -117,7 +120,12 @@ fn start(spec: &WorkloadSpec, worker: &Worker<'_>) -> DropGuard {
         source: source.clone(),
         lists: worker.dependents.lists(),
         metrics: worker.metrics.clone(),
+        accepted: watch::Sender::default(),
     };
+    let file = worker.data_dir.join(WORKLOADS).join(format!("{}.json", spec.id));
+    let ownership = worker.ownership.clone();
+    let keep = accepted::keep(file, ownership, worker.dependents.section(), sds.accepted.subscribe());
+    worker.tasks.spawn(stop.clone().run_until_cancelled_owned(keep));
     let server = Server::new(spec.socket.clone(), source, sds, fault, worker.tasks.clone());
     worker.tasks.spawn(stop.clone().run_until_cancelled_owned(server.run(worker.ownership.clone())));
     let dependent = worker.dependents.add(order, None);

@@ -16,6 +16,7 @@ impl super::Node {
         let Some((dependents, section)) = &member.dependents else { return };
         let worker = Worker {
             cluster: &identity.cluster,
+            data_dir: &member.data_dir,
             dependents,
             credentials: &self.credentials,
             state: &member.state,

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use tonic::{Request, Response, Status};
 
+use super::accepted::Accepted;
 use super::source::Source;
 use crate::member::dependents::{Dependents, InForce, Lists, Reporter};
 
@@ -41,6 +42,8 @@ pub(super) struct Sds {
     pub(super) source: Source,
     pub(super) lists: watch::Receiver<Lists>,
     pub(super) metrics: Metrics,
+    /// What any stream has accepted since this workload started.
+    pub(super) accepted: watch::Sender<Accepted>,
 }
 
 #[tonic::async_trait]
@@ -126,7 +129,8 @@ impl Subscription {
                 self.reporter
                     .set_fault(Some(fault("Envoy has rejected a secret").fact("it says", line(&why))));
             } else {
-                self.reporter.set(content, None);
+                self.reporter.set(content.clone(), None);
+                self.sds.accepted.send_modify(|accepted| accepted.add(&content));
             }
         }
         if request.resource_names.len() > NAMES_MAX {

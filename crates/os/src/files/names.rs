@@ -14,10 +14,12 @@ pub const AGENT_KEY: &str = "agent.key";
 pub const PROGRAMS: &str = "programs";
 /// The same for `publish`, if it is delivered apart from them.
 pub const PUBLISH: &str = "publish";
+/// The directory in which a worker remembers what the Envoy of each workload has accepted.
+pub const WORKLOADS: &str = "workloads";
 
 /// The files and directories in a data directory that only Certus writes. The admin socket is created anew at
 /// each start. `manager` and `audit.sent` belong to managers.
-pub(crate) const DATA_DIR_ENTRIES: [&str; 13] = [
+pub(crate) const DATA_DIR_ENTRIES: [&str; 14] = [
     LOCK,
     MANAGERS,
     AGENT_KEY,
@@ -31,6 +33,7 @@ pub(crate) const DATA_DIR_ENTRIES: [&str; 13] = [
     "ct-watch",
     PROGRAMS,
     PUBLISH,
+    WORKLOADS,
 ];
 
 /// Key and certificate chain of an identity. The authoritative file.

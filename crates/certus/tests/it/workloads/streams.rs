@@ -3,11 +3,13 @@
 use std::fs;
 
 use certus_pki::{KeyType, PrivateKey, Signer};
+use certus_wire::rpc::Incoming;
 use certus_wire::sds::secret_discovery_service_client::SecretDiscoveryServiceClient;
-use certus_wire::sds::{DiscoveryRequest, ErrorDetail};
+use certus_wire::sds::{DiscoveryRequest, DiscoveryResponse, ErrorDetail};
 use certus_wire::spiffe::spiffe_workload_api_client::SpiffeWorkloadApiClient;
 use certus_wire::spiffe::{X509BundlesRequest, X509svidRequest};
 use futures_util::stream;
+use tokio::sync::mpsc::Sender;
 use tonic::Code;
 
 use super::fixture::{Site, certificates, leaf, with_header};
@@ -144,20 +146,64 @@ fn i12_the_key_of_a_workload_is_in_no_file_and_no_log() {
     }
 }
 
+fn request(name: &str) -> DiscoveryRequest {
+    DiscoveryRequest { resource_names: vec![name.to_owned()], ..Default::default() }
+}
+
+/// Opens an SDS stream for one secret of the workload `db`.
+fn subscribe(site: &Site, name: &str) -> (Sender<DiscoveryRequest>, Incoming<DiscoveryResponse>) {
+    let (requests, mut queue) = tokio::sync::mpsc::channel(2);
+    requests.try_send(request(name)).unwrap();
+    let mut client = SecretDiscoveryServiceClient::new(site.channel("db"));
+    let call = client.stream_secrets(stream::poll_fn(move |cx| queue.poll_recv(cx)));
+    (requests, site.wait(call).unwrap().into_inner())
+}
+
+#[test]
+fn a_rotation_waits_for_an_envoy_that_has_not_reconnected_since_its_worker_restarted() {
+    let site = Site::new();
+    let _manager = site.world.manager();
+    site.run("workload allow db --on db-1").ok();
+    let start = site.configure("db-1", &site.section(&["db"]));
+    let accept = |name: &str| {
+        let (requests, mut responses) = subscribe(&site, name);
+        let response_nonce = site.wait(responses.message()).unwrap().unwrap().nonce;
+        requests.try_send(DiscoveryRequest { response_nonce, ..request(name) }).unwrap();
+        (requests, responses)
+    };
+    let status = || site.run("cluster status --json").json();
+    let worker = site.daemon(&start);
+    let serial = leaf(&site.save("db")).serial.to_string();
+    let streams = ["ROOTCA", "default"].map(accept);
+    site.until("the worker remembers both secrets", || {
+        let saved = fs::read_to_string(site.world.path("db-1/workloads/db.json")).unwrap_or_default();
+        saved.contains(&serial) && !saved.contains("null")
+    });
+    assert_eq!(worker.end(), 0);
+    drop(streams);
+
+    let _worker = site.daemon(&start);
+    site.save("db");
+    assert_eq!(site.run("cluster root rotate --timeout 1s --json").json()["held"], true);
+    site.until("it waits for the lists", || status()["outstanding"]["lists_awaited"]["count"] == 1);
+    let first = site.save("db").x509_svid;
+    site.until("the new root signs", || {
+        let _stream = accept("ROOTCA");
+        status()["root_rotation"]["held"] == false
+    });
+    site.until("the workload renews", || site.save("db").x509_svid != first);
+    let finish = site.run("cluster root rotate --finish --json").ok().json();
+    assert_eq!(finish["step"], "waiting", "Envoy still has its former certificate");
+    let _streams = ["ROOTCA", "default"].map(accept);
+    site.until("the rotation finishes", || status()["root_rotation"]["former_key_hash"].is_null());
+}
+
 #[test]
 fn sds_waits_for_a_secret_and_does_not_repeat_a_rejected_one() {
     let site = Site::new();
     let _manager = site.world.manager();
     let worker = site.worker("db-1", &site.section(&["db"]));
-    let request =
-        |name: &str| DiscoveryRequest { resource_names: vec![name.to_owned()], ..Default::default() };
-    let subscribe = |name: &str| {
-        let (requests, mut queue) = tokio::sync::mpsc::channel(2);
-        requests.try_send(request(name)).unwrap();
-        let mut client = SecretDiscoveryServiceClient::new(site.channel("db"));
-        let call = client.stream_secrets(stream::poll_fn(move |cx| queue.poll_recv(cx)));
-        (requests, site.wait(call).unwrap().into_inner())
-    };
+    let subscribe = |name| subscribe(&site, name);
     let (_requests, mut unknown) = subscribe("spiffe://prod/workload/other");
     assert_eq!(site.wait(unknown.message()).unwrap_err().code(), Code::NotFound);
 
