@@ -1,6 +1,6 @@
 //! The effects of an event in words: what it does, to whom, and what remains to do.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use certus_pki::{CertId, UnixTime};
 
@@ -20,6 +20,33 @@ impl Effects {
     /// Returns the effect with this subject and outcome, if there is one.
     pub fn find(&self, subject: Subject, outcome: Outcome) -> Option<&Effect> {
         self.effects.iter().find(|effect| effect.subject == subject && effect.outcome == outcome)
+    }
+
+    /// Gives these holders of one kind another outcome than [`Outcome::Unchanged`]. With `is_all`, the holders that
+    /// had this outcome and are not among them become unchanged.
+    pub fn assign(&mut self, kind: HolderKind, outcome: Outcome, holders: BTreeSet<String>, is_all: bool) {
+        let subject = Subject::Holder(kind);
+        let mut take = |outcome| {
+            let at = self.effects.iter().position(|one| (one.subject, one.outcome) == (subject, outcome));
+            let none = Effect { subject, outcome, count: 0, names: Vec::new(), until: None };
+            at.map_or(none, |at| self.effects.remove(at))
+        };
+        let (mut affected, mut unchanged) = (take(outcome), take(Outcome::Unchanged));
+        let total = affected.count + unchanged.count;
+        if is_all {
+            unchanged.names.append(&mut affected.names);
+            affected.count = 0;
+        }
+        unchanged.names.retain(|name| !holders.contains(name));
+        let added = Vec::from_iter(holders.into_iter().filter(|name| !affected.names.contains(name)));
+        affected.count += added.len() as u64;
+        affected.names.splice(..0, added);
+        unchanged.count = total.saturating_sub(affected.count);
+        for mut effect in [affected, unchanged].into_iter().filter(|effect| effect.count > 0) {
+            effect.names.truncate(PAGE_MAX);
+            self.effects.push(effect);
+        }
+        self.effects.sort_by_key(|effect| (effect.subject, effect.outcome));
     }
 
     /// Returns the number of subjects with this outcome.
@@ -226,7 +253,7 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
             ("may be refused until their workers renew them, which needs a rule that is not suspended", None)
         }
         (Outcome::Distrusted, Program) => (
-            "refused until their workers renew them: at once, or when they are back, unless their entries were removed",
+            "refused until they use renewed certificates; their workers renew them at once, or when they are back, unless their entries were removed",
             None,
         ),
         (Outcome::Distrusted, Manual) => ("refused", Some(SIGN_AGAIN)),
@@ -299,6 +326,10 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
             )
         }
         (Outcome::GrantChanged, _) => ("have another grant", None),
+        (Outcome::Follows, Operator) => (
+            "follow at their next command; until then their files lead to the former root only, which other programs may no longer trust",
+            None,
+        ),
         (Outcome::Follows, _) => ("follow, also when they are back; connections stay", None),
         _ => ("not affected", None),
     }
@@ -342,7 +373,7 @@ fn describe_verifier(outcome: Outcome) -> Description {
             ("are not told: the cluster has no list of an adopted CA or of a lost issuer", None)
         }
         Outcome::LacksList => (
-            "refuse chains below the new root if they check lists, until their workers deliver its list",
+            "refuse chains below a newer CA if they check lists, until their workers deliver its list",
             Some("start the workers that are away, and mend the entries that fail: certus cluster status"),
         ),
         Outcome::Follows => (
@@ -467,7 +498,7 @@ impl Report {
             members.sort_by(|one: &(UnixTime, String), other| {
                 other.0.cmp(&one.0).then_with(|| one.1.cmp(&other.1))
             });
-            let mut seen = std::collections::BTreeSet::new();
+            let mut seen = BTreeSet::new();
             let names = members.into_iter().map(|(_, name)| name).filter(|name| seen.insert(name.clone()));
             Effect { subject, outcome, count, names: names.take(PAGE_MAX).collect(), until }
         };

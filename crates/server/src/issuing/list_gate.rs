@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{Holder, HolderKind, ListingCa, ServiceHolder};
+use certus_ca::{Effect, Holder, HolderKind, ListingCa, Outcome, ServiceHolder, Subject};
 use certus_client::view::alarms::named;
 use certus_pki::{Certificate, Diagnostic, Lifetime, Sha256, SpiffeId, UnixTime, error_code};
 use parking_lot::Mutex;
@@ -168,12 +168,18 @@ impl ListGate {
         ids(&workers)
     }
 
+    /// Returns the effect that names the programs that may lack a CRL with these key identifiers.
+    pub(crate) async fn effect_on_programs(&self, needed: &[Vec<u8>]) -> Result<Option<Effect>, StateError> {
+        let mut names = self.programs_without(&self.view.connected_everywhere().await, needed)?;
+        let count = names.len() as u64;
+        names.truncate(certus_ca::limits::PAGE_MAX);
+        let effect =
+            Effect { subject: Subject::Verifier, outcome: Outcome::LacksList, count, names, until: None };
+        Ok((count > 0).then_some(effect))
+    }
+
     /// Returns the programs that lack a CRL with these key identifiers, or whose workers are away.
-    pub(crate) fn programs_without(
-        &self,
-        connected: &Connected,
-        needed: &[Vec<u8>],
-    ) -> Result<Vec<String>, StateError> {
+    fn programs_without(&self, connected: &Connected, needed: &[Vec<u8>]) -> Result<Vec<String>, StateError> {
         let mut programs = self.programs_away(connected)?;
         programs.extend(lacking(connected, needed).map(|worker| format!("a program on {}", worker.id)));
         Ok(programs)

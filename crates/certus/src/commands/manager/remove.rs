@@ -14,7 +14,7 @@ use crate::events::effects;
 use crate::output::format;
 use crate::output::terminal::{Exit, Terminal, count};
 
-/// How long to wait for the place of the root's key.
+/// How long to wait for the list of managers, and for the place of the root's key.
 const STATUS_WITHIN: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// The JSON output; its fields are stable.
@@ -49,6 +49,10 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
     if remove.dry_run {
         let request = v1::RemoveManagerRequest { name: remove.id, compromised: remove.compromised };
         return effects::dry_run(context, &managers, Kind::RemoveManager(request)).await;
+    }
+    // A manager that removes itself answers no more, and may be the only one that this user knows.
+    if let Ok(Ok(listed)) = tokio::time::timeout(STATUS_WITHIN, managers.list()).await {
+        managers.keep(context.home()?, listed, certus_node::system_clock()()).await;
     }
     let reply = match managers.remove(&remove.id, remove.compromised).await {
         // A restore or a recovery removes the other managers by itself.

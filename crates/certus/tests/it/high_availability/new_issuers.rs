@@ -95,6 +95,17 @@ fn a_rotation_does_not_finish_while_a_program_serves_its_former_certificate() {
     wait_for(world, "the check fails", |status| {
         is_left(status) && status.to_string().contains("serves another")
     });
+    let named = |options: &str, outcome: &str| {
+        let plan = world.line(&format!("cluster root rotate {options} --dry-run --json")).ok().json();
+        let mut effects = plan["effects"].as_array().unwrap().iter();
+        effects
+            .find(|one| one["subject"] == "program" && one["outcome"] == outcome)
+            .map(|one| one["names"].clone())
+    };
+    for (options, outcome) in [("--finish", "below_former_root"), ("--finish --force", "distrusted")] {
+        assert_eq!(named(options, outcome), Some(json!(["edge.internal on edge in edge-tls"])));
+        assert_eq!(named(options, "unchanged"), Some(json!(["app.internal on app in app-tls"])));
+    }
     gateway.edge.take().unwrap().end();
     assert_eq!(world.line("cluster root rotate --finish --json").ok().json()["step"], "waiting");
     assert!(is_left(&status(world)));
@@ -163,4 +174,31 @@ fn the_removal_of_an_absent_manager_names_the_revocations_that_it_has_not_listed
     let plan = || group.world.line(&format!("{m1} manager remove m2 --dry-run")).stdout;
     let named = format!("has not listed them ({})", issued["made"][0]["serial"].as_str().unwrap());
     until("the dry run names it", || plan().contains(&named), plan);
+}
+
+#[test]
+fn the_removal_of_a_manager_names_the_programs_of_a_worker_that_is_off() {
+    if !["nginx", "curl"].into_iter().all(test_requirements::has_program) {
+        return;
+    }
+    let group = Group::of(2, None, &[]);
+    let mut gateway = Gateway::start(&group, "true");
+    gateway.edge.take().unwrap().end();
+    let plan = || group.world.line("manager remove m2 --dry-run").ok().stdout;
+    until("a dry run names it", || plan().contains("its list (edge.internal on edge in edge-tls)"), plan);
+}
+
+#[test]
+fn an_operator_who_removes_the_only_manager_that_she_knows_reaches_the_next() {
+    let group = Group::of(2, None, &[]);
+    let world = &group.world;
+    world.line("cluster operators create --data-dir m1 --id ann --home ann").ok();
+    world.line("--home ann manager remove m1 --yes").ok();
+    until(
+        "m1 has stopped",
+        || std::net::TcpStream::connect(&group.place("m1").address).is_err(),
+        || group.logs(),
+    );
+    let list = || world.line("--home ann manager list");
+    until("she reaches m2", || list().code == 0, || list().stderr);
 }

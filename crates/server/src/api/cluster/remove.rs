@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use certus_ca::Command;
-use certus_pki::{CertId, Feature, IssuerRef, SpiffeId, UnixTime};
+use certus_ca::{Command, Effect, IssuerState};
+use certus_pki::{CertId, Certificate, Feature, IssuerRef, SpiffeId, UnixTime};
 use certus_wire::{KEPT_AT_ONCE, epoch_to_wire, kept_from_wire, v1};
 use tonic::Status;
 
@@ -99,7 +99,12 @@ impl Cluster {
                 vec![Command::RemoveManager { node: node.clone(), compromised, by: by.node.clone() }]
             }
         };
-        let mut effects = crate::effects::to_wire(&context.state.preview(&commands).await?);
+        let mut effects = context.state.preview(&commands).await?;
+        // A response to a compromise waits for no other manager's answer.
+        if !compromised {
+            effects.effects.extend(self.programs_without_other_issuers(node).await?);
+        }
+        let mut effects = crate::effects::to_wire(&effects);
         if !compromised {
             effects.extend(never_listed(node, &context.revocation_lists.unlisted_by(node)));
             return Ok(effects);
@@ -119,6 +124,16 @@ impl Cluster {
             effects.push(left_undone(node));
         }
         Ok(effects)
+    }
+
+    /// Names the programs that may lack a CRL of the other managers, at which the holders below `node` renew.
+    async fn programs_without_other_issuers(&self, node: &SpiffeId) -> Result<Option<Effect>, StateError> {
+        let state = &self.context.state;
+        let issuers = state.read(|view| certus_ca::all_issuers(view, state.now()))?.into_iter();
+        let others =
+            issuers.filter(|one| one.state == IssuerState::Signing && one.manager.as_ref() != Some(node));
+        let needed = others.filter_map(|one| Some(Certificate::from_der(&one.der).ok()?.key_id()));
+        self.context.issuance.gate.effect_on_programs(&Vec::from_iter(needed)).await
     }
 }
 

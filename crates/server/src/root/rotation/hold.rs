@@ -1,6 +1,6 @@
 //! Keeps chains below the former root until other programs have loaded the CRL of the new one.
 
-use certus_ca::{Effect, LifeCycleCommand, Outcome, Subject};
+use certus_ca::{Effect, LifeCycleCommand};
 use certus_pki::{Certificate, Explain, Feature, Sha256};
 use tracing::{debug, info};
 
@@ -62,12 +62,6 @@ impl RootRotator {
     pub(super) async fn effect_on_programs(&self) -> Result<Option<Effect>, StateError> {
         let root = self.managers.state.read(|view| signing_root(view))?;
         let needed = root.filter(|(_, root)| root.awaits_lists).map(|(_, root)| root.key_id());
-        let mut names =
-            self.gate.programs_without(&self.view.connected_everywhere().await, needed.as_slice())?;
-        let count = names.len() as u64;
-        names.truncate(certus_ca::limits::PAGE_MAX);
-        let effect =
-            Effect { subject: Subject::Verifier, outcome: Outcome::LacksList, count, names, until: None };
-        Ok((count > 0).then_some(effect))
+        self.gate.effect_on_programs(needed.as_slice()).await
     }
 }

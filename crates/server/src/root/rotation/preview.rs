@@ -1,6 +1,6 @@
 //! Computes the effects of a rotation step for a dry run, without the root's key.
 
-use certus_ca::{Command, Effects, RotateRoot};
+use certus_ca::{Command, Effects, HolderKind, LifeCycleCommand, Outcome, RotateRoot};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Lifetime, SpiffeId};
 use certus_wire::v1;
@@ -9,6 +9,7 @@ use certus_wire::v1::rotate_root_request::Step;
 use super::{RootRotator, explain_offline};
 use crate::keys::KeysError;
 use crate::state::features::adoption_of_life_cycle;
+use crate::state::replicated_state::StateError;
 
 impl RootRotator {
     /// Returns the effects that `request` would have. If the root's key is offline, the request must have a
@@ -31,10 +32,28 @@ impl RootRotator {
         });
         let mut effects = state.preview(&commands).await.map_err(|error| error.explain())?;
         let finishes = matches!(commands.last(), Some(Command::FinishRootRotation { .. }));
+        if finishes
+            || matches!(commands.last(), Some(Command::LifeCycle(LifeCycleCommand::FinishSoon { .. })))
+        {
+            self.add_served(&mut effects, finishes).await.map_err(|error| error.explain())?;
+        }
         if request.step() == Step::Begin || (finishes && self.is_held().map_err(|error| error.explain())?) {
             effects.effects.extend(self.effect_on_programs().await.map_err(|error| error.explain())?);
         }
         Ok(effects)
+    }
+
+    /// Corrects the effects of finishing by the certificates that programs serve. The log knows only the newest ones.
+    async fn add_served(&self, effects: &mut Effects, finishes: bool) -> Result<(), StateError> {
+        let state = &self.managers.state;
+        let usage = self.view.usage().await?;
+        let in_use = state.scan(|view| certus_ca::finish_waits_for(view, &usage, state.now()))?;
+        let outcome = if finishes { Outcome::Distrusted } else { Outcome::BelowFormerRoot };
+        for kind in [HolderKind::Program, HolderKind::Workload] {
+            let names = in_use.iter().filter(|holder| holder.kind() == kind).map(|holder| holder.name());
+            effects.assign(kind, outcome, names.collect(), !finishes);
+        }
+        Ok(())
     }
 
     /// Builds a rotation to a throwaway root.

@@ -63,7 +63,7 @@ impl Gateway {
             "daemon off; pid edge.pid; error_log stderr info; events {{}}
 http {{ {} access_log off; server {{
   listen 127.0.0.1:{port} ssl; ssl_certificate edge-tls/tls.crt; ssl_certificate_key edge-tls/tls.key;
-  ssl_client_certificate edge-tls/ca.crt; ssl_crl edge-tls/crl.pem; ssl_verify_client on; ssl_verify_depth 5;
+  ssl_client_certificate edge-tls/ca.crt; ssl_crl edge-tls/crl.pem; ssl_verify_client on; ssl_verify_depth 10;
   return 200;
 }} }}
 ",
