@@ -1229,7 +1229,7 @@ pub struct ListRequest {
     #[prost(uint32, tag = "2")]
     pub limit: u32,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Token {
     #[prost(bytes = "vec", tag = "1")]
     pub id: ::prost::alloc::vec::Vec<u8>,
@@ -1267,6 +1267,9 @@ pub struct Token {
     /// In the reply to `SetTerms`: the programs whose certificates it revoked, because they had a removed name.
     #[prost(message, optional, tag = "16")]
     pub revoked_programs: ::core::option::Option<Names>,
+    /// In that reply: whether other programs learn of those revocations.
+    #[prost(message, repeated, tag = "17")]
+    pub effects: ::prost::alloc::vec::Vec<Effect>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TokenList {

@@ -142,7 +142,11 @@ pub(super) fn check_operator(
         let is_whole = |name: &String| {
             Subject::common_name(name).is_ok_and(|alone| alone.to_string() == subject.to_string())
         };
-        let name = subject.first_common_name().filter(is_whole).and_then(|name| name.parse().ok());
+        // For PostgreSQL, `APP` is another user than `app`.
+        let is_user = request.profile != ServiceProfile::Server && read::uses(view, Feature::GrantedNames)?;
+        let name = subject.first_common_name().filter(is_whole);
+        let name =
+            name.filter(|name| !is_user || *name == name.to_lowercase()).and_then(|name| name.parse().ok());
         unpermitted.push(name.ok_or_else(|| ServiceRefusal::NameNeedsAdmin { name: subject.to_string() })?);
     }
     walk_meta(view, META_SERVICE_TOKEN, &[], |(_, value)| {

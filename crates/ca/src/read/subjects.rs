@@ -1,10 +1,11 @@
 //! Reads the form of the nodes' subjects, and the certificates that still have the former one.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use certus_pki::{NodeSubject, SpiffeId, Subject, UnixTime};
+use certus_pki::{NodeSubject, Sha256, SpiffeId, Subject, UnixTime};
 
-use super::cluster;
+use super::{IssuerState, all_issuers, cluster, managers};
 use crate::limits::{CHUNK, PLAN_TOLERANCE};
 use crate::record::{CertRecord, Since};
 use crate::store::{StoreError, Table, View};
@@ -25,7 +26,7 @@ pub(crate) fn accepted_subjects(view: &dyn View, at: UnixTime) -> Result<&'stati
 }
 
 /// Returns the node and the expiry of each valid certificate whose subject is a bare id, earliest expiry first. Returns
-/// none while the cluster issues that form.
+/// none while the cluster issues that form. A revoked one counts if the CRL of its issuer could not take it.
 pub fn bare_id_certs(view: &dyn View, now: UnixTime) -> Result<Vec<(SpiffeId, UnixTime)>, StoreError> {
     let mut found = Vec::new();
     let (Some(end), Some(cluster)) = (bare_ids_end(view)?, cluster(view)?) else { return Ok(found) };
@@ -33,15 +34,32 @@ pub fn bare_id_certs(view: &dyn View, now: UnixTime) -> Result<Vec<(SpiffeId, Un
     if last_expiry < now {
         return Ok(found);
     }
+    let frozen = frozen_lists(view, now)?;
     walk(view, Table::ByExpiry, Bound::Included(&key::time(now)), Bound::Unbounded, CHUNK, |(row, _)| {
         let id = key::cert_at_end(Table::ByExpiry, &row)?;
         let cert: CertRecord = get_required(view, Table::Certs, &key::cert(&id))?;
-        if cert.is_live(now) && has_bare_id(&cert) {
+        let is_listed =
+            cert.revoked.is_some_and(|(at, _)| frozen.get(&id.issuer).is_none_or(|since| at < *since));
+        if !is_listed && has_bare_id(&cert) {
             found.push((cert.node, cert.not_after));
         }
         Ok(cert.not_after <= last_expiry)
     })?;
     Ok(found)
+}
+
+/// Returns the trusted issuers whose CRLs cannot grow, each with the time since which that may be so.
+fn frozen_lists(view: &dyn View, now: UnixTime) -> Result<BTreeMap<Sha256, UnixTime>, StoreError> {
+    let managers = managers(view)?;
+    let mut frozen = BTreeMap::new();
+    for issuer in all_issuers(view, now)? {
+        if matches!(issuer.state, IssuerState::Retiring { .. }) && !issuer.signs_lists {
+            let owner = managers.iter().find(|manager| Some(manager.member) == issuer.member);
+            frozen
+                .insert(issuer.key_hash, owner.and_then(|owner| owner.removed_at).unwrap_or(issuer.added_at));
+        }
+    }
+    Ok(frozen)
 }
 
 /// Returns the last time at which a certificate with a bare id is recorded: a manager may have signed one just before it

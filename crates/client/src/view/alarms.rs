@@ -87,7 +87,7 @@ pub fn bare_ids(status: &v1::ClusterStatus) -> Option<(Kind, Diagnostic)> {
     };
     let message = format!("earlier certificates with a bare id as the common name stay valid until {until}");
     let why = Diagnostic::new(error_code::BARE_ID, message).fact("ids", ids.names.join(", ") + &more).hint(
-        "if a user or a host has such a name, renew the node (`certus cert rotate ID`), then revoke its earlier certificates: `certus cert list --all --node ID`, `certus cert revoke SERIAL`",
+        "for each user and host that programs know, `certus cert list --all --node NAME` shows whether a node has that id. Renew it (`certus cert rotate ID`), then `certus cert revoke SERIAL` for its earlier certificates. Those of a removed manager need `certus manager remove ID --compromised`",
     );
     Some((Kind::FormerSubjects, why))
 }

@@ -10,10 +10,14 @@ use crate::{
 
 fn upgraded() -> World {
     let mut world = World::initialised();
-    for feature in Feature::KNOWN.iter().map(ToString::to_string) {
-        world.apply(&Command::UseFeature { feature, members: Vec::new(), by: manager("m1") }).unwrap();
-    }
+    use_all_features(&mut world, &[]);
     world
+}
+
+fn use_all_features(world: &mut World, members: &[u64]) {
+    for feature in Feature::KNOWN.iter().map(ToString::to_string) {
+        world.apply(&Command::UseFeature { feature, members: members.to_vec(), by: manager("m1") }).unwrap();
+    }
 }
 
 fn add_role(world: &mut World) {
@@ -60,4 +64,20 @@ fn a_bare_id_is_recorded_only_if_it_can_have_been_signed_before_the_change() {
     add_role(&mut world);
     world.wait(Lifetime::from_secs(1));
     assert!(matches!(join(&mut world, 2, "web-2"), Err(Refusal::PlanMismatch { .. })));
+}
+
+#[test]
+fn a_bare_id_stays_listed_if_the_crl_of_its_removed_manager_cannot_take_the_revocation() {
+    let mut world = World::initialised();
+    world.second_manager(3);
+    use_all_features(&mut world, &[1, 2]);
+    let [early, late] = [(1, "early"), (2, "postgres")].map(|(token, id)| world.worker(token, id));
+    add_role(&mut world);
+    world.revoke(Target::Cert(early.cert)).unwrap();
+    world.wait(Lifetime::from_secs(1));
+    world.apply(&Command::RemoveManager { node: manager("m1"), compromised: false, by: operator() }).unwrap();
+    world.revoke(Target::Cert(late.cert)).unwrap();
+    let bare = bare_id_certs(&world.store, world.now).unwrap();
+    let has = |id: &str| bare.iter().any(|(node, _)| node.id.as_str() == id);
+    assert_eq!(["early", "postgres", "m1"].map(has), [false, true, true]);
 }

@@ -2,7 +2,7 @@
 
 use certus_cadir::{Existing, LeafKey, NameSelection, NewLeaf, Output};
 use certus_pki::csr_policy::NamePolicy;
-use certus_pki::{AltName, Certificate, Diagnostic, Explain, Names, PrivateKey, Signer, Subject};
+use certus_pki::{AltName, Certificate, Diagnostic, Explain, Names, PrivateKey, Signer, Subject, error_code};
 use serde::Serialize;
 
 use crate::args::{CertificateUse, Sign};
@@ -54,7 +54,7 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
     if sign.cluster {
         let subject = match selection.is_subject_given {
             true => subject,
-            false => granted_subject(context, subject, &names, sign.role),
+            false => granted_subject(context, &sign, subject, &names)?,
         };
         let order =
             Order { role: sign.role, subject, names, lifetime: sign.lifetime.given(), csr: parsed.der };
@@ -89,21 +89,41 @@ pub(crate) async fn run(context: &Context, sign: Sign) -> Result<Exit, Diagnosti
 }
 
 /// Returns the subject of a request, unless its common name would pass for a user or a host that is not among `names`.
-fn granted_subject(context: &Context, requested: Subject, names: &Names, role: CertificateUse) -> Subject {
-    let Some(common_name) = requested.first_common_name() else { return requested };
+fn granted_subject(
+    context: &Context,
+    sign: &Sign,
+    requested: Subject,
+    names: &Names,
+) -> Result<Subject, Diagnostic> {
+    let Some(common_name) = requested.first_common_name() else { return Ok(requested) };
+    let is_single = requested.to_string().matches("CN=").count() == 1;
     let Some(first) = names.iter().next().map(AltName::value) else {
+        let name = common_name.parse().ok().filter(|name: &AltName| is_single && name.value() == common_name);
+        let is_allowed =
+            name.is_some_and(|name| sign.allow_name.iter().any(|pattern| pattern.matches(&name)));
+        if !sign.allow_name.is_empty() && !is_allowed {
+            let message =
+                format!("the request's subject, {requested}, is not allowed, and it has no other name");
+            return Err(Diagnostic::new(error_code::NAME_NOT_ALLOWED, message)
+                .hint("allow its common name with --allow-name PATTERN, or set one with --cn"));
+        }
         context.terminal.note(&format!("the subject is that of the request, {requested}; programs take its common name for a user or a host, and --cn sets another"));
-        return requested;
+        return Ok(requested);
     };
-    // Verifiers ignore the common name of a server that has a DNS name.
-    let is_ignored = !usage(role).client && names.iter().any(|name| matches!(name, AltName::Dns(_)));
-    let is_granted = names.iter().any(|name| name.value() == common_name)
-        && requested.to_string().matches("CN=").count() == 1;
-    if is_ignored || is_granted {
-        return requested;
+    // Verifiers ignore the common name of a server that has a DNS name, but libpq still compares it with an IP address.
+    let may_be_address = common_name.contains(':')
+        || common_name
+            .rsplit('.')
+            .next()
+            .is_some_and(|last| last.starts_with(|first: char| first.is_ascii_digit()));
+    let is_ignored = !usage(sign.role).client
+        && !may_be_address
+        && names.iter().any(|name| matches!(name, AltName::Dns(_)));
+    if is_single && (is_ignored || names.iter().any(|name| name.value() == common_name)) {
+        return Ok(requested);
     }
     context.terminal.note(&format!("the requested subject {requested} is left out, because programs take its common name for a user or a host; to grant it, use --cn or --subject"));
-    Subject::common_name(&first).unwrap_or_else(|_| Subject::empty())
+    Ok(Subject::common_name(&first).unwrap_or_else(|_| Subject::empty()))
 }
 
 async fn sign_by_cluster(context: &Context, sign: &Sign, order: Order) -> Result<Exit, Diagnostic> {

@@ -128,7 +128,7 @@ fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_tok
     let revision = reply.epoch.unwrap_or_default().revision;
     let certificates = count(reply.leaves, "certificate");
     let renewed = match reply.leaves {
-        0 => "no node has a valid certificate from it".to_owned(),
+        0 => "no node needs a certificate from another manager".to_owned(),
         1 => format!("{certificates} that it signed is renewed at another manager"),
         _ => format!("{certificates} that it signed are renewed at other managers"),
     };
@@ -229,7 +229,7 @@ mod tests {
         assert!(text.contains("1 token invalidated") && text.contains("created them: x\n"), "{text}");
         let text = report_text(&reply(false, 0), true, false);
         assert!(text.contains("it could not decrypt"), "{text}");
-        assert!(text.contains("issued    no node has a valid certificate from it\n"), "{text}");
+        assert!(text.contains("issued    no node needs a certificate from another manager\n"), "{text}");
         let before = v1::RemoveManagerReply { removed_at: Some(1_764_000_000), ..reply(true, 0) };
         let text = report_text(&before, true, false);
         assert!(text.starts_with("distrust  m2   revision 7") && text.contains("removed   2025-"), "{text}");

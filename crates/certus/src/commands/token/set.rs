@@ -35,6 +35,7 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
             count(revoked.count, "certificate"),
             named(&revoked.names)
         ));
+        token.effects.iter().for_each(|effect| context.terminal.note(&effect.text));
     }
     Ok(Exit::Done)
 }

@@ -161,6 +161,9 @@ fn a_request_cannot_add_a_user_or_a_host_by_its_common_name() {
         ("/CN=postgres", "--role agent --dns printer.internal", "CN=printer.internal"),
         ("/CN=printer/CN=postgres", "--role client --dns printer", "CN=printer"),
         ("/CN=db.internal", "--role server --ip 10.0.0.9", "CN=10.0.0.9"),
+        ("/CN=10.0.0.9", "--role server --dns printer.internal", "CN=printer.internal"),
+        ("/CN=*.0.0.9", "--role server --dns printer.internal", "CN=printer.internal"),
+        ("/CN=web.apps.internal", "--role client --allow-name *.apps.internal", "CN=web.apps.internal"),
         ("/O=Example/CN=printer", "--role agent --dns printer", "CN=printer,O=Example"),
         ("/CN=postgres", "--role client --dns printer --cn ann", "CN=ann"),
     ] {
@@ -170,4 +173,6 @@ fn a_request_cannot_add_a_user_or_a_host_by_its_common_name() {
         let subject = agrees(&world, "x509 -in a.crt -noout -subject -nameopt RFC2253");
         assert_eq!(subject.trim(), format!("subject={expected}"));
     }
+    run(&world, "cert sign a.csr --cluster --role client --allow-name *.apps.internal --output b.crt")
+        .failed(1, "CT-1212");
 }

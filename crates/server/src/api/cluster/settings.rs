@@ -1,7 +1,7 @@
 //! Changes the lifetimes and the key type of the cluster, and the terms of its tokens.
 
 use certus_ca::{
-    AnyToken, ClusterState, HolderKind, IssuerState, IssuerView, LifeCycleCommand, Outcome, Refusal,
+    AnyToken, ClusterState, Effects, HolderKind, IssuerState, IssuerView, LifeCycleCommand, Outcome, Refusal,
     ServiceProfile, Settings, Subject, TokenName,
 };
 use certus_pki::diagnostic::Diagnostic;
@@ -139,26 +139,28 @@ impl Cluster {
             LifeCycleCommand::SetTerms { token: id, terms, names, by: by.clone() }
         };
         let command = command.into();
+        let mut effects =
+            if removed.is_empty() { Effects::default() } else { self.preview_removal(&command).await? };
+        let revoked = effects.find(Subject::Holder(HolderKind::Program), Outcome::Revoked);
         let revoked_programs =
-            if removed.is_empty() { None } else { self.programs_revoked_by(&command).await? };
+            revoked.map(|revoked| v1::Names { count: revoked.count, names: revoked.names.clone() });
+        effects.effects.retain(|effect| effect.subject == Subject::Verifier);
         self.propose(&command).await?;
         info!(token = %id, %by, "the terms of a token were changed");
         self.wait_for_issuers(&before, &issuers, false).await?;
         let token =
             state.read(|view| AnyToken::read(view, &id)?.map(|token| token_to_wire(view, token)).transpose());
         let token = token.map_err(|error| refuse(&error))?.ok_or_else(unknown_token)?;
-        Ok(v1::Token { revoked_programs, ..token })
+        Ok(v1::Token { revoked_programs, effects: crate::effects::to_wire(&effects), ..token })
     }
 
-    /// Returns the programs whose certificates the removal of names revokes. With an older manager it revokes none.
-    async fn programs_revoked_by(&self, removal: &certus_ca::Command) -> Result<Option<v1::Names>, Status> {
+    /// Returns the effects of the removal of names. With an older manager it revokes nothing.
+    async fn preview_removal(&self, removal: &certus_ca::Command) -> Result<Effects, Status> {
         match use_feature(&self.context.managers, Feature::GrantedNames).await {
-            Err(failed) if is_older_manager(&failed) => return Ok(None),
+            Err(failed) if is_older_manager(&failed) => return Ok(Effects::default()),
             used => used.map_err(|error| refuse(&error))?,
         }
-        let effects = self.context.state.preview(std::slice::from_ref(removal)).await.unwrap_or_default();
-        let revoked = effects.find(Subject::Holder(HolderKind::Program), Outcome::Revoked);
-        Ok(revoked.map(|revoked| v1::Names { count: revoked.count, names: revoked.names.clone() }))
+        Ok(self.context.state.preview(std::slice::from_ref(removal)).await.unwrap_or_default())
     }
 
     /// Enables the feature, and returns the current state with its signing issuers.

@@ -243,7 +243,9 @@ fn the_grant_operate_gives_only_what_a_token_for_services_would() {
         .unwrap();
     let web = || by_hand(&ann, "CN=web.apps.internal", &["web.apps.internal"]);
     services.issue(&web()).unwrap();
+    services.use_granted_names();
     for (subject, name) in [
+        ("CN=WEB.apps.internal", "web.apps.internal"),
         ("CN=web.apps.internal", "bank.internal"),
         ("CN=postgres", "web.apps.internal"),
         ("CN=web.apps.internal,O=system:masters", "web.apps.internal"),
