@@ -19,7 +19,7 @@ use super::job::Job;
 use super::outcome::{Files, Leaf, Outcome, digest, name_of};
 use super::reload::Reloads;
 use super::staging::{Source, Staged};
-use super::writes::{Places, Write, Writes};
+use super::writes::{Permit, Write, Writes, interrupted};
 use super::writing::{self, Material};
 use super::{CheckSpec, Plan, Probe, ProgramSpec, THEN_TIMEOUT, THEN_TIMEOUT_MAX};
 
@@ -27,6 +27,7 @@ use super::{CheckSpec, Plan, Probe, ProgramSpec, THEN_TIMEOUT, THEN_TIMEOUT_MAX}
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(THEN_TIMEOUT_MAX.secs() as u64 + 60);
 /// The interval at which a delivery looks for results, and for a new request.
 const POLL: Duration = Duration::from_millis(50);
+const LOCK_TOLD_AFTER: Duration = Duration::from_secs(3);
 const LOCK_POLL: Duration = Duration::from_millis(100);
 /// How long a delivery goes on without a saved outcome, and so the shortest time until its commands run again.
 const UNSAVED_MAX: Duration = Duration::from_secs(600);
@@ -95,10 +96,11 @@ impl Delivery {
         let mut unsaved_since = None;
         let mut is_first = true;
         loop {
+            let is_due = std::mem::take(&mut writes.has_stale_write);
             // The request is read first, so all that was staged before it is delivered.
             let request = match locked.with(|locked| locked.staged.request()).await? {
-                request if is_first => Some(request?.unwrap_or_default()),
-                request => request.ok().flatten().filter(|request| request.id != outcome.request),
+                request if std::mem::take(&mut is_first) => Some(request?.unwrap_or_default()),
+                request => request.ok().flatten().filter(|request| is_due || request.id != outcome.request),
             };
             let mut has_news = request.is_some();
             if let Some(request) = request {
@@ -106,23 +108,14 @@ impl Delivery {
                 let planned = move |locked: &Arc<Locked>| {
                     plan(&locked.state_dir).map(|plan| locked.writes(plan, request.publish))
                 };
+                let started = locked.with(planned).await?.map(|all| writes.start(all, &mut outcome.records));
                 outcome.request = request.id;
-                outcome.failure = None;
-                match locked.with(planned).await? {
-                    Ok(planned) => reloads.set(writes.start(planned, &mut outcome.records).await),
-                    Err(why) => outcome.failure = Some(why.into()),
-                }
+                outcome.failure = started.err().map(Into::into);
             }
-            if std::mem::take(&mut is_first) {
-                // After a crash, the next delivery must not take new files for loaded ones.
-                outcome.is_finished = false;
-                outcome.records.values_mut().for_each(|record| record.is_busy = true);
-                let _ = locked.save(&outcome).await;
-            }
-            let late = writes.advance(&mut outcome.records);
-            has_news |= !late.is_empty();
-            reloads.set(late);
-            has_news |= reloads.advance(&mut outcome.records);
+            let written = writes.advance(&mut outcome.records);
+            has_news |= !written.is_empty();
+            reloads.set(written);
+            has_news |= reloads.advance(&mut outcome.records, &writes.awaited_by());
             has_news |= writes.mark(&mut outcome.records);
             outcome.is_finished = writes.is_finished() && reloads.is_finished();
             if outcome.is_finished {
@@ -141,10 +134,16 @@ impl Delivery {
     /// Waits until no other delivery runs.
     async fn lock(&self) -> Result<Locked, Diagnostic> {
         let begin = Instant::now();
+        let mut has_told = false;
         while begin.elapsed() < LOCK_WAIT_MAX {
             let delivery = self.clone();
             if let Some(locked) = blocking(move || delivery.try_lock()).await?? {
                 return Ok(locked);
+            }
+            if begin.elapsed() > LOCK_TOLD_AFTER && !std::mem::replace(&mut has_told, true) {
+                tracing::warn!(
+                    "waiting for another delivery, whose commands or writes still run; it serves the worker meanwhile"
+                );
             }
             sleep(LOCK_POLL).await;
         }
@@ -200,26 +199,28 @@ impl Locked {
     }
 
     /// Reads the roots and CRLs, and returns the write of each entry.
-    fn writes(self: &Arc<Self>, plan: Plan, has_publish: bool) -> Vec<(String, Write)> {
+    fn writes(self: &Arc<Self>, plan: Plan, has_publish: bool) -> Vec<Write> {
         let lists = self.staged.lists().map(|crls| crls.map(Lists::of));
         let trust = Arc::new(Trust { roots: self.staged.roots(), lists });
-        let mut writes: Vec<(String, Write)> = Vec::new();
+        let mut writes = Vec::new();
         for spec in plan.certificates {
             let (locked, trust, name) = (self.clone(), trust.clone(), spec.name());
-            let write = move |files: &mut Files, others: &Places| {
-                let written = locked.write_entry(&spec, &trust, others, files);
+            let then = spec.then.clone();
+            let work = move |files: &mut Files, permit: &Permit| {
+                let written = locked.write_entry(&spec, &trust, permit, files);
+                permit.check_wanted()?;
                 written.or_else(|fault| write_trust(&spec, &trust, files, fault).map(Some))
             };
-            writes.push((name, Box::new(write)));
+            writes.push(Write { name, then, work: Box::new(work) });
         }
         if let Some(spec) = plan.publish.filter(|_| has_publish) {
-            let (locked, name) = (self.clone(), name_of(&spec));
-            let write = move |files: &mut Files, _: &Places| {
+            let (locked, name, then) = (self.clone(), name_of(&spec), spec.then.clone());
+            let work = move |files: &mut Files, _: &Permit| {
                 let Some(lists) = trust.lists.as_ref().map_err(Clone::clone)? else { return Ok(None) };
                 writing::lists(&spec.path, &lists.pem, locked.is_worker, files)?;
                 Ok(Some(job(spec.then, THEN_TIMEOUT, Some(lists))))
             };
-            writes.push((name, Box::new(write)));
+            writes.push(Write { name, then, work: Box::new(work) });
         }
         writes
     }
@@ -229,7 +230,7 @@ impl Locked {
         &self,
         spec: &ProgramSpec,
         trust: &Trust,
-        others: &Places,
+        permit: &Permit,
         files: &mut Files,
     ) -> Result<Option<Job>, Diagnostic> {
         let sources = [Source::of(spec)].into_iter().chain(files.source.clone());
@@ -245,7 +246,7 @@ impl Locked {
         let lists = if spec.has_crl { trust.lists.as_ref().map_err(Clone::clone)?.as_ref() } else { None };
         let material =
             Material { certified: &certified, roots, lists: lists.map(|lists| lists.pem.as_str()) };
-        writing::entry(spec, &material, self.is_worker, others, files)?;
+        writing::entry(spec, &material, self.is_worker, permit, files)?;
         files.source = Some(source);
         let key_type = certified.leaf.public_key.key_type();
         Ok(Some(Job {
@@ -322,5 +323,5 @@ pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Diagnostic> {
     let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|_| Diagnostic::new(error_code::UNAVAILABLE, "the delivery was interrupted"))
+    done.map_err(|_| interrupted())
 }

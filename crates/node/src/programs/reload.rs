@@ -2,7 +2,7 @@
 //!
 //! Each command and each check is a task. An entry waits for nothing but an earlier run of its own command.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -80,22 +80,24 @@ impl Reloads {
     }
 
     /// Records the results of the tasks that have ended, and starts the next ones. Returns true if any has ended.
-    pub(super) fn advance(&mut self, records: &mut Records) -> bool {
+    /// The commands in `held` do not start.
+    pub(super) fn advance(&mut self, records: &mut Records, held: &BTreeSet<&str>) -> bool {
         self.jobs.retain(|name, _| records.contains_key(name));
         let has_ended = self.end_commands(records) | self.end_checks(records);
-        self.start_due(records);
+        self.start_due(records, held);
         for (name, record) in records {
             record.is_busy = self.jobs.contains_key(name);
         }
         has_ended
     }
 
-    fn start_due(&mut self, records: &Records) {
+    fn start_due(&mut self, records: &Records, held: &BTreeSet<&str>) {
         let mut due = BTreeMap::<String, (Lifetime, Vec<(String, Job)>)>::new();
         for (name, (job, step)) in &mut self.jobs {
             let (Step::Due, Some(record)) = (&step, records.get(name)) else { continue };
             match job.pending(record) {
-                Some((command, _)) if self.commands.contains_key(command) => {}
+                Some((command, _))
+                    if self.commands.contains_key(command) || held.contains(command.as_str()) => {}
                 Some((command, limit)) => {
                     let (longest, jobs) = due.entry(command.clone()).or_insert((*limit, Vec::new()));
                     *longest = (*longest).max(*limit);

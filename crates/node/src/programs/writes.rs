@@ -2,29 +2,39 @@
 //!
 //! A system call cannot be cancelled. So an entry has one thread at most, and a delivery lasts until all have ended.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use certus_pki::{Diagnostic, error_code};
 use certus_runtime::clock::system_clock;
+use parking_lot::Mutex;
 use tokio::sync::oneshot::{self, error::TryRecvError};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::job::Job;
 use super::outcome::{Files, Records, State};
 use super::reload::Written;
 
-/// The next entry starts after this time, or when the former has ended.
-const STARTS_APART: Duration = Duration::from_millis(100);
-/// Commands wait this long for the last entry, so that entries with the same command share one run.
+/// A command waits this long for the files of another entry that has it too, so that both share one run.
 const GATHER_MAX: Duration = Duration::from_secs(2);
 /// A write is a fault after this time.
 const WRITE_MAX: Duration = Duration::from_secs(15);
 
-/// Writes the files of one entry, and returns its job; `None` if nothing is staged for it. It is given the
-/// [`Files::place`] of the other entries, by their names. Blocks.
-pub(super) type Write = Box<dyn FnOnce(&mut Files, &Places) -> Result<Option<Job>, Diagnostic> + Send>;
-pub(super) type Places = BTreeMap<String, String>;
+/// The write of one entry.
+pub(super) struct Write {
+    pub(super) name: String,
+    /// The command that follows it.
+    pub(super) then: Option<String>,
+    pub(super) work: Work,
+}
+
+/// Writes the files, and returns their job; `None` if nothing is staged. Blocks.
+pub(super) type Work = Box<dyn FnOnce(&mut Files, &Permit) -> Result<Option<Job>, Diagnostic> + Send>;
+
+/// The device and inode of the directory that each entry has opened last.
+type Directories = Arc<Mutex<BTreeMap<String, (u64, u64)>>>;
 
 /// The writes of a delivery, by the name of the entry.
 #[derive(Default)]
@@ -32,11 +42,26 @@ pub(super) struct Writes {
     running: BTreeMap<String, Running>,
     /// The latest write of each entry that waits for an earlier one.
     queued: BTreeMap<String, Write>,
+    directories: Directories,
+    /// True if the write of a removed entry has ended. It may have replaced the newer files of another entry.
+    pub(super) has_stale_write: bool,
+}
+
+/// Decides whether a write may change a directory.
+pub(super) struct Permit {
+    name: String,
+    /// The [`Files::place`] of the other entries, with their names.
+    places: Vec<(String, String)>,
+    directories: Directories,
+    removed: CancellationToken,
 }
 
 struct Running {
     since: Instant,
+    then: Option<String>,
     result: oneshot::Receiver<Done>,
+    /// `None` once the entry is removed.
+    wanted: Option<DropGuard>,
 }
 
 struct Done {
@@ -45,49 +70,41 @@ struct Done {
 }
 
 impl Writes {
-    /// Starts the writes of a request, and removes the records of other entries. Returns the entries that end in time.
-    pub(super) async fn start(
-        &mut self,
-        writes: Vec<(String, Write)>,
-        records: &mut Records,
-    ) -> Vec<Written> {
-        records.retain(|name, _| writes.iter().any(|(own, _)| own == name));
-        self.queued.clear();
-        let mut started = Vec::new();
-        let mut written = Vec::new();
-        for (name, write) in writes {
-            if self.running.contains_key(&name) {
-                records.entry(name.clone()).or_default();
-                self.queued.insert(name, write);
-                continue;
-            }
-            self.spawn(&name, write, records);
-            written.extend(self.wait(&name, Instant::now() + STARTS_APART, records).await);
-            started.push(name);
+    /// Starts the writes of a request, and forgets all other entries.
+    pub(super) fn start(&mut self, writes: Vec<Write>, records: &mut Records) {
+        self.queued = writes.into_iter().map(|write| (write.name.clone(), write)).collect();
+        records.retain(|name, _| self.queued.contains_key(name));
+        for (name, running) in &mut self.running {
+            running.wanted.take_if(|_| !self.queued.contains_key(name));
         }
-        let deadline = Instant::now() + GATHER_MAX;
-        for name in started {
-            written.extend(self.wait(&name, deadline, records).await);
+        self.directories.lock().retain(|name, _| self.queued.contains_key(name));
+        for (name, write) in &mut self.queued {
+            records.entry(name.clone()).or_default();
+            // A series of slow writes must not put off the command for ever.
+            write.then.take_if(|_| self.running.contains_key(name));
         }
-        written
+        self.start_queued(records);
     }
 
-    /// Returns the entries that have ended since, and starts their next writes.
+    /// Returns the entries whose writes have ended, and starts their next ones.
     pub(super) fn advance(&mut self, records: &mut Records) -> Vec<Written> {
         let mut written = Vec::new();
         self.running.retain(|name, running| {
             match running.result.try_recv() {
                 Err(TryRecvError::Empty) => return true,
+                _ if running.wanted.is_none() => self.has_stale_write = true,
                 done => written.push(conclude(name, done.ok(), records)),
             }
             false
         });
-        for Written { name, .. } in &written {
-            if let Some(write) = self.queued.remove(name) {
-                self.spawn(name, write, records);
-            }
-        }
+        self.start_queued(records);
         written
+    }
+
+    /// Returns the commands that wait for a write.
+    pub(super) fn awaited_by(&self) -> BTreeSet<&str> {
+        let recent = self.running.values().filter(|running| running.since.elapsed() < GATHER_MAX);
+        recent.filter_map(|running| running.then.as_deref()).collect()
     }
 
     /// Marks the entries whose writes still run as busy, and as failed if that lasts. Returns true if that is new.
@@ -96,10 +113,9 @@ impl Writes {
         for (name, running) in &self.running {
             let Some(record) = records.get_mut(name) else { continue };
             record.is_busy = true;
-            let why = Some(explain_hang());
-            if running.since.elapsed() > WRITE_MAX && record.why() != why {
-                tracing::warn!(name, "the file system does not answer; the other entries are delivered");
-                record.set(State::Failed, why);
+            if running.since.elapsed() > WRITE_MAX && record.why() != Some(explain_hang()) {
+                tracing::warn!(name, "a write does not end; the other entries are delivered");
+                record.set(State::Failed, Some(explain_hang()));
                 is_new = true;
             }
         }
@@ -107,41 +123,70 @@ impl Writes {
     }
 
     pub(super) fn is_finished(&self) -> bool {
-        self.running.is_empty()
+        self.running.is_empty() && !self.has_stale_write
     }
 
-    fn spawn(&mut self, name: &str, write: Write, records: &mut Records) {
-        let mut files = Files { is_new: false, ..records.entry(name.to_owned()).or_default().files.clone() };
-        let others = records.iter().filter(|(other, _)| *other != name);
-        let places = others.filter_map(|(other, record)| Some((other.clone(), record.files.place.clone()?)));
-        let places: Places = places.collect();
+    fn start_queued(&mut self, records: &Records) {
+        for (name, write) in std::mem::take(&mut self.queued) {
+            if self.running.contains_key(&name) {
+                self.queued.insert(name, write);
+            } else {
+                let running = self.spawn(write, records);
+                self.running.insert(name, running);
+            }
+        }
+    }
+
+    fn spawn(&self, Write { name, then, work }: Write, records: &Records) -> Running {
+        let last = records.get(&name).map(|record| record.files.clone()).unwrap_or_default();
+        let mut files = Files { is_new: false, ..last };
+        let others = records.iter().filter(|(other, _)| **other != name);
+        let places =
+            others.filter_map(|(other, record)| Some((other.clone(), record.files.place.clone()?))).collect();
+        let removed = CancellationToken::new();
+        let wanted = Some(removed.clone().drop_guard());
+        let permit = Permit { name, places, directories: self.directories.clone(), removed };
         let (sender, result) = oneshot::channel();
         // Not a blocking task: the runtime would wait for it at its end. A failure drops the sender.
         let _ = std::thread::Builder::new().name("certus-write".to_owned()).spawn(move || {
-            let job = write(&mut files, &places);
+            let job = work(&mut files, &permit);
             let _ = sender.send(Done { files, job });
         });
-        self.running.insert(name.to_owned(), Running { since: Instant::now(), result });
+        Running { since: Instant::now(), then, result, wanted }
+    }
+}
+
+impl Permit {
+    /// Takes a directory for this entry, unless another entry writes there, or has written the generation at `place`.
+    pub(super) fn claim(&self, directory: (u64, u64), place: Option<&str>) -> Result<(), Diagnostic> {
+        let mut directories = self.directories.lock();
+        directories.remove(&self.name);
+        self.check_wanted()?;
+        let writer = directories.iter().find(|(_, theirs)| **theirs == directory).map(|(other, _)| other);
+        let author =
+            self.places.iter().find(|(_, theirs)| Some(theirs.as_str()) == place).map(|(other, _)| other);
+        if let Some(other) = writer.or(author) {
+            let why = Diagnostic::new(error_code::ALREADY_EXISTS, "another entry has the same directory");
+            return Err(why
+                .fact("entry", other)
+                .hint("give each entry its own, or put all names into one entry"));
+        }
+        directories.insert(self.name.clone(), directory);
+        Ok(())
     }
 
-    async fn wait(&mut self, name: &str, deadline: Instant, records: &mut Records) -> Option<Written> {
-        let done = timeout_at(deadline, &mut self.running.get_mut(name)?.result).await.ok()?;
-        self.running.remove(name);
-        Some(conclude(name, done.ok(), records))
+    /// Fails if the entry was removed while its write hung.
+    pub(super) fn check_wanted(&self) -> Result<(), Diagnostic> {
+        if self.removed.is_cancelled() { Err(interrupted()) } else { Ok(()) }
     }
 }
 
 /// Records the end of a write. `done` is `None` if its thread has failed.
 fn conclude(name: &str, done: Option<Done>, records: &mut Records) -> Written {
-    let mut written = Written { name: name.to_owned(), job: None, is_new: false };
-    // The entry may have been removed meanwhile.
-    let Some(record) = records.get_mut(name) else { return written };
-    let Some(Done { files, job }) = done else {
-        let why = Diagnostic::new(error_code::UNAVAILABLE, "the delivery was interrupted");
-        record.set(State::Failed, Some(why));
-        return written;
-    };
-    written.is_new = files.is_new;
+    let record = records.entry(name.to_owned()).or_default();
+    let Done { files, job } =
+        done.unwrap_or_else(|| Done { files: record.files.clone(), job: Err(interrupted()) });
+    let mut written = Written { name: name.to_owned(), job: None, is_new: files.is_new };
     let is_first = record.files.content.is_none();
     record.set_files(files);
     match job {
@@ -152,9 +197,14 @@ fn conclude(name: &str, done: Option<Done>, records: &mut Records) -> Written {
     written
 }
 
+pub(super) fn interrupted() -> Diagnostic {
+    Diagnostic::new(error_code::UNAVAILABLE, "the delivery was interrupted")
+}
+
 fn explain_hang() -> Diagnostic {
-    Diagnostic::new(error_code::DELIVERY, "the file system of these files does not answer")
-        .hint("check its mount (findmnt), and that of `password_file`; the files are written once it answers")
+    Diagnostic::new(error_code::DELIVERY, "a file system that these files need hangs, or is very slow").hint(
+        "check the mounts (findmnt). If you have replaced one, restart certus-deliver.service, or else the worker",
+    )
 }
 
 #[cfg(test)]
@@ -163,35 +213,43 @@ mod tests {
 
     use super::*;
 
-    /// Returns a write of this content, which first waits for the end of `hang`.
-    fn write(name: &str, content: &'static str, hang: Option<mpsc::Receiver<()>>) -> (String, Write) {
-        let write = move |files: &mut Files, _: &Places| {
+    /// Returns a write of this content into a directory, which hangs until the end of `hang`.
+    fn write(name: &str, directory: u64, content: &'static str, hang: Option<mpsc::Receiver<()>>) -> Write {
+        let work = move |files: &mut Files, permit: &Permit| {
+            permit.claim((0, directory), None)?;
             let _ = hang.map(|hang| hang.recv());
+            permit.check_wanted()?;
             *files = Files { content: Some(content.to_owned()), is_new: true, ..Files::default() };
             Ok(Some(Job::default()))
         };
-        (name.to_owned(), Box::new(write))
+        Write { name: name.to_owned(), then: Some(format!("reload {name}")), work: Box::new(work) }
     }
 
-    async fn until_written(writes: &mut Writes, records: &mut Records, name: &str, content: &str) {
-        let is_written = async {
-            while records[name].files.content.as_deref() != Some(content) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-                writes.advance(records);
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), is_written).await.unwrap();
+    fn until(writes: &mut Writes, records: &mut Records, holds: impl Fn(&Writes, &Records) -> bool) {
+        let begin = Instant::now();
+        while !holds(writes, records) {
+            assert!(begin.elapsed() < Duration::from_secs(60));
+            std::thread::sleep(Duration::from_millis(5));
+            writes.advance(records);
+        }
     }
 
-    #[tokio::test]
-    async fn a_write_that_hangs_delays_no_other_and_is_followed_by_the_latest() {
+    fn has(records: &Records, name: &str, content: &str) -> bool {
+        records[name].files.content.as_deref() == Some(content)
+    }
+
+    #[test]
+    fn a_write_that_hangs_delays_no_other_and_is_followed_by_the_latest() {
         let (mut writes, mut records) = (Writes::default(), Records::new());
         let (hang, hangs) = mpsc::channel();
         let mut hangs = Some(hangs);
         for content in ["first", "second", "third"] {
-            let both = vec![write("nfs", content, hangs.take()), write("local", content, None)];
-            writes.start(both, &mut records).await;
-            until_written(&mut writes, &mut records, "local", content).await;
+            writes.start(
+                vec![write("nfs", 1, content, hangs.take()), write("local", 2, content, None)],
+                &mut records,
+            );
+            until(&mut writes, &mut records, |_, records| has(records, "local", content));
+            assert!(!writes.awaited_by().contains("reload local"));
         }
         assert!(!writes.is_finished() && records["nfs"].files.content.is_none());
 
@@ -199,10 +257,26 @@ mod tests {
         writes.mark(&mut records);
         assert!(!writes.mark(&mut records), "it is news only once");
         assert_eq!((records["nfs"].state, records["nfs"].why()), (State::Failed, Some(explain_hang())));
-        assert!(records["nfs"].is_busy && !records["local"].is_busy);
+        assert!(records["nfs"].is_busy && !records["local"].is_busy && writes.awaited_by().is_empty());
 
         drop(hang);
-        until_written(&mut writes, &mut records, "nfs", "third").await;
+        until(&mut writes, &mut records, |_, records| has(records, "nfs", "third"));
         assert!(writes.is_finished());
+    }
+
+    #[test]
+    fn a_directory_belongs_to_the_entry_that_writes_there_until_that_is_removed() {
+        let (mut writes, mut records) = (Writes::default(), Records::new());
+        let (hang, hangs) = mpsc::channel();
+        writes.start(vec![write("web", 1, "old", Some(hangs))], &mut records);
+        until(&mut writes, &mut records, |writes, _| writes.directories.lock().contains_key("web"));
+        writes.start(vec![write("web", 1, "new", None), write("link", 1, "new", None)], &mut records);
+        until(&mut writes, &mut records, |_, records| records["link"].state == State::Failed);
+
+        writes.start(vec![write("link", 1, "new", None)], &mut records);
+        until(&mut writes, &mut records, |_, records| has(records, "link", "new"));
+        drop(hang);
+        until(&mut writes, &mut records, |writes, _| writes.has_stale_write);
+        assert!(!records.contains_key("web") && !writes.is_finished());
     }
 }

@@ -3,6 +3,7 @@
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::time::Duration;
 
 use certus_os::accounts;
 use certus_os::files::directory::{Access, Directory, read_trusted};
@@ -10,11 +11,12 @@ use certus_os::files::generations::{Generations, NewFile};
 use certus_os::files::replace::PUBLIC_MODE;
 use certus_os::files::{FileError, data_file};
 use certus_pki::{Certificate, Diagnostic, Explain, Passphrase, error_code, pem, pkcs12};
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use super::outcome::{Files, digest};
 use super::staging::{chain_pem, combined};
-use super::writes::Places;
+use super::writes::Permit;
 use super::{Format, ProgramSpec};
 use crate::member::dependents::Certified;
 
@@ -27,6 +29,8 @@ const ALIAS: &str = "tls";
 /// The password that Java's tools assume. The mode of the file protects the key.
 const DEFAULT_PASSWORD: &str = "changeit";
 const PASSWORD_FILE_BYTES_MAX: u64 = 4096;
+/// The creation of another directory may hang.
+const CREATION_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The staged values for one entry.
 pub(super) struct Material<'a> {
@@ -40,7 +44,7 @@ pub(super) fn entry(
     spec: &ProgramSpec,
     material: &Material<'_>,
     is_worker: bool,
-    others: &Places,
+    permit: &Permit,
     last: &mut Files,
 ) -> Result<(), Diagnostic> {
     let owner = spec.owner.as_deref().map(accounts::user).transpose()?;
@@ -64,15 +68,11 @@ pub(super) fn entry(
     let content = digest(&[&both, &roots, material.lists.unwrap_or_default(), &layout, password.reveal()]);
 
     let with_hint = |why| with_hint(why, is_worker);
-    let dir = Directory::make(&spec.dir).map_err(|error| with_hint(cannot("open", &spec.dir, error)))?;
+    let opened = make(&spec.dir).and_then(|dir| Ok((dir.metadata()?, dir)));
+    let (meta, dir) = opened.map_err(|error| with_hint(cannot("open", &spec.dir, error)))?;
     let out = Generations::of(dir, Access { mode: spec.mode, owner, group });
     let place = out.place();
-    if let Some((other, _)) = others.iter().find(|(_, theirs)| place.as_ref() == Some(theirs)) {
-        let why = Diagnostic::new(error_code::ALREADY_EXISTS, "another entry has the same directory");
-        return Err(why
-            .fact("entry", other)
-            .hint("give each entry its own, or put all names into one entry"));
-    }
+    permit.claim((meta.dev(), meta.ino()), place.as_deref()).inspect_err(|_| last.place = None)?;
     let current = out.current(&names, pem::TEXT_BYTES_MAX as u64);
     if current.is_some() && current == last.generation && last.content.as_ref() == Some(&content) {
         last.place = place;
@@ -87,6 +87,7 @@ pub(super) fn entry(
     for format in &spec.also {
         files.push(NewFile::secret(format.file(), format.encode(material, &password)?));
     }
+    permit.check_wanted()?;
     out.replace(&files).map_err(with_hint)?;
     last.generation = out.current(&names, pem::TEXT_BYTES_MAX as u64);
     last.place = out.place();
@@ -103,7 +104,7 @@ pub(super) fn only_trust(
     last: &mut Files,
 ) -> bool {
     let Some(generation) = &last.generation else { return false };
-    let Ok(dir) = Directory::make(&spec.dir) else { return false };
+    let Ok(dir) = make(&spec.dir) else { return false };
     let out = Generations::of(dir, Access::mode(spec.mode));
     let update =
         |file, text: &str| out.update_public(generation, file, text.as_bytes(), pem::TEXT_BYTES_MAX as u64);
@@ -128,6 +129,13 @@ pub(super) fn lists(path: &Path, lists: &str, is_worker: bool, last: &mut Files)
     Ok(())
 }
 
+/// Opens a directory. Missing ones are created one at a time, because entries may share a missing parent.
+fn make(path: &Path) -> io::Result<Directory> {
+    static CREATING: Mutex<()> = Mutex::new(());
+    let _one_at_a_time = (!path.exists()).then(|| CREATING.try_lock_for(CREATION_WAIT_MAX));
+    Directory::make(path)
+}
+
 /// Writes the lists in a worker. Returns false if they are current.
 fn write_unless_equal(path: &Path, content: &[u8]) -> Result<bool, Diagnostic> {
     let present = Zeroizing::new(std::fs::read(path).unwrap_or_default());
@@ -144,7 +152,7 @@ fn replace_unless_equal(path: &Path, content: &[u8]) -> Result<bool, Diagnostic>
     let path = std::path::absolute(path).map_err(failed)?;
     let (parent, name) =
         path.parent().zip(path.file_name()).ok_or_else(|| failed(io::ErrorKind::IsADirectory.into()))?;
-    let dir = Directory::make(parent).map_err(failed)?;
+    let dir = make(parent).map_err(failed)?;
     let access = match dir.read(name, pem::TEXT_BYTES_MAX as u64).map_err(failed)? {
         Some((present, _)) if *present == content => return Ok(false),
         Some((present, old)) => {
