@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use certus_pki::{NodeSubject, Sha256, SpiffeId, Subject, UnixTime};
 
-use super::{IssuerState, all_issuers, cluster, managers};
+use super::{IssuerState, IssuerView, all_issuers, cluster, managers};
 use crate::limits::{CHUNK, PLAN_TOLERANCE};
 use crate::record::{CertRecord, Since};
 use crate::store::{StoreError, Table, View};
@@ -34,13 +34,16 @@ pub fn bare_id_certs(view: &dyn View, now: UnixTime) -> Result<Vec<(SpiffeId, Un
     if last_expiry < now {
         return Ok(found);
     }
-    let frozen = frozen_lists(view, now)?;
+    let issuers = all_issuers(view, now)?;
+    let frozen = frozen_lists(view, &issuers)?;
+    let is_distrusted =
+        |key| issuers.iter().any(|one| one.key_hash == key && one.state == IssuerState::Distrusted);
     walk(view, Table::ByExpiry, Bound::Included(&key::time(now)), Bound::Unbounded, CHUNK, |(row, _)| {
         let id = key::cert_at_end(Table::ByExpiry, &row)?;
         let cert: CertRecord = get_required(view, Table::Certs, &key::cert(&id))?;
         let is_listed =
             cert.revoked.is_some_and(|(at, _)| frozen.get(&id.issuer).is_none_or(|since| at < *since));
-        if !is_listed && has_bare_id(&cert) {
+        if !is_listed && !is_distrusted(id.issuer) && has_bare_id(&cert) {
             found.push((cert.node, cert.not_after));
         }
         Ok(cert.not_after <= last_expiry)
@@ -49,10 +52,10 @@ pub fn bare_id_certs(view: &dyn View, now: UnixTime) -> Result<Vec<(SpiffeId, Un
 }
 
 /// Returns the trusted issuers whose CRLs cannot grow, each with the time since which that may be so.
-fn frozen_lists(view: &dyn View, now: UnixTime) -> Result<BTreeMap<Sha256, UnixTime>, StoreError> {
+fn frozen_lists(view: &dyn View, issuers: &[IssuerView]) -> Result<BTreeMap<Sha256, UnixTime>, StoreError> {
     let managers = managers(view)?;
     let mut frozen = BTreeMap::new();
-    for issuer in all_issuers(view, now)? {
+    for issuer in issuers {
         if matches!(issuer.state, IssuerState::Retiring { .. }) && !issuer.signs_lists {
             let owner = managers.iter().find(|manager| Some(manager.member) == issuer.member);
             frozen

@@ -68,6 +68,7 @@ impl ClusterView {
             }
             if !presence.reports_in_force {
                 usage.reported.insert(node.clone(), None);
+                usage.older_failing.extend(is_older_and_failing(presence).then(|| node.clone()));
             } else if let Some(report) = presence.dependents.as_ref().filter(|report| report.is_complete) {
                 let certs = report.certs.iter().chain(&report.served);
                 let certs = certs.filter_map(|cert| certus_wire::cert_id(Some(cert)).ok());
@@ -119,4 +120,12 @@ impl ClusterView {
 pub(crate) fn programs_lack_root(presence: &v1::Presence, root: &Sha256) -> bool {
     let kept = presence.dependents.as_ref().filter(|kept| kept.has_roots);
     kept.is_some_and(|kept| kept.roots.iter().all(|own| own != root.as_bytes()))
+}
+
+/// Returns true if a worker does not report what its programs have loaded, but that a reload or a check fails.
+pub(crate) fn is_older_and_failing(presence: &v1::Presence) -> bool {
+    let mut reasons =
+        presence.dependents.iter().flat_map(|report| &report.failures).filter_map(|one| one.why.as_ref());
+    !presence.reports_in_force
+        && reasons.any(|why| why.code == u32::from(certus_pki::error_code::DELIVERY.number()))
 }

@@ -3,7 +3,7 @@
 use certus_pki::{Certificate, Feature, Lifetime, NodeSubject, defaults};
 
 use crate::limits::PLAN_TOLERANCE;
-use crate::tests::{World, key, manager, operator};
+use crate::tests::{World, key, manager, operator, secret};
 use crate::{
     Command, IssueDecision, LifeCycleCommand, Refusal, Target, bare_id_certs, node_subject, plan_join,
 };
@@ -80,4 +80,9 @@ fn a_bare_id_stays_listed_if_the_crl_of_its_removed_manager_cannot_take_the_revo
     let bare = bare_id_certs(&world.store, world.now).unwrap();
     let has = |id: &str| bare.iter().any(|(node, _)| node.id.as_str() == id);
     assert_eq!(["early", "postgres", "m1"].map(has), [false, true, true]);
+    let cert = crate::node(&world.store, &operator()).unwrap().unwrap().newest;
+    let report =
+        LifeCycleCommand::ReportCompromise { node: manager("m1"), salt: secret(9), cert, by: operator() };
+    world.apply(&report.into()).unwrap();
+    assert!(bare_id_certs(&world.store, world.now).unwrap().is_empty());
 }

@@ -12,6 +12,9 @@ use crate::context::Context;
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
 
+const FINAL_LIST: &str = "some are from a removed manager, whose revocation list cannot grow: programs that read lists accept them until \
+    they expire. This ends its issuers, and much else that --dry-run shows: certus manager remove ID --compromised";
+
 pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagnostic> {
     let names = |names: &[TokenName]| names.iter().map(TokenName::to_string).collect();
     let add_sans = names(&set.san);
@@ -35,7 +38,17 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
             count(revoked.count, "certificate"),
             named(&revoked.names)
         ));
-        token.effects.iter().for_each(|effect| context.terminal.note(&effect.text));
+        for effect in &token.effects {
+            context.terminal.note(&match &effect.outcome[..] {
+                "list_cannot_grow" => FINAL_LIST.to_owned(),
+                _ => effect.text.clone(),
+            });
+        }
+    }
+    if !set.remove_san.is_empty() {
+        context.terminal.note(
+            "earlier certificates of nodes and ACME clients keep a removed name until they expire; after the renewal, revoke them by serial: certus cert list --all",
+        );
     }
     Ok(Exit::Done)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use certus_pki::defaults::PROGRAMS_MAX;
 use certus_pki::{CertId, Diagnostic, Sha256, UnixTime};
-use certus_wire::status::{bound_failure, explanation_to_wire};
+use certus_wire::status::{bound_failure, explanation_to_wire, is_passing};
 use certus_wire::{FAILURES_AT_ONCE, cert_id_to_wire, v1};
 
 /// One former certificate for each entry and each workload. With more, a report could exceed its limit.
@@ -60,7 +60,9 @@ impl State {
     }
 
     fn failure(&self) -> Option<v1::ProgramFailure> {
-        let why = self.refusal.as_ref().or(self.fault.as_ref())?;
+        // A manager may be waiting for the fault to be mended.
+        let lasting = self.refusal.as_ref().filter(|why| !is_passing(why));
+        let why = lasting.or(self.fault.as_ref()).or(self.refusal.as_ref())?;
         let mut failure = v1::ProgramFailure {
             node: String::new(),
             name: self.name.clone(),
@@ -136,6 +138,17 @@ mod tests {
         let all = report([program(&[1, 2]), failing, not_renewed, refused, State::default()]);
         assert_eq!((all.has_lists, all.lists), (true, vec![vec![2]]));
         assert_eq!((all.has_failing_lists, all.failing_lists.len()), (true, 0));
+    }
+
+    #[test]
+    fn a_manager_that_does_not_sign_yet_hides_no_fault() {
+        let reported = |refusal| {
+            let [refusal, fault] =
+                [refusal, error_code::DELIVERY].map(|code| Some(Diagnostic::new(code, "it fails")));
+            State { refusal, fault, ..State::default() }.failure().unwrap().why.unwrap().code
+        };
+        assert_eq!(reported(error_code::DEADLINE), u32::from(error_code::DELIVERY.number()));
+        assert_eq!(reported(error_code::ALREADY_REVOKED), u32::from(error_code::ALREADY_REVOKED.number()));
     }
 
     #[test]

@@ -7,7 +7,7 @@ use certus_pki::SpiffeId;
 use certus_wire::v1;
 
 use crate::state::presence::MOVES_WITHIN;
-use crate::state::view::Connected;
+use crate::state::view::{Connected, is_older_and_failing};
 
 /// How long a worker counts although nothing is known of its programs: it or its manager restarts, or it
 /// is of a version that does not report their CRLs.
@@ -67,7 +67,9 @@ impl Wait {
             Managers::Steady => AWAY_FOR,
         };
         for (worker, presence) in connected {
-            if lacks_list(presence, &self.needed, is_harmless) {
+            if lacks_list(presence, &self.needed, is_harmless)
+                || (is_harmless && is_older_and_failing(presence))
+            {
                 self.lacked_at.insert(worker.clone(), waited);
             } else if presence.dependents.as_ref().is_some_and(|report| report.is_complete) {
                 self.lacked_at.remove(worker);
@@ -103,6 +105,7 @@ mod tests {
         Fails,
         ChecksNothing,
         Older,
+        OlderFails,
         Away,
         Moving,
         AtSilentManager,
@@ -130,6 +133,12 @@ mod tests {
                 }
                 Worker::ChecksNothing => Some(base),
                 Worker::Older => Some(v1::Dependents::default()),
+                Worker::OlderFails => {
+                    let code = certus_pki::error_code::DELIVERY.number().into();
+                    let why = Some(v1::Explanation { code, ..Default::default() });
+                    let failures = vec![v1::ProgramFailure { why, ..Default::default() }];
+                    Some(v1::Dependents { failures, ..Default::default() })
+                }
                 Worker::Away | Worker::Moving | Worker::AtSilentManager => None,
             };
             let presence =
@@ -163,6 +172,7 @@ mod tests {
         check(&[(0, Fails)], [true, false]);
         check(&[(14, Older)], [true, true]);
         check(&[(15, Older)], [false, false]);
+        check(&[(15, OlderFails)], [true, false]);
         check(&[(0, Away)], [true, true]);
         check(&[(2, Away)], [false, false]);
         check(&[(14, Moving)], [true, true]);

@@ -45,7 +45,11 @@ fn finishing_waits_for_what_programs_may_serve() {
     let done = reports(Some([].into()));
     assert_eq!(waits(world, &stale), [replaced].into());
     assert_eq!(waits(world, &done), [].into());
+    assert_eq!(waits(world, &reports(None)), [replaced, newest].into(), "an older worker may still reload");
+    world.wait(Lifetime::from_secs(75));
     assert_eq!(waits(world, &reports(None)), [newest].into());
+    let failing = Usage { older_failing: [worker("db-1")].into(), ..reports(None) };
+    assert_eq!(waits(world, &failing), [replaced, newest].into());
 
     let without_root = Usage { without_root: [worker("db-1")].into(), ..done.clone() };
     for usage in [stale.clone(), without_root, done] {
