@@ -4,7 +4,8 @@
 //! Paths, owners and commands come from the plan only. It calls no manager, and writes nothing where the worker stages.
 
 use std::fs::{File, TryLockError};
-use std::os::unix::fs::MetadataExt;
+use std::io::Read;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,20 +138,19 @@ impl Delivery {
         let mut has_told = false;
         while begin.elapsed() < LOCK_WAIT_MAX {
             let delivery = self.clone();
-            if let Some(locked) = blocking(move || delivery.try_lock()).await?? {
+            if let Some(locked) = blocking(move || delivery.try_lock(has_told)).await?? {
                 return Ok(locked);
             }
             if begin.elapsed() > LOCK_TOLD_AFTER && !std::mem::replace(&mut has_told, true) {
-                tracing::warn!(
-                    "waiting for another delivery, whose commands or writes still run; it serves the worker meanwhile"
-                );
+                tracing::warn!("waiting for another delivery, whose commands or writes still run");
             }
             sleep(LOCK_POLL).await;
         }
         Err(Diagnostic::new(error_code::DIRECTORY_IN_USE, "another delivery does not end").hint("stop it"))
     }
 
-    fn try_lock(&self) -> Result<Option<Locked>, Diagnostic> {
+    /// `has_waited` is true if the holder of the lock has had time to write its process id there.
+    fn try_lock(&self, has_waited: bool) -> Result<Option<Locked>, Diagnostic> {
         let is_worker = self.delivery_dir.is_none();
         let staged = if is_worker { Directory::open(&self.staging) } else { Directory::walk(&self.staging) };
         let no_staging = |error| {
@@ -177,7 +177,14 @@ impl Delivery {
         };
         let lock = data_file::open_own(&path.join(names::LOCK)).map_err(unusable)?;
         match lock.try_lock() {
-            Ok(()) => Ok(Some(Locked { staged: Staged(staged), state_dir, access, is_worker, _lock: lock })),
+            Ok(()) => {
+                // A full disk must not stop the delivery.
+                let _ = lock.write_all_at(format!("{:10}", std::process::id()).as_bytes(), 0);
+                Ok(Some(Locked { staged: Staged(staged), state_dir, access, is_worker, _lock: lock }))
+            }
+            Err(TryLockError::WouldBlock) if has_waited && is_of_ended_process(&lock) => {
+                state_dir.remove(names::LOCK).map(|()| None).map_err(unusable)
+            }
             Err(TryLockError::WouldBlock) => Ok(None),
             Err(TryLockError::Error(error)) => Err(unusable(error)),
         }
@@ -268,6 +275,13 @@ impl Lists {
             key_ids: crls.into_iter().filter_map(|crl| crl.authority_key_id).collect(),
         }
     }
+}
+
+/// Returns true if the process in a lock file has ended. A write that cannot be killed keeps its lock.
+fn is_of_ended_process(lock: &File) -> bool {
+    let mut text = String::new();
+    let pid = lock.take(16).read_to_string(&mut text).ok().and_then(|_| text.trim().parse().ok());
+    pid.is_some_and(certus_os::system::is_zombie)
 }
 
 /// Writes only the roots and CRLs of an entry that has this `fault`.

@@ -89,6 +89,8 @@ pub(super) struct Files {
     pub(super) generation: Option<String>,
     /// Identifies that generation by whichever path it is reached.
     pub(super) place: Option<String>,
+    /// The entry to which their directory belonged at the latest write, if that was another one.
+    pub(super) rival: Option<String>,
     /// True if the latest write has changed them.
     #[serde(skip)]
     pub(super) is_new: bool,

@@ -110,6 +110,9 @@ impl Writes {
     /// Marks the entries whose writes still run as busy, and as failed if that lasts. Returns true if that is new.
     pub(super) fn mark(&self, records: &mut Records) -> bool {
         let mut is_new = false;
+        for (_, record) in records.iter_mut().filter(|(name, _)| self.queued.contains_key(*name)) {
+            record.is_busy = true;
+        }
         for (name, running) in &self.running {
             let Some(record) = records.get_mut(name) else { continue };
             record.is_busy = true;
@@ -127,8 +130,15 @@ impl Writes {
     }
 
     fn start_queued(&mut self, records: &Records) {
-        for (name, write) in std::mem::take(&mut self.queued) {
-            if self.running.contains_key(&name) {
+        // An entry that was refused comes after its rival, which so keeps a directory that was deleted.
+        let rival = |name: &String| records.get(name).and_then(|record| record.files.rival.as_ref());
+        let mut queued = Vec::from_iter(std::mem::take(&mut self.queued));
+        queued.sort_by_key(|(name, _)| rival(name).is_some());
+        for (name, write) in queued {
+            let ahead = rival(&name).and_then(|rival| self.running.get(rival));
+            if self.running.contains_key(&name)
+                || ahead.is_some_and(|ahead| ahead.since.elapsed() < WRITE_MAX)
+            {
                 self.queued.insert(name, write);
             } else {
                 let running = self.spawn(write, records);
@@ -158,14 +168,21 @@ impl Writes {
 
 impl Permit {
     /// Takes a directory for this entry, unless another entry writes there, or has written the generation at `place`.
-    pub(super) fn claim(&self, directory: (u64, u64), place: Option<&str>) -> Result<(), Diagnostic> {
+    pub(super) fn claim(
+        &self,
+        directory: (u64, u64),
+        place: Option<&str>,
+        files: &mut Files,
+    ) -> Result<(), Diagnostic> {
         let mut directories = self.directories.lock();
         directories.remove(&self.name);
         self.check_wanted()?;
         let writer = directories.iter().find(|(_, theirs)| **theirs == directory).map(|(other, _)| other);
         let author =
             self.places.iter().find(|(_, theirs)| Some(theirs.as_str()) == place).map(|(other, _)| other);
-        if let Some(other) = writer.or(author) {
+        files.rival = writer.or(author).cloned();
+        if let Some(other) = &files.rival {
+            files.place = None;
             let why = Diagnostic::new(error_code::ALREADY_EXISTS, "another entry has the same directory");
             return Err(why
                 .fact("entry", other)
@@ -216,7 +233,7 @@ mod tests {
     /// Returns a write of this content into a directory, which hangs until the end of `hang`.
     fn write(name: &str, directory: u64, content: &'static str, hang: Option<mpsc::Receiver<()>>) -> Write {
         let work = move |files: &mut Files, permit: &Permit| {
-            permit.claim((0, directory), None)?;
+            permit.claim((0, directory), None, files)?;
             let _ = hang.map(|hang| hang.recv());
             permit.check_wanted()?;
             *files = Files { content: Some(content.to_owned()), is_new: true, ..Files::default() };
@@ -262,6 +279,16 @@ mod tests {
         drop(hang);
         until(&mut writes, &mut records, |_, records| has(records, "nfs", "third"));
         assert!(writes.is_finished());
+    }
+
+    #[test]
+    fn a_refused_entry_does_not_overtake_its_rival_in_a_later_delivery() {
+        let (mut writes, mut records) = (Writes::default(), Records::new());
+        records.entry("link".to_owned()).or_default().files.rival = Some("web".to_owned());
+        writes.start(vec![write("link", 1, "new", None), write("web", 1, "new", None)], &mut records);
+        assert!(writes.queued.contains_key("link"));
+        until(&mut writes, &mut records, |writes, _| writes.is_finished());
+        assert!(has(&records, "web", "new") && records["link"].state == State::Failed);
     }
 
     #[test]

@@ -72,7 +72,7 @@ pub(super) fn entry(
     let (meta, dir) = opened.map_err(|error| with_hint(cannot("open", &spec.dir, error)))?;
     let out = Generations::of(dir, Access { mode: spec.mode, owner, group });
     let place = out.place();
-    permit.claim((meta.dev(), meta.ino()), place.as_deref()).inspect_err(|_| last.place = None)?;
+    permit.claim((meta.dev(), meta.ino()), place.as_deref(), last)?;
     let current = out.current(&names, pem::TEXT_BYTES_MAX as u64);
     if current.is_some() && current == last.generation && last.content.as_ref() == Some(&content) {
         last.place = place;

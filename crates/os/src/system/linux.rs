@@ -86,6 +86,11 @@ pub(super) fn account_name(uid: u32) -> Option<String> {
     })
 }
 
+/// Returns true if a process has ended, but is still there. A thread that hangs in the kernel keeps its files open.
+pub fn is_zombie(pid: u32) -> bool {
+    fs::read_to_string(format!("/proc/{pid}/status")).is_ok_and(|status| status.contains("\nState:\tZ"))
+}
+
 /// Returns a text that differs between machines, and stays the same until the next boot.
 pub fn boot_id() -> Option<String> {
     Some(fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned())

@@ -43,6 +43,11 @@ pub(super) fn account_name(uid: u32) -> Option<String> {
     output_of("/usr/bin/id", &["-un", &uid.to_string()])
 }
 
+/// Returns false: the state of other processes is not known.
+pub fn is_zombie(_pid: u32) -> bool {
+    false
+}
+
 /// Returns a text that differs between machines, and stays the same while the process runs. Other systems than
 /// macOS have only their host name for that.
 pub fn boot_id() -> Option<String> {

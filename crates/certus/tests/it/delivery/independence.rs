@@ -3,7 +3,7 @@
 use std::fs;
 
 use rustix::process::Signal;
-use test_requirements::is_root;
+use test_requirements::{has_linux_calls, has_program, is_root};
 
 use super::{
     cluster, configure, deliver, staging_worker, text, wait_for_status, wait_until_current, with_path_unit,
@@ -157,7 +157,7 @@ fn an_entry_does_not_take_the_directory_of_another_by_a_link() {
 }
 
 #[test]
-fn deliver_reloads_once_for_a_revocation_although_it_cannot_save_its_outcome() {
+fn without_a_saved_outcome_deliver_reloads_for_a_revocation_and_not_at_each_request() {
     if !is_root("`certus deliver`") {
         return;
     }
@@ -167,12 +167,20 @@ fn deliver_reloads_once_for_a_revocation_although_it_cannot_save_its_outcome() {
         let node = staging_worker(&world);
         wait_until_current(&node, "", 1);
         // In the place of the temporary file. Dropping it lets the delivery end, also if the test fails.
-        let mut name = tempfile::Builder::new();
-        let obstacle =
-            name.prefix(".outcome.json.new").rand_bytes(0).tempdir_in(world.path("delivered")).unwrap();
+        let mut obstacle = None;
+        let is_in_place = || {
+            let mut name = tempfile::Builder::new();
+            obstacle =
+                name.prefix(".outcome.json.new").rand_bytes(0).tempdir_in(world.path("delivered")).ok();
+            obstacle.is_some()
+        };
+        until("no outcome is being saved", is_in_place, || node.log());
+        let runs = || text(&world, "runs").len();
+        let before = runs();
         revoke(&world, "ann", &["loaded.pem"]);
+        // The worker has repeated its request five times by then. A reload soon after another is repeated once.
         node.wait_for_log("has not delivered");
-        assert_eq!(text(&world, "runs"), "\n\n");
+        assert!(runs() <= before + 2, "{} runs", runs());
         drop(obstacle);
         until("the outcome is saved", || !super::is_failing(&world, "a"), || node.log());
     });
@@ -189,4 +197,33 @@ fn a_metric_shows_that_a_reload_was_refused() {
         let line = format!("certus_task_failing{{task=\"reload\"}} {value}");
         until(&line, || ask(&world.path("w"), "/metrics").contains(&line), || node.log());
     }
+}
+
+#[test]
+fn a_lock_that_stays_taken_is_reported_and_that_of_an_ended_process_is_replaced() {
+    if !has_program("python3") || !has_linux_calls("the state of a process") {
+        return;
+    }
+    let (world, _manager) = cluster();
+    configure(&world, "certificates: [{names: app, dir: a}]");
+    let node = worker(&world);
+    wait_until_current(&node, "", 1);
+    // Its main thread ends, and another one keeps the file open, as one does that hangs in the kernel.
+    let program = "import ctypes, fcntl, os, threading, time
+lock = os.open('w/programs/lock', os.O_WRONLY)
+fcntl.flock(lock, fcntl.LOCK_EX)
+os.write(lock, b'%10d' % os.getpid())
+threading.Thread(target=time.sleep, args=(600,)).start()
+open('locked', 'w')
+while not os.path.exists('end'):
+    time.sleep(0.05)
+ctypes.CDLL(None).pthread_exit(0)
+";
+    let holder = world.daemon_with(world.command_of("python3".as_ref(), &["-c", program]));
+    until("it has the lock", || world.path("locked").exists(), || holder.log());
+    revoke(&world, "ann", &[]);
+    wait_for_status(&world, &["a: the worker has not delivered"]);
+    world.write("end", "");
+    revoke(&world, "bob", &["a/crl.pem"]);
+    until("the fault has ended", || !super::is_failing(&world, "a"), || node.log());
 }

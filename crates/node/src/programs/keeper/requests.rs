@@ -91,15 +91,13 @@ impl Session<'_> {
     async fn poll(&mut self, mut open: OpenRequest) {
         let dir = self.keeper.outcome_dir();
         let outcome = blocking(move || Outcome::read(&dir)).await.unwrap_or_default();
-        if outcome.request != open.request.id && self.keeper.programs.delivery_dir.is_some() {
+        if outcome.request != open.request.id {
+            let is_own = self.keeper.programs.delivery_dir.is_none();
             if open.unanswered_since.get_or_insert_with(Instant::now).elapsed() > UNANSWERED_MAX {
-                self.delivery_fault = Some(
-                    Diagnostic::new(error_code::DELIVERY, "`certus deliver` has not delivered the staged files")
-                        .fact("staged in", self.keeper.dir.display())
-                        .hint("systemctl status certus-deliver.path certus-deliver.service; without systemd, run `certus deliver` as root"),
-                );
+                self.delivery_fault =
+                    Some(explain_unanswered(is_own).fact("staged in", self.keeper.dir.display()));
             }
-            if open.written_at.elapsed() > REPEAT.pause(open.writes) {
+            if !is_own && open.written_at.elapsed() > REPEAT.pause(open.writes) {
                 open.writes = open.writes.saturating_add(1);
                 open.written_at = Instant::now();
                 // A failure shows as a request that is not answered.
@@ -152,4 +150,18 @@ impl Session<'_> {
         self.delivery_fault = Some(why);
         self.request_at = self.retry_at().min(self.request_at);
     }
+}
+
+fn explain_unanswered(is_own: bool) -> Diagnostic {
+    let (message, hint) = match is_own {
+        true => (
+            "the worker has not delivered the staged files",
+            "see its log, and whether an earlier worker process is still there",
+        ),
+        false => (
+            "`certus deliver` has not delivered the staged files",
+            "systemctl status certus-deliver.path certus-deliver.service; without systemd, run `certus deliver` as root",
+        ),
+    };
+    Diagnostic::new(error_code::DELIVERY, message).hint(hint)
 }
