@@ -33,8 +33,9 @@ pub use command::{
 };
 pub use decide::{Decision, Write, apply, apply_from, decide};
 pub use life_cycle::{
-    Acceptance, Effect, Effects, Notice, Outcome, Outstanding, Presence, RenewReason, Standing, Standings,
-    Subject, Usage, dependents_to_renew, finish_waits_for, next_steps, outstanding, preview, standing,
+    Acceptance, Effect, Effects, Notice, OLDER_RELOADS_WITHIN, Outcome, Outstanding, Presence, RenewReason,
+    Standing, Standings, Subject, Usage, dependents_to_renew, finish_waits_for, next_steps, outstanding,
+    preview, standing,
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use matching::{Difference, Granted, check_rule, match_rule};

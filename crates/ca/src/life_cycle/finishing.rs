@@ -12,7 +12,7 @@ use crate::tables::{get, key};
 
 /// How long a worker of an earlier version has to reload a program, or to report that it cannot: the default limit of
 /// `then`, and a check.
-const OLDER_RELOADS_WITHIN: Lifetime = Lifetime::from_secs(75);
+pub const OLDER_RELOADS_WITHIN: Lifetime = Lifetime::from_secs(75);
 
 /// What the connected workers say of the certificates of their programs and workloads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

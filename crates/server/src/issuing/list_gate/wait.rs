@@ -3,14 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use certus_ca::OLDER_RELOADS_WITHIN;
 use certus_pki::SpiffeId;
+use certus_runtime::clock::duration;
 use certus_wire::v1;
 
 use crate::state::presence::MOVES_WITHIN;
 use crate::state::view::{Connected, is_older_and_failing};
 
 /// How long a worker counts although nothing is known of its programs: it or its manager restarts, or it
-/// is of a version that does not report their CRLs.
+/// is of a version that does not report their CRLs, and nothing signs meanwhile.
 pub(super) const UNKNOWN_FOR: Duration = Duration::from_secs(15);
 /// How long any other worker counts that is not connected. It opens a new stream after each renewal.
 const AWAY_FOR: Duration = Duration::from_millis(1_500);
@@ -77,10 +79,12 @@ impl Wait {
             }
         }
         self.lacked_at.retain(|_, at| waited < *at + away_for.max(UNKNOWN_FOR));
-        let unknown = self
-            .expected
-            .iter()
-            .filter(|worker| waited < if connected.contains_key(worker) { UNKNOWN_FOR } else { away_for });
+        let unknown_for = |worker| match connected.get(worker) {
+            Some(presence) if is_harmless && !presence.reports_in_force => duration(OLDER_RELOADS_WITHIN),
+            Some(_) => UNKNOWN_FOR,
+            None => away_for,
+        };
+        let unknown = self.expected.iter().filter(|worker| waited < unknown_for(*worker));
         unknown.chain(self.lacked_at.keys()).cloned().collect()
     }
 }
@@ -171,8 +175,9 @@ mod tests {
         check(&[(0, Lacks), (1, Has)], [false, false]);
         check(&[(0, Fails)], [true, false]);
         check(&[(14, Older)], [true, true]);
-        check(&[(15, Older)], [false, false]);
-        check(&[(15, OlderFails)], [true, false]);
+        check(&[(15, Older)], [true, false]);
+        check(&[(75, Older)], [false, false]);
+        check(&[(75, OlderFails)], [true, false]);
         check(&[(0, Away)], [true, true]);
         check(&[(2, Away)], [false, false]);
         check(&[(14, Moving)], [true, true]);
