@@ -144,7 +144,7 @@ fn traffic(number: usize, count: usize) -> v1::Traffic {
             v1::Failure { why: Some(why), count: 3, last_at: now, address: "10.0.0.7:50000".to_owned() };
         let failures: Vec<_> = (place >= 8).then_some(failure).into_iter().collect();
         let failing = !failures.is_empty() && number % SERVICES.len() == 14;
-        let certs = vec![v1::LiveCert { serial_end: number as u64, live: 2 }];
+        let certs = vec![v1::LiveCert { serial_end: number as u64, live: 2, kept: 0 }];
         v1::Link {
             dialed,
             name: "main".to_owned(),
@@ -155,6 +155,7 @@ fn traffic(number: usize, count: usize) -> v1::Traffic {
             failures,
             failing,
             certs,
+            ..v1::Link::default()
         }
     };
     let listener = v1::Endpoint {

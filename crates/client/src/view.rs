@@ -5,6 +5,7 @@
 pub mod alarms;
 pub mod flows;
 pub mod format;
+pub mod gaps;
 pub mod manual;
 pub mod node;
 pub mod node_state;

@@ -5,6 +5,7 @@ pub(crate) mod credential_task;
 pub(crate) mod dependents;
 pub(crate) mod enrol;
 pub(crate) mod events;
+mod gaps;
 pub(crate) mod readmission;
 pub(crate) mod recovery;
 pub(crate) mod renew;

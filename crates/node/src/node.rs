@@ -200,6 +200,7 @@ impl Node {
             .for_each(|member| member.dependents = Some((dependents.clone(), dependents.section())));
         node.keep_programs(&data_dir, programs, options.publish, &dependents, state.clone());
         let installation = installation(identity_dir.path(), &stored.identity);
+        let reported_state = state.subscribe();
         let task = CredentialTask {
             identity: stored.identity,
             dir: identity_dir,
@@ -241,7 +242,7 @@ impl Node {
             events.clone(),
             reports,
             clocks,
-            Reported { installation, dependents, traffic },
+            Reported { installation, dependents, traffic, state: reported_state },
             watch_stop,
         ));
         tasks.spawn(async move {
@@ -380,8 +381,9 @@ impl Node {
         let issuing_store = self.credential_store.clone();
         Admin {
             reasons: Arc::new(move || {
-                let warning = state.as_ref().and_then(|state| state.borrow().warning.clone());
-                let warnings = warning.into_iter().chain(issuing_store.warnings());
+                let unsaved = state.as_ref().map(|state| state.borrow().clone()).unwrap_or_default();
+                let unsaved = unsaved.unsaved_certificate.into_iter().chain(unsaved.unsaved_trust);
+                let warnings = unsaved.chain(issuing_store.warnings());
                 reasons(&credentials, state.as_ref()).into_iter().chain(warnings).collect()
             }),
             metrics: Arc::new(exported),

@@ -7,7 +7,7 @@ mod token_source;
 
 pub use issuer::Issuer;
 pub use provider::{BrowserLogin, DeviceLogin, Provider, ProviderClient};
-pub use token_review::TokenReview;
+pub use token_review::{Review, TokenReview};
 pub use token_source::{OidcSource, TokenSource};
 
 use certus_pki::{Diagnostic, error_code};

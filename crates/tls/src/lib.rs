@@ -90,6 +90,8 @@ pub use compat::*;
 pub use connections::connection::BearerCaller;
 pub use connections::connection_info::{ConnectionId, ConnectionInfo, CutRecord, PeerIdentity};
 pub use connections::lifecycle::{Action, Cut, CutReason, Lifecycle};
+#[doc(hidden)]
+pub use connections::registry::LiveConnection;
 pub use connections::registry::{ChangedBy, Holder, Registry};
 pub use credentials::{Credentials, Follower, Publisher, sweep_each_second};
 pub use error::{HandshakeError, explain_read_error, explain_source};

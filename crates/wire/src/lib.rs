@@ -93,6 +93,10 @@ pub const KEPT_AT_ONCE: usize = 200;
 /// The number of failures in a [`v1::Dependents`]. With more, a request could exceed its limit.
 pub const FAILURES_AT_ONCE: usize = 10;
 
+/// The claim by which a rule for pods requires TokenReview; its value is `*`. No token of Kubernetes has it, so such a
+/// rule admits nobody at an older manager.
+pub const REVIEW_CLAIM: &str = "certus-token-review";
+
 /// The path of every call, `/certus.v1.Service/Method`, in the order of the protocol.
 ///
 /// A test compares the table of required permissions with this list.

@@ -18,6 +18,10 @@ pub const CODES_MAX: usize = 4;
 pub const OTHERS: &str = "others";
 /// The most certificates of one link: callers without an identity can share a link.
 const CERTS_MAX: usize = 8;
+/// The most groups of kept connections that a node names.
+const KEPT_MAX: usize = 8;
+/// The most groups with an expired certificate. The node cannot tell which of them matter.
+const EXPIRED_MAX: usize = 16;
 
 /// Returns the part of a serial by which reports name a certificate.
 pub fn serial_end(serial: &Serial) -> u64 {
@@ -59,6 +63,20 @@ pub fn bound(traffic: &mut v1::Traffic, bytes_max: usize) {
     traffic.links = kept;
 }
 
+/// Makes a node's report of its gaps short and printable, and removes what only a manager may set.
+pub fn bound_gaps(gaps: &mut v1::Gaps) {
+    gaps.node = String::new();
+    gaps.lists_fail = false;
+    for (groups, max) in [(&mut gaps.first_kept, KEPT_MAX), (&mut gaps.expired, EXPIRED_MAX)] {
+        groups.truncate(max);
+        groups.shrink_to_fit();
+    }
+    for kept in gaps.first_kept.iter_mut().chain(&mut gaps.expired) {
+        [&mut kept.name, &mut kept.peer, &mut kept.setting].into_iter().for_each(bound_text);
+    }
+    gaps.unsaved_trust.iter_mut().chain(&mut gaps.unsaved_certificate).for_each(bound_explanation);
+}
+
 fn take(room: &mut usize, message: &impl Message) -> bool {
     room.checked_sub(message.encoded_len()).map(|left| *room = left).is_some()
 }
@@ -66,6 +84,7 @@ fn take(room: &mut usize, message: &impl Message) -> bool {
 fn bound_link(link: &mut v1::Link) {
     bound_text(&mut link.name);
     bound_text(&mut link.peer);
+    bound_text(&mut link.kept_by);
     link.certs.truncate(CERTS_MAX);
     link.failures.truncate(CODES_MAX);
     for failure in &mut link.failures {
@@ -77,6 +96,10 @@ fn bound_link(link: &mut v1::Link) {
 /// Adds `link` to `sums`, which keeps one failure: the newest, with the number of all.
 pub fn add(sums: &mut v1::Link, link: v1::Link) {
     sums.live = sums.live.saturating_add(link.live);
+    sums.kept = sums.kept.saturating_add(link.kept);
+    if link.kept > 0 {
+        sums.kept_by = link.kept_by;
+    }
     sums.accepted = sums.accepted.saturating_add(link.accepted);
     sums.last_at = sums.last_at.max(link.last_at);
     sums.failures.extend(link.failures);

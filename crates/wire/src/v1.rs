@@ -447,6 +447,50 @@ pub struct WatchReport {
     /// Once the manager has stated the feature `reports`, and after a change, at most every ten seconds.
     #[prost(message, optional, tag = "8")]
     pub traffic: ::core::option::Option<Traffic>,
+    /// In the first report, with each new epoch, and after a change. Older nodes never send it.
+    #[prost(message, optional, tag = "9")]
+    pub gaps: ::core::option::Option<Gaps>,
+}
+/// Where a node's enforcement of its trust is incomplete.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Gaps {
+    /// Empty in the node's own report.
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    /// The number of open connections with revoked or distrusted peers, and the first of them.
+    #[prost(uint32, tag = "2")]
+    pub kept: u32,
+    #[prost(message, repeated, tag = "3")]
+    pub first_kept: ::prost::alloc::vec::Vec<KeptConnections>,
+    /// Why the trust in force is not stored. A restart would load the former one.
+    #[prost(message, optional, tag = "4")]
+    pub unsaved_trust: ::core::option::Option<Explanation>,
+    /// Why the certificate in force is not stored.
+    #[prost(message, optional, tag = "5")]
+    pub unsaved_certificate: ::core::option::Option<Explanation>,
+    /// True if the delivery of CRLs to one of its programs fails. Set by the manager, from Dependents.
+    #[prost(bool, tag = "6")]
+    pub lists_fail: bool,
+    /// The first connections that are kept after the certificate of their peer has expired. No revocation names such a
+    /// certificate, so the manager adds those of revoked nodes to `kept`.
+    #[prost(message, repeated, tag = "7")]
+    pub expired: ::prost::alloc::vec::Vec<KeptConnections>,
+}
+/// The connections of one listener or peer entry with one revoked or distrusted peer.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeptConnections {
+    /// True for a peer entry, false for a listener.
+    #[prost(bool, tag = "1")]
+    pub dialed: bool,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub peer: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "4")]
+    pub live: u32,
+    /// The setting that keeps them, such as `on_revocation: keep`.
+    #[prost(string, tag = "5")]
+    pub setting: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchUpdate {
@@ -593,6 +637,9 @@ pub struct ClusterStatus {
     /// Missing if no webhook is set.
     #[prost(message, optional, tag = "104")]
     pub webhook: ::core::option::Option<WebhookStatus>,
+    /// The connected nodes that report a gap.
+    #[prost(message, repeated, tag = "110")]
+    pub gaps: ::prost::alloc::vec::Vec<Gaps>,
 }
 /// The settings that operators can change while the cluster runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1002,7 +1049,7 @@ pub struct Copied {
     #[prost(int64, tag = "3")]
     pub since: i64,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ManagerState {
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
@@ -1014,6 +1061,9 @@ pub struct ManagerState {
     /// The last contact of any other manager with one that does not respond.
     #[prost(int64, optional, tag = "4")]
     pub heard: ::core::option::Option<i64>,
+    /// Set if it cannot ask TokenReview, although it could before or a rule requires it.
+    #[prost(message, optional, tag = "5")]
+    pub review_fault: ::core::option::Option<Explanation>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnrecordedCert {
@@ -1126,6 +1176,9 @@ pub struct Presence {
     /// True if the node and its manager report what its programs have in force.
     #[prost(bool, tag = "9")]
     pub reports_in_force: bool,
+    /// Its last report. Missing if the node or its manager is older.
+    #[prost(message, optional, tag = "10")]
+    pub gaps: ::core::option::Option<Gaps>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OverdueNode {
@@ -1896,6 +1949,12 @@ pub struct EnforcementReply {
     /// Nodes in `pending` that are in a later generation, and so ignore every change of trust.
     #[prost(message, repeated, tag = "9")]
     pub ahead: ::prost::alloc::vec::Vec<Presence>,
+    /// The connected nodes that report a gap.
+    #[prost(message, repeated, tag = "10")]
+    pub gaps: ::prost::alloc::vec::Vec<Gaps>,
+    /// The connected nodes that cannot report one, because they or their managers are older. Missing from an older manager.
+    #[prost(message, optional, tag = "11")]
+    pub gaps_unknown: ::core::option::Option<Names>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Offline {
@@ -2264,6 +2323,9 @@ pub struct RollCallReply {
     pub understands: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(message, optional, tag = "6")]
     pub keys: ::core::option::Option<ManagerKeys>,
+    /// As in ManagerState.
+    #[prost(message, optional, tag = "7")]
+    pub review_fault: ::core::option::Option<Explanation>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heard {
@@ -2291,6 +2353,9 @@ pub struct Traffic {
     /// True if links or endpoints were left out.
     #[prost(bool, tag = "5")]
     pub incomplete: bool,
+    /// True if the links have `kept`. Older nodes do not report it.
+    #[prost(bool, tag = "6")]
+    pub tells_kept: bool,
 }
 /// The connections of one listener or peer entry with one other party.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2321,6 +2386,11 @@ pub struct Link {
     /// The peer's certificates in the open connections.
     #[prost(message, repeated, tag = "9")]
     pub certs: ::prost::alloc::vec::Vec<LiveCert>,
+    /// Those of `live` that a revocation of the peer would not cut at once, and the setting that keeps them.
+    #[prost(uint32, tag = "10")]
+    pub kept: u32,
+    #[prost(string, tag = "11")]
+    pub kept_by: ::prost::alloc::string::String,
 }
 /// Connections that were refused, failed or were cut with one error code.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2341,8 +2411,11 @@ pub struct LiveCert {
     /// The last eight bytes of the serial.
     #[prost(fixed64, tag = "1")]
     pub serial_end: u64,
+    /// The connections that its revocation would cut at once, and the others.
     #[prost(uint32, tag = "2")]
     pub live: u32,
+    #[prost(uint32, tag = "3")]
+    pub kept: u32,
 }
 /// A listener or a peer entry.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2421,6 +2494,9 @@ pub struct ListFlowsRequest {
     pub ending_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(fixed64, repeated, tag = "8")]
     pub ending_serials: ::prost::alloc::vec::Vec<u64>,
+    /// And those of these nodes, which go on running but whose issuer is distrusted.
+    #[prost(string, repeated, tag = "9")]
+    pub distrusted_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FlowList {
@@ -2479,6 +2555,14 @@ pub struct FlowEnd {
     /// The node that reports that failure.
     #[prost(string, tag = "8")]
     pub failure_by: ::prost::alloc::string::String,
+    /// For a revocation: those of `live` that this end cuts at once, and those that it keeps. The rest is unknown.
+    #[prost(uint64, tag = "9")]
+    pub cut: u64,
+    #[prost(uint64, tag = "10")]
+    pub kept: u64,
+    /// The first of the listeners or peer entries that keep them, without `peer` and `live`.
+    #[prost(message, repeated, tag = "11")]
+    pub kept_by: ::prost::alloc::vec::Vec<KeptConnections>,
 }
 /// A node, a service, or another caller or server.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -15,6 +15,7 @@ replicas: 3
 cluster: ""
 
 # Lets the managers ask Kubernetes whether the pod of a token still exists. Adds a ClusterRole, and restarts no manager.
+# Rules with `certus admit add --require-review` need it.
 tokenReview: false
 
 # Keeps the ConfigMap RELEASE-root, with the pin and the roots, in each namespace whose pods are admitted. Adds a ClusterRole that

@@ -94,6 +94,9 @@ pub(crate) struct AddRule {
     /// Service of these pods, whose names they get; may be repeated [default: the one named as the account]
     #[arg(long, value_name = "NAME", value_delimiter = ',', conflicts_with = "issuer")]
     pub(crate) service: Vec<String>,
+    /// Admit and renew these pods only if Kubernetes confirms the token by TokenReview
+    #[arg(long, conflicts_with = "issuer")]
+    pub(crate) require_review: bool,
     /// A claim that must match; the value may end in *; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = claim)]
     pub(crate) claim: Vec<(String, String)>,

@@ -154,7 +154,7 @@ pub(super) fn renewals(replies: &ManagerReplies) -> Check {
         Err(check) => return check,
     };
     let now = UnixTime::from_secs(status.now);
-    let findings = findings(status, &RENEWALS);
+    let findings = findings(status, &[&RENEWALS[..], &Kind::GAPS].concat());
     let last = |all: &[v1::Authority]| all.iter().map(|one| UnixTime::from_secs(one.not_after)).max();
     let issuer = last(&status.issuers);
     let root = last(&status.roots);

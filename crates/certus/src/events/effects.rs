@@ -12,6 +12,7 @@ use crate::output::flows::FlowData;
 use crate::output::format;
 use crate::output::terminal::{Exit, count, thousands};
 use certus_client::view::flows::{self, Row};
+use certus_client::view::gaps::Fate;
 
 /// The names that a line of text shows. JSON has more.
 const NAMES_SHOWN: usize = 5;
@@ -22,9 +23,26 @@ const NAMES_TO_CHECK: usize = 20;
 struct DryRun<'a> {
     dry_run: bool,
     effects: &'a [EffectReport],
-    /// The live connections that a revocation would end.
+    /// The live connections that a revocation concerns.
     #[serde(skip_serializing_if = "Option::is_none")]
-    connections: Option<Vec<FlowData>>,
+    connections: Option<Vec<EndingData>>,
+}
+
+/// A flow, and how many of its live connections would be cut, kept, or either.
+#[derive(Serialize)]
+struct EndingData {
+    #[serde(flatten)]
+    flow: FlowData,
+    cut: u64,
+    kept: u64,
+    unknown: u64,
+}
+
+impl EndingData {
+    fn of(row: &Row<'_>) -> EndingData {
+        let Fate { cut, kept, unknown } = Fate::of(row.flow);
+        EndingData { flow: FlowData::of(row), cut, kept, unknown }
+    }
 }
 
 /// Converts a manager's reply.
@@ -45,7 +63,7 @@ pub(crate) async fn dry_run(
     let report = DryRun {
         dry_run: true,
         effects: &effects,
-        connections: Some(rows.iter().map(FlowData::of).collect()),
+        connections: Some(rows.iter().map(EndingData::of).collect()),
     };
     context.terminal.report(&report, || {
         format!("dry run   nothing was changed{}{}", lines(&effects), cuts(&list, &rows))
@@ -53,24 +71,39 @@ pub(crate) async fn dry_run(
     Ok(Exit::Done)
 }
 
-/// Returns the lines with the live connections that would be cut. Each begins with a line break.
+/// Returns the lines with the live connections that would be cut, and those that would not. Each begins with a line
+/// break.
 fn cuts(list: &v1::FlowList, rows: &[Row<'_>]) -> String {
-    let total = rows.iter().fold(0, |sum: u64, row| sum.saturating_add(row.live()));
     let at_least = if list.more { "at least " } else { "" };
-    let mut text =
-        format!("\ncuts      {at_least}{}, {}", count(total, "live connection"), flows::coverage(list));
-    for row in rows.iter().take(NAMES_TO_CHECK) {
-        let live = row.number(|end| end.live);
-        text += &format!(
-            "\n          {} → {} ({}): {live}; reported by {}",
-            row.caller.label,
-            row.server.label,
-            row.names(),
-            row.reported_by()
-        );
+    let block = |label: &str, remark: &str, of: fn(Fate) -> u64| {
+        let total = count(of(Fate::of_all(list)), "live connection");
+        let mut text = format!("\n{label:<9} {at_least}{total}, {remark}");
+        let rows: Vec<_> = rows.iter().filter(|row| of(Fate::of(row.flow)) > 0).collect();
+        for row in rows.iter().take(NAMES_TO_CHECK) {
+            let number = of(Fate::of(row.flow));
+            let live = if number == row.live() { row.number(|end| end.live) } else { thousands(number) };
+            text += &format!(
+                "\n          {} → {} ({}): {live}; reported by {}",
+                row.caller.label,
+                row.server.label,
+                row.names(),
+                row.reported_by()
+            );
+        }
+        if rows.len() > NAMES_TO_CHECK {
+            text += &format!("\n          and {} more pairs; --json has them", rows.len() - NAMES_TO_CHECK);
+        }
+        text
+    };
+    let all = Fate::of_all(list);
+    let mut text = block("cuts", &flows::coverage(list), |fate| fate.cut);
+    if all.kept > 0 {
+        text += &block("keeps", "by the settings of the nodes", |fate| fate.kept);
     }
-    if rows.len() > NAMES_TO_CHECK {
-        text += &format!("\n          and {} more pairs; --json has them", rows.len() - NAMES_TO_CHECK);
+    if all.unknown > 0 {
+        text += &block("unknown", "for which an older version does not report `on_revocation`", |fate| {
+            fate.unknown
+        });
     }
     text
 }

@@ -8,12 +8,15 @@ use certus_wire::v1;
 use serde::Serialize;
 
 use crate::context::Context;
-use crate::output::format;
+use crate::output::format::{self, DiagnosticData};
 use crate::output::terminal::count;
+use certus_client::view::gaps;
 use certus_client::view::node_state::ahead;
 
 /// The longest wait of one call, shorter than the managers' limit.
 const WAIT_STEP: Duration = Duration::from_secs(5);
+/// The most gaps in a text. JSON has more.
+pub(crate) const GAPS_SHOWN: usize = 20;
 
 /// The enforcement of a revocation by the nodes, as data.
 #[derive(Serialize)]
@@ -27,6 +30,22 @@ pub(crate) struct EnforcementData {
     /// Nodes of `pending` that may have used a removed or silent manager, and have no other one yet.
     moving: Vec<String>,
     offline: Vec<OfflineData>,
+    /// The limits of `enforced`.
+    gaps: Vec<GapData>,
+}
+
+/// A condition by which a withdrawal or a renewal is not fully in force.
+#[derive(Serialize)]
+pub(crate) struct GapData {
+    kind: &'static str,
+    #[serde(flatten)]
+    why: DiagnosticData,
+}
+
+impl GapData {
+    pub(crate) fn of(kind: &'static str, why: &Diagnostic) -> GapData {
+        GapData { kind, why: why.into() }
+    }
 }
 
 impl EnforcementData {
@@ -46,6 +65,7 @@ impl EnforcementData {
             pending: reply.pending.clone(),
             moving: reply.moving.clone(),
             offline: offline.collect(),
+            gaps: gaps::of_enforcement(reply).iter().map(|(kind, why)| GapData::of(kind, why)).collect(),
         }
     }
 }
@@ -105,10 +125,12 @@ pub(crate) async fn wait(
 pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
     let took =
         reply.took_us.map_or_else(String::new, |took| format!(" in {}", format::duration(took.into())));
+    let limits = gaps::of_enforcement(reply);
+    let except = if limits.is_empty() { "" } else { ", with the limits below" };
     let mut lines = vec![match reply.connected {
         0 => "enforced  by the manager; no other node is connected".to_owned(),
         _ => format!(
-            "enforced  {} of {}{took}",
+            "enforced  {} of {}{took}{except}",
             reply.enforced,
             count(reply.connected.into(), "connected node")
         ),
@@ -118,6 +140,13 @@ pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
             .cut_after_us
             .map_or_else(String::new, |after| format!(" after {}", format::duration(after.into())));
         lines.push(format!("cut       {}{after}", count(reply.cut.into(), "live connection")));
+    }
+    for (label, why) in limits.iter().take(GAPS_SHOWN) {
+        lines.push(format!("{label:<9} {}", why.message));
+        lines.extend(details(why).map(|detail| format!("          {detail}")));
+    }
+    if limits.len() > GAPS_SHOWN {
+        lines.push(format!("          and {} more; --json has them", limits.len() - GAPS_SHOWN));
     }
     if let Some([nodes, remedy]) = ahead(&reply.ahead, 0) {
         lines.extend([format!("pending   {nodes}"), format!("          {remedy}")]);
@@ -141,6 +170,11 @@ pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
         lines.push(format!("offline   {}", offline.join(", ")));
     }
     lines.join("\n")
+}
+
+/// Formats the facts and the hint of a diagnostic, one in each line.
+pub(crate) fn details(why: &Diagnostic) -> impl Iterator<Item = String> {
+    why.facts.iter().map(|(label, value)| format!("{label}: {value}")).chain(why.hint.clone())
 }
 
 /// Formats a worker without a connection to a manager, and since when.

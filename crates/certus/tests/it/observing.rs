@@ -4,4 +4,5 @@ mod browser;
 mod connections;
 mod dashboard;
 mod fixture;
+mod kept;
 pub(crate) mod webhook;

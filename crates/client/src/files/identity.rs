@@ -189,9 +189,7 @@ impl IdentityDir {
         // Other programs read it from its file.
         let path = self.path.join(CREDENTIALS);
         let Some(text) = read_text(&path)? else { return Ok(()) };
-        let chain =
-            Certificate::many_from_pem(&text).map_err(|error| FileError::content(&path, error.explain()))?;
-        let chain: Vec<Vec<u8>> = chain.into_iter().map(|certificate| certificate.der).collect();
+        let chain = stored_chain(&path, &text)?;
         let derived = self.path.join(derived_names(&chain).0);
         // After a renewal on a full disk, the files may still have the former certificate and its key.
         let leaf = certificates(chain.get(..1).unwrap_or_default());
@@ -199,6 +197,15 @@ impl IdentityDir {
             return Ok(());
         }
         data_file::write_if_changed(&derived, certificates(&current_chain(bundle, &chain)).as_bytes())
+    }
+
+    /// Writes the derived files again if a full disk has left them outdated.
+    #[doc(hidden)]
+    pub fn restore_derived(&self, bundle: &Bundle) -> Result<(), FileError> {
+        let _guard = self.writing();
+        let path = self.path.join(CREDENTIALS);
+        let Some(text) = read_text(&path)? else { return Ok(()) };
+        self.store_derived(&stored_key(&text), &stored_chain(&path, &text)?, bundle)
     }
 
     fn store_bundle_unlocked(&self, bundle: &Bundle) -> Result<(), FileError> {
@@ -242,9 +249,7 @@ impl IdentityDir {
             let key = match is_locked {
                 false => self.key_pem(&key, &path)?,
                 // The stored text: encrypting the key again would give another one each time.
-                true => {
-                    Zeroizing::new(text.split("-----BEGIN CERTIFICATE").next().unwrap_or_default().to_owned())
-                }
+                true => stored_key(&text),
             };
             ignore_full_disk(self.store_derived(&key, &chain, &bundle))?;
         } else {
@@ -493,6 +498,17 @@ const BUNDLE_LABEL: &str = "CERTUS BUNDLE";
 
 fn certificates(chain: &[Vec<u8>]) -> String {
     chain.iter().map(|der| pem::encode(pem::CERTIFICATE, der)).collect()
+}
+
+/// Returns the key in the text of the authoritative file, as it is written there.
+fn stored_key(text: &str) -> Zeroizing<String> {
+    Zeroizing::new(text.split("-----BEGIN CERTIFICATE").next().unwrap_or_default().to_owned())
+}
+
+fn stored_chain(path: &Path, text: &str) -> Result<Vec<Vec<u8>>, FileError> {
+    let chain =
+        Certificate::many_from_pem(text).map_err(|error| FileError::content(path, error.explain()))?;
+    Ok(chain.into_iter().map(|certificate| certificate.der).collect())
 }
 
 /// Ignores, with a warning, that a full disk delays a file that can be written later.

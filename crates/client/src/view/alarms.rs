@@ -11,6 +11,7 @@ use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 
 use super::format::{self, at, count, short_node};
+use super::gaps;
 use super::node_state::{NodeState, ahead};
 use crate::readmission::readmission_hint;
 pub use kind::{Kind, Severity};
@@ -46,6 +47,7 @@ pub fn of(status: &v1::ClusterStatus) -> Vec<Alarm> {
     found.authorities();
     found.renewals();
     found.nodes();
+    found.gaps();
     found.outstanding();
     found.routine();
     if let Some((kind, why)) = bare_ids(status) {
@@ -278,6 +280,27 @@ impl Found<'_> {
             why.message = format!("{name}: {}", why.message);
             let is_complete = status.programs_failing <= status.program_failures.len() as u64;
             self.add(Kind::ProgramFails, vec![name], is_complete, why);
+        }
+    }
+
+    /// Adds the alarms about withdrawn access that may remain.
+    fn gaps(&mut self) {
+        let status = self.status;
+        for node in &status.gaps {
+            for (kind, why) in [
+                (Kind::ConnectionKept, gaps::kept(node)),
+                (Kind::TrustUnsaved, gaps::unsaved_trust(node)),
+                (Kind::CertificateUnsaved, gaps::unsaved_certificate(node)),
+            ] {
+                let Some(why) = why else { continue };
+                self.add(kind, vec![short_node(&node.node)], status.gaps.len() < LISTED_MAX, why);
+            }
+        }
+        for manager in &status.manager_states {
+            let Some(why) = explained(&manager.review_fault) else { continue };
+            let id = short_node(&manager.node);
+            let message = format!("manager {id}: {}", why.message);
+            self.add(Kind::ReviewFails, vec![id], true, Diagnostic { message, ..why });
         }
     }
 

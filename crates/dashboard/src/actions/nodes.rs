@@ -5,6 +5,7 @@ use std::time::Duration;
 use certus_client::view::alarms::named;
 use certus_client::view::flows;
 use certus_client::view::format::{self, count, short_node, thousands};
+use certus_client::view::gaps::{self, Fate};
 use certus_client::view::node::{lifetime_text, state_text};
 use certus_pki::{Diagnostic, Reason, error_code};
 use certus_wire::v1;
@@ -70,8 +71,13 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
                 String::new()
             };
             let note = more + &table.note;
+            let all = Fate::of_all(&list);
             Block::Table(Table {
-                title: "Live connections that it cuts",
+                title: if all.kept == 0 && all.unknown == 0 {
+                    "Live connections that it cuts"
+                } else {
+                    "Live connections: not all are cut"
+                },
                 if_empty: "None is reported.",
                 note,
                 ..table
@@ -114,7 +120,11 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
 fn effects(effects: &[v1::Effect], is_done: bool) -> Vec<Message> {
     let message = |effect: &v1::Effect| {
         let number = if effect.count > 0 { format!(" ({})", thousands(effect.count)) } else { String::new() };
-        let tone = if effect.outcome == "revoked" && is_done { Tone::Bad } else { Tone::Quiet };
+        let tone = match effect.outcome.as_str() {
+            "revoked" if is_done => Tone::Bad,
+            "kept" if effect.subject == "connection" => Tone::Warning,
+            _ => Tone::Quiet,
+        };
         Message::new(
             &if is_done { effect.outcome.replace('_', " ") } else { "would be".to_owned() },
             tone,
@@ -136,10 +146,13 @@ fn enforced(reply: &v1::EnforcementReply) -> Vec<Message> {
         reply.enforced,
         count(reply.cut.into(), "live connection")
     );
+    let limits = gaps::of_enforcement(reply);
     let mut messages = vec![match reply.pending.is_empty() {
+        true if !limits.is_empty() => Message::new("in part", Tone::Warning, &text),
         true => Message::new("enforced", Tone::Good, &text),
         false => Message::new("pending", Tone::Warning, &text).detail(ids(reply.pending.iter().collect())),
     }];
+    messages.extend(limits.iter().map(|(label, why)| Message::of(label, Tone::Warning, why)));
     if !reply.offline.is_empty() {
         let message =
             Message::new("away", Tone::Warning, "These workers learn of it when they reach a manager.");

@@ -122,6 +122,9 @@ fn place(kind: Kind) -> (&'static str, &'static str) {
         | Kind::Copied
         | Kind::LaterGeneration
         | Kind::Behind
+        | Kind::ConnectionKept
+        | Kind::TrustUnsaved
+        | Kind::CertificateUnsaved
         | Kind::ListsAwaited
         | Kind::Unrecorded => ("Nodes", "/nodes"),
         Kind::ProgramFails | Kind::ServicesOverdue | Kind::DueByHand => {
@@ -133,6 +136,7 @@ fn place(kind: Kind) -> (&'static str, &'static str) {
         Kind::NoQuorum
         | Kind::OlderData
         | Kind::TokenFails
+        | Kind::ReviewFails
         | Kind::SignatureNeeded
         | Kind::ManagerAway
         | Kind::RootNeeded

@@ -10,7 +10,7 @@ use certus_client::api::{Api, ApiError, PendingApproval};
 use certus_client::files::IdentityDir;
 use certus_os::files::FileError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Bundle, Certificate, Directive, ErrorCode, Sha256, SpiffeId, UnixTime, error_code};
+use certus_pki::{Certificate, Directive, ErrorCode, Sha256, SpiffeId, UnixTime, error_code};
 use certus_runtime::clock::jitter;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::ownership::Ownership;
@@ -43,8 +43,10 @@ pub(crate) struct State {
     pub(crate) failed: Option<Diagnostic>,
     /// Set while no peer is accepted because revocation data is stale.
     pub(crate) closed: Option<Diagnostic>,
-    /// Set if the node works but needs attention.
-    pub(crate) warning: Option<Diagnostic>,
+    /// Set while the certificate in force is not stored, or not in the files for other programs.
+    pub(crate) unsaved_certificate: Option<Diagnostic>,
+    /// Set while the trust in force is not stored.
+    pub(crate) unsaved_trust: Option<Diagnostic>,
     /// The managers' refusals of the node's certificate.
     pub(crate) refused: CertificateRefusals,
 }
@@ -121,6 +123,7 @@ impl CredentialTask {
                 },
             }
         }
+        self.save_before_stop().await;
         for waiter in self.waiters {
             let _ = waiter.send(Err(RenewError::Ended));
         }
@@ -297,10 +300,7 @@ impl CredentialTask {
                 }
                 self.schedule.request();
             }
-            CredentialEvent::DirectoryReturned => {
-                let current = self.publisher.current().bundle().clone();
-                self.store_bundle(current).await;
-            }
+            CredentialEvent::DirectoryReturned => self.save_trust().await,
         }
     }
 
@@ -312,14 +312,6 @@ impl CredentialTask {
         let dir = self.dir.clone();
         let ownership = self.ownership.clone();
         spawn_blocking(move || ownership.write(|| write(&dir))).await.ok().flatten()
-    }
-
-    /// Stores the bundle for the next start.
-    pub(super) async fn store_bundle(&self, bundle: Arc<Bundle>) {
-        if let Some(Err(error)) = self.write(move |dir| dir.store_bundle(&bundle)).await {
-            let why = error.explain();
-            tracing::error!(code = %why.code, %why, "a change of trust is in force, but cannot be stored");
-        }
     }
 
     pub(super) fn record_contact(&mut self) {

@@ -19,8 +19,10 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
+use crate::member::credential_task::State;
 use crate::member::dependents::Dependents;
 use crate::member::events::{CredentialEvent, Enforced, WatchEvent};
+use crate::member::gaps;
 
 /// The longest pause between attempts, so that a manager that is back is found soon, even after a long
 /// absence.
@@ -37,9 +39,9 @@ const STAY_MIN: Duration = Duration::from_secs(15 * 60);
 /// Random part of the stay, so that nodes do not move together.
 const STAY_SPREAD: Duration = Duration::from_secs(15 * 60);
 
-/// How often expiring peer certificates are checked. Connections outlive their peer's identity by this at
-/// most.
-const HOLDER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How often expiring peer certificates and the node's gaps are checked. Connections outlive their peer's identity by
+/// this at most.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The first report and one more. A newer report replaces one that was not sent.
 const REPORTS_QUEUED_MAX: usize = 2;
@@ -51,6 +53,7 @@ pub(crate) struct Reported {
     pub(crate) dependents: Dependents,
     /// The newest report of the node's connections.
     pub(crate) traffic: watch::Receiver<Option<v1::Traffic>>,
+    pub(crate) state: watch::Receiver<State>,
 }
 
 /// Watches until the credential task ends or `stop` is cancelled.
@@ -147,7 +150,7 @@ async fn watch_once(
     events: &mpsc::Sender<CredentialEvent>,
     enforced: &mut watch::Receiver<Enforced>,
     clocks: &mut ClockCheck,
-    Reported { installation, dependents, traffic }: &Reported,
+    Reported { installation, dependents, traffic, state }: &Reported,
     attempts: &mut Attempts,
 ) -> StreamEnd {
     let (reports, outgoing) = mpsc::channel(REPORTS_QUEUED_MAX);
@@ -163,7 +166,13 @@ async fn watch_once(
     let kept_now = || credentials.current().bundle().kept().live(credentials.now(), KEPT_AT_ONCE);
     let mut reported_kept = kept_now();
     let kept = (!reported_kept.is_empty()).then(|| kept_to_wire(&reported_kept));
-    let first = v1::WatchReport { understands: Features::own_names(), kept, ..report(reported.epoch, 0) };
+    let mut reported_gaps = gaps::report(credentials, state);
+    let first = v1::WatchReport {
+        understands: Features::own_names(),
+        kept,
+        gaps: Some(reported_gaps.clone()),
+        ..report(reported.epoch, 0)
+    };
     if reports.send(first).await.is_err() {
         return StreamEnd::TaskEnded;
     }
@@ -198,20 +207,21 @@ async fn watch_once(
     let mut knows_reports = false;
     let mut traffic = traffic.clone();
     traffic.mark_changed();
-    let mut holder_checks = tokio::time::interval(HOLDER_CHECK_INTERVAL);
-    holder_checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut checks = tokio::time::interval(CHECK_INTERVAL);
+    checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             () = tokio::time::sleep_until(reselect_at), if api.addresses().len() > 1 => {
                 return StreamEnd::ReselectManager;
             }
-            _ = holder_checks.tick(), if knows_holders == Some(true) => {
+            _ = checks.tick(), if knows_holders == Some(true) => {
                 let expiring = credentials.expiring_peers(HOLDERS_AT_ONCE);
-                if expiring.is_empty() {
+                let gaps = changed(&mut reported_gaps, gaps::report(credentials, state));
+                if expiring.is_empty() && gaps.is_none() {
                     continue;
                 }
                 let holders = expiring.into_iter().map(cert_id_to_wire).collect();
-                if reports.send(v1::WatchReport { holders, ..report(reported.epoch, 0) }).await.is_err() {
+                if reports.send(v1::WatchReport { holders, gaps, ..report(reported.epoch, 0) }).await.is_err() {
                     return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
                 }
             }
@@ -271,16 +281,16 @@ async fn watch_once(
                     Err(error) => return StreamEnd::Failed(error),
                 }
             }
-            changed = enforced.changed() => {
+            outcome = enforced.changed() => {
                 let now = *enforced.borrow_and_update();
-                if changed.is_err() {
+                if outcome.is_err() {
                     return StreamEnd::TaskEnded;
                 }
                 if now.epoch > reported.epoch || now.cut > reported.cut {
                     let cut = u32::try_from(now.cut - reported.cut).unwrap_or(u32::MAX);
-                    let before = std::mem::replace(&mut reported_kept, kept_now());
-                    let kept = (before != reported_kept).then(|| kept_to_wire(&reported_kept));
-                    if reports.send(v1::WatchReport { kept, ..report(now.epoch, cut) }).await.is_err() {
+                    let kept = changed(&mut reported_kept, kept_now()).as_ref().map(kept_to_wire);
+                    let gaps = changed(&mut reported_gaps, gaps::report(credentials, state));
+                    if reports.send(v1::WatchReport { kept, gaps, ..report(now.epoch, cut) }).await.is_err() {
                         return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
                     }
                 }
@@ -297,6 +307,11 @@ async fn watch_once(
             }
         }
     }
+}
+
+/// Returns `current` if it differs from `reported`, which it replaces.
+fn changed<T: Clone + PartialEq>(reported: &mut T, current: T) -> Option<T> {
+    (std::mem::replace(reported, current) != *reported).then(|| reported.clone())
 }
 
 fn parse_update(update: &v1::WatchUpdate) -> Result<WatchEvent, ApiError> {

@@ -6,9 +6,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use certus_pki::defaults::REPORT_INTERVAL;
-use certus_pki::{KeyPolicy, Purpose, UnixTime};
+use certus_pki::{CertId, KeyPolicy, UnixTime};
 use certus_runtime::clock::duration;
-use certus_tls::Action;
+use certus_tls::LiveConnection;
 use certus_wire::traffic::{REPORT_BYTES_MAX, bound, condition_to_wire, serial_end};
 use certus_wire::v1;
 use tokio::sync::{RwLock, watch};
@@ -61,26 +61,16 @@ impl Proxy {
         let outbound: Vec<_> = self.peers.iter().map(|running| running.current.get()).collect();
         let own = self.context.wallet.own();
         let mut links = self.context.links.current(own.now());
-        own.registry().each_live(|name, purpose, peer, cert| {
-            let is_dialed = purpose == Purpose::Server;
+        for LiveConnection { name, is_dialed, peer, cert, kept_by, .. } in own.registry().reported(own.now())
+        {
             let entry =
-                outbound.iter().map(|one| &one.dialer.spec).find(|spec| is_dialed && spec.name == name);
-            let listener =
-                inbound.iter().map(|(one, _)| &one.spec).find(|spec| !is_dialed && spec.name == name);
-            if is_dialed && name == MANAGERS && entry.is_none_or(|entry| entry.id.to_string() != peer) {
-                return;
+                outbound.iter().map(|one| &one.dialer.spec).find(|spec| is_dialed && spec.name == *name);
+            if is_dialed && *name == *MANAGERS && entry.is_none_or(|entry| entry.id.to_string() != peer) {
+                continue;
             }
-            let link = links.entry((is_dialed, name.to_owned(), entry.map_or(peer, party_of))).or_default();
-            link.live += 1;
-            let tls = entry.map(|spec| &spec.tls).or(listener.map(|spec| &spec.tls));
-            // A revocation does not end the others.
-            let cert = cert.filter(|_| tls.is_none_or(|tls| tls.lifecycle.on_revocation != Action::Keep));
-            let Some(serial_end) = cert.map(|cert| serial_end(&cert.serial)) else { return };
-            match link.certs.iter_mut().find(|known| known.serial_end == serial_end) {
-                Some(known) => known.live += 1,
-                None => link.certs.push(v1::LiveCert { serial_end, live: 1 }),
-            }
-        });
+            let link = links.entry((is_dialed, name.to_string(), entry.map_or(peer, party_of))).or_default();
+            count(link, cert, kept_by);
+        }
         let links =
             links.into_iter().map(|((dialed, name, peer), link)| v1::Link { dialed, name, peer, ..link });
         let mut links: Vec<v1::Link> = links.collect();
@@ -89,9 +79,28 @@ impl Proxy {
         let listeners =
             inbound.iter().map(|(one, bound)| of_listener(&one.spec, bound.map(|at| at.to_string())));
         let endpoints = listeners.chain(outbound.iter().map(|one| of_peer(&one.dialer.spec))).collect();
-        let mut traffic = v1::Traffic { links, endpoints, since: since.secs(), ..v1::Traffic::default() };
+        let mut traffic =
+            v1::Traffic { links, endpoints, since: since.secs(), tells_kept: true, ..v1::Traffic::default() };
         bound(&mut traffic, REPORT_BYTES_MAX);
         traffic
+    }
+}
+
+/// Adds a live connection to its link.
+fn count(link: &mut v1::Link, cert: Option<CertId>, kept_by: Option<String>) {
+    let kept = u32::from(kept_by.is_some());
+    link.live += 1;
+    link.kept += kept;
+    if let Some(setting) = kept_by {
+        link.kept_by = setting;
+    }
+    let Some(serial_end) = cert.map(|cert| serial_end(&cert.serial)) else { return };
+    match link.certs.iter_mut().find(|known| known.serial_end == serial_end) {
+        Some(known) => {
+            known.live += 1 - kept;
+            known.kept += kept;
+        }
+        None => link.certs.push(v1::LiveCert { serial_end, live: 1 - kept, kept }),
     }
 }
 

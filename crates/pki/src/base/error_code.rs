@@ -147,6 +147,8 @@ codes! {
     NO_RULE_ADMITS = 2111;
     /// The token of an OpenID Connect issuer could not be obtained.
     NO_OIDC_TOKEN = 2112;
+    /// A manager cannot ask Kubernetes whether the pod of a token exists.
+    NO_TOKEN_REVIEW = 2113;
 
     /// The caller lacks the permission for this call.
     PERMISSION_DENIED = 2201;
@@ -266,6 +268,8 @@ codes! {
     ACTION_DUE = 3316;
     /// Certificates have the bare id of their node as the common name.
     BARE_ID = 3317;
+    /// A connection with a revoked or distrusted peer stays open.
+    CONNECTION_KEPT = 3318;
 
     /// There is already data at the place for new data.
     ALREADY_EXISTS = 4101;

@@ -31,6 +31,10 @@ pub(crate) async fn join_by_token(
     let state = &context.state;
     let of_options = judgement.verdicts.iter().filter(|verdict| verdict.candidate.version.is_none());
     let granted = of_options.filter_map(|verdict| verdict.matched.as_ref().ok()).next();
+    if judgement.requires_review() {
+        let message = "a rule for this pod requires TokenReview, and this node would renew without a token";
+        return Err(Diagnostic::new(error_code::VERSIONS_DIFFER, message).hint("upgrade this node's image"));
+    }
     let Some((pod, granted)) = judgement.pod.as_ref().zip(granted) else {
         let why = Diagnostic::new(
             error_code::VERSIONS_DIFFER,

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use aws_lc_rs::rand::fill;
 use certus_ca::{Command, CreateToken, Reply};
+use certus_client::view::gaps;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Directive, Epoch, Feature, Grant, JoinToken, Lifetime, Role, SpiffeId, error_code};
 use certus_wire::v1::rotate_root_request::Step;
@@ -155,7 +156,9 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn forbid_workload(&self, request: Request<v1::WorkloadRequest>) -> Answer<v1::EventReply> {
-        self.forbid(request.get_ref(), caller_of(&request)?).await.map(Response::new)
+        let mut reply = self.forbid(request.get_ref(), caller_of(&request)?).await?;
+        reply.effects.extend(super::reports::kept_after(&self.context, &reply.certs).await);
+        Ok(Response::new(reply))
     }
 
     async fn list_workloads(&self, _request: Request<v1::ListWorkloadsRequest>) -> Answer<v1::WorkloadList> {
@@ -194,17 +197,24 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn revoke(&self, request: Request<v1::RevokeRequest>) -> Answer<v1::RevokeReply> {
         self.catch_up_for(&request.get_ref().name).await;
-        self.revoke_named(request.get_ref(), caller_of(&request)?).await.map(Response::new)
+        let mut reply = self.revoke_named(request.get_ref(), caller_of(&request)?).await?;
+        reply.effects.extend(super::reports::kept_after(&self.context, &reply.certs).await);
+        Ok(Response::new(reply))
     }
 
     async fn preview(&self, request: Request<v1::PreviewRequest>) -> Answer<v1::PreviewReply> {
         let by = caller_of(&request)?;
         let cert = peer_of(&request)?.peer.cert;
-        self.effects_of(request.get_ref(), &Reporter { node: &by, cert }).await.map(Response::new)
+        let mut reply = self.effects_of(request.get_ref(), &Reporter { node: &by, cert }).await?;
+        let cluster = self.context.identity.cluster.as_str();
+        reply.effects.extend(reply.connections.iter().flat_map(|list| gaps::effects(list, cluster)));
+        Ok(Response::new(reply))
     }
 
     async fn carry_out(&self, request: Request<v1::EventRequest>) -> Answer<v1::EventReply> {
-        self.event(request.get_ref(), caller_of(&request)?).await.map(Response::new)
+        let mut reply = self.event(request.get_ref(), caller_of(&request)?).await?;
+        reply.effects.extend(super::reports::kept_after(&self.context, &reply.certs).await);
+        Ok(Response::new(reply))
     }
 
     async fn revocation_lists(

@@ -61,6 +61,10 @@ pub(super) async fn cluster_wide(
     let ahead = connected.values().filter(|node| later_generation(node, generation).is_some());
     all.ahead = ahead.take(NAMED_MAX).cloned().collect();
     all.offline = offline(context, &connected)?.0;
+    all.gaps = gaps(context, &connected)?;
+    let unknown: Vec<_> = connected.values().filter(|node| node.gaps.is_none()).collect();
+    let names = unknown.iter().take(NAMED_MAX).map(|node| node.node.clone()).collect();
+    all.gaps_unknown = Some(v1::Names { count: unknown.len() as u64, names });
     // Workers that joined after the restored backup was made still serve traffic, but cannot watch.
     let unrecorded = restored.map_err(|error| refuse(&error))?.certs;
     for cert in unrecorded.into_iter().filter(|cert| cert.refused.is_none()) {
@@ -74,6 +78,30 @@ pub(super) async fn cluster_wide(
     }
     all.offline.retain(|offline| !all.moving.contains(&offline.node));
     Ok(all)
+}
+
+/// Returns the reports of the first nodes that have a gap.
+pub(super) fn gaps(context: &ManagerContext, connected: &Connected) -> Result<Vec<v1::Gaps>, Status> {
+    let read = context.state.scan(|view| {
+        let mut all = Vec::new();
+        for node in connected.values() {
+            let lists_fail = node.dependents.as_ref().is_some_and(|report| report.has_failing_lists);
+            let mut gaps = v1::Gaps { lists_fail, ..node.gaps.clone().unwrap_or_default() };
+            for expired in std::mem::take(&mut gaps.expired) {
+                let Ok(peer) = expired.peer.parse::<SpiffeId>() else { continue };
+                let record = certus_ca::node(view, &peer)?.filter(|record| record.identity == peer);
+                if record.is_some_and(|record| record.state != NodeState::Active) {
+                    gaps.kept = gaps.kept.saturating_add(expired.live);
+                    gaps.first_kept.push(expired);
+                }
+            }
+            if gaps != v1::Gaps::default() && all.len() < NAMED_MAX {
+                all.push(v1::Gaps { node: node.node.clone(), ..gaps });
+            }
+        }
+        Ok(all)
+    });
+    read.map_err(|error| refuse(&error))
 }
 
 /// Returns the generation of a connected node if it is later than that of the cluster.
@@ -132,6 +160,8 @@ pub(super) async fn local(
         pending: named(seen.pending),
         offline: Vec::new(),
         ahead: Vec::new(),
+        gaps: Vec::new(),
+        gaps_unknown: None,
         cut: seen.cut,
         cut_after_us: seen.cut_after.map(micros),
         took_us: seen.took.map(micros),

@@ -126,6 +126,7 @@ impl v1::node_server::Node for Node {
         let context = self.context.clone();
         let understands = Features::of_names(&first.understands);
         let stream = context.presence.arrived(&node, context.state.now(), node_epoch, &understands);
+        context.presence.gaps_reported(&node, stream, first.gaps);
         let from = address.map(tracing::field::display);
         info!(%node, enforces = %node_epoch, from, "watch started");
         context.older_data.compare_epoch(&node, node_epoch);
@@ -239,6 +240,8 @@ impl Watcher<'_> {
                 report = reports.next() => match report {
                     Some(Ok(report)) => {
                         let enforced = certus_wire::epoch(report.enforced.as_ref());
+                        // First, because the epoch ends the wait of a command.
+                        self.context.presence.gaps_reported(self.node, self.stream, report.gaps);
                         self.context.presence.reported(self.node, self.stream, enforced, report.cut);
                         if let Some(kept) = &report.kept {
                             self.context.unknown_certificates.kept.report(self.node, kept, self.context.state.now());

@@ -153,7 +153,13 @@ impl v1::quorum_server::Quorum for Quorum {
     async fn roll_call(&self, request: Request<v1::RollCallRequest>) -> Answer<v1::RollCallReply> {
         let opens_root = self.context.root_data_key.is_held_after(request.get_ref().applied).await;
         let keys = crate::life_cycle::key_places::report(&self.context);
-        Ok(Response::new(self.context.managers.answer_poll(opens_root, self.context.dir.autolock(), keys)))
+        let review_fault = self.context.admission.review_fault();
+        Ok(Response::new(self.context.managers.answer_poll(
+            opens_root,
+            self.context.dir.autolock(),
+            keys,
+            review_fault,
+        )))
     }
 
     async fn use_root_key(&self, request: Request<v1::RootKeyRequest>) -> Answer<v1::RootKeyReply> {

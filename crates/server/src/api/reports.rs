@@ -1,6 +1,9 @@
 //! Answers questions about connections from the reports at all managers.
 
-use certus_ca::NodeState;
+use std::time::Duration;
+
+use certus_ca::{Holder, NodeState};
+use certus_client::view::gaps;
 use certus_pki::{CertId, SpiffeId};
 use certus_raft::storage::blocking;
 use certus_wire::traffic::serial_end;
@@ -11,6 +14,9 @@ use crate::state::group::REPLY_WITHIN;
 use crate::state::manager_clients::ManagerClient;
 use crate::state::replicated_state::StateError;
 use crate::state::reports::flows;
+
+/// How long the reply to a revocation waits for the reports at other managers. One that hangs must not hold it up.
+const AFTER_COMMIT_WITHIN: Duration = Duration::from_millis(300);
 
 /// Returns the flows of the nodes that are connected to this manager.
 pub(super) fn flows_here(context: &ManagerContext, request: &v1::ListFlowsRequest) -> v1::FlowList {
@@ -24,11 +30,19 @@ pub(super) async fn flows(
     context: &ManagerContext,
     request: &v1::ListFlowsRequest,
 ) -> Result<v1::FlowList, StateError> {
+    flows_within(context, request, REPLY_WITHIN).await
+}
+
+async fn flows_within(
+    context: &ManagerContext,
+    request: &v1::ListFlowsRequest,
+    within: Duration,
+) -> Result<v1::FlowList, StateError> {
     let call = |mut client: ManagerClient| {
         let request = request.clone();
         async move { client.flows_here(request).await }
     };
-    let mut lists = context.managers.request_others(call, REPLY_WITHIN).await;
+    let mut lists = context.managers.request_others(call, within).await;
     let others = context.managers.others().into_iter().map(|manager| manager.node.to_string());
     let managers_missing =
         others.filter(|manager| lists.iter().all(|list| list.manager != *manager)).collect();
@@ -54,6 +68,51 @@ pub(super) async fn ended_by(
     context: &ManagerContext,
     revoked: &[CertId],
 ) -> Result<v1::FlowList, StateError> {
+    flows(context, &ending(context, revoked)?).await
+}
+
+/// Returns the effects on the connections that outlast the revocation of `certs`, which is committed.
+pub(super) async fn kept_after(context: &ManagerContext, certs: &[v1::CertId]) -> Vec<v1::Effect> {
+    let revoked: Vec<CertId> =
+        certs.iter().filter_map(|cert| certus_wire::cert_id(Some(cert)).ok()).collect();
+    kept_of(context, &ending(context, &revoked).unwrap_or_default()).await
+}
+
+/// Returns the effects on those connections of `ending` that are not cut. The revocation stands, so nothing fails.
+pub(super) async fn kept_of(context: &ManagerContext, ending: &v1::ListFlowsRequest) -> Vec<v1::Effect> {
+    if ending.ending_serials.is_empty() {
+        return Vec::new();
+    }
+    let list = flows_within(context, ending, AFTER_COMMIT_WITHIN).await.unwrap_or_default();
+    gaps::effects(&list, context.identity.cluster.as_str())
+}
+
+/// Returns the request for the connections that the removal of the compromised `manager` ends: those of the `revoked`
+/// certificates, and those of the holders below its issuers.
+pub(super) fn ending_with_issuers(
+    context: &ManagerContext,
+    revoked: &[CertId],
+    manager: &SpiffeId,
+) -> Result<v1::ListFlowsRequest, StateError> {
+    let now = context.state.now();
+    let read =
+        context.state.scan(|view| Ok((certus_ca::all_issuers(view, now)?, certus_ca::holders(view, now)?)));
+    let (mut issuers, holders) = read?;
+    issuers.retain(|issuer| issuer.manager.as_ref() == Some(manager));
+    let mut request = ending(context, revoked)?;
+    for holder in
+        holders.iter().filter(|holder| issuers.iter().any(|one| one.key_hash == holder.cert().issuer))
+    {
+        request.ending_serials.push(serial_end(&holder.cert().serial));
+        if let Holder::Node(_, node) = holder {
+            request.distrusted_nodes.push(node.identity.to_string());
+        }
+    }
+    Ok(request)
+}
+
+/// Returns the request for the connections that end with these certificates.
+fn ending(context: &ManagerContext, revoked: &[CertId]) -> Result<v1::ListFlowsRequest, StateError> {
     let ending_nodes = context.state.scan(|view| {
         let mut nodes = Vec::new();
         for id in revoked {
@@ -64,7 +123,7 @@ pub(super) async fn ended_by(
         Ok(nodes)
     })?;
     let ending_serials = revoked.iter().map(|cert| serial_end(&cert.serial)).collect();
-    flows(context, &v1::ListFlowsRequest { ending_nodes, ending_serials, ..Default::default() }).await
+    Ok(v1::ListFlowsRequest { ending_nodes, ending_serials, ..Default::default() })
 }
 
 /// Returns the newest report of `node` at any manager.

@@ -3,6 +3,7 @@
 //! The unverified `iss` of a token only selects rules; it is never called.
 
 mod judge;
+mod review;
 pub(crate) mod service_accounts;
 
 use std::collections::HashMap;

@@ -65,6 +65,7 @@ const TASKS: &[Task] = &[
     |context| Box::pin(async move { watch_deadlines(&context.view, &context.metrics).await }),
     |context| Box::pin(async move { adopt_features(&context.managers, FEATURE_POLL_INTERVAL).await }),
     |context| Box::pin(async move { sweep_reports(&context).await }),
+    |context| Box::pin(async move { context.admission.watch_reviews().await }),
     |context| {
         Box::pin(async move {
             let cluster = Cluster { context: context.clone() };

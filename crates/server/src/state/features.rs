@@ -157,6 +157,7 @@ mod tests {
             version: String::new(),
             autolock: None,
             keys: None,
+            review_fault: None,
             understands: Features::of_names(names),
         };
         let now = UnixTime::from_secs(1_800_000_000);

@@ -53,6 +53,8 @@ pub(crate) struct Present {
     pub(crate) autolock: Option<bool>,
     /// The places of its keys; `None` if it does not report them.
     pub(crate) keys: Option<v1::ManagerKeys>,
+    /// Why it cannot ask TokenReview, if it should be able to.
+    pub(crate) review_fault: Option<v1::Explanation>,
     /// The features that the manager supports beyond the first version.
     pub(crate) understands: Features,
 }
@@ -91,6 +93,7 @@ impl ManagerPoll {
             answers: true,
             version: present.version.clone(),
             heard: None,
+            review_fault: present.review_fault.clone(),
         });
         let away = self.away.iter().map(|away| v1::ManagerState {
             node: away.node.to_string(),
@@ -146,7 +149,15 @@ impl Managers {
             && let Some((ManagerRecord { node, member, .. }, reply)) = replies.next().await
         {
             match reply {
-                Some(v1::RollCallReply { opens_root, heard, version, autolock, understands, keys }) => {
+                Some(v1::RollCallReply {
+                    opens_root,
+                    heard,
+                    version,
+                    autolock,
+                    understands,
+                    keys,
+                    review_fault,
+                }) => {
                     let understands = Features::of_names(&understands);
                     poll.present.push(Present {
                         node,
@@ -155,6 +166,7 @@ impl Managers {
                         version,
                         autolock,
                         keys,
+                        review_fault,
                         understands,
                     });
                     contacts.extend(heard);
@@ -186,6 +198,7 @@ impl Managers {
         opens_root: Option<bool>,
         autolock: bool,
         keys: v1::ManagerKeys,
+        review_fault: Option<v1::Explanation>,
     ) -> v1::RollCallReply {
         v1::RollCallReply {
             opens_root,
@@ -193,6 +206,7 @@ impl Managers {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             autolock: Some(autolock),
             keys: Some(keys),
+            review_fault,
             understands: Features::own_names(),
         }
     }

@@ -106,6 +106,8 @@ struct Connected {
     reports_in_force: bool,
     /// The node's last report about its programs and workloads.
     dependents: Option<Box<v1::Dependents>>,
+    /// Its last report of gaps; `None` from an older version.
+    gaps: Option<Box<v1::Gaps>>,
 }
 
 /// The enforcement of a change of trust since its commit.
@@ -180,6 +182,7 @@ impl Presence {
                 follows_company,
                 reports_in_force,
                 dependents: None,
+                gaps: None,
             },
         );
         replaced.into_iter().for_each(|replaced| state.uncount_node_at(replaced.enforced));
@@ -273,6 +276,15 @@ impl Presence {
         report.failures.iter_mut().for_each(certus_wire::status::bound_failure);
         if let Some(connected) = self.lock().connected.get_mut(node).filter(|c| c.stream == stream) {
             connected.dependents = Some(Box::new(report));
+        }
+    }
+
+    /// Records a node's report of its gaps, if there is one.
+    pub(crate) fn gaps_reported(&self, node: &SpiffeId, stream: u64, gaps: Option<v1::Gaps>) {
+        let Some(mut gaps) = gaps else { return };
+        certus_wire::traffic::bound_gaps(&mut gaps);
+        if let Some(connected) = self.lock().connected.get_mut(node).filter(|c| c.stream == stream) {
+            connected.gaps = Some(Box::new(gaps));
         }
     }
 
@@ -372,6 +384,7 @@ impl Presence {
             follows_company: connected.follows_company,
             reports_in_force: connected.reports_in_force,
             dependents: connected.dependents.as_deref().cloned(),
+            gaps: connected.gaps.as_deref().cloned(),
             ..v1::Presence::default()
         };
         all.into_iter().map(presence).collect()

@@ -55,6 +55,8 @@ struct Entry {
 struct Report {
     node: Name,
     is_off: bool,
+    /// False for an older node, which does not report what a revocation keeps.
+    tells_kept: bool,
     rows: Box<[Row]>,
     /// The encoded report without its links.
     rest: Box<[u8]>,
@@ -77,7 +79,7 @@ struct Row {
     last_at: i64,
     failures: u64,
     failed_at: i64,
-    /// An encoded link with only the failures and the certificates.
+    /// An encoded link with only the failures, the certificates, and what a revocation keeps.
     details: Box<[u8]>,
 }
 
@@ -95,6 +97,7 @@ impl Reports {
         let report = Arc::new(Report {
             node: state.name(&node.to_string()),
             is_off: traffic.off,
+            tells_kept: traffic.tells_kept,
             rows: links.into_iter().map(|link| state.row(link, now)).collect(),
             rest: traffic.encode_to_vec().into(),
         });
@@ -187,9 +190,15 @@ impl State {
             last_at: link.last_at.clamp(0, now.secs()),
             failures: failures(&link),
             failed_at: link.failures.first().map_or(0, |failure| failure.last_at),
-            details: v1::Link { failures: link.failures, certs: link.certs, ..Default::default() }
-                .encode_to_vec()
-                .into(),
+            details: v1::Link {
+                failures: link.failures,
+                certs: link.certs,
+                kept: link.kept,
+                kept_by: link.kept_by,
+                ..Default::default()
+            }
+            .encode_to_vec()
+            .into(),
         }
     }
 }

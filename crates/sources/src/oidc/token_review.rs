@@ -1,9 +1,8 @@
 //! Asks Kubernetes whether the pod of a token still exists. A signature cannot tell that.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use certus_pki::{Diagnostic, EndpointUrl, error_code};
+use certus_pki::{Diagnostic, EndpointUrl};
 use certus_tls::Clock;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
 use http::{Request, StatusCode};
@@ -20,44 +19,47 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub struct TokenReview {
     server: EndpointUrl,
     clock: Clock,
-    /// True if the API server has forbidden the last review.
-    is_forbidden: AtomicBool,
+}
+
+/// The API server's answer about a token.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Review {
+    /// Its pod and its service account exist.
+    Confirmed,
+    /// It is not valid any more.
+    Refused,
+    /// The caller has no right to ask, by this status.
+    Forbidden(StatusCode),
+    /// The API server cannot say, for this reason.
+    Failed(String),
 }
 
 impl TokenReview {
     /// Returns a client of the API server at `server`.
     pub fn new(server: EndpointUrl, clock: Clock) -> TokenReview {
-        TokenReview { server, clock, is_forbidden: AtomicBool::new(false) }
+        TokenReview { server, clock }
     }
 
-    /// Checks a token whose signature is verified. Succeeds also if the managers may not ask.
-    ///
-    /// # Errors
-    /// Kubernetes refuses the token, or cannot say.
-    pub async fn check(&self, token: &str, audiences: &[String]) -> Result<(), Diagnostic> {
+    /// Asks about a token.
+    pub async fn check(&self, token: &str, audiences: &[String]) -> Review {
         let answer = tokio::time::timeout(TIMEOUT, self.ask(token, audiences))
             .await
             .unwrap_or_else(|error| Err(broken(&error)));
-        let unavailable = |because: &dyn std::fmt::Display| {
-            Diagnostic::new(error_code::UNAVAILABLE, "Kubernetes cannot say whether this pod exists")
-                .fact("because", because)
-        };
-        let (status, body) = answer.map_err(|why| unavailable(&why))?;
-        let is_forbidden = matches!(status, StatusCode::FORBIDDEN | StatusCode::NOT_FOUND);
-        if !self.is_forbidden.swap(is_forbidden, Ordering::Relaxed) && is_forbidden {
-            tracing::info!(
-                hint = "in the chart: tokenReview=true",
-                "this manager may not ask TokenReview, so the token of a deleted pod is accepted until it expires"
-            );
+        match answer {
+            Err(why) => Review::Failed(why.to_string()),
+            Ok((status @ (StatusCode::FORBIDDEN | StatusCode::NOT_FOUND), _)) => Review::Forbidden(status),
+            Ok((status, _)) if !status.is_success() => Review::Failed(status.to_string()),
+            Ok((_, body)) if body["status"]["authenticated"] == true => Review::Confirmed,
+            Ok(_) => Review::Refused,
         }
-        match status {
-            _ if is_forbidden => Ok(()),
-            _ if !status.is_success() => Err(unavailable(&status)),
-            _ if body["status"]["authenticated"] == true => Ok(()),
-            _ => Err(Diagnostic::new(
-                error_code::BEARER_REJECTED,
-                "Kubernetes refuses this token: its pod or its service account was deleted",
-            )),
+    }
+
+    /// Asks about the caller's own token, which shows whether it may ask.
+    pub async fn probe(&self) -> Review {
+        match self.server.token_file.as_deref().map(read_token) {
+            Some(Ok(token)) => self.check(&token, &[]).await,
+            Some(Err(why)) => Review::Failed(why.to_string()),
+            None => self.check("none", &[]).await,
         }
     }
 

@@ -35,6 +35,13 @@ pub enum Action {
     Follow,
 }
 
+impl Action {
+    /// Returns true if the action closes a revoked connection at once.
+    pub(crate) fn cuts(self) -> bool {
+        matches!(self, Action::Cut | Action::Follow)
+    }
+}
+
 impl Default for Lifecycle {
     /// Closes connections that lose trust; renewals leave them open.
     fn default() -> Lifecycle {
@@ -63,6 +70,20 @@ impl Lifecycle {
             Change::Rotation => self.on_rotation,
             Change::Revocation => self.on_revocation,
             Change::Policy => self.on_policy_change,
+        }
+    }
+
+    /// Returns the setting by which a connection outlasts the revocation of its peer, as in a configuration. No
+    /// revocation names a certificate that has expired.
+    pub(crate) fn kept_by(&self, has_expired: bool) -> Option<String> {
+        let (key, action) = match has_expired && !self.on_expiry.cuts() {
+            true => ("on_expiry", self.on_expiry),
+            false => ("on_revocation", self.on_revocation),
+        };
+        match action {
+            Action::Keep => Some(format!("{key}: keep")),
+            Action::Drain(time) => Some(format!("{key}: drain({}s)", time.as_secs())),
+            Action::Cut | Action::Follow => None,
         }
     }
 }
@@ -185,5 +206,23 @@ impl Explain for Cut {
 impl From<Cut> for io::Error {
     fn from(cut: Cut) -> io::Error {
         io::Error::new(io::ErrorKind::ConnectionAborted, cut)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_setting_that_outlasts_a_revocation_is_named() {
+        let usual = Lifecycle::default();
+        let drains = Lifecycle { on_revocation: Action::Drain(Duration::from_secs(30)), ..usual };
+        let keeps_expired = Lifecycle { on_expiry: Action::Keep, ..usual };
+        assert_eq!(
+            [usual.kept_by(false), usual.kept_by(true), keeps_expired.kept_by(false)],
+            [None, None, None]
+        );
+        assert_eq!(drains.kept_by(true).unwrap(), "on_revocation: drain(30s)");
+        assert_eq!(keeps_expired.kept_by(true).unwrap(), "on_expiry: keep");
     }
 }

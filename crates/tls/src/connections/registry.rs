@@ -22,10 +22,11 @@ use parking_lot::Mutex;
 use crate::connections::connection::{Connection, EndpointId, NewConnection};
 use crate::connections::connection_info::{ConnectionId, CutRecord};
 use crate::connections::expiry_grace;
-use crate::connections::lifecycle::{Action, CutReason, Lifecycle};
+use crate::connections::lifecycle::{Action, Change, CutReason, Lifecycle};
 use crate::trust::chain_cache::chain_hash;
 use crate::trust::identity::Identity;
 use crate::trust::snapshot::Snapshot;
+pub use query::LiveConnection;
 pub(crate) use registration::Registration;
 pub use renewed_peers::Holder;
 use renewed_peers::RenewalTracking;
@@ -89,6 +90,10 @@ struct Inner {
     by_own_cert: BTreeSet<(CertId, ConnectionId)>,
     by_own_expiry: BTreeSet<(UnixTime, ConnectionId)>,
     by_next_check: BTreeSet<(UnixTime, ConnectionId)>,
+    /// The connections whose peer is revoked or distrusted, and that their lifecycle keeps or drains.
+    kept: BTreeSet<ConnectionId>,
+    /// Those that it keeps or drains after the certificate of their peer has expired.
+    kept_expired: BTreeSet<ConnectionId>,
     renewal_tracking: Option<RenewalTracking>,
     rules: BTreeMap<EndpointId, EndpointRules>,
 }
@@ -441,10 +446,18 @@ impl Registry {
         let mut to_cut = Affected::new();
         let mut to_drain: BTreeMap<Duration, Affected> = BTreeMap::new();
         {
-            let inner = self.inner.lock();
+            let mut inner = self.inner.lock();
             for (id, reason) in affected {
                 let Some(connection) = inner.connections.get(&id) else { continue };
-                match inner.rules_of(connection).lifecycle.action(reason.change()) {
+                let action = inner.rules_of(connection).lifecycle.action(reason.change());
+                if matches!(reason, CutReason::Peer(_)) && !action.cuts() {
+                    match reason.change() {
+                        Change::Revocation => _ = inner.kept.insert(id),
+                        Change::Expiry => _ = inner.kept_expired.insert(id),
+                        Change::Rotation | Change::Policy => {}
+                    }
+                }
+                match action {
                     Action::Keep => {}
                     Action::Cut | Action::Follow => to_cut.push((id, reason)),
                     Action::Drain(grace) => to_drain.entry(grace).or_default().push((id, reason)),
@@ -556,6 +569,8 @@ impl Inner {
             }
         }
         self.by_endpoint.remove(&(connection.endpoint, id));
+        self.kept.remove(&id);
+        self.kept_expired.remove(&id);
         Some(connection)
     }
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use certus_pki::jwt::ServiceAccount;
 use certus_pki::{Diagnostic, Grant, Lifetime, error_code};
-use certus_wire::v1;
+use certus_wire::{REVIEW_CLAIM, v1};
 
 use super::list::{RuleData, describe};
 use crate::args::{AddRule, RuleRole};
@@ -70,6 +70,9 @@ fn rule_of(args: AddRule) -> Result<v1::AdmissionRule, Diagnostic> {
         }
         None => {}
     }
+    rule.claims.extend(
+        args.require_review.then(|| v1::Claim { name: REVIEW_CLAIM.to_owned(), value: "*".to_owned() }),
+    );
     Ok(rule)
 }
 

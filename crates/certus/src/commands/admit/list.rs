@@ -2,7 +2,7 @@
 
 use certus_client::view::alarms::named;
 use certus_pki::{Diagnostic, Lifetime};
-use certus_wire::v1;
+use certus_wire::{REVIEW_CLAIM, v1};
 use serde::Serialize;
 
 use super::add::KUBERNETES;
@@ -24,6 +24,7 @@ pub(super) struct RuleData {
     claims: Vec<ClaimData>,
     for_people: bool,
     has_fixed_keys: bool,
+    requires_review: bool,
     role: String,
     grant: String,
     id: Option<String>,
@@ -55,11 +56,13 @@ impl RuleData {
             claims: rule
                 .claims
                 .iter()
+                .filter(|claim| !(requires_review(rule) && claim.name == REVIEW_CLAIM))
                 .cloned()
                 .map(|v1::Claim { name, value }| ClaimData { name, value })
                 .collect(),
             for_people: rule.for_people,
             has_fixed_keys: !rule.keys.is_empty(),
+            requires_review: requires_review(rule),
             role: rule.role.clone(),
             grant: rule.grant.clone(),
             id: given(&rule.id),
@@ -88,6 +91,10 @@ pub(super) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
     Ok(Exit::Done)
 }
 
+fn requires_review(rule: &v1::AdmissionRule) -> bool {
+    rule.issuer == KUBERNETES && rule.claims.iter().any(|claim| claim.name == REVIEW_CLAIM)
+}
+
 /// Formats a rule as labelled lines.
 pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
     let ago = |secs| format::at(secs).relative_to(format::now());
@@ -103,6 +110,9 @@ pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
     if rule.issuer == KUBERNETES {
         let value = |at: usize| rule.claims.get(at).map_or("*", |claim| &claim.value);
         lines.push(("admits", format!("pods of the service account {}/{}", value(0), value(1))));
+        lines.extend(
+            requires_review(rule).then(|| ("requires", "TokenReview, at each join and renewal".to_owned())),
+        );
         lines.push(("as", format!("worker POD.{}, for {lifetime}", value(0))));
     } else {
         let keys = if rule.keys.is_empty() { "" } else { ", by fixed keys" };

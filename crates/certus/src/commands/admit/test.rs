@@ -4,7 +4,7 @@ use std::path::Path;
 
 use certus_pki::escape::{line, shorten};
 use certus_pki::jwt::TokenClaims;
-use certus_pki::{Diagnostic, Explain};
+use certus_pki::{Diagnostic, Explain, error_code};
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 use serde::Serialize;
@@ -68,6 +68,8 @@ pub(super) async fn run(context: &Context, file: &Path) -> Result<Exit, Diagnost
         || "admitted  yes, unless its id is taken or another key has used it".to_owned(),
         |why| format!("refused   {} {}", why.code, why.message),
     ));
+    let of_review = refusal.as_ref().filter(|why| why.code == error_code::NO_TOKEN_REVIEW);
+    lines.extend(of_review.and_then(|why| why.hint.as_ref()).map(|hint| format!("to do     {hint}")));
     let rules = test.rules.into_iter().map(verdict).collect();
     let report = Report {
         admitted: refusal.is_none(),

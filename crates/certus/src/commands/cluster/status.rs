@@ -14,10 +14,10 @@ use crate::commands::cluster::company::{self, CompanyData};
 use crate::commands::cluster::policy::webhook::{self, WebhookData};
 use crate::commands::cluster::policy::{SettingsData, settings_text};
 use crate::context::{Context, login_url};
-use crate::events::enforcement::away;
+use crate::events::enforcement::{GAPS_SHOWN, GapData, away, details};
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
-use certus_client::view::alarms::{Kind, bare_ids, expiring_root};
+use certus_client::view::alarms::{self, Alarm, Kind, bare_ids, expiring_root};
 use certus_client::view::node_state::{NodeState, ahead, refusal};
 use outstanding::OutstandingData;
 use programs::FailingPrograms;
@@ -90,6 +90,8 @@ struct Report {
     outstanding: Option<OutstandingData>,
     /// The programs and workloads for which workers report a failure.
     failing_programs: FailingPrograms,
+    /// Kept connections of revoked peers, what nodes could not store, and managers that cannot ask TokenReview.
+    gaps: Vec<GapData>,
     /// `None` if no webhook is set.
     webhook: Option<WebhookData>,
     /// The argument for `certus login` on other machines.
@@ -238,6 +240,14 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         line("alert", nodes);
         line("", remedy);
     }
+    let gaps = gaps(status);
+    for alarm in gaps.iter().take(GAPS_SHOWN) {
+        line("alert", alarm.diagnostic.message.clone());
+        details(&alarm.diagnostic).for_each(|detail| line("", detail));
+    }
+    if gaps.len() > GAPS_SHOWN {
+        line("", format!("and {} more; --json has them", gaps.len() - GAPS_SHOWN));
+    }
     for node in &status.overdue {
         let id = format::short_node(&node.node);
         let due = format::at(node.renew_by).relative_to(now);
@@ -316,6 +326,10 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         line("alert", format!("nodes report {kept} that the managers have lost: certus approve --restored"));
     }
     lines.join("\n")
+}
+
+fn gaps(status: &v1::ClusterStatus) -> Vec<Alarm> {
+    alarms::of(status).into_iter().filter(|alarm| Kind::GAPS.contains(&alarm.kind)).collect()
 }
 
 /// Formats the version of a manager, or that it is offline. Older managers do not report the others.
@@ -466,6 +480,10 @@ impl Report {
             settings: status.settings.as_ref().map(SettingsData::of),
             outstanding: status.outstanding.as_ref().map(OutstandingData::of),
             failing_programs: FailingPrograms::of(status),
+            gaps: gaps(status)
+                .iter()
+                .map(|alarm| GapData::of(alarm.kind.name(), &alarm.diagnostic))
+                .collect(),
             webhook: status.webhook.as_ref().map(WebhookData::of),
             login_url: None,
         }

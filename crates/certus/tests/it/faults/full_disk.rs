@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use certus_client::files::IdentityDir;
 use rustix::process::Signal;
 
 use crate::support::harness::{Daemon, World, port, until};
@@ -173,6 +174,12 @@ fn i9_a_certificate_that_cannot_be_written_is_in_force_and_a_restart_is_not_lock
     assert_eq!(number(&here.dir, "certus_certificate_unsaved"), Some(1.0));
     let ready = ask(&here.dir, "/ready");
     assert!(ready.contains(r#""ready":true"#) && ready.contains("CT-3302"), "{ready}");
+    let status = || here.world.run(&["cluster", "status"]).ok().stdout;
+    until(
+        "the status names it",
+        || status().contains("web-1: the renewed certificate is in memory only"),
+        status,
+    );
     // The manager issues no newer one: then the certificate on the disk could not be renewed any more.
     let said = here.world.run(&["cert", "rotate", "--data-dir", "disk/w1"]);
     assert!(said.code == 1 && said.stderr.contains("CT-3101"), "{}", said.stderr);
@@ -187,4 +194,45 @@ fn i9_a_certificate_that_cannot_be_written_is_in_force_and_a_restart_is_not_lock
     assert_eq!(number(&here.dir, "certus_certificate_unsaved"), Some(0.0));
     here.world.run(&["cert", "rotate", "--data-dir", "disk/w1"]).ok();
     assert_eq!((worker.end(), here.manager.end()), (0, 0));
+}
+
+/// I10: a revocation that a full disk refuses is reported, and stored once there is space.
+#[test]
+fn i10_a_revocation_that_cannot_be_stored_is_reported_and_stored_later() {
+    let Some((here, worker)) = Worker::joined() else { return };
+    let world = &here.world;
+    until("room is kept", || here.dir.join("certs/worker-web-1/.reserve-3").exists(), || worker.log());
+    let stored = || {
+        IdentityDir::at(here.dir.join("certs/worker-web-1"))
+            .look()
+            .unwrap()
+            .unwrap()
+            .bundle
+            .revocations()
+            .len()
+    };
+    let revoke_on_full_disk = |id: &str| {
+        world.token("other", &["--id", id]);
+        let address = world.manager_address();
+        let start = ["worker", "start", "--manager", &address, "--id", id, "--data-dir", id];
+        let other = world.daemon(&[&start[..], &["--token-file", "other"]].concat());
+        other.ready(&world.path(id));
+        let ballast = here.disk.fill();
+        let said = world.run(&["cert", "revoke", id, "--wait"]).ok().stdout;
+        assert!(said.contains("unsaved   web-1: a change of trust is in force, but not stored"), "{said}");
+        ballast
+    };
+    let status = || world.run(&["cluster", "status"]).ok().stdout;
+
+    let ballast = revoke_on_full_disk("web-2");
+    assert!(status().contains("web-1: a change of trust is in force, but not stored"), "{}", status());
+    assert!(ask(&here.dir, "/ready").contains("not stored"));
+    assert_eq!(stored(), 0);
+    fs::remove_file(ballast).unwrap();
+    until("the alarm ends", || !status().contains("not stored"), status);
+    assert_eq!(stored(), 1);
+
+    fs::remove_file(revoke_on_full_disk("web-3")).unwrap();
+    assert_eq!(worker.end(), 0);
+    assert_eq!(stored(), 2, "it is stored at the latest when the node stops");
 }

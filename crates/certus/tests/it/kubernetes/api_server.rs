@@ -310,10 +310,13 @@ impl State {
     }
 
     fn review(&self, body: &[u8]) -> (u16, Value) {
-        if !self.rights.contains_key("tokenreviews") {
+        if self.rights.get("tokenreviews").is_none_or(Vec::is_empty) {
             return (403, json!({ "message": "cannot create resource \"tokenreviews\"" }));
         }
         let review: Value = serde_json::from_slice(body).unwrap();
+        if review["spec"]["token"] == self.token {
+            return (201, json!({ "status": { "authenticated": true } }));
+        }
         let claims = review["spec"]["token"].as_str().unwrap().split('.').nth(1).unwrap();
         let claims: Value = serde_json::from_slice(&Base64UrlUnpadded::decode_vec(claims).unwrap()).unwrap();
         let is_deleted = self.deleted_pods.iter().any(|pod| claims["kubernetes.io"]["pod"]["name"] == *pod);

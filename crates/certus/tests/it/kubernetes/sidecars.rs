@@ -148,6 +148,7 @@ fn the_token_of_a_deleted_pod_is_refused_if_the_managers_may_ask() {
     cluster.api.delete_pod("web-0");
     let deleted = cluster.joins("shop/web", "web-0", &[]);
     cluster.manager.wait_for_log("may not ask TokenReview");
+    assert!(!cluster.run("cluster status").contains("TokenReview"), "it never had the right");
 
     // The right needs no restart, and applies to renewals too.
     cluster.api.allow("tokenreviews", &["create"]);
@@ -157,6 +158,51 @@ fn the_token_of_a_deleted_pod_is_refused_if_the_managers_may_ask() {
     let said = cluster.tries("shop/web", "web-1");
     assert!(said.code == 1 && said.stderr.contains("was deleted"), "{}", said.stderr);
     cluster.joins("shop/web", "web-2", &[]);
+}
+
+#[test]
+fn a_manager_that_loses_the_right_to_ask_raises_an_alarm_until_it_is_back() {
+    let cluster = Cluster::start(&["--service-account", "shop/web"]);
+    cluster.api.allow("tokenreviews", &["create"]);
+    let _first = cluster.joins("shop/web", "web-0", &[]);
+    cluster.api.allow("tokenreviews", &[]);
+    let _second = cluster.joins("shop/web", "web-1", &[]);
+    cluster.manager.wait_for_log("TokenReview has stopped working");
+    let status = || cluster.run("cluster status");
+    assert!(
+        status().contains("may not ask TokenReview") && status().contains("tokenReview=true"),
+        "{}",
+        status()
+    );
+    assert!(cluster.world.run(&["doctor"]).stdout.contains("CT-2113"));
+    cluster.api.allow("tokenreviews", &["create"]);
+    until("the alarm ends without a join", || !status().contains("TokenReview"), status);
+}
+
+#[test]
+fn a_rule_that_requires_the_review_admits_and_renews_only_with_it() {
+    // Neither the option nor the rule for the account takes the place of the strict rule.
+    let cluster = Cluster::start(&["--service-account", "shop/web"]);
+    cluster.run("admit add web --service-account shop/web");
+    cluster.run("admit add lab --service-account lab/*");
+    cluster.run("admit add shop --service-account shop/* --require-review");
+    assert!(cluster.run("admit list").contains("service account shop/*\nrequires  TokenReview"));
+    let refused = cluster.tries("shop/web", "web-0").failed(1, "CT-2113").stderr;
+    assert!(refused.contains("tokenReview=true"), "{refused}");
+    let test = || cluster.world.run(&["admit", "test", "web-0.jwt"]);
+    assert!(test().code == 3 && test().stdout.contains("refused   CT-2113"), "{}", test().stdout);
+    assert!(cluster.run("cluster status").contains("required by the rule: shop"));
+    let _other = cluster.joins("lab/job", "job-0", &[]);
+
+    cluster.api.allow("tokenreviews", &["create"]);
+    test().ok();
+    let web = cluster.joins("shop/web", "web-0", &[]);
+    cluster.api.allow("tokenreviews", &[]);
+    cluster.world.run(&["cert", "rotate", "web-0.shop"]);
+    web.wait_for_log("requires TokenReview");
+    assert!(!web.log().contains("renewed with a new key"), "{}", web.log());
+    cluster.api.allow("tokenreviews", &["create"]);
+    web.wait_for_log("renewed with a new key");
 }
 
 #[test]

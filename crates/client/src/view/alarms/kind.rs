@@ -59,6 +59,12 @@ macro_rules! kinds {
     };
 }
 
+impl Kind {
+    /// The kinds by which a withdrawal or a renewal is not fully in force.
+    pub const GAPS: [Kind; 4] =
+        [Kind::ConnectionKept, Kind::TrustUnsaved, Kind::CertificateUnsaved, Kind::ReviewFails];
+}
+
 kinds! {
     NoQuorum, "no_quorum", Critical, 10, "no quorum";
     OlderData, "older_data", Critical, 0, "older data of a manager";
@@ -70,6 +76,10 @@ kinds! {
     Overdue, "renewal_overdue", Critical, 5, "renewal overdue";
     TokenFails, "hardware_fails", Critical, 10, "PKCS#11 token fails";
     ManagerAway, "manager_away", Warning, 20, "manager away";
+    ConnectionKept, "connection_kept", Warning, 10, "revoked peer still connected";
+    TrustUnsaved, "trust_unsaved", Warning, 10, "revocation not stored";
+    CertificateUnsaved, "certificate_unsaved", Warning, 10, "certificate not stored";
+    ReviewFails, "token_review_fails", Warning, 10, "TokenReview fails";
     RootNeeded, "root_needed", Warning, 0, "offline root needed";
     IssuerExpires, "issuer_expires", Warning, 60, "issuer expires";
     RootExpires, "root_expires", Warning, 0, "root expires";

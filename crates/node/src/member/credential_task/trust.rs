@@ -99,7 +99,7 @@ impl CredentialTask {
         let bundle = self.publisher.current().bundle().clone();
         self.renew_if_issuer_distrusted(&bundle);
         let epoch = bundle.epoch();
-        self.store_bundle(bundle).await;
+        self.save_trust().await;
         self.update_metrics();
         tracing::info!(%epoch, cut = cuts.len(), "a change of trust is in force");
         self.enforced.send_modify(|enforced| {

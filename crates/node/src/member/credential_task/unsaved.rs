@@ -1,7 +1,7 @@
-//! Renewed credentials that are in force but not yet stored. They stay in memory until the disk can be
+//! Trust and renewed credentials that are in force but not yet stored. They stay in memory until the disk can be
 //! written.
 //!
-//! A restart would load the previous certificate. A manager still renews the previous certificate, as long as
+//! A restart would load the previous ones. A manager still renews the previous certificate, as long as
 //! it is valid and at most one successor was issued. So no further renewal is requested until the disk is
 //! written.
 
@@ -10,16 +10,17 @@ use std::time::Duration;
 
 use certus_client::files::{IdentityDir, NewCredentials};
 use certus_os::files::FileError;
+use certus_pki::backoff::Backoff;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Certificate, UnixTime, error_code};
 use tokio::task::spawn_blocking;
-use tokio::time::Instant;
 
 use super::CredentialTask;
 use crate::member::renew::{RenewError, Renewed};
 
-/// How often a failed write is repeated. A write takes milliseconds.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// The pauses between attempts to write. A write takes milliseconds, and a restart before it loses a revocation.
+const RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));
+const HINT: &str = "free or repair the disk before this node restarts: df, dmesg";
 
 /// The state of a node's credentials on disk.
 pub(crate) struct Disk {
@@ -30,6 +31,12 @@ pub(crate) struct Disk {
     is_outdated: bool,
     /// True if disk space is reserved for the next renewal.
     has_reserve: bool,
+    /// Why the trust in force is not stored.
+    trust_fault: Option<FileError>,
+    /// Why the files for other programs lack the stored certificate.
+    derived_fault: Option<FileError>,
+    /// The consecutive attempts after which something was left to write.
+    failures: u32,
 }
 
 /// Credentials that are in force and could not be written.
@@ -37,13 +44,20 @@ struct Unsaved {
     renewed: Renewed,
     leaf: Certificate,
     why: Arc<FileError>,
-    retry_at: Instant,
 }
 
 impl Disk {
     /// Returns the state after a start: the certificate in force is the stored certificate.
     pub(crate) fn with_stored(leaf: &Certificate) -> Disk {
-        Disk { not_after: leaf.not_after, unsaved: None, is_outdated: false, has_reserve: true }
+        Disk {
+            not_after: leaf.not_after,
+            unsaved: None,
+            is_outdated: false,
+            has_reserve: true,
+            trust_fault: None,
+            derived_fault: None,
+            failures: 0,
+        }
     }
 
     /// Returns the write error that delays the next renewal, if there is one.
@@ -54,7 +68,11 @@ impl Disk {
 
     /// Returns the longest time until the next write attempt.
     pub(super) fn pause(&self) -> Duration {
-        if self.is_outdated || !self.has_reserve { RETRY_INTERVAL } else { Duration::MAX }
+        if self.failures > 0 { RETRY.pause(self.failures) } else { Duration::MAX }
+    }
+
+    fn lacks_files(&self) -> bool {
+        self.trust_fault.is_some() || self.derived_fault.is_some()
     }
 }
 
@@ -79,11 +97,11 @@ impl CredentialTask {
                 }
                 self.disk.not_after = leaf.not_after;
                 self.disk.unsaved = None;
+                self.metrics.unsaved(false);
+                // On a full disk, only the credentials have reserved space.
+                self.save_trust().await;
             }
-            Err(error) => {
-                let retry_at = Instant::now() + RETRY_INTERVAL;
-                self.disk.unsaved = Some(Unsaved { renewed, leaf, why: Arc::new(error), retry_at });
-            }
+            Err(error) => self.disk.unsaved = Some(Unsaved { renewed, leaf, why: Arc::new(error) }),
         }
         let warning = self.disk.warning();
         self.disk.is_outdated = warning.is_some();
@@ -92,23 +110,85 @@ impl CredentialTask {
                 "the renewed certificate is in force, but not stored");
         }
         self.metrics.unsaved(warning.is_some());
-        self.state.send_modify(|state| state.warning = warning);
+        self.report_disk();
         Ok(())
     }
 
-    /// Repeats a failed write, and reserves disk space for the next renewal.
-    pub(super) async fn retry_disk(&mut self) {
-        if self.is_removed() || self.ownership.is_handed_over() {
-            // Writing credentials would delete the mark that they are removed.
-            return;
-        }
-        match self.disk.unsaved.take_if(|unsaved| unsaved.retry_at <= Instant::now()) {
-            Some(Unsaved { renewed, leaf, .. }) => {
-                // Fails only if the process is stopping.
-                let _ = self.save(renewed, leaf).await;
+    /// Stores the trust in force, and the files that other programs read. Logs only the first failure and the later
+    /// success.
+    pub(super) async fn save_trust(&mut self) {
+        let bundle = self.publisher.current().bundle().clone();
+        let written = self.write(move |dir| {
+            dir.store_bundle(&bundle)?;
+            Ok(dir.restore_derived(&bundle).err())
+        });
+        // Another process that owns the directory stores its own trust.
+        let written = written.await.unwrap_or(Ok(None));
+        match (&written, &self.disk.trust_fault) {
+            (Err(error), None) => {
+                let why = error.explain();
+                tracing::error!(code = %why.code, %why, hint = HINT,
+                    "a change of trust is in force, but cannot be stored; trying again");
             }
-            None if self.disk.is_outdated => {}
-            None => self.reserve().await,
+            (Ok(_), Some(_)) => tracing::info!("stored the trust in force"),
+            _ => {}
+        }
+        (self.disk.trust_fault, self.disk.derived_fault) = match written {
+            Ok(derived_fault) => (None, derived_fault),
+            Err(error) => (Some(error), None),
+        };
+        self.report_disk();
+    }
+
+    fn report_disk(&self) {
+        let explain = |error: &FileError, message: &str| {
+            let why = Diagnostic::new(error_code::DISK_ROOM, message).hint(HINT);
+            Diagnostic { facts: error.explain().facts, ..why }
+        };
+        let trust = self.disk.trust_fault.as_ref().map(|error| {
+            explain(
+                error,
+                "a change of trust is in force, but not stored: a restart without a manager would lose it",
+            )
+        });
+        let derived =
+            self.disk.derived_fault.as_ref().map(|error| {
+                explain(error, "the files that other programs read lack the renewed certificate")
+            });
+        self.state.send_modify(|state| {
+            state.unsaved_trust = trust;
+            state.unsaved_certificate = self.disk.warning().or(derived);
+        });
+    }
+
+    /// Repeats failed writes, and reserves disk space for the next renewal.
+    pub(super) async fn retry_disk(&mut self) {
+        self.save_unsaved().await;
+        if !self.is_removed() && !self.ownership.is_handed_over() && !self.disk.is_outdated {
+            self.reserve().await;
+        }
+        let is_done = !self.disk.is_outdated && !self.disk.lacks_files() && self.disk.has_reserve;
+        self.disk.failures = if is_done { 0 } else { self.disk.failures.saturating_add(1) };
+    }
+
+    /// Makes a last attempt at the failed writes.
+    pub(super) async fn save_before_stop(&mut self) {
+        self.save_unsaved().await;
+        if let Some(why) = self.disk.trust_fault.as_ref().map(Explain::explain) {
+            tracing::error!(code = %why.code, %why, hint = "free or repair the disk, and start this node while a manager runs",
+                "stopping with a change of trust that is not stored");
+        }
+    }
+
+    async fn save_unsaved(&mut self) {
+        if self.disk.lacks_files() {
+            self.save_trust().await;
+        }
+        // Writing credentials would delete the mark that they are removed.
+        let may_write = !self.is_removed() && !self.ownership.is_handed_over();
+        if let Some(Unsaved { renewed, leaf, .. }) = self.disk.unsaved.take_if(|_| may_write) {
+            // Fails only if the process is stopping.
+            let _ = self.save(renewed, leaf).await;
         }
     }
 
@@ -134,7 +214,6 @@ impl Disk {
         );
         let mut diagnostic = diagnostic.fact("stored certificate expires", self.not_after);
         diagnostic.facts.extend(unsaved.why.explain().facts);
-        let hint = "free or repair the disk before this node restarts: df, dmesg";
-        Some(diagnostic.hint(hint))
+        Some(diagnostic.hint(HINT))
     }
 }

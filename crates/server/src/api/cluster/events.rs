@@ -39,12 +39,10 @@ impl Cluster {
             Kind::RemoveManager(remove) => {
                 let possible = context.removal.require_possible(&self.find_manager(&remove.name)?).await;
                 possible.map_err(|error| refuse(&error))?;
-                let effects =
-                    self.effects_of_removal(&self.find_manager(&remove.name)?, remove.compromised, by).await;
-                return Ok(v1::PreviewReply {
-                    effects: effects.map_err(|error| refuse(&error))?,
-                    connections: None,
-                });
+                let preview = self
+                    .preview_manager_removal(&self.find_manager(&remove.name)?, remove.compromised, by)
+                    .await;
+                return preview.map_err(|error| refuse(&error));
             }
             Kind::RotateRoot(rotate) => {
                 let effects = context.root_rotation.preview(rotate, by.node).await;

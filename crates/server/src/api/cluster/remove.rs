@@ -8,7 +8,7 @@ use certus_wire::{KEPT_AT_ONCE, epoch_to_wire, kept_from_wire, v1};
 use tonic::Status;
 
 use super::Cluster;
-use crate::api::{refuse, restored};
+use crate::api::{refuse, reports, restored};
 use crate::managers::remove::revoke_compromised::{CompromiseCleanup, Reporter};
 use crate::state::replicated_state::StateError;
 
@@ -23,7 +23,8 @@ impl Cluster {
         let leaves = context.managers.leaves_of(&node).map_err(|error| refuse(&error))?;
         let could_open_root = context.managers.root_is_online().map_err(|error| refuse(&error))?;
         // Ignore a refusal of the preview: the removal itself reports it.
-        let mut effects = self.effects_of_removal(&node, request.compromised, by).await.unwrap_or_default();
+        let (mut effects, ending) =
+            self.effects_of_removal(&node, request.compromised, by).await.unwrap_or_default();
         // Read the unrecorded issuers first: nodes may have reported them only to the manager that is
         // removed.
         let unknown = if request.compromised { self.distrust_unknown(by).await } else { Ok(None) };
@@ -53,6 +54,7 @@ impl Cluster {
         let epoch = self.epoch_at(removed.revision);
         context.presence.committed(epoch);
         context.metrics.revoked(removed.certs as usize);
+        effects.extend(reports::kept_of(context, &ending).await);
         let left = context.managers.present().map_err(|error| refuse(&error))?;
         Ok(v1::RemoveManagerReply {
             epoch: Some(epoch_to_wire(epoch)),
@@ -81,13 +83,28 @@ impl Cluster {
         state.read(|view| certus_ca::distrust_unknown(view, state.now(), accepted, by.node))
     }
 
-    /// Returns the effects that the removal of the manager `node` would have.
-    pub(super) async fn effects_of_removal(
+    /// Returns the effects that the removal of the manager `node` would have, and the connections that it would end.
+    pub(super) async fn preview_manager_removal(
         &self,
         node: &SpiffeId,
         compromised: bool,
         by: &Reporter<'_>,
-    ) -> Result<Vec<v1::Effect>, StateError> {
+    ) -> Result<v1::PreviewReply, StateError> {
+        let (effects, ending) = self.effects_of_removal(node, compromised, by).await?;
+        let connections = match ending.ending_serials[..] {
+            [] => None,
+            _ => Some(reports::flows(&self.context, &ending).await?),
+        };
+        Ok(v1::PreviewReply { effects, connections })
+    }
+
+    /// Returns the effects of a removal, and the request for the connections that it ends.
+    async fn effects_of_removal(
+        &self,
+        node: &SpiffeId,
+        compromised: bool,
+        by: &Reporter<'_>,
+    ) -> Result<(Vec<v1::Effect>, v1::ListFlowsRequest), StateError> {
         let context = &self.context;
         let commands = match compromised {
             true => {
@@ -104,12 +121,14 @@ impl Cluster {
         if !compromised {
             effects.effects.extend(self.programs_without_other_issuers(node).await?);
         }
+        let revoked = effects.revoked.clone();
         let mut effects = crate::effects::to_wire(&effects);
         if !compromised {
             effects.extend(never_listed(node, &context.revocation_lists.unlisted_by(node)));
-            return Ok(effects);
+            return Ok((effects, v1::ListFlowsRequest::default()));
         }
         effects.extend(context.managers.root_is_online()?.then(exposed_root));
+        effects.extend(context.webhook.status()?.map(|_| exposed_webhook()));
         // These service accounts are options of each manager, and are not in the replicated state.
         effects.extend(
             context
@@ -123,7 +142,7 @@ impl Cluster {
         if !commands.iter().any(|command| matches!(command, Command::LifeCycle(_))) {
             effects.push(left_undone(node));
         }
-        Ok(effects)
+        Ok((effects, reports::ending_with_issuers(context, &revoked, node)?))
     }
 
     /// Names the programs that may lack a CRL of the other managers, at which the holders below `node` renew.
@@ -172,6 +191,19 @@ fn exposed_root() -> v1::Effect {
         text: "root: every manager can decrypt its key".to_owned(),
         remedy: Some(
             "replace the root, unless you have done so since: certus cluster root rotate --compromised --yes"
+                .to_owned(),
+        ),
+        ..v1::Effect::default()
+    }
+}
+
+fn exposed_webhook() -> v1::Effect {
+    v1::Effect {
+        subject: "webhook".to_owned(),
+        outcome: "exposed".to_owned(),
+        text: "webhook: every manager can decrypt its URL and its secret".to_owned(),
+        remedy: Some(
+            "treat the webhook's URL and secret as stolen: replace both at the receiver, then run certus cluster set --notify-file FILE"
                 .to_owned(),
         ),
         ..v1::Effect::default()

@@ -63,6 +63,7 @@ impl Cluster {
             answers: true,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             heard: None,
+            review_fault: context.admission.review_fault(),
         };
         let leader = managers.iter().find(|manager| manager.leader).map(|manager| manager.node.clone());
         let undecided = context.managers.undecided(&poll);
@@ -90,11 +91,12 @@ impl Cluster {
             leaf_lifetime_secs: cluster.settings.leaf_lifetime.secs(),
             roots: roots.collect(),
             issuers: issuers.collect(),
+            gaps: enforcement::gaps(context, &seen.connected)?,
             connected: seen
                 .connected
                 .into_values()
                 .take(NAMED_MAX)
-                .map(|one| v1::Presence { dependents: None, ..one })
+                .map(|one| v1::Presence { dependents: None, gaps: None, ..one })
                 .collect(),
             programs_failing,
             program_failures,

@@ -7,9 +7,10 @@ use certus_pki::defaults::RULE_TOKEN_BYTES_MAX;
 use certus_pki::escape::shorten;
 use certus_pki::jwt::{JwtKeys, JwtPolicy, JwtRejection, PodToken, TokenClaims};
 use certus_pki::{Diagnostic, Explain, Lifetime, NodeId, Role, UnixTime, error_code};
+use certus_wire::REVIEW_CLAIM;
 
 use super::service_accounts::{is_of_pod, not_admitted};
-use super::{Admission, Candidate};
+use super::{Admission, Candidate, review};
 
 /// The most claims in a refusal, and the most characters of each.
 const CLAIMS_SHOWN: usize = 30;
@@ -31,7 +32,7 @@ pub(crate) struct Judgement {
     /// Set for the verified token of a pod of the managers' own Kubernetes.
     pub(crate) pod: Option<PodToken>,
     pub(crate) verdicts: Vec<Verdict>,
-    /// Why the token of a pod does not verify.
+    /// Why the token of a pod does not verify, or lacks a review that a rule requires.
     pod_fault: Option<Diagnostic>,
 }
 
@@ -93,11 +94,13 @@ impl Admission {
             return Ok(judgement);
         }
         match pods.verify(token, now).await {
-            Ok(pod) => {
+            Ok((pod, unreviewed)) => {
                 let claims = claims
                     .clone()
                     .with("namespace", &pod.account.namespace)
-                    .with("account", &pod.account.name);
+                    .with("account", &pod.account.name)
+                    // Rules match whatever the review says, so that a laxer one cannot take the place of a strict one.
+                    .with(REVIEW_CLAIM, "checked below");
                 for candidate in candidates.iter().filter(|one| one.rule.is_for_pods()) {
                     let matched = match_rule(&candidate.rule, &claims, Some(&pod.id), now);
                     let matched = matched.map(|granted| Granted {
@@ -107,6 +110,11 @@ impl Admission {
                     judgement.verdicts.push(Verdict { candidate: candidate.clone(), fault: None, matched });
                 }
                 judgement.pod = Some(pod);
+                if let Some(why) = unreviewed.filter(|_| judgement.requires_review()).map(review::refusal) {
+                    let matching = judgement.verdicts.iter_mut().filter(|verdict| verdict.matched.is_ok());
+                    matching.for_each(|verdict| verdict.fault = Some(why.clone()));
+                    judgement.pod_fault = Some(why);
+                }
             }
             Err(why) => judgement.pod_fault = Some(why),
         }
@@ -135,6 +143,13 @@ impl Admission {
 }
 
 impl Judgement {
+    /// Returns true if any rule that matches the token requires TokenReview.
+    pub(crate) fn requires_review(&self) -> bool {
+        self.verdicts
+            .iter()
+            .any(|verdict| verdict.matched.is_ok() && review::is_required_by(&verdict.candidate.rule))
+    }
+
     /// Returns the rule that admits the token, and what it gives. A refusal has the token's claims, and no rule's values.
     pub(crate) fn choose(&self, wish: &Wish<'_>) -> Result<(&Candidate, &Granted), Diagnostic> {
         let verified = self.verdicts.iter().filter(|verdict| verdict.fault.is_none());
@@ -161,8 +176,8 @@ impl Judgement {
         matching.retain(|(one, _)| one.suspended_at.is_none());
         // A pod cannot name a rule. That for its account comes before that for its namespace, and a rule before an option.
         if self.pod.is_some() {
-            matching
-                .sort_by_key(|(one, _)| (std::cmp::Reverse(one.rule.claims.len()), one.version.is_none()));
+            let claims = |rule: &AdmissionRule| rule.claims.len() - usize::from(review::is_required_by(rule));
+            matching.sort_by_key(|(one, _)| (std::cmp::Reverse(claims(&one.rule)), one.version.is_none()));
             matching.truncate(1);
         }
         match matching[..] {
@@ -184,7 +199,7 @@ impl Judgement {
 
     fn refusal(&self, wish: &Wish<'_>) -> Diagnostic {
         if let Some(pod) = self.pod.as_ref().filter(|_| wish.rule.is_empty()) {
-            return not_admitted(&pod.account);
+            return self.pod_fault.clone().unwrap_or_else(|| not_admitted(&pod.account));
         }
         let is_verified = self.pod.is_some() || self.verdicts.iter().any(|verdict| verdict.fault.is_none());
         let fault =

@@ -13,6 +13,7 @@ use certus_sources::oidc::TokenReview;
 use certus_tls::Clock;
 
 use super::Candidate;
+use super::review::Reviews;
 
 /// A service account whose pods may join, as `shop/web` or `shop/web=web.shop.svc`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +62,7 @@ pub(crate) struct ServiceAccounts {
     /// The names for each account in the options.
     allowed: BTreeMap<ServiceAccount, Vec<String>>,
     keys: ServiceAccountKeys,
-    review: Option<TokenReview>,
+    pub(super) reviews: Reviews,
     audiences: Vec<String>,
     domain: String,
 }
@@ -99,7 +100,7 @@ impl ServiceAccounts {
         };
         let keys = ServiceAccountKeys::new(options.keys, clock.clone()).also_for(cluster);
         let audiences = vec![PodToken::AUDIENCE.to_owned(), PodToken::audience_of(cluster)];
-        ServiceAccounts { allowed, keys, review, audiences, domain: options.domain }
+        ServiceAccounts { allowed, keys, reviews: Reviews::new(review), audiences, domain: options.domain }
     }
 
     /// Returns the service accounts in the options.
@@ -132,13 +133,15 @@ impl ServiceAccounts {
         })
     }
 
-    /// Verifies the token of a pod, and asks Kubernetes whether that pod still exists.
-    pub(super) async fn verify(&self, token: &str, now: UnixTime) -> Result<PodToken, Diagnostic> {
+    /// Verifies the token of a pod, and asks Kubernetes whether that pod still exists. Also returns why the manager
+    /// may not ask, if that is so.
+    pub(super) async fn verify(
+        &self,
+        token: &str,
+        now: UnixTime,
+    ) -> Result<(PodToken, Option<Diagnostic>), Diagnostic> {
         let pod = self.keys.verify(token, now).await?;
-        if let Some(review) = &self.review {
-            review.check(token, &self.audiences).await?;
-        }
-        Ok(pod)
+        Ok((pod, self.reviews.check(token, &self.audiences).await?))
     }
 
     /// Adds to the `names` that `rule` gives: the other names of each Service, and the name of the pod's account.

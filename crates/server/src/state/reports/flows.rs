@@ -55,7 +55,8 @@ pub(super) fn sum<'a>(reports: &'a [Arc<Report>], request: &'a v1::ListFlowsRequ
         let is_all = party.is_empty() || is_wanted(node);
         let rows = report.rows.iter().filter(|row| is_all || is_wanted(&row.peer));
         for row in rows.filter(|row| !request.failed || row.failures > 0) {
-            let Some(live) = ending.as_ref().map_or(Some(row.live), |ending| ending.live(node, row)) else {
+            let all = || Some(v1::FlowEnd { live: row.live.into(), ..v1::FlowEnd::default() });
+            let Some(live) = ending.as_ref().map_or_else(all, |ending| ending.live(report, row)) else {
                 continue;
             };
             let names = if row.is_dialed { [node, &row.peer] } else { [&row.peer, node] };
@@ -123,40 +124,66 @@ fn keep_if_same(only: &mut &str, other: &str) {
 /// The nodes and certificates that a revocation ends.
 struct Ending<'a> {
     nodes: HashSet<&'a str>,
+    distrusted: HashSet<&'a str>,
     serials: HashSet<u64>,
 }
 
 impl Ending<'_> {
     fn of(request: &v1::ListFlowsRequest) -> Option<Ending<'_>> {
         let nodes: HashSet<&str> = request.ending_nodes.iter().map(String::as_str).collect();
+        let distrusted = request.distrusted_nodes.iter().map(String::as_str).collect();
         let serials: HashSet<u64> = request.ending_serials.iter().copied().collect();
-        (!nodes.is_empty() || !serials.is_empty()).then_some(Ending { nodes, serials })
+        (!nodes.is_empty() || !serials.is_empty()).then_some(Ending { nodes, distrusted, serials })
     }
 
-    /// Returns how many connections of a link end, if any do. A revoked node stops, which ends all of its own.
-    fn live(&self, node: &Name, row: &Row) -> Option<u32> {
-        let live = match row.live {
-            0 => 0,
-            all if self.nodes.contains(&*node.whole) || self.nodes.contains(&*row.peer.whole) => all,
-            _ => {
-                let certs =
-                    row.details().certs.into_iter().filter(|cert| self.serials.contains(&cert.serial_end));
-                certs.fold(0, |sum: u32, cert| sum.saturating_add(cert.live))
-            }
+    /// Returns the connections of a link that the revocation concerns, if there are any, and what its node does
+    /// with them. A revoked node stops, which ends all of its own.
+    fn live(&self, report: &Report, row: &Row) -> Option<v1::FlowEnd> {
+        if row.live == 0 {
+            return None;
+        }
+        let (node, peer) = (&*report.node.whole, &*row.peer.whole);
+        let is_whole =
+            self.nodes.contains(peer) || self.distrusted.contains(peer) || self.distrusted.contains(node);
+        if !is_whole && self.nodes.contains(node) {
+            return Some(v1::FlowEnd {
+                live: row.live.into(),
+                cut: row.live.into(),
+                ..v1::FlowEnd::default()
+            });
+        }
+        let link = row.details();
+        let certs = link.certs.iter().filter(|cert| self.serials.contains(&cert.serial_end));
+        let (cut, kept): (u64, u64) = match is_whole {
+            true => (row.live.saturating_sub(link.kept).into(), link.kept.min(row.live).into()),
+            false => certs
+                .fold((0, 0), |(cut, kept), cert| (cut + u64::from(cert.live), kept + u64::from(cert.kept))),
         };
-        (live > 0).then_some(live)
+        let kept_by = (kept > 0).then(|| v1::KeptConnections {
+            dialed: row.is_dialed,
+            name: row.name.to_string(),
+            setting: link.kept_by.clone(),
+            ..v1::KeptConnections::default()
+        });
+        (cut + kept > 0).then(|| v1::FlowEnd {
+            live: cut + kept,
+            cut: if report.tells_kept { cut } else { 0 },
+            kept,
+            kept_by: kept_by.into_iter().collect(),
+            ..v1::FlowEnd::default()
+        })
     }
 }
 
 impl<'a> End<'a> {
-    fn add(&mut self, row: &'a Row, node: &'a str, live: u32) {
+    /// Adds a link. `live` has those of its open connections that count.
+    fn add(&mut self, row: &'a Row, node: &'a str, live: v1::FlowEnd) {
         let more = v1::FlowEnd {
-            live: live.into(),
             accepted: row.accepted,
             last_at: row.last_at,
             failures: row.failures,
             failing: row.is_failing,
-            ..v1::FlowEnd::default()
+            ..live
         };
         add_numbers(&mut self.sums, &more);
         add_name(&mut self.sums, &row.name);
@@ -175,6 +202,9 @@ impl<'a> End<'a> {
 
 fn add_numbers(sums: &mut v1::FlowEnd, more: &v1::FlowEnd) {
     sums.live = sums.live.saturating_add(more.live);
+    sums.cut = sums.cut.saturating_add(more.cut);
+    sums.kept = sums.kept.saturating_add(more.kept);
+    sums.kept_by.extend(more.kept_by.iter().take(NAMES_MAX.saturating_sub(sums.kept_by.len())).cloned());
     sums.accepted = sums.accepted.saturating_add(more.accepted);
     sums.failures = sums.failures.saturating_add(more.failures);
     sums.last_at = sums.last_at.max(more.last_at);

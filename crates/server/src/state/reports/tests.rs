@@ -1,5 +1,7 @@
 //! Flows from the reports of nodes, also of those that lie.
 
+use certus_client::view::gaps::Fate;
+
 use super::*;
 
 const NOW: UnixTime = UnixTime::from_secs(10_000);
@@ -33,7 +35,7 @@ fn two_managers() -> [Reports; 2] {
     let managers: [Reports; 2] = Default::default();
     let callers = ["web-1", "web-2", "web-3"];
     callers.iter().for_each(|id| report(&managers[0], id, vec![link(true, "db-1", 2)]));
-    let certs = vec![v1::LiveCert { serial_end: 7, live: 1 }];
+    let certs = vec![v1::LiveCert { serial_end: 7, live: 1, kept: 0 }];
     report(
         &managers[1],
         "db-1",
@@ -71,6 +73,38 @@ fn both_ends_of_a_flow_meet_across_managers_and_pages() {
         lines(&list(v1::ListFlowsRequest { ending_serials: vec![7], ..Default::default() })),
         ["web-1 db-1 - 1"]
     );
+}
+
+#[test]
+fn a_revocation_counts_as_cut_only_what_the_other_end_says_it_cuts() {
+    let reports = Reports::default();
+    let record = |id: &str, tells_kept, links| {
+        reports.record(
+            &name(id).parse().unwrap(),
+            1,
+            v1::Traffic { links, tells_kept, ..Default::default() },
+            NOW,
+        );
+    };
+    let certs = vec![v1::LiveCert { serial_end: 7, live: 0, kept: 2 }];
+    let keeping =
+        v1::Link { kept: 2, kept_by: "on_revocation: keep".into(), certs, ..link(false, "web-1", 2) };
+    record("cuts", true, vec![link(false, "web-1", 1)]);
+    record("keeps", true, vec![keeping]);
+    record("older", false, vec![link(false, "web-1", 4)]);
+    record("web-1", true, vec![link(true, "cuts", 1), link(true, "keeps", 2), link(true, "older", 4)]);
+    let fates = |request| {
+        let list = listed(&[&reports], &request);
+        list.flows.iter().map(Fate::of).map(|fate| [fate.cut, fate.kept, fate.unknown]).collect::<Vec<_>>()
+    };
+    let expected = [[1, 0, 0], [0, 2, 0], [0, 0, 4]];
+    assert_eq!(
+        fates(v1::ListFlowsRequest { ending_nodes: vec![name("web-1")], ..Default::default() }),
+        expected
+    );
+    let by_serial = v1::ListFlowsRequest { ending_serials: vec![7], ..Default::default() };
+    assert_eq!(fates(by_serial.clone()), [[0, 2, 0]]);
+    assert_eq!(fates(v1::ListFlowsRequest { distrusted_nodes: vec![name("web-1")], ..by_serial }), expected);
 }
 
 #[test]

@@ -1,0 +1,171 @@
+//! Where a revocation is not fully in force: connections that stay open, and trust that is not stored.
+//!
+//! Dry runs, commands, the status and the dashboard take their words from here.
+
+use certus_pki::{Diagnostic, error_code};
+use certus_wire::status::explanation_from_wire;
+use certus_wire::v1;
+
+use super::alarms::named;
+use super::flows::label;
+use super::format::{count, short_node};
+
+/// The most names in an effect.
+const NAMES_MAX: usize = 100;
+const END_KEPT: &str = "to end kept connections now, restart the node that keeps them; to have later ones cut, remove that setting";
+
+/// What a revocation does to the open connections of one flow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Fate {
+    /// Those that are cut at once.
+    pub cut: u64,
+    /// Those that a listener or a peer entry keeps or drains.
+    pub kept: u64,
+    /// Those of which an older node or manager does not say it.
+    pub unknown: u64,
+}
+
+impl Fate {
+    /// Returns the worse of what both ends report: the revoked end may be a thief, who closes nothing.
+    pub fn of(flow: &v1::Flow) -> Fate {
+        let most = |of: fn(&v1::FlowEnd) -> u64| {
+            flow.by_caller.iter().chain(&flow.by_server).map(of).max().unwrap_or_default()
+        };
+        let live = most(|end| end.live);
+        let kept = most(|end| end.kept).min(live);
+        let unknown = most(|end| end.live.saturating_sub(end.cut).saturating_sub(end.kept)).min(live - kept);
+        Fate { cut: live - kept - unknown, kept, unknown }
+    }
+
+    /// Returns the sums of all flows.
+    pub fn of_all(list: &v1::FlowList) -> Fate {
+        list.flows.iter().map(Fate::of).fold(Fate::default(), |sum, one| Fate {
+            cut: sum.cut.saturating_add(one.cut),
+            kept: sum.kept.saturating_add(one.kept),
+            unknown: sum.unknown.saturating_add(one.unknown),
+        })
+    }
+}
+
+/// Returns the effects of a revocation on those connections of `list` that it does not cut, or may not cut.
+pub fn effects(list: &v1::FlowList, cluster: &str) -> Vec<v1::Effect> {
+    let mut keepers = Vec::new();
+    let mut older = Vec::new();
+    for flow in &list.flows {
+        let (caller, server) = (label(&flow.caller, cluster), label(&flow.server, cluster));
+        for kept in flow.by_caller.iter().chain(&flow.by_server).flat_map(|end| &end.kept_by) {
+            let node = if kept.dialed { &caller } else { &server };
+            keepers.push(format!("{caller} → {server} by {}", keeper(kept, node)));
+        }
+        older.extend((Fate::of(flow).unknown > 0).then(|| format!("{caller} → {server}")));
+    }
+    let effect = |outcome: &str, count, mut names: Vec<String>, text: &str, remedy: &str| {
+        names.truncate(NAMES_MAX);
+        (count > 0).then(|| v1::Effect {
+            subject: "connection".to_owned(),
+            outcome: outcome.to_owned(),
+            count,
+            names,
+            text: text.to_owned(),
+            remedy: Some(remedy.to_owned()),
+        })
+    };
+    let all = Fate::of_all(list);
+    let kept = effect("kept", all.kept, keepers, "live connections: kept open, not cut", END_KEPT);
+    let unknown = effect(
+        "unknown",
+        all.unknown,
+        older,
+        "live connections: cut unless `on_revocation` keeps them, which an older version does not report",
+        "check afterwards that they are gone: certus cluster connections",
+    );
+    kept.into_iter().chain(unknown).collect()
+}
+
+fn keeper(kept: &v1::KeptConnections, node: &str) -> String {
+    let side = if kept.dialed { "peer entry" } else { "listener" };
+    format!("the {side} {} of {node} with `{}`", kept.name, kept.setting)
+}
+
+/// Explains the connections with revoked peers that a node keeps.
+pub fn kept(gaps: &v1::Gaps) -> Option<Diagnostic> {
+    let node = short_node(&gaps.node);
+    let message = format!("{node} keeps {} with a revoked peer", count(gaps.kept.into(), "live connection"));
+    let why = Diagnostic::new(error_code::CONNECTION_KEPT, message).hint(END_KEPT);
+    let fact = |why: Diagnostic, kept: &v1::KeptConnections| {
+        why.fact("peer", format!("{} ({}), by {}", kept.peer, kept.live, keeper(kept, &node)))
+    };
+    (gaps.kept > 0).then(|| gaps.first_kept.iter().fold(why, fact))
+}
+
+/// Explains why a node has not stored the trust in force.
+pub fn unsaved_trust(gaps: &v1::Gaps) -> Option<Diagnostic> {
+    of_node(gaps, gaps.unsaved_trust.as_ref()?)
+}
+
+/// Explains why a node has not stored its certificate.
+pub fn unsaved_certificate(gaps: &v1::Gaps) -> Option<Diagnostic> {
+    of_node(gaps, gaps.unsaved_certificate.as_ref()?)
+}
+
+fn of_node(gaps: &v1::Gaps, why: &v1::Explanation) -> Option<Diagnostic> {
+    let why = explanation_from_wire(why.clone())?;
+    Some(Diagnostic { message: format!("{}: {}", short_node(&gaps.node), why.message), ..why })
+}
+
+/// Returns the limits of an enforcement, each with a label.
+pub fn of_enforcement(reply: &v1::EnforcementReply) -> Vec<(&'static str, Diagnostic)> {
+    let mut limits = Vec::new();
+    for gaps in &reply.gaps {
+        limits.extend(kept(gaps).map(|why| ("kept", why)));
+        limits.extend(unsaved_trust(gaps).map(|why| ("unsaved", why)));
+        if gaps.lists_fail {
+            let message = format!("{} cannot deliver revocation lists to a program", short_node(&gaps.node));
+            limits.push((
+                "program",
+                Diagnostic::new(error_code::DELIVERY, message).hint("certus cluster status"),
+            ));
+        }
+    }
+    let older = match &reply.gaps_unknown {
+        Some(unknown) => named(&Vec::from_iter(unknown.names.iter().map(|node| short_node(node)))),
+        None if reply.connected > 0 => "the manager".to_owned(),
+        None => String::new(),
+    };
+    if !older.is_empty() {
+        let message = format!(
+            "{older}: an older version does not report kept connections, or trust that is not stored"
+        );
+        limits.push(("unknown", Diagnostic::new(error_code::VERSIONS_DIFFER, message)));
+    }
+    limits
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_older_manager_promises_no_cut() {
+        let end = Some(v1::FlowEnd { live: 2, ..Default::default() });
+        let flow = v1::Flow { by_server: end, ..Default::default() };
+        assert_eq!(Fate::of(&flow), Fate { cut: 0, kept: 0, unknown: 2 });
+        let reply = v1::EnforcementReply { connected: 1, ..Default::default() };
+        assert_eq!(of_enforcement(&reply)[0].0, "unknown");
+    }
+
+    #[test]
+    fn an_enforcement_is_limited_by_each_gap_and_by_older_nodes() {
+        let labels = |gaps: v1::Gaps, older: &[&str]| {
+            let names = older.iter().map(ToString::to_string).collect();
+            let gaps_unknown = Some(v1::Names { count: older.len() as u64, names });
+            let reply =
+                v1::EnforcementReply { connected: 2, gaps: vec![gaps], gaps_unknown, ..Default::default() };
+            of_enforcement(&reply).into_iter().map(|(label, _)| label).collect::<Vec<_>>()
+        };
+        let why = Some(v1::Explanation { code: 3302, ..Default::default() });
+        assert!(labels(v1::Gaps { unsaved_certificate: why.clone(), ..Default::default() }, &[]).is_empty());
+        let all = v1::Gaps { kept: 1, unsaved_trust: why, lists_fail: true, ..Default::default() };
+        assert_eq!(labels(all, &["spiffe://prod/worker/old"]), ["kept", "unsaved", "program", "unknown"]);
+    }
+}
