@@ -12,7 +12,7 @@ use crate::output::flows::FlowData;
 use crate::output::format;
 use crate::output::terminal::{Exit, count, thousands};
 use certus_client::view::flows::{self, Row};
-use certus_client::view::gaps::Fate;
+use certus_client::view::gaps::Cuts;
 
 /// The names that a line of text shows. JSON has more.
 const NAMES_SHOWN: usize = 5;
@@ -40,7 +40,7 @@ struct EndingData {
 
 impl EndingData {
     fn of(row: &Row<'_>) -> EndingData {
-        let Fate { cut, kept, unknown } = Fate::of(row.flow);
+        let Cuts { cut, kept, unknown } = Cuts::of(row.flow);
         EndingData { flow: FlowData::of(row), cut, kept, unknown }
     }
 }
@@ -75,12 +75,12 @@ pub(crate) async fn dry_run(
 /// break.
 fn cuts(list: &v1::FlowList, rows: &[Row<'_>]) -> String {
     let at_least = if list.more { "at least " } else { "" };
-    let block = |label: &str, remark: &str, of: fn(Fate) -> u64| {
-        let total = count(of(Fate::of_all(list)), "live connection");
+    let block = |label: &str, remark: &str, of: fn(Cuts) -> u64| {
+        let total = count(of(Cuts::of_all(list)), "live connection");
         let mut text = format!("\n{label:<9} {at_least}{total}, {remark}");
-        let rows: Vec<_> = rows.iter().filter(|row| of(Fate::of(row.flow)) > 0).collect();
+        let rows: Vec<_> = rows.iter().filter(|row| of(Cuts::of(row.flow)) > 0).collect();
         for row in rows.iter().take(NAMES_TO_CHECK) {
-            let number = of(Fate::of(row.flow));
+            let number = of(Cuts::of(row.flow));
             let live = if number == row.live() { row.number(|end| end.live) } else { thousands(number) };
             text += &format!(
                 "\n          {} → {} ({}): {live}; reported by {}",
@@ -95,14 +95,14 @@ fn cuts(list: &v1::FlowList, rows: &[Row<'_>]) -> String {
         }
         text
     };
-    let all = Fate::of_all(list);
-    let mut text = block("cuts", &flows::coverage(list), |fate| fate.cut);
+    let all = Cuts::of_all(list);
+    let mut text = block("cuts", &flows::coverage(list), |cuts| cuts.cut);
     if all.kept > 0 {
-        text += &block("keeps", "by the settings of the nodes", |fate| fate.kept);
+        text += &block("keeps", "by the settings of the nodes", |cuts| cuts.kept);
     }
     if all.unknown > 0 {
-        text += &block("unknown", "for which an older version does not report `on_revocation`", |fate| {
-            fate.unknown
+        text += &block("unknown", "for which an older version does not report `on_revocation`", |cuts| {
+            cuts.unknown
         });
     }
     text

@@ -38,7 +38,6 @@ pub(crate) struct EnforcementData {
 #[derive(Serialize)]
 pub(crate) struct GapData {
     kind: &'static str,
-    #[serde(flatten)]
     why: DiagnosticData,
 }
 
@@ -139,7 +138,8 @@ pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
         let after = reply
             .cut_after_us
             .map_or_else(String::new, |after| format!(" after {}", format::duration(after.into())));
-        lines.push(format!("cut       {}{after}", count(reply.cut.into(), "live connection")));
+        let whose = if limits.is_empty() { "" } else { ", counting those to managers" };
+        lines.push(format!("cut       {}{after}{whose}", count(reply.cut.into(), "live connection")));
     }
     for (label, why) in limits.iter().take(GAPS_SHOWN) {
         lines.push(format!("{label:<9} {}", why.message));

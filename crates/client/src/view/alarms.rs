@@ -10,6 +10,7 @@ use certus_pki::{Diagnostic, Lifetime, UnixTime, defaults, error_code};
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 
+pub use super::format::named;
 use super::format::{self, at, count, short_node};
 use super::gaps;
 use super::node_state::{NodeState, ahead};
@@ -18,8 +19,6 @@ pub use kind::{Kind, Severity};
 
 /// The most nodes that a diagnostic has as facts.
 const FACTS_MAX: usize = 20;
-/// The most names in a sentence.
-const NAMED_MAX: usize = 5;
 /// The length at which a status cuts its lists of nodes.
 const LISTED_MAX: usize = 1_000;
 /// The age at which a backup is too old. A daily one may fail once.
@@ -55,14 +54,6 @@ pub fn of(status: &v1::ClusterStatus) -> Vec<Alarm> {
     }
     found.alarms.sort_by_key(|alarm| (Reverse(alarm.severity), alarm.kind));
     found.alarms
-}
-
-/// Names the first few subjects, and counts the others.
-pub fn named(subjects: &[String]) -> String {
-    match subjects.split_at_checked(NAMED_MAX) {
-        Some((first, more)) if !more.is_empty() => format!("{} and {} more", first.join(", "), more.len()),
-        _ => subjects.join(", "),
-    }
 }
 
 /// Returns a diagnostic if the cluster's root must be replaced soon.

@@ -55,6 +55,17 @@ pub fn thousands(number: u64) -> String {
     text
 }
 
+/// The most names in a sentence.
+const NAMED_MAX: usize = 5;
+
+/// Names the first few subjects, and counts the others.
+pub fn named(subjects: &[String]) -> String {
+    match subjects.split_at_checked(NAMED_MAX) {
+        Some((first, more)) if !more.is_empty() => format!("{} and {} more", first.join(", "), more.len()),
+        _ => subjects.join(", "),
+    }
+}
+
 /// Formats a number with its noun: `1 node`, `2 nodes`.
 pub fn count(number: u64, one: &str) -> String {
     let s = if number == 1 { "" } else { "s" };

@@ -6,17 +6,16 @@ use certus_pki::{Diagnostic, error_code};
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 
-use super::alarms::named;
 use super::flows::label;
-use super::format::{count, short_node};
+use super::format::{count, named, short_node};
 
 /// The most names in an effect.
 const NAMES_MAX: usize = 100;
-const END_KEPT: &str = "to end kept connections now, restart the node that keeps them; to have later ones cut, remove that setting";
+const END_KEPT: &str = "to end kept connections now, restart the node that keeps them; to have new ones cut, remove that setting";
 
 /// What a revocation does to the open connections of one flow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Fate {
+pub struct Cuts {
     /// Those that are cut at once.
     pub cut: u64,
     /// Those that a listener or a peer entry keeps or drains.
@@ -25,21 +24,21 @@ pub struct Fate {
     pub unknown: u64,
 }
 
-impl Fate {
+impl Cuts {
     /// Returns the worse of what both ends report: the revoked end may be a thief, who closes nothing.
-    pub fn of(flow: &v1::Flow) -> Fate {
+    pub fn of(flow: &v1::Flow) -> Cuts {
         let most = |of: fn(&v1::FlowEnd) -> u64| {
             flow.by_caller.iter().chain(&flow.by_server).map(of).max().unwrap_or_default()
         };
         let live = most(|end| end.live);
         let kept = most(|end| end.kept).min(live);
         let unknown = most(|end| end.live.saturating_sub(end.cut).saturating_sub(end.kept)).min(live - kept);
-        Fate { cut: live - kept - unknown, kept, unknown }
+        Cuts { cut: live - kept - unknown, kept, unknown }
     }
 
     /// Returns the sums of all flows.
-    pub fn of_all(list: &v1::FlowList) -> Fate {
-        list.flows.iter().map(Fate::of).fold(Fate::default(), |sum, one| Fate {
+    pub fn of_all(list: &v1::FlowList) -> Cuts {
+        list.flows.iter().map(Cuts::of).fold(Cuts::default(), |sum, one| Cuts {
             cut: sum.cut.saturating_add(one.cut),
             kept: sum.kept.saturating_add(one.kept),
             unknown: sum.unknown.saturating_add(one.unknown),
@@ -57,7 +56,7 @@ pub fn effects(list: &v1::FlowList, cluster: &str) -> Vec<v1::Effect> {
             let node = if kept.dialed { &caller } else { &server };
             keepers.push(format!("{caller} → {server} by {}", keeper(kept, node)));
         }
-        older.extend((Fate::of(flow).unknown > 0).then(|| format!("{caller} → {server}")));
+        older.extend((Cuts::of(flow).unknown > 0).then(|| format!("{caller} → {server}")));
     }
     let effect = |outcome: &str, count, mut names: Vec<String>, text: &str, remedy: &str| {
         names.truncate(NAMES_MAX);
@@ -70,7 +69,7 @@ pub fn effects(list: &v1::FlowList, cluster: &str) -> Vec<v1::Effect> {
             remedy: Some(remedy.to_owned()),
         })
     };
-    let all = Fate::of_all(list);
+    let all = Cuts::of_all(list);
     let kept = effect("kept", all.kept, keepers, "live connections: kept open, not cut", END_KEPT);
     let unknown = effect(
         "unknown",
@@ -149,7 +148,7 @@ mod tests {
     fn an_older_manager_promises_no_cut() {
         let end = Some(v1::FlowEnd { live: 2, ..Default::default() });
         let flow = v1::Flow { by_server: end, ..Default::default() };
-        assert_eq!(Fate::of(&flow), Fate { cut: 0, kept: 0, unknown: 2 });
+        assert_eq!(Cuts::of(&flow), Cuts { cut: 0, kept: 0, unknown: 2 });
         let reply = v1::EnforcementReply { connected: 1, ..Default::default() };
         assert_eq!(of_enforcement(&reply)[0].0, "unknown");
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use certus_client::view::alarms::named;
 use certus_client::view::flows;
 use certus_client::view::format::{self, count, short_node, thousands};
-use certus_client::view::gaps::{self, Fate};
+use certus_client::view::gaps::{self, Cuts};
 use certus_client::view::node::{lifetime_text, state_text};
 use certus_pki::{Diagnostic, Reason, error_code};
 use certus_wire::v1;
@@ -71,7 +71,7 @@ pub(super) async fn revoke(visit: &Visit) -> Result<Page, Diagnostic> {
                 String::new()
             };
             let note = more + &table.note;
-            let all = Fate::of_all(&list);
+            let all = Cuts::of_all(&list);
             Block::Table(Table {
                 title: if all.kept == 0 && all.unknown == 0 {
                     "Live connections that it cuts"

@@ -56,7 +56,7 @@ fn a_connection_that_a_listener_keeps_is_never_called_cut() {
     let text = dry_run(world, "web-1");
     assert!(text.contains(keeper) && text.contains("restart the node"), "{text}");
     let data = world.run(&["node", "remove", "web-1", "--dry-run", "--json"]).ok().json();
-    assert_eq!(["cut", "kept", "unknown"].map(|fate| &data["connections"][0][fate]), [0, 1, 0], "{data}");
+    assert_eq!(["cut", "kept", "unknown"].map(|field| &data["connections"][0][field]), [0, 1, 0], "{data}");
 
     // Like a thief, it does not stop when it is revoked.
     web.signal(Signal::STOP);

@@ -152,7 +152,7 @@ fn fault_of(review: &Review) -> Option<Diagnostic> {
     match review {
         Review::Confirmed | Review::Refused => None,
         Review::Forbidden(status) => Some(
-            fault("it may not ask TokenReview, so a rule without --require-review accepts the token of a deleted pod until it expires")
+            fault("the manager may not ask TokenReview, so a rule without --require-review accepts the token of a deleted pod until it expires")
                 .fact("API server", status)
                 .hint("let the managers' service account create tokenreviews; in the chart: tokenReview=true"),
         ),
@@ -163,7 +163,7 @@ fn fault_of(review: &Review) -> Option<Diagnostic> {
 }
 
 fn without_api_server() -> Diagnostic {
-    Diagnostic::new(error_code::NO_TOKEN_REVIEW, "it has no API server to ask for a TokenReview")
+    Diagnostic::new(error_code::NO_TOKEN_REVIEW, "the manager has no API server to ask for a TokenReview")
         .hint("give each manager the URL of the API server in --service-account-keys")
 }
 

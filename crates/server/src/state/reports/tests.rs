@@ -1,6 +1,6 @@
 //! Flows from the reports of nodes, also of those that lie.
 
-use certus_client::view::gaps::Fate;
+use certus_client::view::gaps::Cuts;
 
 use super::*;
 
@@ -93,18 +93,18 @@ fn a_revocation_counts_as_cut_only_what_the_other_end_says_it_cuts() {
     record("keeps", true, vec![keeping]);
     record("older", false, vec![link(false, "web-1", 4)]);
     record("web-1", true, vec![link(true, "cuts", 1), link(true, "keeps", 2), link(true, "older", 4)]);
-    let fates = |request| {
+    let counts = |request| {
         let list = listed(&[&reports], &request);
-        list.flows.iter().map(Fate::of).map(|fate| [fate.cut, fate.kept, fate.unknown]).collect::<Vec<_>>()
+        list.flows.iter().map(Cuts::of).map(|cuts| [cuts.cut, cuts.kept, cuts.unknown]).collect::<Vec<_>>()
     };
     let expected = [[1, 0, 0], [0, 2, 0], [0, 0, 4]];
     assert_eq!(
-        fates(v1::ListFlowsRequest { ending_nodes: vec![name("web-1")], ..Default::default() }),
+        counts(v1::ListFlowsRequest { ending_nodes: vec![name("web-1")], ..Default::default() }),
         expected
     );
     let by_serial = v1::ListFlowsRequest { ending_serials: vec![7], ..Default::default() };
-    assert_eq!(fates(by_serial.clone()), [[0, 2, 0]]);
-    assert_eq!(fates(v1::ListFlowsRequest { distrusted_nodes: vec![name("web-1")], ..by_serial }), expected);
+    assert_eq!(counts(by_serial.clone()), [[0, 2, 0]]);
+    assert_eq!(counts(v1::ListFlowsRequest { distrusted_nodes: vec![name("web-1")], ..by_serial }), expected);
 }
 
 #[test]
