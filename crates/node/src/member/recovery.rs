@@ -51,7 +51,12 @@ impl Recovery {
     /// applies.
     pub(crate) async fn run(self, refused: ApiError) -> Result<Renewed, RenewError> {
         let is_expired = self.not_after < (self.clock)();
-        if refused.says_revoked() || refused.is_passing() || !is_expired && self.tokens.is_none() {
+        // Managers end the handshake of an expired node that they have deleted, which looks like an outage.
+        let may_be_deleted = is_expired && self.tokens.is_some();
+        if refused.says_revoked()
+            || refused.is_passing() && !may_be_deleted
+            || !is_expired && self.tokens.is_none()
+        {
             return Err(RenewError::Api(refused));
         }
         // A join needs the same token and the same rule as the renewal.

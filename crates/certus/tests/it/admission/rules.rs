@@ -134,6 +134,9 @@ fn a_worker_renews_only_with_a_fresh_token_and_then_leaves_the_record() {
     world.write_secret("vm.jwt", &issuer.token(&json!({ "host": "db", "repository_id": "815" })));
     vm.wait_for_log("no rule admits this token");
     until("it is forgotten", || nodes(world, &["--all"]).is_empty(), || vm.log());
+    let attempts = || vm.log().matches("cannot join again").count();
+    let before = attempts();
+    until("it tries to join although its record is gone", || attempts() > before, || vm.log());
     set_rule("1h");
     world.write_secret("vm.jwt", &issuer.token(&json!({ "host": "db" })));
     until("it joins again", || nodes(world, &["--connected"]) == "ci-1", || vm.log());
