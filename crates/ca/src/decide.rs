@@ -5,9 +5,11 @@
 
 mod admit;
 mod adopt;
+mod block;
 mod change_set;
 mod feature;
 mod genesis;
+mod incident;
 mod life_cycle;
 mod manager;
 mod policy;
@@ -19,6 +21,7 @@ mod root_rotation;
 mod service;
 mod token;
 mod withdraw;
+mod withdrawal_rows;
 
 use std::net::IpAddr;
 
@@ -131,6 +134,7 @@ pub(crate) fn execute(
         return genesis::genesis(view, at, genesis);
     }
     let mut change_set = ChangeSet::new(view, at, initialised_cluster(view)?)?;
+    change_set.by = command.requester().cloned();
     change_set.from = from;
     change_set.is_preview = is_preview;
     let reply = match command {

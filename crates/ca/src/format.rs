@@ -86,14 +86,19 @@ pub enum Malformed {
 pub(crate) trait Document: Persist {
     /// The tag of the value's kind. Never reused.
     const KIND: u8;
-    /// Incremented when the value's fields change.
+    /// The newest version. All earlier ones have the same fields, unless the type has its own `decode`.
     const VERSION: u8 = 1;
+
+    /// Returns the version that this value is written with.
+    fn version(&self) -> u8 {
+        Self::VERSION
+    }
 
     /// Encodes the value.
     fn encode(&self) -> Vec<u8> {
         let mut out = Writer::default();
         out.byte(Self::KIND);
-        out.byte(Self::VERSION);
+        out.byte(self.version());
         self.write(&mut out);
         out.into_bytes()
     }
@@ -101,7 +106,7 @@ pub(crate) trait Document: Persist {
     /// Decodes a value; `bytes` must contain nothing else.
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
         let (version, mut from) = version_of(bytes, Self::KIND)?;
-        if version != Self::VERSION {
+        if !(1..=Self::VERSION).contains(&version) {
             return Err(Malformed::Version { kind: Self::KIND, expected: Self::VERSION, actual: version });
         }
         let value = Self::read(&mut from)?;

@@ -40,8 +40,9 @@ pub use life_cycle::{
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use matching::{Difference, Granted, check_rule, match_rule};
 pub use plan::{
-    ServiceDecision, check_chain, distrust_unknown, open_service_account, plan_by_rule, plan_join,
-    plan_renew, plan_service, plan_token, service_lifetime, unconfirmed,
+    ServiceDecision, addresses_in, check_chain, distrust_unknown, is_address, open_service_account,
+    plan_by_rule, plan_join, plan_renew, plan_service, plan_token, refusal_by_blocks, service_lifetime,
+    unconfirmed,
 };
 pub use read::company::{
     Company, CompanyState, NameLimits, company, current_roots, name_limits, names_outside,
@@ -63,10 +64,14 @@ pub use read::{
     tokens, tokens_before_revocation, webhook,
 };
 pub use read::{
-    ServiceCertFilter, authorization, find_service_certs, is_revoked_service_key, name_proof, proven_by,
-    service_account, service_account_by_key, service_accounts, service_cert, service_cert_of_order,
-    service_certs, service_issuer, service_issuers, service_successor, service_token, service_tokens,
-    token_names, token_options,
+    ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,
+    proven_by, service_account, service_account_by_key, service_accounts, service_cert,
+    service_cert_of_order, service_certs, service_certs_called, service_issuer, service_issuers,
+    service_successor, service_token, service_tokens, token_names, token_options,
+};
+pub use read::{
+    addresses, begins_withdrawals, block, blocks, blocks_on, clients_with_address, dependents_end,
+    has_lost_right, has_mixed_suspensions, is_blocked_by_record, last_cert_of,
 };
 pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
 pub use read::{bare_id_certs, node_subject};
@@ -79,6 +84,7 @@ pub use record::{
     AdoptedCa, AdoptedCert, AuditRecord, CertRecord, ClusterState, DueNode, Event, IssueReason, IssuerRecord,
     ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
 };
+pub use record::{Block, BlockTarget, Incident, Suspendable};
 pub use record::{
     Compromise, LifeCycleEvent, LifeCycleState, RootPlace, RootSignature, RuleId, Selection, Terms, Webhook,
     WorkloadRule,

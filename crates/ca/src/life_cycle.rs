@@ -17,6 +17,7 @@ mod overlay;
 mod report;
 mod standing;
 mod steps;
+mod wording;
 
 pub use effects::preview;
 pub use finishing::{OLDER_RELOADS_WITHIN, Usage, finish_waits_for};

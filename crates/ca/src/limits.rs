@@ -105,3 +105,9 @@ pub const TOKEN_REMEMBERED: Lifetime = Lifetime::from_secs(180);
 
 /// The most certificates of a company on record: those of the roots that a chain reaches, and their renewals.
 pub(crate) const ROOT_SIGNATURES_MAX: usize = 12;
+
+/// The longest message, subject or e-mail address of a block. A page of blocks must fit into one message.
+pub const BLOCK_TEXT_BYTES_MAX: usize = 512;
+
+/// The e-mail addresses on record for one subject, beside blocked ones. A token has three at most.
+pub(crate) const ADDRESSES_MAX: usize = 16;

@@ -116,10 +116,21 @@ fn fill(pattern: &str, values: &[String]) -> String {
     literals.zip(values.iter().map(String::as_str).chain([""])).flat_map(<[&str; 2]>::from).collect()
 }
 
-/// Different values never give the same id. If they could, an underscore and a hash follow, which no value may have.
 fn id_of<'a>(pattern: &'a str, claims: &TokenClaims) -> Result<NodeId, &'a str> {
-    let values = values_for(pattern, claims)?;
-    let text = fill(pattern, &values);
+    id_from(pattern, &values_for(pattern, claims)?)
+}
+
+/// Returns the id that a pattern gives for an e-mail address, if it has no other claim.
+pub(crate) fn id_for_address(pattern: &str, address: &str) -> Option<NodeId> {
+    let is_email = |name: &str| name.trim_start_matches('/') == "email";
+    let values: Option<Vec<String>> =
+        claims_in(pattern).map(|name| is_email(name).then(|| address.to_owned())).collect();
+    id_from(pattern, &values.filter(|values| !values.is_empty())?).ok()
+}
+
+/// Different values never give the same id. If they could, an underscore and a hash follow, which no value may have.
+fn id_from<'a>(pattern: &'a str, values: &[String]) -> Result<NodeId, &'a str> {
+    let text = fill(pattern, values);
     let is_inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
     // Only the last value may have a separator: `a-b` and `c` must differ from `a` and `b-c`.
     let is_plain = values.split_last().is_none_or(|(last, others)| {
@@ -129,7 +140,7 @@ fn id_of<'a>(pattern: &'a str, claims: &TokenClaims) -> Result<NodeId, &'a str> 
         return Ok(id);
     }
     let hashes: Vec<[u8; 32]> =
-        [&text].into_iter().chain(&values).map(|value| *Sha256::of(value.as_bytes()).as_bytes()).collect();
+        [&text].into_iter().chain(values).map(|value| *Sha256::of(value.as_bytes()).as_bytes()).collect();
     let hash = Sha256::of(&hashes.concat()).to_string();
     let readable =
         text.chars().skip_while(|c| !c.is_ascii_alphanumeric()).map(|c| if is_inner(c) { c } else { '-' });

@@ -3,6 +3,7 @@
 //! Called twice: by the manager that signs the certificate, and by every replica when it applies the log
 //! entry with the signed certificate.
 
+mod blocks;
 mod by_rule;
 mod grants;
 mod programs;
@@ -14,11 +15,14 @@ use certus_pki::{CertId, Grant, LeafPlan, NodeId, PublicKey, Role, San, SpiffeId
 use crate::command::{IssueDecision, JoinRequest, RenewRequest};
 use crate::limits::CERTS_PER_NODE_MAX;
 use crate::read;
-use crate::record::{CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord};
+use crate::record::{
+    Block, BlockTarget, CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord,
+};
 use crate::refusal::{Refusal, RenewalDenied, RuleRefusal, ServiceRefusal};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, get_required, key};
 
+pub use blocks::{addresses_in, is_address, refusal_by_blocks};
 pub use by_rule::plan_by_rule;
 pub(crate) use by_rule::{ByRule, Former, NewByRule, by_rule};
 pub use grants::plan_token;
@@ -113,6 +117,8 @@ pub(crate) struct NewJoin {
     pub(crate) grant: Grant,
     /// The node that it replaces.
     pub(crate) replaces: Option<NodeRecord>,
+    /// The block that its token ends.
+    pub(crate) ends: Option<Block>,
 }
 
 /// A permitted renewal.
@@ -148,6 +154,12 @@ pub(crate) fn join(
     let holder = read::node(view, &node)?;
     let is_free = holder.is_none() || (cluster.life_cycle.is_some() && read::is_forgotten(view, &node)?);
     let origin = read::origin(view, &token.token)?;
+    let ends = read::block(view, &BlockTarget::Id(node.clone()))?;
+    if let Some(block) = &ends
+        && !blocks::ends_block(view, &token, &node)?
+    {
+        return Err(block.refusal().into());
+    }
     if let Some(holder) = holder.as_ref().filter(|_| !is_free) {
         // An approval does not take an id away from a key that got its certificate later.
         let is_outdated = origin.is_some_and(|origin| origin.replaces != holder.newest);
@@ -158,7 +170,7 @@ pub(crate) fn join(
     let origin = origin.map_or(token.token, |origin| origin.token);
     let (terms, sans) = terms_and_names(view, Some(origin), &token.sans)?;
     let plan = cluster.plan(node, request.public_key.clone(), sans, &terms, planned_at);
-    Ok(Join::New(Box::new(NewJoin { plan, token, origin, grant, replaces: holder })))
+    Ok(Join::New(Box::new(NewJoin { plan, token, origin, grant, replaces: holder, ends })))
 }
 
 /// Decides on a renewal at `at`; its certificate is planned for `planned_at`.

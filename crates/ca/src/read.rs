@@ -4,11 +4,13 @@
 
 mod admission;
 mod adopted;
+mod blocks;
 pub(crate) mod company;
 mod credential;
 mod crl;
 mod dependents;
 mod holder;
+mod incidents;
 mod issuers;
 mod list;
 pub(crate) mod page;
@@ -16,16 +18,25 @@ mod population;
 mod service;
 mod subjects;
 
+pub use crate::record::Credential;
 pub(crate) use admission::blocked_clients;
 pub use admission::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
 pub use adopted::{adopted_ca, adopted_cert, adopted_certs, find_adopted_certs};
-pub use credential::{AnyToken, Credential, Permit, grant_to_admit, open_tokens, permits, terms};
+pub use blocks::{
+    addresses, block, blocks, blocks_on, clients_with_address, is_blocked_by_record, last_cert_of,
+};
+pub(crate) use blocks::{
+    blocks_on_subject, covered_nodes, implied_blocks, last_admission, logins_without_address, new_block,
+};
+pub use credential::{AnyToken, Permit, grant_to_admit, open_tokens, permits, terms};
 pub(crate) use credential::{grant_of, origin, suspended_accounts, suspended_since};
 pub use crl::{ListingCa, active_issuers, issuer_chain, listing_cas, revocation};
 pub(crate) use crl::{above_undone, chain_root, former_roots, has_unlisted_chain};
-pub use dependents::workload_rules;
 pub(crate) use dependents::{active_parent, dependent_ids, dependents, workload_permit};
+pub use dependents::{dependents_end, has_lost_right, workload_rules};
 pub use holder::{Successor, successor};
+pub use incidents::has_mixed_suspensions;
+pub(crate) use incidents::{confirmed_incidents, implied_incidents, incidents, open_incidents, suspensions};
 pub(crate) use issuers::unrecorded_distrusted;
 pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers};
 pub(crate) use issuers::{further_certs, signed_until};
@@ -41,10 +52,10 @@ pub(crate) use subjects::accepted_subjects;
 pub use subjects::{bare_id_certs, node_subject};
 
 pub use service::{
-    ServiceCertFilter, authorization, find_service_certs, is_revoked_service_key, name_proof, proven_by,
-    service_account, service_account_by_key, service_accounts, service_cert, service_cert_of_order,
-    service_certs, service_issuer, service_issuers, service_successor, service_token, service_tokens,
-    token_names, token_options,
+    ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,
+    proven_by, service_account, service_account_by_key, service_accounts, service_cert,
+    service_cert_of_order, service_certs, service_certs_called, service_issuer, service_issuers,
+    service_successor, service_token, service_tokens, token_names, token_options,
 };
 
 use std::ops::Bound;
@@ -109,6 +120,13 @@ pub fn revision(view: &dyn View) -> Result<u64, StoreError> {
 pub fn features(view: &dyn View) -> Result<Vec<String>, StoreError> {
     let in_use = get::<FeaturesInUse>(view, Table::Meta, META_FEATURES)?;
     Ok(in_use.map(|in_use| in_use.names).unwrap_or_default())
+}
+
+/// Returns true if this row takes the feature `withdrawals` into use. Older versions must not open its store.
+pub fn begins_withdrawals(table: Table, key: &[u8], value: &[u8]) -> bool {
+    table == Table::Meta
+        && key == META_FEATURES
+        && decode::<FeaturesInUse>(table, value).is_ok_and(|row| row.version() == FeaturesInUse::VERSION)
 }
 
 /// Returns the time of the last backup, if one is on record.

@@ -17,6 +17,7 @@ pub(crate) mod meta;
 mod service;
 pub(crate) mod settings;
 mod token_options;
+mod withdrawal;
 mod workload;
 
 pub(crate) use admission::UsedToken;
@@ -31,8 +32,25 @@ pub use service::{
     ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
 };
 pub use token_options::{IpRange, TokenName, TokenNameError, TokenOptions};
+pub(crate) use withdrawal::{Addresses, Suspension};
+pub use withdrawal::{Block, BlockTarget, Incident, Suspendable};
 pub(crate) use workload::DayCount;
 pub use workload::{RuleId, WorkloadRule};
+
+/// A credential that admits a holder, or lets it get certificates. An approval is a token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Credential {
+    /// A token for nodes.
+    Token(TokenId),
+    /// A token for ACME accounts.
+    ServiceToken(TokenId),
+    /// An ACME account.
+    Account(AccountId),
+    /// A rule for a workload.
+    Rule(RuleId),
+    /// An admission rule, by [`AdmissionRule::id_of`](crate::AdmissionRule::id_of).
+    Admission(Sha256),
+}
 
 /// The cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use certus_pki::{CertId, ClusterName, NodeId, Role, San, Serial, Sha256, SpiffeId, TokenId, UnixTime};
 
 use crate::format::Document;
-use crate::record::{AccountId, AuthorizationId, OrderId, RuleId};
+use crate::record::{AccountId, AuthorizationId, BlockTarget, Credential, OrderId, RuleId, TokenSubject};
 use crate::store::{Row, StoreError, Table, View};
 
 /// Keys in [`Table::Meta`].
@@ -82,6 +82,13 @@ pub(crate) const META_ADMISSION: &[u8] = b"admission/";
 pub(crate) const META_ADMITTED_UNTIL: &[u8] = b"admitted until/";
 /// Followed by the expiry and the hash of a token with which a node has joined by a rule.
 pub(crate) const META_USED_TOKEN: &[u8] = b"used token/";
+
+/// Followed by the target of a block.
+pub(crate) const META_BLOCK: &[u8] = b"block/";
+/// Followed by the hash of a subject whose tokens have had e-mail addresses.
+pub(crate) const META_ADDRESSES: &[u8] = b"addresses/";
+/// Followed by the number of an incident.
+pub(crate) const META_INCIDENT: &[u8] = b"incident/";
 
 /// Reads and decodes the value of `key`.
 pub(crate) fn get<T: Document>(view: &dyn View, table: Table, key: &[u8]) -> Result<Option<T>, StoreError> {
@@ -284,6 +291,46 @@ pub(crate) mod key {
 
     pub(crate) fn used_token(expires_at: UnixTime, hash: &Sha256) -> Vec<u8> {
         [META_USED_TOKEN, &time(expires_at), hash.as_bytes()].concat()
+    }
+
+    pub(crate) fn block(target: &BlockTarget) -> Vec<u8> {
+        match target {
+            BlockTarget::Address(address) => [META_BLOCK, b"address/", address.as_bytes()].concat(),
+            BlockTarget::Id(id) => [META_BLOCK, b"id/", &node(id)].concat(),
+            BlockTarget::Subject(one) => [META_BLOCK, b"subject/", subject(one).as_bytes()].concat(),
+        }
+    }
+
+    /// Returns the common prefix of the other blocks that cover a subject. The key of a block follows.
+    pub(crate) fn blocks_of_subject(of: &TokenSubject) -> Vec<u8> {
+        [&b"blocked subject/"[..], subject(of).as_bytes(), b"/"].concat()
+    }
+
+    pub(crate) fn addresses(of: &TokenSubject) -> Vec<u8> {
+        [META_ADDRESSES, subject(of).as_bytes()].concat()
+    }
+
+    fn subject(subject: &TokenSubject) -> Sha256 {
+        Sha256::of(&[Sha256::of(subject.issuer.as_bytes()).as_bytes(), subject.sub.as_bytes()].concat())
+    }
+
+    pub(crate) fn incident(incident: u64) -> Vec<u8> {
+        [META_INCIDENT, &number(incident)].concat()
+    }
+
+    /// Returns the common prefix of a credential's suspensions.
+    pub(crate) fn suspensions(credential: Credential) -> Vec<u8> {
+        let own = match credential {
+            Credential::Token(id) | Credential::ServiceToken(id) => token(&id),
+            Credential::Account(id) => service_account(&id),
+            Credential::Rule(id) => workload_rule(&id),
+            Credential::Admission(id) => admission_rule(&id),
+        };
+        [&b"suspension/"[..], &own, b"/"].concat()
+    }
+
+    pub(crate) fn suspension(credential: Credential, incident: u64) -> Vec<u8> {
+        [suspensions(credential), number(incident)].concat()
     }
 
     pub(crate) fn former_root(key_hash: &Sha256) -> Vec<u8> {

@@ -34,6 +34,7 @@ use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
 pub(crate) use acme::{AcmeCommand, AcmeConfirm};
+pub(crate) use admit::block::{AddBlock, BlockCommand, Party};
 pub(crate) use admit::{AddRule, AdmitCommand, RuleRole};
 pub(crate) use ca::import::CaImport;
 pub(crate) use ca::init_container::InitContainer;
@@ -170,6 +171,9 @@ pub(crate) enum Command {
     /// Admit pods, CI jobs, cloud machines and people by the tokens of their issuers, without a secret
     #[command(subcommand, arg_required_else_help = true)]
     Admit(AdmitCommand),
+    /// Keep machines and people out in any state; list and end blocks
+    #[command(subcommand, arg_required_else_help = true)]
+    Block(BlockCommand),
     /// Issue, renew, inspect, verify, check, rotate and revoke certificates
     #[command(subcommand, arg_required_else_help = true)]
     Cert(CertCommand),

@@ -121,7 +121,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Token(TokenCommand::Create(create)) => token::create::run(context, create).await,
         Command::Token(TokenCommand::Set(set)) => token::set::run(context, set).await,
         Command::Token(TokenCommand::List) => token::list::run(context).await,
-        Command::Token(TokenCommand::Revoke { id }) => token::revoke::run(context, id).await,
+        Command::Token(TokenCommand::Revoke { id, .. }) => token::revoke::run(context, id).await,
         Command::Cert(CertCommand::Issue(issue)) => {
             cert::issue::run(context, *issue).await.map_err(|why| cert::name_cluster(context, why))
         }
@@ -150,6 +150,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Acme(command) => acme::run(context, command).await,
         Command::Workload(command) => workload::run(context, command).await,
         Command::Admit(command) => admit::run(context, command).await,
+        Command::Block(command) => admit::block::run(context, command).await,
         Command::Kubernetes(KubernetesCommand::Inject(inject)) => kubernetes::inject::run(context, inject),
         Command::Jwt(command) => jwt::run(context, command).await,
         Command::Kubernetes(KubernetesCommand::Manager(manager)) => {

@@ -3,6 +3,7 @@
 //! Functions of replies and the time: no calls, no output.
 
 pub mod alarms;
+pub mod blocks;
 pub mod flows;
 pub mod format;
 pub mod gaps;

@@ -75,9 +75,15 @@ impl Storage {
             blocking(|| self.write_state(|_| Ok::<_, StorageError>(((), Durability::None))))?;
         }
         // A barrier of another task holds the lock during its fsync.
-        let _writing = self.writing.try_lock().unwrap_or_else(|| blocking(|| self.writing.lock()));
+        let writing = self.writing.try_lock().unwrap_or_else(|| blocking(|| self.writing.lock()));
         let (next, out) = self.view()?.changed(change)?;
+        let raises_format = next.raises_format();
         self.publish(next);
+        drop(writing);
+        // An older version must refuse the file also after a crash.
+        if raises_format {
+            blocking(|| self.barrier())?;
+        }
         Ok(out)
     }
 

@@ -4,7 +4,9 @@
 
 pub(crate) mod by_join_token;
 
-use certus_ca::{IssueDecision, NodeState, Refusal, RuleRefusal, RuleRequest, TokenSubject};
+use certus_ca::{
+    IssueDecision, LifeCycleCommand, NodeState, Refusal, RuleRefusal, RuleRequest, TokenSubject,
+};
 use certus_pki::{CertId, Diagnostic, Explain, Feature, PublicKey, Role, SpiffeId, error_code};
 
 use crate::context::ManagerContext;
@@ -72,6 +74,9 @@ pub(crate) async fn admit(
         public_key,
         from: renews.map(|(_, cert)| cert),
     };
+    record_addresses(context, &request.subject, certus_ca::addresses_in(claims))
+        .await
+        .map_err(|error| error.explain())?;
     let plan = async || {
         let planned_at = state.now();
         Ok((planned_at, state.plan(|view| certus_ca::plan_by_rule(view, planned_at, &request)).await?))
@@ -90,6 +95,25 @@ pub(crate) async fn admit(
     }
     let chain = context.issuance.by_rule(request, planned_at, plan, &context.identity).await;
     Ok((node, chain.map_err(|error| error.explain())?))
+}
+
+/// Records the e-mail addresses of a subject if one is new, so that a block of an address finds the subject.
+async fn record_addresses(
+    context: &ManagerContext,
+    subject: &TokenSubject,
+    addresses: Vec<String>,
+) -> Result<(), StateError> {
+    let state = &context.state;
+    let known = state.read(|view| certus_ca::addresses(view, subject))?;
+    if addresses.iter().all(|address| known.contains(address)) || !state.uses(Feature::Withdrawals)? {
+        return Ok(());
+    }
+    let command = LifeCycleCommand::RecordAddresses {
+        subject: subject.clone(),
+        addresses,
+        by: context.identity.clone(),
+    };
+    state.propose(&command.into()).await.map(drop)
 }
 
 /// Refuses to replace a worker that is connected: a stolen token must not take the place of its machine or pod.

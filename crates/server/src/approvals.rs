@@ -124,7 +124,9 @@ fn evaluate_former_key(
     };
     // A node that was only forgotten does not count as revoked.
     if let NodeState::Revoked { at, reason } = record.state
-        && (held.revoked.is_some() || !certus_ca::is_forgotten(view, node)?)
+        && (held.revoked.is_some()
+            || !certus_ca::is_forgotten(view, node)?
+            || !certus_ca::blocks_on(view, node, None)?.is_empty())
     {
         let why = RenewalDenied::NodeRevoked { at, reason };
         return Ok(Err(Refusal::RenewalRefused { node: node.clone(), why }));
@@ -306,6 +308,10 @@ fn token_for(
         Ok((holder, certus_ca::signing_root(view)?))
     });
     let (holder, root) = read.map_err(|error| error.explain())?;
+    let blocks = context.state.read(|view| certus_ca::blocks_on(view, node, None));
+    if let Some(block) = blocks.map_err(|error| error.explain())?.first() {
+        return Err(block.refusal().explain());
+    }
     if holder.is_some() && !waiting.known {
         return Err(id_in_use(node, waiting.older_key));
     }

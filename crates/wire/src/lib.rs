@@ -151,6 +151,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/ListRules",
     "/certus.v1.Cluster/TestRules",
     "/certus.v1.Cluster/CompanyRoot",
+    "/certus.v1.Cluster/ListBlocks",
     "/certus.v1.Quorum/Replicate",
     "/certus.v1.Quorum/Snapshot",
     "/certus.v1.Quorum/Propose",

@@ -21,7 +21,7 @@ const CERTS_MAX: usize = 8;
 /// The most groups of kept connections that a node names.
 const KEPT_MAX: usize = 8;
 /// The most groups with an expired certificate. The node cannot tell which of them matter.
-const EXPIRED_MAX: usize = 16;
+const EXPIRED_MAX: usize = 64;
 
 /// Returns the part of a serial by which reports name a certificate.
 pub fn serial_end(serial: &Serial) -> u64 {
@@ -73,6 +73,7 @@ pub fn bound_gaps(gaps: &mut v1::Gaps) {
     }
     for kept in gaps.first_kept.iter_mut().chain(&mut gaps.expired) {
         [&mut kept.name, &mut kept.peer, &mut kept.setting].into_iter().for_each(bound_text);
+        kept.cert.take_if(|cert| crate::cert_id(Some(cert)).is_err());
     }
     gaps.unsaved_trust.iter_mut().chain(&mut gaps.unsaved_certificate).for_each(bound_explanation);
 }

@@ -472,7 +472,7 @@ pub struct Gaps {
     #[prost(bool, tag = "6")]
     pub lists_fail: bool,
     /// The first connections that are kept after the certificate of their peer has expired. No revocation names such a
-    /// certificate, so the manager adds those of revoked nodes to `kept`.
+    /// certificate, so the manager adds those whose holder has lost its right to `kept`.
     #[prost(message, repeated, tag = "7")]
     pub expired: ::prost::alloc::vec::Vec<KeptConnections>,
 }
@@ -491,6 +491,9 @@ pub struct KeptConnections {
     /// The setting that keeps them, such as `on_revocation: keep`.
     #[prost(string, tag = "5")]
     pub setting: ::prost::alloc::string::String,
+    /// In `Gaps.expired`: the peer's last certificate.
+    #[prost(message, optional, tag = "6")]
+    pub cert: ::core::option::Option<CertId>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchUpdate {
@@ -1436,6 +1439,9 @@ pub struct NodeDetail {
     /// Set if a rule has admitted it.
     #[prost(message, optional, tag = "12")]
     pub admission: ::core::option::Option<Admission>,
+    /// The blocks that keep it out.
+    #[prost(message, repeated, tag = "13")]
+    pub blocks: ::prost::alloc::vec::Vec<Block>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeList {
@@ -1699,7 +1705,7 @@ pub struct GetCertRequest {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeRequest {
-    /// A serial in hexadecimal or its prefix, a node's id, or role/id.
+    /// A serial in hexadecimal or its prefix, a node's id, role/id, or a name in certificates of services.
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
@@ -1822,7 +1828,10 @@ pub struct ConfirmAccounts {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EventRequest {
-    #[prost(oneof = "event_request::Kind", tags = "1, 2, 3, 4, 5, 6, 20, 21, 22")]
+    #[prost(
+        oneof = "event_request::Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22"
+    )]
     pub kind: ::core::option::Option<event_request::Kind>,
 }
 /// Nested message and enum types in `EventRequest`.
@@ -1835,7 +1844,8 @@ pub mod event_request {
         /// Asks holders to renew now.
         #[prost(message, tag = "2")]
         RenewAll(super::Selection),
-        /// Removes this operator, whose key others may have, and withdraws what she created or changed.
+        /// Removes this operator, whose key others may have, and withdraws what she created or changed. An e-mail
+        /// address is blocked, and means all her ids.
         #[prost(string, tag = "3")]
         CompromisedOperator(::prost::alloc::string::String),
         #[prost(message, tag = "4")]
@@ -1846,6 +1856,15 @@ pub mod event_request {
         /// Confirms the suspended admission rules that were not set at this time or later.
         #[prost(int64, tag = "6")]
         ConfirmRules(i64),
+        /// Blocks a party in any state, and revokes its nodes.
+        #[prost(message, tag = "7")]
+        Block(super::SetBlock),
+        /// Ends a block.
+        #[prost(message, tag = "8")]
+        Unblock(super::BlockTarget),
+        /// Confirms for named incidents. The other confirmations by time mean the last incident.
+        #[prost(message, tag = "9")]
+        ConfirmIncidents(super::ConfirmIncidents),
         /// Records the certificate of a worker or an operator that was issued after the restored backup was made.
         #[prost(message, tag = "20")]
         RecordChain(super::RecordChain),
@@ -2797,6 +2816,123 @@ pub struct RuleList {
     pub rules: ::prost::alloc::vec::Vec<AdmissionRule>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfirmIncidents {
+    #[prost(enumeration = "confirm_incidents::Kind", tag = "1")]
+    pub kind: i32,
+    /// Each incident's number, or the id of its manager or operator.
+    #[prost(string, repeated, tag = "2")]
+    pub incidents: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(int64, tag = "3")]
+    pub unchanged_since: i64,
+}
+/// Nested message and enum types in `ConfirmIncidents`.
+pub mod confirm_incidents {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        Unspecified = 0,
+        Accounts = 1,
+        WorkloadRules = 2,
+        AdmissionRules = 3,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Unspecified => "KIND_UNSPECIFIED",
+                Self::Accounts => "KIND_ACCOUNTS",
+                Self::WorkloadRules => "KIND_WORKLOAD_RULES",
+                Self::AdmissionRules => "KIND_ADMISSION_RULES",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "KIND_UNSPECIFIED" => Some(Self::Unspecified),
+                "KIND_ACCOUNTS" => Some(Self::Accounts),
+                "KIND_WORKLOAD_RULES" => Some(Self::WorkloadRules),
+                "KIND_ADMISSION_RULES" => Some(Self::AdmissionRules),
+                _ => None,
+            }
+        }
+    }
+}
+/// The claims `iss` and `sub` of a token.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TokenSubject {
+    #[prost(string, tag = "1")]
+    pub issuer: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+}
+/// The party that a block keeps out.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BlockTarget {
+    #[prost(oneof = "block_target::Kind", tags = "1, 2, 3")]
+    pub kind: ::core::option::Option<block_target::Kind>,
+}
+/// Nested message and enum types in `BlockTarget`.
+pub mod block_target {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Kind {
+        /// A SPIFFE ID. A request may also have role/id, or the id of a node that the cluster has known.
+        #[prost(string, tag = "1")]
+        Node(::prost::alloc::string::String),
+        /// An e-mail address.
+        #[prost(string, tag = "2")]
+        Address(::prost::alloc::string::String),
+        #[prost(message, tag = "3")]
+        Subject(super::TokenSubject),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetBlock {
+    #[prost(message, optional, tag = "1")]
+    pub target: ::core::option::Option<BlockTarget>,
+    /// RFC 5280 5.3.1.
+    #[prost(uint32, tag = "2")]
+    pub reason: u32,
+    #[prost(string, tag = "3")]
+    pub message: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Block {
+    #[prost(message, optional, tag = "1")]
+    pub target: ::core::option::Option<BlockTarget>,
+    #[prost(string, tag = "2")]
+    pub by: ::prost::alloc::string::String,
+    #[prost(int64, tag = "3")]
+    pub at: i64,
+    /// RFC 5280 5.3.1.
+    #[prost(uint32, tag = "4")]
+    pub reason: u32,
+    #[prost(string, tag = "5")]
+    pub message: ::prost::alloc::string::String,
+    /// The last e-mail address of each subject that it covers.
+    #[prost(string, repeated, tag = "6")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BlockList {
+    #[prost(message, repeated, tag = "1")]
+    pub blocks: ::prost::alloc::vec::Vec<Block>,
+    #[prost(bytes = "vec", tag = "2")]
+    pub next: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveRule {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -3638,6 +3774,13 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::CompanyRootReply> {
             self.0.unary("/certus.v1.Cluster/CompanyRoot", request.into_request())
         }
+        /// Lists the blocks. CarryOut sets and ends one.
+        pub fn list_blocks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRequest>,
+        ) -> rpc::Reply<'_, super::BlockList> {
+            self.0.unary("/certus.v1.Cluster/ListBlocks", request.into_request())
+        }
     }
 }
 pub mod cluster_server {
@@ -3844,6 +3987,11 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::CompanyRootRequest>,
         ) -> Result<tonic::Response<super::CompanyRootReply>, tonic::Status>;
+        /// Lists the blocks. CarryOut sets and ends one.
+        async fn list_blocks(
+            &self,
+            request: tonic::Request<super::ListRequest>,
+        ) -> Result<tonic::Response<super::BlockList>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct ClusterServer {
@@ -4038,6 +4186,9 @@ pub mod cluster_server {
                 }
                 "/certus.v1.Cluster/CompanyRoot" => {
                     call.unary(service, |service, request| service.company_root(request))
+                }
+                "/certus.v1.Cluster/ListBlocks" => {
+                    call.unary(service, |service, request| service.list_blocks(request))
                 }
                 _ => call.unimplemented(),
             }

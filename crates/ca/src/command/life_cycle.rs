@@ -7,7 +7,8 @@ use certus_pki::{
 
 use super::{Command, CreateToken, Settings};
 use crate::record::{
-    AccountId, AdmissionRule, IpRange, RootPlace, RootSignature, Selection, Terms, TokenSubject,
+    AccountId, AdmissionRule, BlockTarget, IpRange, RootPlace, RootSignature, Selection, Suspendable, Terms,
+    TokenSubject,
 };
 
 /// An event in the life of a cluster.
@@ -269,6 +270,45 @@ pub enum LifeCycleCommand {
         /// The leader.
         by: SpiffeId,
     },
+    /// Blocks a party in any state, and revokes its nodes.
+    Block {
+        /// The party.
+        target: BlockTarget,
+        /// The reason.
+        reason: Reason,
+        /// The operator's explanation; may be empty.
+        message: String,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
+    /// Ends a block.
+    Unblock {
+        /// The party.
+        target: BlockTarget,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
+    /// Records the e-mail addresses in a verified token, before a rule admits it.
+    RecordAddresses {
+        /// The token's subject.
+        subject: TokenSubject,
+        /// The addresses, in lower case.
+        addresses: Vec<String>,
+        /// A manager.
+        by: SpiffeId,
+    },
+    /// Confirms the credentials of one kind for named incidents. The other commands that confirm by time mean the last
+    /// incident.
+    ConfirmIncidents {
+        /// The kind.
+        kind: Suspendable,
+        /// Each incident's number, or the id of its manager or operator.
+        incidents: Vec<String>,
+        /// All credentials that were neither created nor changed at this time or later.
+        unchanged_since: UnixTime,
+        /// An admin.
+        by: SpiffeId,
+    },
 }
 
 impl LifeCycleCommand {
@@ -291,6 +331,10 @@ impl LifeCycleCommand {
             | LifeCycleCommand::RemoveRule { .. }
             | LifeCycleCommand::ConfirmRules { .. }
             | LifeCycleCommand::AdmitByRule { .. } => Some(Feature::AdmissionRules),
+            LifeCycleCommand::Block { .. }
+            | LifeCycleCommand::Unblock { .. }
+            | LifeCycleCommand::RecordAddresses { .. }
+            | LifeCycleCommand::ConfirmIncidents { .. } => Some(Feature::Withdrawals),
             _ => Some(Feature::LifeCycle),
         }
     }
@@ -328,6 +372,10 @@ impl LifeCycleCommand {
             | LifeCycleCommand::AbandonIssuer { by, .. }
             | LifeCycleCommand::HoldRoot { by, .. }
             | LifeCycleCommand::RecordFollowers { by, .. }
+            | LifeCycleCommand::Block { by, .. }
+            | LifeCycleCommand::Unblock { by, .. }
+            | LifeCycleCommand::RecordAddresses { by, .. }
+            | LifeCycleCommand::ConfirmIncidents { by, .. }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }

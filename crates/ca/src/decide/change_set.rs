@@ -30,12 +30,18 @@ pub(crate) struct ChangeSet<'a> {
     pub(crate) at: UnixTime,
     /// The cluster before the command.
     pub(crate) cluster: ClusterState,
+    /// The requester of the command.
+    pub(crate) by: Option<SpiffeId>,
     /// The address from which the command was requested, for its audit record.
     pub(crate) from: Option<IpAddr>,
     /// True if the decision is for a dry run, whose command has no signatures of keys that are offline.
     pub(crate) is_preview: bool,
     /// The certificates of workers for others that this command has revoked.
     pub(crate) revoked_dependents: BTreeSet<CertId>,
+    /// The nodes that this command has revoked.
+    pub(crate) revoked_nodes: BTreeSet<SpiffeId>,
+    /// The number of the incident that this command reports.
+    pub(crate) incident: Option<u64>,
     audit: AuditHead,
     changes: Vec<Change>,
     /// True if the command has a revision even without changes.
@@ -56,9 +62,12 @@ impl<'a> ChangeSet<'a> {
             view,
             at: at.max(cluster.last_at),
             cluster,
+            by: None,
             from: None,
             is_preview: false,
             revoked_dependents: BTreeSet::new(),
+            revoked_nodes: BTreeSet::new(),
+            incident: None,
             audit,
             changes: Vec::new(),
             wakes_watchers: false,
@@ -102,7 +111,7 @@ impl<'a> ChangeSet<'a> {
         Epoch { revision: self.cluster.epoch.revision + moved, ..self.cluster.epoch }
     }
 
-    /// Adds the audit record, once for each command.
+    /// Adds an audit record. Each command has one, and another for each block that a join ends.
     pub(crate) fn audit(&mut self, by: Option<SpiffeId>, event: Event, refused: Option<ErrorCode>) {
         let number = self.audit.count + 1;
         let previous = self.audit.hash;

@@ -5,7 +5,7 @@
 
 use certus_pki::{Feature, SpiffeId};
 
-use super::{ChangeSet, withdraw};
+use super::{ChangeSet, incident, withdraw, withdrawal_rows};
 use crate::command::Reply;
 use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::plan::Abort;
@@ -46,6 +46,12 @@ pub(super) fn enable(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<()
     names.push(feature.to_owned());
     names.sort_unstable();
     change_set.put(Table::Meta, META_FEATURES.to_vec(), &FeaturesInUse { names });
+    if feature == Feature::Withdrawals.name() {
+        read::implied_blocks(change_set.view, change_set.at)?
+            .iter()
+            .for_each(|one| withdrawal_rows::put_block(change_set, one));
+        return incident::begin(change_set);
+    }
     if feature == Feature::LifeCycle.name() { begin_life_cycle(change_set) } else { Ok(()) }
 }
 

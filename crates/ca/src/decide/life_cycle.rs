@@ -7,13 +7,16 @@ pub(super) mod rules;
 mod selected;
 mod terms;
 
-use certus_pki::{Certificate, Feature, Reason, Serial, Sha256, SpiffeId, TokenId, error_code};
+use certus_pki::{
+    Certificate, Feature, Grant, Reason, Serial, Sha256, SpiffeId, TokenId, UnixTime, error_code,
+};
 
-use super::{ChangeSet, restore, root_rotation, token, withdraw};
+use super::incident::Confirmation;
+use super::{ChangeSet, block, restore, root_rotation, service, token, withdraw};
 use crate::command::{CreateToken, LifeCycleCommand, Reply};
-use crate::plan::Abort;
+use crate::plan::{Abort, require_grant};
 use crate::read::{self, Holder, IssuerState, IssuerView};
-use crate::record::{Event, LifeCycleEvent, NodeState, Origin, Since};
+use crate::record::{Event, LifeCycleEvent, NodeState, Origin, Since, Suspendable};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_LAST_BACKUP, META_ROOT_PLACE, key};
@@ -37,7 +40,11 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         }
         LifeCycleCommand::ReportOperator { node, .. } => compromise::operator(change_set, node, by)?,
         LifeCycleCommand::Confirm { account, unchanged_since, .. } => {
-            compromise::confirm(change_set, *account, *unchanged_since, by)?
+            require_grant(change_set.view, by, Grant::Admin)?;
+            account.map(|account| compromise::confirm_account(change_set, account)).transpose()?;
+            unchanged_since
+                .map(|since| confirm(change_set, Suspendable::Accounts, &[], since, by))
+                .transpose()?;
         }
         LifeCycleCommand::Forget { node, .. } => forget(change_set, node, by)?,
         LifeCycleCommand::SetTerms { token, terms, names, .. } => {
@@ -80,7 +87,20 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::SetRule { rule, replace, .. } => rules::set(change_set, rule, *replace, by)?,
         LifeCycleCommand::RemoveRule { name, revoke, .. } => rules::remove(change_set, name, *revoke, by)?,
         LifeCycleCommand::ConfirmRules { unchanged_since, .. } => {
-            rules::confirm(change_set, *unchanged_since, by)?
+            confirm(change_set, Suspendable::AdmissionRules, &[], *unchanged_since, by)?
+        }
+        LifeCycleCommand::ConfirmIncidents { kind, incidents, unchanged_since, .. } => {
+            confirm(change_set, *kind, incidents, *unchanged_since, by)?
+        }
+        LifeCycleCommand::Block { target, reason, message, .. } => {
+            block::set(change_set, target, *reason, message, by)?;
+        }
+        LifeCycleCommand::Unblock { target, .. } => {
+            block::remove(change_set, target, by)?;
+            return Ok(Reply::Done { revision: change_set.next_epoch().revision });
+        }
+        LifeCycleCommand::RecordAddresses { subject, addresses, .. } => {
+            block::record_addresses(change_set, subject, addresses, by)?
         }
         LifeCycleCommand::AdmitByRule { request, planned_at, der, .. } => {
             return rules::admit(change_set, request, *planned_at, der, by);
@@ -123,6 +143,14 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::RemoveRule { name, revoke, .. } => LifeCycleEvent::RuleRemoved { name, revoke },
         Command::ConfirmRules { unchanged_since, .. } => LifeCycleEvent::RulesConfirmed { unchanged_since },
         Command::AdmitByRule { request, .. } => rules::admission_event(&request, None),
+        Command::Block { target, reason, message, .. } => LifeCycleEvent::Blocked { target, reason, message },
+        Command::Unblock { target, .. } => LifeCycleEvent::UnblockRequested { target },
+        Command::RecordAddresses { subject, addresses, .. } => {
+            LifeCycleEvent::AddressesRecorded { subject, addresses }
+        }
+        Command::ConfirmIncidents { kind, incidents, unchanged_since, .. } => {
+            LifeCycleEvent::IncidentsConfirmed { kind, incidents, unchanged_since }
+        }
         Command::Forget { node, .. } => LifeCycleEvent::Forgotten { node },
         Command::SetTerms { token, terms, names, .. } => LifeCycleEvent::TermsChanged { token, terms, names },
         Command::SetTermsAndRanges { token, terms, names, ranges, .. } => {
@@ -176,6 +204,24 @@ fn describe_leaf(chain: &[Vec<u8>]) -> (String, Option<Serial>) {
     let name =
         leaf.identity().ok().map(|node| node.to_string()).or(leaf.sans.first().map(ToString::to_string));
     (name.unwrap_or_default(), Some(leaf.serial))
+}
+
+fn confirm(
+    change_set: &mut ChangeSet<'_>,
+    kind: Suspendable,
+    incidents: &[String],
+    since: UnixTime,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    let confirmation = Confirmation::of(change_set, kind, incidents, since, by)?;
+    match kind {
+        Suspendable::Accounts => compromise::confirm(change_set, &confirmation),
+        Suspendable::WorkloadRules => service::workloads::confirm(change_set, &confirmation),
+        Suspendable::AdmissionRules => {
+            confirmation.undo_ends_of_blocks(change_set)?;
+            rules::confirm(change_set, &confirmation)
+        }
+    }
 }
 
 fn readmit(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply, Abort> {

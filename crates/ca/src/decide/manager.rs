@@ -6,7 +6,7 @@ use certus_pki::{Change, Grant, Reason, Role, Sha256, SpiffeId, host_port};
 
 use super::genesis::{acceptable_issuer, put_issuer};
 use super::revoke::active_node;
-use super::{ChangeSet, feature, service, withdraw};
+use super::{ChangeSet, feature, incident, service, withdraw};
 use crate::command::{RegisterManager, Reply};
 use crate::limits::{ADDRESS_BYTES_MAX, MANAGERS_MAX, PAGE_MAX};
 use crate::plan::{Abort, check_not_last};
@@ -161,6 +161,7 @@ pub(super) fn contain_compromise(
     node: &SpiffeId,
     by: &SpiffeId,
 ) -> Result<Compromise, Abort> {
+    incident::open(change_set, node)?;
     let has_numbers = !read::managers(change_set.view)?.is_empty();
     withdraw::issuers(change_set, |issuer| {
         issuer.manager.as_ref().map_or(has_numbers, |owner| owner == node)

@@ -2,11 +2,11 @@
 
 use certus_pki::{CertId, Change, Directive, Feature, Grant, Reason, Role, SpiffeId};
 
-use super::{ChangeSet, adopt, service, withdraw};
+use super::{ChangeSet, adopt, block, service, withdraw};
 use crate::command::{Reply, Target};
 use crate::plan::{Abort, check_not_last};
 use crate::read;
-use crate::record::{Event, NodeRecord, NodeState};
+use crate::record::{BlockTarget, Event, NodeRecord, NodeState};
 use crate::refusal::Refusal;
 use crate::store::Table;
 use crate::tables::key;
@@ -32,6 +32,9 @@ fn revoke_node(
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
     let record = match active_node(change_set, node) {
+        Err(Abort::Refused(why)) if read::uses(change_set.view, Feature::Withdrawals)? => {
+            return block_inactive(change_set, node, reason, by, *why);
+        }
         // A person whose login has ended can be blocked too.
         Err(Abort::Refused(why))
             if node.role == Role::Client && matches!(*why, Refusal::UnknownNode { .. }) =>
@@ -54,6 +57,30 @@ fn revoke_node(
     }
     change_set.audit(Some(by.clone()), Event::NodeRevoked { node: node.clone(), reason }, None);
     Ok(Reply::Revoked { node: node.clone(), certs, revision: change_set.next_revision() })
+}
+
+/// Blocks a node that is revoked, forgotten or deleted. `why` says which. An id that never was is a typing error.
+fn block_inactive(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    reason: Reason,
+    by: &SpiffeId,
+    why: Refusal,
+) -> Result<Reply, Abort> {
+    if let Some(known) = block::final_for(change_set, node)? {
+        return Err(Refusal::AlreadyRevoked {
+            what: node.to_string(),
+            since: known.at,
+            reason: known.reason,
+        }
+        .into());
+    }
+    if read::last_cert_of(change_set.view, node)?.is_none() {
+        return Err(why.into());
+    }
+    let certs = block::set(change_set, &BlockTarget::Id(node.clone()), reason, "", by)?;
+    change_set.audit(Some(by.clone()), Event::NodeRevoked { node: node.clone(), reason }, None);
+    Ok(Reply::Revoked { node: node.clone(), certs, revision: change_set.next_epoch().revision })
 }
 
 fn revoke_cert(

@@ -5,12 +5,13 @@
 mod issue;
 mod proofs;
 pub(super) mod series;
-mod workloads;
+pub(super) mod workloads;
 
 use certus_pki::defaults::{TOKEN_TTL_MAX, TOKEN_USES_MAX};
 use certus_pki::{CertId, Certificate, Issuer, PublicKey, Reason, San, Sha256, SpiffeId, TokenId, UnixTime};
 
 use super::admit::{check_issuer, parse_certificate};
+use super::incident::Confirmation;
 use super::{ChangeSet, withdraw};
 use crate::command::{
     AccountChange, CreateServiceToken, Reply, ServiceCommand, ServiceReply, ServiceRequest,
@@ -20,7 +21,7 @@ use crate::plan::{Abort, charge, existing_account, open_account};
 use crate::read;
 use crate::record::{
     AccountId, ChainRoot, Event, ServiceAccount, ServiceCert, ServiceEvent, ServiceIssuer, ServiceToken,
-    TokenOptions,
+    Suspendable, TokenOptions,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
 use crate::store::{StoreError, Table};
@@ -62,7 +63,11 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &ServiceCommand) 
             workloads::forbid(change_set, workload, nodes, by)?
         }
         ServiceCommand::ConfirmRules { unchanged_since, by } => {
-            workloads::confirm(change_set, *unchanged_since, by)?
+            let confirmation =
+                Confirmation::of(change_set, Suspendable::WorkloadRules, &[], *unchanged_since, by)?;
+            workloads::confirm(change_set, &confirmation)?;
+            audit(change_set, by, ServiceEvent::RulesConfirmed { unchanged_since: *unchanged_since });
+            ServiceReply::RulesChanged { revision: change_set.next_revision() }
         }
         ServiceCommand::RequestRenewal { cert, by } => request_renewal(change_set, cert, by)?,
         ServiceCommand::Revoke { cert, reason, account, by } => {

@@ -16,6 +16,7 @@ mod root_rotation;
 mod rules;
 mod service;
 mod subjects;
+mod withdrawals;
 
 use certus_pki::{
     CaPlan, Change, Directive, Epoch, Explain, Grant, Lifetime, Purpose, Role, Serial, Signer, UnixTime,

@@ -7,17 +7,17 @@ use certus_pki::{
     CertId, Certificate, Change, Directive, Feature, Grant, Reason, Revocation, Role, San, Sha256, SpiffeId,
 };
 
-use super::ChangeSet;
+use super::{ChangeSet, withdrawal_rows};
 use crate::plan::Abort;
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerView, Permit};
 use crate::record::{
-    Admission, IssuerCert, IssuerEnd, IssuerRecord, NodeRecord, NodeState, RuleRecord, ServiceAccount,
-    ServiceCert, ServiceIssuer, ServiceToken, Since, TokenRecord, WorkloadRule,
+    Admission, AdmissionRule, Block, BlockTarget, IssuerCert, IssuerEnd, IssuerRecord, NodeRecord, NodeState,
+    RuleRecord, ServiceAccount, ServiceCert, ServiceIssuer, ServiceToken, Since, TokenRecord, WorkloadRule,
 };
 use crate::store::Table;
 use crate::tables::key;
 
-/// Revokes a node with all its certificates, and notifies it.
+/// Revokes a node with all its certificates, notifies it, and blocks it.
 pub(super) fn node(
     change_set: &mut ChangeSet<'_>,
     record: &NodeRecord,
@@ -26,9 +26,31 @@ pub(super) fn node(
     nodes(change_set, std::slice::from_ref(record), reason)
 }
 
+/// Revokes nodes, and blocks them. A person loses her other ids too.
+pub(super) fn nodes(
+    change_set: &mut ChangeSet<'_>,
+    records: &[NodeRecord],
+    reason: Reason,
+) -> Result<Vec<CertId>, Abort> {
+    let mut certs = revoke_nodes(change_set, records, reason)?;
+    for record in records {
+        // This is how timers clear away pods that have ended. A StatefulSet uses the id again.
+        let has_ended = reason == Reason::CessationOfOperation
+            && Holder::of_node(change_set.view, record.clone())?.kind() == HolderKind::Pod
+            && read::cert(change_set.view, &record.newest)?
+                .is_some_and(|newest| newest.not_after < change_set.at);
+        if let Some(block) =
+            withdrawal_rows::block_for_id(change_set, &record.identity, reason)?.filter(|_| !has_ended)
+        {
+            certs.extend(blocked(change_set, &block)?);
+        }
+    }
+    Ok(certs)
+}
+
 /// Revokes nodes with all their certificates, and notifies them. Closes the tokens that name them, and those that the
 /// operators among them created.
-pub(super) fn nodes(
+pub(super) fn revoke_nodes(
     change_set: &mut ChangeSet<'_>,
     records: &[NodeRecord],
     reason: Reason,
@@ -41,6 +63,7 @@ pub(super) fn nodes(
             keys.push(cert.key_hash);
         }
         end_record(change_set, record, reason)?;
+        change_set.revoked_nodes.insert(record.identity.clone());
         change_set.change(Change::Direct { node: record.identity.clone(), directive: Directive::Removed });
         if change_set.has_life_cycle()
             && Holder::of_node(change_set.view, record.clone())?.kind() == HolderKind::Pod
@@ -67,25 +90,48 @@ pub(super) fn nodes(
     Ok(certs)
 }
 
+/// Writes a block, and revokes the nodes that it covers. They need no blocks of their own.
+pub(super) fn blocked(change_set: &mut ChangeSet<'_>, block: &Block) -> Result<Vec<CertId>, Abort> {
+    withdrawal_rows::put_block(change_set, block);
+    let mut covered = read::covered_nodes(change_set.view, block)?;
+    covered.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
+    let certs = revoke_nodes(change_set, &covered, block.reason)?;
+    for node in covered.iter().filter(|node| BlockTarget::Id(node.identity.clone()) != block.target) {
+        release(change_set, node)?;
+    }
+    Ok(certs)
+}
+
 /// Revokes nodes for a reason that is not their own. Those that a rule has admitted may come back by a rule.
 pub(super) fn nodes_without_blame(
     change_set: &mut ChangeSet<'_>,
     records: &[NodeRecord],
 ) -> Result<(), Abort> {
-    nodes(change_set, records, Reason::PrivilegeWithdrawn)?;
+    let reason = Reason::PrivilegeWithdrawn;
+    revoke_nodes(change_set, records, reason)?;
     for record in records {
-        if let Some(admission) = read::admission(change_set.view, &record.identity)?
-            && let Some(newest) = read::cert(change_set.view, &record.newest)?
+        if !release(change_set, record)?
+            && let Some(block) = withdrawal_rows::block_for_id(change_set, &record.identity, reason)?
         {
-            change_set.put(
-                Table::Meta,
-                key::admission(&record.identity),
-                &Admission { is_released: true, ..admission },
-            );
-            change_set.mark(Table::Meta, key::admitted_until(newest.not_after, &record.identity));
+            withdrawal_rows::put_block(change_set, &block);
         }
     }
     Ok(())
+}
+
+/// Lets rules admit a revoked node again, and its record expire. Returns false if no rule has admitted it.
+pub(super) fn release(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Result<bool, Abort> {
+    let admission = read::admission(change_set.view, &record.identity)?;
+    let Some((admission, newest)) = admission.zip(read::cert(change_set.view, &record.newest)?) else {
+        return Ok(false);
+    };
+    change_set.put(
+        Table::Meta,
+        key::admission(&record.identity),
+        &Admission { is_released: true, ..admission },
+    );
+    change_set.mark(Table::Meta, key::admitted_until(newest.not_after, &record.identity));
+    Ok(true)
 }
 
 /// Deletes the rows which say that a rule has admitted a node.
@@ -99,12 +145,13 @@ pub(super) fn origin(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Res
     Ok(())
 }
 
-/// Suspends the open admission rules that match.
+/// Suspends the admission rules that match.
 pub(super) fn admission_rules(
     change_set: &mut ChangeSet<'_>,
     matches: impl Fn(&RuleRecord) -> bool,
 ) -> Result<(), Abort> {
     for record in read::admission_rules(change_set.view)?.into_iter().filter(matches) {
+        withdrawal_rows::suspend(change_set, Credential::Admission(AdmissionRule::id_of(&record.rule.name)));
         change_set
             .put_rule(&RuleRecord { suspended_at: record.suspended_at.or(Some(change_set.at)), ..record });
     }
@@ -256,25 +303,31 @@ pub(super) fn tokens_above(
     Ok(())
 }
 
-/// Suspends the open accounts that match.
+/// Suspends the accounts that match.
 pub(super) fn accounts(
     change_set: &mut ChangeSet<'_>,
     matches: impl Fn(&ServiceAccount) -> bool,
 ) -> Result<(), Abort> {
     for account in read::accounts(change_set.view)?.into_iter().filter(matches) {
-        if read::permits(change_set.view, Credential::Account(account.id), change_set.at)? == Permit::Open {
+        let credential = Credential::Account(account.id);
+        let permit = read::permits(change_set.view, credential, change_set.at)?;
+        if permit != Permit::Ended {
+            withdrawal_rows::suspend(change_set, credential);
+        }
+        if permit == Permit::Open {
             change_set.put(Table::Meta, key::suspended(&account.id), &Since { at: change_set.at });
         }
     }
     Ok(())
 }
 
-/// Suspends the open rules for workloads that match.
+/// Suspends the rules for workloads that match.
 pub(super) fn rules(
     change_set: &mut ChangeSet<'_>,
     matches: impl Fn(&WorkloadRule) -> bool,
 ) -> Result<(), Abort> {
     for rule in read::workload_rules(change_set.view, None)?.into_iter().filter(matches) {
+        withdrawal_rows::suspend(change_set, Credential::Rule(rule.id()));
         let suspended_at = rule.suspended_at.or(Some(change_set.at));
         change_set.put(Table::Meta, key::workload_rule(&rule.id()), &WorkloadRule { suspended_at, ..rule });
     }

@@ -129,6 +129,9 @@ persist_enum!(RuleRefusal, "refusal about a rule" {
     6 = NeedsToken { node };
     7 = Blocked { node, since };
     8 = OfAnother { node };
+    20 = SubjectBlocked { target, since };
+    21 = NotBlocked { target };
+    22 = WhichIncident { open };
 });
 
 persist_enum!(RenewalDenied, "reason" {

@@ -5,9 +5,9 @@ use certus_pki::{IssuerRef, KeyType};
 use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::command::{BeginGeneration, LifeCycleCommand, RuleRequest};
 use crate::record::{
-    Admission, AdmissionRule, ChainRoot, Compromise, IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState,
-    Login, Origin, RootPlace, RootSignature, RootSignatures, RuleRecord, Selection, Since, Terms,
-    TokenSubject, UsedToken, Webhook,
+    Addresses, Admission, AdmissionRule, Block, BlockTarget, ChainRoot, Compromise, Incident, IssuerCert,
+    IssuerEnd, LifeCycleEvent, LifeCycleState, Login, Origin, RootPlace, RootSignature, RootSignatures,
+    RuleRecord, Selection, Since, Suspendable, Suspension, Terms, TokenSubject, UsedToken, Webhook,
 };
 
 persist_enum!(LifeCycleCommand, "command of the life cycle" {
@@ -42,6 +42,10 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     52 = AbandonIssuer { issuer, signs_lists, by };
     70 = HoldRoot { root, is_held, by };
     71 = RecordFollowers { root, workers, by };
+    80 = Block { target, reason, message, by };
+    81 = Unblock { target, by };
+    82 = RecordAddresses { subject, addresses, by };
+    83 = ConfirmIncidents { kind, incidents, unchanged_since, by };
 });
 
 persist_enum!(LifeCycleEvent, "event of the life cycle" {
@@ -74,9 +78,16 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     53 = IssuerAbandoned { issuer };
     70 = RootHeld { root, is_held };
     71 = RootFollowed { root, workers };
+    80 = Blocked { target, reason, message };
+    81 = BlockEnded { block };
+    82 = AddressesRecorded { subject, addresses };
+    83 = IncidentsConfirmed { kind, incidents, unchanged_since };
+    84 = UnblockRequested { target };
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });
+persist_enum!(BlockTarget, "target of a block" { 1 = Id(node); 2 = Subject(subject); 3 = Address(address); });
+persist_enum!(Suspendable, "kind of credentials" { 1 = Accounts; 2 = WorkloadRules; 3 = AdmissionRules; });
 
 persist_struct! {
     BeginGeneration { backup_made_at, generation, by }
@@ -99,6 +110,10 @@ persist_struct! {
     RootSignatures { all, removed }
     RootPlace { root, uri }
     RuleRequest { rule, subject, token, token_expires_at, node, names, public_key, from }
+    Block { target, by, at, reason, message, subjects, is_person }
+    Addresses { subject, all }
+    Incident { number, name, at, audit }
+    Suspension { incident, confirmed }
 }
 
 impl Persist for KeyType {
@@ -141,4 +156,8 @@ documents! {
     RootSignatures = 0x5c;
     RootPlace = 0x5d;
     IssuerRef = 0x60;
+    Block = 0x61;
+    Addresses = 0x62;
+    Incident = 0x63;
+    Suspension = 0x64;
 }

@@ -134,6 +134,17 @@ impl Document for CertId {
     const KIND: u8 = 0x10;
 }
 
+/// An older version would ignore the rows of blocks. So with that feature this row has a version that it cannot read,
+/// also in a backup.
+impl Document for FeaturesInUse {
+    const KIND: u8 = 0x1f;
+    const VERSION: u8 = 2;
+
+    fn version(&self) -> u8 {
+        1 + u8::from(self.names.iter().any(|name| name == certus_pki::Feature::Withdrawals.name()))
+    }
+}
+
 documents! {
     NodeRecord = 0x11;
     CertRecord = 0x12;
@@ -146,7 +157,6 @@ documents! {
     Counters = 0x1a;
     AuditHead = 0x1b;
     ManagerRecord = 0x1c;
-    FeaturesInUse = 0x1f;
     RootRotation = 0x20;
     AdoptedCa = 0x21;
     AdoptedCert = 0x22;

@@ -17,6 +17,7 @@ mod rotation;
 mod rules;
 mod services;
 mod webhook;
+mod withdrawals;
 
 use certus_pki::{Delta, Lifetime, San, Sha256, UnixTime, error_code};
 use proptest::prelude::*;

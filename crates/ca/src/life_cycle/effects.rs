@@ -1,11 +1,13 @@
 //! Finds the effects of commands by comparing the state before and after them. No event has reporting code of its own.
 
 mod leftovers;
+mod withdrawals;
 
 use std::collections::BTreeSet;
 
 use certus_pki::{Revocation, Role, SpiffeId, TokenId, UnixTime};
 
+use self::withdrawals::Confirmed;
 use super::overlay::Overlay;
 use super::report::{Effects, Outcome, Report, Subject};
 use super::standing::{Acceptance, Standing, Standings};
@@ -13,7 +15,9 @@ use crate::command::{Command, LifeCycleCommand};
 use crate::decide::execute;
 use crate::plan::separate_refusal;
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerState, Permit};
-use crate::record::{AdmissionRule, NodeRecord, Selection, ServiceToken, TokenRecord};
+use crate::record::{
+    AdmissionRule, AuditRecord, NodeRecord, Selection, ServiceToken, Suspendable, TokenRecord,
+};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -58,6 +62,16 @@ struct Suspects {
     is_compromise: bool,
     /// The nodes that were admitted by a rule as a compromised operator had set it.
     admitted: BTreeSet<SpiffeId>,
+    /// The confirmation among the commands.
+    confirmed: Option<Confirmed>,
+}
+
+impl Suspects {
+    /// Returns true if the intruder may have made this change.
+    fn includes(&self, record: &AuditRecord) -> bool {
+        self.since.is_some_and(|since| record.at >= since)
+            || record.by.as_ref().is_some_and(|by| self.operators.contains(by))
+    }
 }
 
 impl Comparison<'_> {
@@ -76,6 +90,7 @@ impl Comparison<'_> {
                 || suspects.since.is_some();
         let concerns_accounts = concerns_all
             || !suspects.operators.is_empty()
+            || suspects.confirmed.is_some()
             || [
                 META_SERVICE_TOKEN,
                 META_SERVICE_ACCOUNT,
@@ -93,7 +108,12 @@ impl Comparison<'_> {
         self.holders(&holders, &suspects, directed, concerns_all)?;
         self.tokens()?;
         self.open_tokens_of_revoked()?;
+        self.sources_of_revoked()?;
+        if !concerns_all {
+            self.nodes_with_revoked_names()?;
+        }
         self.programs_of_revoked()?;
+        self.blocks(&suspects)?;
         self.changes_of_intruder(&suspects)?;
         if concerns_accounts {
             self.accounts_and_rules(&suspects)?;
@@ -109,14 +129,15 @@ impl Comparison<'_> {
                 | Command::LifeCycle(LifeCycleCommand::ReportCompromise { .. }) => {
                     suspects.since = Some(UnixTime::from_secs(i64::MIN))
                 }
-                Command::LifeCycle(LifeCycleCommand::Confirm { unchanged_since, .. }) => {
-                    suspects.since = *unchanged_since
-                }
                 Command::LifeCycle(LifeCycleCommand::ReportOperator { node, .. }) => {
                     suspects.operators.insert(node.clone());
                     suspects.is_compromise = true;
                 }
                 _ => {}
+            }
+            if let Some(confirmed) = Confirmed::of(self.before, command)? {
+                suspects.since = (confirmed.kind == Suspendable::Accounts).then_some(confirmed.since);
+                suspects.confirmed = Some(confirmed);
             }
         }
         for node in self.written::<NodeRecord>(Table::Nodes, &[])? {
@@ -292,28 +313,39 @@ impl Comparison<'_> {
 
     /// Reports the effects on the credentials that give certificates again and again: ACME accounts, and rules.
     fn accounts_and_rules(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
+        let mut all = Vec::new();
         for account in read::accounts(self.before)? {
             let is_suspect = self.is_suspect_token(account.id.token, suspects)?;
-            let outcome =
-                self.outcome_of(Credential::Account(account.id), account.created_at, is_suspect, suspects)?;
-            outcome.into_iter().for_each(|outcome| {
-                self.report.add(Subject::Account, outcome, account.id, account.created_at)
-            });
+            let kind = (Suspendable::Accounts, Subject::Account);
+            all.push((
+                kind,
+                Credential::Account(account.id),
+                account.id.to_string(),
+                account.created_at,
+                is_suspect,
+            ));
         }
         for rule in read::workload_rules(self.before, None)? {
             let is_suspect = suspects.operators.contains(&rule.by)
                 && read::grant_of(self.after, &rule.by)? < certus_pki::Grant::Operate;
-            let outcome =
-                self.outcome_of(Credential::Rule(rule.id()), rule.allowed_at, is_suspect, suspects)?;
-            outcome
-                .into_iter()
-                .for_each(|outcome| self.report.add(Subject::Rule, outcome, &rule, rule.allowed_at));
+            let kind = (Suspendable::WorkloadRules, Subject::Rule);
+            all.push((kind, Credential::Rule(rule.id()), rule.to_string(), rule.allowed_at, is_suspect));
         }
         for record in read::admission_rules(self.before)? {
             let is_suspect = suspects.operators.contains(&record.by);
             let credential = Credential::Admission(AdmissionRule::id_of(&record.rule.name));
-            if let Some(outcome) = self.outcome_of(credential, record.set_at, is_suspect, suspects)? {
-                self.report.add(Subject::AdmissionRule, outcome, &record.rule.name, record.set_at);
+            let kind = (Suspendable::AdmissionRules, Subject::AdmissionRule);
+            all.push((kind, credential, record.rule.name.to_string(), record.set_at, is_suspect));
+        }
+        for (kind, credential, name, created_at, is_suspect) in all {
+            if !self.other_incidents(kind, credential, &name, suspects)?
+                && let Some(outcome) = self.outcome_of(credential, created_at, is_suspect, suspects)?
+            {
+                if outcome == Outcome::Confirmed && suspects.confirmed.as_ref().is_some_and(|one| one.is_late)
+                {
+                    self.report.add(kind.1, Outcome::Changed, &name, created_at);
+                }
+                self.report.add(kind.1, outcome, name, created_at);
             }
         }
         Ok(())
@@ -329,11 +361,21 @@ impl Comparison<'_> {
     ) -> Result<Option<Outcome>, StoreError> {
         let was = read::permits(self.before, credential, self.now)?;
         let is_later = suspects.since.is_some_and(|since| created_at >= since);
+        let has_new_incident = suspects.is_compromise
+            && read::open_incidents(self.after, credential)?
+                != read::open_incidents(self.before, credential)?;
+        let is_left_out = matches!(credential, Credential::Rule(_))
+            && suspects
+                .confirmed
+                .as_ref()
+                .is_some_and(|confirmed| confirmed.kind == Suspendable::WorkloadRules);
         Ok(match (was, read::permits(self.after, credential, self.now)?) {
             (Permit::Ended, _) => None,
             (_, Permit::Ended) => Some(Outcome::Revoked),
             (Permit::Suspended { .. }, Permit::Open) => Some(Outcome::Confirmed),
-            (_, Permit::Suspended { .. }) if was == Permit::Open || suspects.since.is_some() => {
+            (_, Permit::Suspended { .. })
+                if was == Permit::Open || suspects.since.is_some() || has_new_incident || is_left_out =>
+            {
                 Some(Outcome::Suspended)
             }
             (_, Permit::Open) if is_later || is_suspect => Some(Outcome::Listed),

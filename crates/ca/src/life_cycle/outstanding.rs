@@ -44,7 +44,7 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
             ServiceHolder::Account { account, .. } => {
                 cert.replaced_by.is_none() && permit(account)? != Permit::Ended
             }
-            ServiceHolder::Manual { .. } => !has_successor(view, &cert)?,
+            ServiceHolder::Manual { .. } => !read::has_successor(view, &cert)?,
             // Workers and managers report their own failures, and most pods are gone.
             _ => false,
         };
@@ -73,16 +73,4 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
         }
     }
     Ok(found)
-}
-
-/// Returns true if a certificate that is not revoked has replaced `cert`, directly or through others.
-fn has_successor(view: &dyn View, cert: &ServiceCert) -> Result<bool, StoreError> {
-    let mut next = cert.replaced_by;
-    while let Some(successor) = next.map(|id| read::service_cert(view, &id)).transpose()?.flatten() {
-        if successor.revoked.is_none() {
-            return Ok(true);
-        }
-        next = successor.replaced_by;
-    }
-    Ok(false)
 }

@@ -1,4 +1,4 @@
-//! The effects of an event in words: what it does, to whom, and what remains to do.
+//! The effects of an event: what it does, and to whom.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -85,6 +85,8 @@ pub enum Subject {
     Rule,
     /// Rules that admit nodes by tokens of OpenID Connect issuers.
     AdmissionRule,
+    /// Blocks.
+    Block,
     /// Issuers of both purposes.
     Issuer,
     /// The adopted CA.
@@ -107,13 +109,22 @@ pub enum Outcome {
     Distrusted,
     /// An account gets no certificates. A service stays valid, but cannot renew.
     Suspended,
+    /// An account or a rule stays suspended after a confirmation, because of another incident.
+    OtherIncident,
+    /// A block is set.
+    Blocked,
+    /// A block has ended.
+    Unblocked,
+    /// Another block keeps the party of an ended one out.
+    StillBlocked,
     /// A token admits no new holders.
     Closed,
     /// The subject stays, and an operator should check it.
     Listed,
     /// An intruder may have changed the subject, and the change stays in force.
     Changed,
-    /// A token admits others, although a revoked holder has its secret.
+    /// A token admits others, although a revoked holder has its secret. An account or a rule replaces a revoked
+    /// certificate.
     StillOpen,
     /// The subject's chain leads to the former root only.
     BelowFormerRoot,
@@ -170,6 +181,7 @@ impl Subject {
             Subject::Account => ("account", "ACME accounts"),
             Subject::Rule => ("workload_rule", "workload rules"),
             Subject::AdmissionRule => ("admission_rule", "admission rules"),
+            Subject::Block => ("block", "blocks"),
             Subject::Issuer => ("issuer", "issuers"),
             Subject::AdoptedCa => ("adopted_ca", "adopted CA"),
             Subject::Setting => ("setting", "settings"),
@@ -186,6 +198,10 @@ impl Outcome {
             Outcome::Revoked => "revoked",
             Outcome::Distrusted => "distrusted",
             Outcome::Suspended => "suspended",
+            Outcome::OtherIncident => "other_incident",
+            Outcome::Blocked => "blocked",
+            Outcome::Unblocked => "unblocked",
+            Outcome::StillBlocked => "still_blocked",
             Outcome::Closed => "closed",
             Outcome::Listed => "listed",
             Outcome::Changed => "changed",
@@ -207,254 +223,6 @@ impl Outcome {
             Outcome::Follows => "follows",
             Outcome::Unchanged => "unchanged",
         }
-    }
-}
-
-const RENEW_SERVICES: &str = "run each ACME client with its option to force a renewal, unless it reads ARI";
-const RESTART_PODS: &str =
-    "restart these pods, so that they get new certificates: kubectl delete pod -n NAMESPACE NAME";
-const SIGN_AGAIN: &str =
-    "issue each again, and install it: certus cert sign --cluster, or certus cert issue --cluster";
-const NEW_ROOT_FILE: &str =
-    "give other programs the current roots: certus cluster bundle --output ca.crt --force";
-
-impl Effect {
-    /// Returns the description, and the operator's remedy if there is one.
-    pub fn describe(&self) -> (String, Option<&'static str>) {
-        let (text, remedy) = match self.subject {
-            Subject::Holder(kind) => describe_holder(kind, self.outcome),
-            Subject::Verifier => describe_verifier(self.outcome),
-            subject => describe_other(subject, self.outcome),
-        };
-        (self.until.map_or_else(|| text.to_owned(), |until| format!("{text} until {}", until.date())), remedy)
-    }
-}
-
-type Description = (&'static str, Option<&'static str>);
-
-fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
-    use HolderKind::{
-        Adopted, JoiningManager, Manager, ManagerPort, Manual, Operator, Pod, PodCertificate, Program,
-        Service, Worker, Workload,
-    };
-    match (outcome, kind) {
-        (Outcome::Revoked, Manager) => (
-            "revoked; connections are cut",
-            Some(
-                "give another manager's address to whatever knows only this one: sleeping nodes, idle operators, ACME clients, `cluster set --url`",
-            ),
-        ),
-        (Outcome::Revoked, Worker | Pod | Operator | JoiningManager | Adopted) => {
-            ("revoked; connections are cut", None)
-        }
-        (Outcome::Revoked, Service | PodCertificate | ManagerPort | Program | Manual) => ("revoked", None),
-        (Outcome::Revoked, Workload) => ("revoked; connections to nodes are cut", None),
-        (Outcome::Distrusted, Workload) => {
-            ("may be refused until their workers renew them, which needs a rule that is not suspended", None)
-        }
-        (Outcome::Distrusted, Program) => (
-            "refused until they use renewed certificates; their workers renew them at once, or when they are back, unless their entries were removed",
-            None,
-        ),
-        (Outcome::Distrusted, Manual) => ("refused", Some(SIGN_AGAIN)),
-        (Outcome::BelowFormerRoot, Program | Workload) => (
-            "valid; their workers renew them at once, or when they are back; finishing waits until the programs use the new ones; removed entries do not count",
-            None,
-        ),
-        (Outcome::Renews, Program | Workload) => {
-            ("valid; their workers renew them at once, or when they are back", None)
-        }
-        (Outcome::BelowFormerRoot, Manual) => (
-            "valid below the former root; finishing waits until they are revoked or expire",
-            Some(
-                "issue each again with --cluster, install it, then revoke the former one: certus cert revoke SERIAL (certus cluster status)",
-            ),
-        ),
-        (Outcome::Suspended, Program | Workload) => {
-            ("valid until they expire; they get no new certificates", None)
-        }
-        (Outcome::Distrusted, Worker | Pod | Manager) => {
-            ("renew at once, or when they are back; connections are cut", None)
-        }
-        (Outcome::Distrusted, Operator | JoiningManager) => ("renew at their next use", None),
-        (Outcome::Distrusted, Service) => ("refused until they renew; ARI says now", Some(RENEW_SERVICES)),
-        (Outcome::Distrusted, PodCertificate) => ("refused until they renew", Some(RESTART_PODS)),
-        (Outcome::Distrusted, Adopted) => ("refused", None),
-        (Outcome::Distrusted | Outcome::BelowFormerRoot | Outcome::Renews, ManagerPort) => {
-            ("renewed by the managers that remain", None)
-        }
-        (Outcome::Suspended, Worker | Pod | Operator) => {
-            ("valid until they expire; their admission rule gives no new certificates", None)
-        }
-        (Outcome::Suspended, _) => ("valid until they expire; their accounts get no new ones", None),
-        (Outcome::BelowFormerRoot, Service) => {
-            ("valid below the former root; ARI says now; finishing waits for them", Some(RENEW_SERVICES))
-        }
-        (Outcome::BelowFormerRoot, _) => {
-            ("valid below the former root; finishing waits until they renew or expire", None)
-        }
-        (Outcome::Renews, Worker | Pod | Manager) => {
-            ("renew at once, or when they are back; connections stay", None)
-        }
-        (Outcome::Renews, Operator | JoiningManager) => ("valid; renew when they are used", None),
-        (Outcome::Renews, Service) => ("valid; ARI says now", None),
-        (Outcome::Renews, Manual) => (
-            "valid until they expire, below a CA whose list can take no further revocation",
-            Some(SIGN_AGAIN),
-        ),
-        (Outcome::Renews, PodCertificate | Adopted) => ("valid until they expire", None),
-        (Outcome::Listed, Worker | Pod) => (
-            "stay; check that you know them",
-            Some(
-                "remove a worker that you do not know: certus node remove NAME, or all of a token: certus cert revoke --token ID",
-            ),
-        ),
-        (Outcome::Listed, Operator) => (
-            "stay; check that you know them",
-            Some("remove an operator that you do not know: certus cluster operators remove NAME"),
-        ),
-        (Outcome::Listed, Manager | JoiningManager) => (
-            "stay; check that you know them",
-            Some("remove a manager that you do not know: certus manager remove NAME --compromised"),
-        ),
-        (Outcome::Listed, Service | PodCertificate | ManagerPort | Program | Workload | Manual | Adopted) => {
-            (
-                "stay valid; check that you know them",
-                Some(
-                    "revoke a certificate that you do not know: certus cert revoke SERIAL (certus cert list --services)",
-                ),
-            )
-        }
-        (Outcome::GrantChanged, _) => ("have another grant", None),
-        (Outcome::Follows, Operator) => (
-            "follow at their next command; until then their files lead to the former root only, which other programs may no longer trust",
-            None,
-        ),
-        (Outcome::Follows, _) => ("follow, also when they are back; connections stay", None),
-        _ => ("not affected", None),
-    }
-}
-
-fn describe_verifier(outcome: Outcome) -> Description {
-    match outcome {
-        Outcome::Revoked => ("refuse the revoked certificates, if they read the lists or ask by OCSP", None),
-        Outcome::Distrusted => (
-            "refuse all certificates of the distrusted issuers by the root's list; OCSP answers `unauthorized`",
-            None,
-        ),
-        Outcome::LosesWorker => (
-            "get no further lists or roots from a revoked worker, so they accept certificates that are revoked later",
-            Some(
-                "stop the programs of a revoked worker, or let it join again: certus token create --id ID --replace --san NAME",
-            ),
-        ),
-        Outcome::ReplacesRoot => ("trust the stolen root until they get the new one", Some(NEW_ROOT_FILE)),
-        Outcome::ReplacesFormerRoot => (
-            "accept the distrusted issuers if they have a former root: its list cannot grow",
-            Some(NEW_ROOT_FILE),
-        ),
-        Outcome::NeedsNewRoot => (
-            "accept the distrusted issuers below an undone or offline former root: its list cannot grow",
-            Some(
-                "replace the root unless a rotation is unfinished (certus cluster root rotate), finish it (--finish), then give other programs the new root: certus cluster bundle --output ca.crt --force",
-            ),
-        ),
-        Outcome::RootOffline => (
-            "accept the distrusted issuers until the root signs a new list",
-            Some("let the root sign its list: certus cluster root bring-online FILE"),
-        ),
-        Outcome::ListCannotGrow => {
-            ("find revoked certificates of a removed manager by OCSP only: its lists cannot grow", None)
-        }
-        Outcome::LosesRoot => {
-            ("refuse the cluster if they have only one of these roots", Some(NEW_ROOT_FILE))
-        }
-        Outcome::NoList => {
-            ("are not told: the cluster has no list of an adopted CA or of a lost issuer", None)
-        }
-        Outcome::LacksList => (
-            "refuse chains below a newer CA if they check lists, until their workers deliver its list",
-            Some("start the workers that are away, and mend the entries that fail: certus cluster status"),
-        ),
-        Outcome::Follows => (
-            "go on with the file of roots that they had before the rotation; a file of lists that no worker keeps must be fetched again",
-            None,
-        ),
-        _ => ("not affected; lists and OCSP go on", None),
-    }
-}
-
-fn describe_other(subject: Subject, outcome: Outcome) -> Description {
-    match (subject, outcome) {
-        (_, Outcome::Closed) => ("closed: they admit nobody new", None),
-        (Subject::Account, Outcome::Revoked) => ("ended; their clients need a new token", None),
-        (Subject::Rule | Subject::AdmissionRule, Outcome::Revoked) => ("removed", None),
-        (Subject::AdmissionRule, Outcome::Suspended) => (
-            "suspended: nobody joins or renews by them",
-            Some(
-                "check the rules (certus admit list), then: certus admit confirm --unchanged-since TIME, or certus admit remove NAME --revoke",
-            ),
-        ),
-        (Subject::AdmissionRule, Outcome::Confirmed) => ("admit again", None),
-        (Subject::AdmissionRule, Outcome::Listed) => (
-            "stay; check that you know them",
-            Some("remove a rule that you do not know: certus admit remove NAME --revoke"),
-        ),
-        (Subject::Rule, Outcome::Suspended) => (
-            "suspended: their workloads get no certificates",
-            Some(
-                "check the rules (certus workload list), then: certus workload confirm --unchanged-since TIME, or certus workload forbid NAME --on PATTERN",
-            ),
-        ),
-        (Subject::Rule, Outcome::Confirmed) => ("give certificates again", None),
-        (Subject::Rule, Outcome::Listed) => (
-            "stay; check that you know them",
-            Some("remove a rule that you do not know: certus workload forbid NAME --on PATTERN"),
-        ),
-        (Subject::Setting, _) => {
-            ("the intruder may have changed them", Some("check the settings: certus cluster set"))
-        }
-        (_, Outcome::Changed) => (
-            "the intruder may have changed their names or terms, which apply at each renewal",
-            Some("check these tokens (certus token list), and correct them: certus token set ID"),
-        ),
-        (Subject::Token, Outcome::StillOpen) => (
-            "still admit nodes, and a revoked node has had them",
-            Some("if that machine is in other hands, close its token: certus token revoke ID"),
-        ),
-        (_, Outcome::StillOpen) => (
-            "still admit accounts, and an ended account has had them",
-            Some(
-                "if that client is in other hands, end its token with all its accounts: certus token revoke ID",
-            ),
-        ),
-        (_, Outcome::Revoked) => ("revoked", None),
-        (_, Outcome::Suspended) => (
-            "suspended: they get no certificates",
-            Some(
-                "check the accounts (certus acme accounts), then: certus acme confirm --unchanged-since TIME, or certus cert revoke --account ID",
-            ),
-        ),
-        (_, Outcome::Confirmed) => ("get certificates again", None),
-        (Subject::Account, Outcome::Listed) => (
-            "stay; check that you know them",
-            Some(
-                "end an account that you do not know (certus acme accounts): certus cert revoke --account ID",
-            ),
-        ),
-        (Subject::AdoptedCa, _) => (
-            "stays; check that you adopted it",
-            Some("if you adopted no CA: certus cluster root distrust-adopted"),
-        ),
-        (_, Outcome::Listed) => (
-            "of removed managers; stay trusted",
-            Some(
-                "distrust the issuers of a removed manager that you do not know: certus manager remove NAME --compromised",
-            ),
-        ),
-        (_, Outcome::Retires) => ("retire: they sign nothing, and stay trusted", None),
-        (_, Outcome::Distrusted) => ("distrusted", None),
-        _ => ("not affected", None),
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use certus_pki::defaults::BACKDATE;
 use certus_pki::{CertId, Certificate, Reason, Sha256, SpiffeId, UnixTime};
 
+use crate::limits::PLAN_TOLERANCE;
 use crate::read::{self, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, Permit};
 use crate::record::{
     AdmissionRule, CertRecord, ChainRoot, NodeRecord, NodeState, ServiceCert, ServiceHolder,
@@ -90,11 +91,14 @@ pub fn dependents_to_renew(
 ) -> Result<Vec<CertId>, StoreError> {
     let standings = Standings::read(view, now)?;
     let own_names = read::node(view, worker)?.map(|record| record.sans).unwrap_or_default();
+    let end = read::dependents_end(view, worker, now)?;
     let mut due = Vec::new();
     for id in kept {
         let is_due = match read::service_cert(view, id)?.filter(|cert| cert.holder.parent() == Some(worker)) {
             // The renewal is refused, and so the status names the program.
             Some(cert) if cert.names.iter().any(|name| !is_for(&own_names, name)) => true,
+            // An earlier version has issued it.
+            Some(cert) if end.is_some_and(|end| cert.not_after > end.plus(PLAN_TOLERANCE)) => true,
             Some(cert) => standings.of(&Holder::Service(cert))?.renew_now.is_some(),
             None => true,
         };

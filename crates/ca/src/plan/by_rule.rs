@@ -1,16 +1,16 @@
 //! Plans the certificate of a node whose token matches a rule.
 
-use certus_pki::{CertId, Grant, LeafPlan, Role, SpiffeId, UnixTime, defaults};
+use certus_pki::{CertId, Feature, Grant, LeafPlan, Role, SpiffeId, UnixTime, defaults};
 
 use super::{
-    Abort, Renewal, check_key_not_revoked, initialised_cluster, renew_with_proof, separate_refusal,
+    Abort, Renewal, blocks, check_key_not_revoked, initialised_cluster, renew_with_proof, separate_refusal,
     window_is_over,
 };
 use crate::command::{IssueDecision, RenewRequest, RuleRequest};
 use crate::limits::{CERTS_PER_NODE_MAX, TOKEN_REMEMBERED};
-use crate::read::{self, AnyToken, Holder, HolderKind, Permit};
+use crate::read::{self, Holder, HolderKind};
 use crate::record::{
-    Admission, CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord, UsedToken,
+    Admission, Block, CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord, UsedToken,
 };
 use crate::refusal::{Refusal, RenewalDenied, RuleRefusal};
 use crate::store::{StoreError, Table, View};
@@ -28,7 +28,9 @@ pub(crate) struct NewByRule {
     pub(crate) grant: Grant,
     pub(crate) admission: Admission,
     pub(crate) former: Former,
-    /// The person's other ids whose blocks end, each with the operator's consent.
+    /// The blocks that end, each with the operator's consent.
+    pub(crate) ends: Vec<(Block, TokenRecord)>,
+    /// The same without the feature `withdrawals`: the person's other ids.
     pub(crate) released: Vec<(SpiffeId, TokenRecord)>,
 }
 
@@ -104,7 +106,11 @@ pub(crate) fn by_rule(
         }
     }
     check_key_not_revoked(view, node, &request.public_key)?;
-    let released = other_blocks(view, at, request)?;
+    let rule = request.rule.as_ref().map(|(name, _)| read::admission_rule(view, name)).transpose()?.flatten();
+    let is_login = rule.is_some_and(|record| record.rule.login.is_some());
+    let ends = blocks::consents(view, at, node, subject, is_login)?;
+    let has_blocks = read::uses(view, Feature::Withdrawals)?;
+    let released = if is_login && !has_blocks { other_blocks(view, at, request)? } else { Vec::new() };
     let former = match holder {
         None => Former::None,
         Some(holder) => former(view, at, holder, known.as_ref(), request, (&admission, grant))?,
@@ -118,7 +124,7 @@ pub(crate) fn by_rule(
     }
     let plan =
         cluster.plan(node.clone(), request.public_key.clone(), request.names.clone(), &terms, planned_at);
-    Ok(ByRule::New(Box::new(NewByRule { plan, grant, admission, former, released })))
+    Ok(ByRule::New(Box::new(NewByRule { plan, grant, admission, former, ends, released })))
 }
 
 /// Returns the grant and the terms of the request's rule, if that is still the one that matched.
@@ -199,6 +205,10 @@ fn former(
         {
             return Ok(Former::Replaced(holder, None));
         }
+        // The id of a released node stays with its subject until its certificate has expired.
+        (NodeState::Revoked { .. }, _) if read::uses(view, Feature::Withdrawals)? => {
+            RuleRefusal::OfAnother { node: node.clone() }
+        }
         (NodeState::Revoked { at: since, .. }, _) => RuleRefusal::Blocked { node: node.clone(), since },
         (NodeState::Active, None) => {
             // The record of a sidecar of an earlier version does not have its account.
@@ -222,10 +232,6 @@ fn other_blocks(
     at: UnixTime,
     request: &RuleRequest,
 ) -> Result<Vec<(SpiffeId, TokenRecord)>, Abort> {
-    let rule = request.rule.as_ref().map(|(name, _)| read::admission_rule(view, name)).transpose()?.flatten();
-    if rule.is_none_or(|record| record.rule.login.is_none()) {
-        return Ok(Vec::new());
-    }
     let mut released = Vec::new();
     for (node, since) in read::blocked_clients(view, &request.subject)? {
         if node != request.node {
@@ -237,16 +243,6 @@ fn other_blocks(
     Ok(released)
 }
 
-/// Returns an open join token that replaces `node`.
 fn consent(view: &dyn View, at: UnixTime, node: &SpiffeId) -> Result<Option<TokenRecord>, StoreError> {
-    for open in read::open_tokens(view, at)? {
-        if let AnyToken::Node(token) = &open
-            && token.replace
-            && (token.role, token.id.as_ref()) == (node.role, Some(&node.id))
-            && read::permits(view, open.credential(), at)? == Permit::Open
-        {
-            return Ok(Some(token.clone()));
-        }
-    }
-    Ok(None)
+    blocks::consent(view, at, node, |_| Ok(true))
 }

@@ -7,7 +7,7 @@ use certus_pki::{CertId, Certificate, Issuer, IssuerRef, KeptTrust, Revocation, 
 use super::{Abort, check_key_not_revoked, initialised_cluster, separate_refusal};
 use crate::command::{Command, LifeCycleCommand};
 use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
-use crate::record::{NodeRecord, NodeState};
+use crate::record::{BlockTarget, NodeRecord, NodeState};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, View};
 
@@ -179,8 +179,20 @@ pub(crate) fn recordable(
         );
     };
     check_key_not_revoked(view, &node, &found.leaf.public_key)?;
-    let Some(record) = read::node(view, &node)? else { return Ok((found, node, None)) };
     let issued_at = found.leaf.not_before.plus(BACKDATE);
+    let subject = read::admission(view, &node)?.map(|admission| admission.subject);
+    for block in read::blocks_on(view, &node, subject.as_ref().map(|subject| (subject, false)))? {
+        // A later certificate shows that the block of its id has ended after the backup.
+        if block.at >= issued_at || block.target != BlockTarget::Id(node.clone()) {
+            return Err(Refusal::AlreadyRevoked {
+                what: node.to_string(),
+                since: block.at,
+                reason: block.reason,
+            }
+            .into());
+        }
+    }
+    let Some(record) = read::node(view, &node)? else { return Ok((found, node, None)) };
     if let NodeState::Revoked { at: since, reason } = record.state
         && since >= issued_at
     {

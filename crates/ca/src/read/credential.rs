@@ -2,12 +2,12 @@
 
 use std::ops::Bound;
 
-use certus_pki::{Grant, Role, Sha256, SpiffeId, TokenId, UnixTime};
+use certus_pki::{Grant, Role, SpiffeId, TokenId, UnixTime};
 
 use super::{cluster, is_forgotten, node, service_account, service_token, token};
 use crate::limits::CHUNK;
 use crate::record::{
-    AccountId, ClusterState, NodeState, Origin, RuleId, RuleRecord, ServiceAccount, ServiceToken, Since,
+    AccountId, ClusterState, Credential, NodeState, Origin, RuleRecord, ServiceAccount, ServiceToken, Since,
     Terms, TokenRecord, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
@@ -15,21 +15,6 @@ use crate::tables::{
     META_OPEN_TOKEN, META_SERVICE_ACCOUNT, META_SERVICE_TOKEN, META_SUSPENDED, decode, get, key, walk,
     walk_meta,
 };
-
-/// A credential that admits a holder, or lets it get certificates. An approval is a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Credential {
-    /// A token for nodes.
-    Token(TokenId),
-    /// A token for ACME accounts.
-    ServiceToken(TokenId),
-    /// An ACME account.
-    Account(AccountId),
-    /// A rule for a workload.
-    Rule(RuleId),
-    /// An admission rule, by [`AdmissionRule::id_of`](crate::AdmissionRule::id_of).
-    Admission(Sha256),
-}
 
 /// The rights that a credential currently gives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

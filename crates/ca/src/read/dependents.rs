@@ -1,10 +1,11 @@
 //! Reads the certificates that workers request for others, and the rules for workloads.
 
+use certus_pki::defaults::LEAF_LIFETIME_MIN;
 use certus_pki::{CertId, NodeId, SpiffeId, UnixTime};
 
 use super::credential::Permit;
-use super::{cert, node, service_cert};
-use crate::record::{NodeRecord, NodeState, ServiceCert, WorkloadRule};
+use super::{admission, cert, node, service_cert};
+use crate::record::{NodeRecord, NodeState, ServiceCert, ServiceHolder, WorkloadRule};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_WORKLOAD_RULE, decode, key, walk_meta};
 
@@ -34,6 +35,40 @@ pub(crate) fn dependents(
         live.extend(service_cert(view, &id)?.filter(|cert| cert.is_live(now)));
     }
     Ok(live)
+}
+
+/// Returns the latest expiry for a certificate that `worker` requests at `now`; `None` if only the lifetime limits it.
+///
+/// The right of a worker that a rule has admitted ends with its newest certificate. Any other worker keeps its right until
+/// it is revoked or forgotten, which revokes these certificates.
+pub fn dependents_end(
+    view: &dyn View,
+    worker: &SpiffeId,
+    now: UnixTime,
+) -> Result<Option<UnixTime>, StoreError> {
+    if admission(view, worker)?.is_none() {
+        return Ok(None);
+    }
+    let newest = node(view, worker)?.map(|node| cert(view, &node.newest)).transpose()?.flatten();
+    Ok(newest.map(|cert| cert.not_after).max(Some(now.plus(LEAF_LIFETIME_MIN))))
+}
+
+/// Returns true if the node or workload that got this certificate has lost the right by which it did. No revocation
+/// says that of an expired certificate.
+pub fn has_lost_right(view: &dyn View, id: &CertId) -> Result<bool, StoreError> {
+    let is_gone = |holder: Option<NodeRecord>, issued_at| {
+        holder.is_none_or(|node| node.state != NodeState::Active || node.admitted_at > issued_at)
+    };
+    if let Some(cert) = cert(view, id)? {
+        return Ok(is_gone(node(view, &cert.node)?, cert.issued_at));
+    }
+    let Some(ServiceCert { holder: ServiceHolder::Workload { node, workload }, issued_at, .. }) =
+        service_cert(view, id)?
+    else {
+        return Ok(false);
+    };
+    let has_rule = workload_rules(view, Some(&workload))?.iter().any(|rule| rule.matches(&node.id));
+    Ok(!has_rule || is_gone(active_parent(view, &node)?, issued_at))
 }
 
 /// Returns the record of `worker`, unless it or its newest certificate was revoked.

@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use certus_pki::{CertId, NodeId, Role, Serial, SerialPart, Sha256, SpiffeId, UnixTime};
 
-use super::{cluster, is_forgotten, issuers, node};
+use super::{cert, cluster, is_forgotten, issuers, live_certs, node};
 use crate::format::Document;
 use crate::limits::CHUNK;
 use crate::read::page::{Cursor, Page, Range, page};
@@ -46,7 +46,8 @@ pub struct CertFilter {
     /// Only certificates that are neither revoked nor expired at this time. With `newest`, also expired ones
     /// of active managers and workers, which have missed their renewal.
     pub live_at: Option<UnixTime>,
-    /// Only the newest certificate of each node.
+    /// Only the newest certificate of each node. With `live_at`, older valid ones too: if the newest is revoked, or
+    /// if the filter names the node and no expiry.
     pub newest: bool,
     /// Only revoked certificates.
     pub revoked: bool,
@@ -83,6 +84,22 @@ impl CertFilter {
             && self.live_at.is_none_or(|at| self.newest || record.is_live(at))
             && self.expiring_before.is_none_or(|before| record.not_after < before)
             && (!self.revoked || record.revoked.is_some())
+    }
+
+    fn has_all_valid(&self) -> bool {
+        self.node.is_some() && self.live_at.is_some() && self.expiring_before.is_none()
+    }
+
+    /// Returns true if a filter with `newest` matches `record`.
+    fn matches_current(&self, view: &dyn View, record: &CertRecord) -> Result<bool, StoreError> {
+        let Some(node) = node(view, &record.node)? else { return Ok(false) };
+        if node.newest == record.cert {
+            return Ok(self.matches_newest(record, &node));
+        }
+        Ok(self.matches(record)
+            && self.live_at.is_some_and(|at| record.is_live(at))
+            && (self.has_all_valid()
+                || cert(view, &node.newest)?.is_some_and(|newest| newest.revoked.is_some())))
     }
 
     /// Returns true if the filter matches `record`, the newest certificate of `node`.
@@ -152,15 +169,20 @@ pub fn certs(
 ) -> Result<Page<CertRecord>, StoreError> {
     let by_node =
         |table| Range::of_nodes(table, filter.node.as_ref(), filter.role, filter.id_prefix.as_deref());
-    if filter.uses_node_index() && filter.newest {
+    if filter.uses_node_index() && filter.newest && !filter.has_all_valid() {
         // One row for each node, regardless of its number of certificates.
         return page(view, &by_node(Table::Nodes), after, limit, |(_, value)| {
             let node: NodeRecord = decode(Table::Nodes, value)?;
             let record: CertRecord = get_required(view, Table::Certs, &key::cert(&node.newest))?;
-            Ok(filter.matches_newest(&record, &node).then_some(record))
+            match filter.live_at.filter(|_| record.revoked.is_some() && node.state == NodeState::Active) {
+                Some(at) => {
+                    Ok(live_certs(view, &node.identity, at)?.pop().filter(|older| filter.matches(older)))
+                }
+                None => Ok(filter.matches_newest(&record, &node).then_some(record)),
+            }
         });
     }
-    if let (true, Some(at)) = (filter.newest, filter.live_at)
+    if let (true, Some(at)) = (filter.newest && !filter.uses_node_index(), filter.live_at)
         && let Some(page) = expired_page(view, filter, at, after, limit)?
     {
         return Ok(page);
@@ -172,15 +194,18 @@ pub fn certs(
         let to = filter.expiring_before.map(|before| key::time(before).to_vec());
         (Table::ByExpiry, vec![Range { table: Table::ByExpiry, from, to }])
     };
-    page(view, &ranges, after, limit, |(row, _)| {
+    let mut found = page(view, &ranges, after, limit, |(row, _)| {
         let id = key::cert_at_end(table, row)?;
         let record: CertRecord = get_required(view, Table::Certs, &key::cert(&id))?;
-        let wanted = filter.matches(&record)
-            && (!filter.newest
-                || node(view, &record.node)?
-                    .is_some_and(|node| node.newest == record.cert && filter.matches_newest(&record, &node)));
+        let wanted = filter.matches(&record) && (!filter.newest || filter.matches_current(view, &record)?);
         Ok(wanted.then_some(record))
-    })
+    })?;
+    // Callers take the first certificate of a node for the one that it uses.
+    if let Some(last) = found.items.last().filter(|_| filter.newest && filter.has_all_valid()) {
+        let newest = node(view, &last.node)?.map(|node| node.newest);
+        found.items.sort_by_key(|cert| Some(cert.cert) != newest);
+    }
+    Ok(found)
 }
 
 /// Returns the first part of a list by expiry: the newest certificates that expired before `at`, longest

@@ -5,7 +5,8 @@ use std::ops::Bound;
 use certus_pki::defaults::PODS_FORGOTTEN_AFTER;
 use certus_pki::{CertId, Role, SpiffeId, UnixTime};
 
-use super::credential::{AnyToken, Credential, open_tokens, terms};
+use super::Credential;
+use super::credential::{AnyToken, open_tokens, terms};
 use super::{admission, cert, cluster, is_forgotten, managers, node, policy, service_cert, token};
 use crate::limits::CHUNK;
 use crate::record::{

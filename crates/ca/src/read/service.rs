@@ -212,6 +212,38 @@ pub fn find_service_certs(view: &dyn View, name: &str, limit: usize) -> Result<V
     Ok(found)
 }
 
+/// Returns all certificates with this name that are neither revoked nor expired at `now`. The case of a common name
+/// counts, because programs take `Ann` and `ann` for different users.
+pub fn service_certs_called(
+    view: &dyn View,
+    name: &str,
+    now: UnixTime,
+) -> Result<Vec<ServiceCert>, StoreError> {
+    let san = name.parse::<San>().ok();
+    let mut is_known = false;
+    for name in san.iter().map(San::to_string).chain([name.to_owned()]) {
+        is_known |= view.get(Table::Meta, &key::service_name(&name))?.is_some();
+    }
+    let mut all = if is_known { super::live_service_certs(view, now)? } else { Vec::new() };
+    all.retain(|cert| {
+        san.as_ref().is_some_and(|san| cert.names.contains(san))
+            || cert.holder.own_name().is_some_and(|own| own == name)
+    });
+    Ok(all)
+}
+
+/// Returns true if a certificate that is not revoked has replaced `cert`, directly or through others.
+pub fn has_successor(view: &dyn View, cert: &ServiceCert) -> Result<bool, StoreError> {
+    let mut next = cert.replaced_by;
+    while let Some(successor) = next.map(|id| service_cert(view, &id)).transpose()?.flatten() {
+        if successor.revoked.is_none() {
+            return Ok(true);
+        }
+        next = successor.replaced_by;
+    }
+    Ok(false)
+}
+
 /// A filter for certificates of services. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServiceCertFilter {

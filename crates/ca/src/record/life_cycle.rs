@@ -6,7 +6,10 @@ use certus_pki::{
     SpiffeId, TokenId, UnixTime, Validity,
 };
 
-use super::{AccountId, AdmissionRule, ClusterState, IpRange, ServiceProfile, TokenSubject};
+use super::{
+    AccountId, AdmissionRule, Block, BlockTarget, ClusterState, IpRange, ServiceProfile, Suspendable,
+    TokenSubject,
+};
 
 /// The state of a cluster that uses the feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -329,6 +332,41 @@ pub enum LifeCycleEvent {
         serial: Option<Serial>,
         /// True if the node had a certificate by a rule, and renewed it.
         is_renewal: bool,
+    },
+    /// A party was blocked by name.
+    Blocked {
+        /// The party.
+        target: BlockTarget,
+        /// The reason.
+        reason: Reason,
+        /// The operator's explanation.
+        message: String,
+    },
+    /// A block has ended: by a command, or by a join with the requester's token.
+    BlockEnded {
+        /// The block.
+        block: Block,
+    },
+    /// The end of a block was refused.
+    UnblockRequested {
+        /// The party.
+        target: BlockTarget,
+    },
+    /// The token of a subject had new e-mail addresses.
+    AddressesRecorded {
+        /// The subject.
+        subject: TokenSubject,
+        /// The addresses in the token.
+        addresses: Vec<String>,
+    },
+    /// The suspensions of named incidents were confirmed.
+    IncidentsConfirmed {
+        /// The kind of credentials.
+        kind: Suspendable,
+        /// The incidents, as the admin named them.
+        incidents: Vec<String>,
+        /// All credentials that were not changed since this time.
+        unchanged_since: UnixTime,
     },
 }
 

@@ -1,8 +1,9 @@
-//! Refusals that concern admission rules.
+//! Refusals that concern admission rules, blocks and suspensions.
 
-use certus_pki::{Diagnostic, ErrorCode, NodeId, SpiffeId, UnixTime, error_code};
+use certus_pki::{Diagnostic, ErrorCode, NodeId, SpiffeId, UnixTime, error_code, escape};
 
 use super::Refusal;
+use crate::record::{Block, BlockTarget, Incident};
 
 /// Why a command about a rule, or a request by a rule, is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -37,8 +38,8 @@ pub enum RuleRefusal {
         /// The node.
         node: SpiffeId,
     },
-    /// The node was revoked.
-    #[error("{} was revoked, and no rule admits it", .node.id)]
+    /// The id is blocked.
+    #[error("{} is blocked", .node.id)]
     Blocked {
         /// The node.
         node: SpiffeId,
@@ -51,6 +52,26 @@ pub enum RuleRefusal {
         /// The node.
         node: SpiffeId,
     },
+    /// The token's subject or e-mail address is blocked.
+    #[error("{} is blocked", escape::line(&.target.to_string()))]
+    SubjectBlocked {
+        /// The target of the block.
+        target: BlockTarget,
+        /// The start of the block.
+        since: UnixTime,
+    },
+    /// There is no block with this target.
+    #[error("there is no block for {}", escape::line(&.target.to_string()))]
+    NotBlocked {
+        /// The target.
+        target: BlockTarget,
+    },
+    /// A confirmation names no single incident.
+    #[error("it is not clear which incident is meant")]
+    WhichIncident {
+        /// The incidents that have suspensions of this kind.
+        open: Vec<Incident>,
+    },
 }
 
 impl RuleRefusal {
@@ -61,15 +82,21 @@ impl RuleRefusal {
             RuleRefusal::Outdated => error_code::UNAVAILABLE,
             RuleRefusal::Suspended { .. } | RuleRefusal::NeedsToken { .. } => error_code::NO_RULE_ADMITS,
             RuleRefusal::TokenUsed => error_code::TOKEN_USED_UP,
-            RuleRefusal::Blocked { .. } | RuleRefusal::OfAnother { .. } => error_code::ID_IN_USE,
+            RuleRefusal::Blocked { .. }
+            | RuleRefusal::SubjectBlocked { .. }
+            | RuleRefusal::OfAnother { .. } => error_code::ID_IN_USE,
+            RuleRefusal::NotBlocked { .. } => error_code::UNKNOWN_NODE,
+            RuleRefusal::WhichIncident { .. } => error_code::USAGE,
         }
     }
 
     pub(super) fn explain(&self, new: Diagnostic) -> Diagnostic {
+        let who =
+            |node: &SpiffeId| if node.role == certus_pki::Role::Worker { "an operator" } else { "an admin" };
         let pass_on = |node: &SpiffeId| {
             format!(
                 "to let it join, {} runs: certus token create --role {} --id {} --replace. Nobody needs that token",
-                if node.role == certus_pki::Role::Client { "an admin" } else { "an operator" },
+                who(node),
                 node.role,
                 node.id
             )
@@ -81,8 +108,27 @@ impl RuleRefusal {
             RuleRefusal::Suspended { since } => new.fact("suspended", since).hint("an admin checks it, then runs: certus admit confirm --unchanged-since TIME. If no admin is left: certus cluster operators create, on a manager's machine"),
             RuleRefusal::TokenUsed => new.hint("each token admits one key: get a new token, and keep the data directory between starts"),
             RuleRefusal::NeedsToken { .. } => new.hint("start the worker with --oidc or --service-account-token; an operator runs `certus login` again"),
-            RuleRefusal::Blocked { node, since } => new.fact("revoked", since).hint(pass_on(node)),
+            RuleRefusal::Blocked { node, since } => new.fact("blocked", since).hint(format!(
+                "to let it join, {} runs: certus block remove {}/{}",
+                who(node), node.role, node.id
+            )),
+            RuleRefusal::SubjectBlocked { since, .. } => new.fact("blocked", since).hint("an admin sees why with `certus block list`, and ends it with `certus block remove`"),
+            RuleRefusal::NotBlocked { .. } => new.hint("certus block list"),
+            RuleRefusal::WhichIncident { open } => {
+                let fact = |new: Diagnostic, one: &Incident| new.fact("open", format!("{one}, reported {}", one.at));
+                open.iter().fold(new, fact).hint("name it by --incident NUMBER, with the time at which that intrusion can have begun")
+            }
             RuleRefusal::OfAnother { node } => new.hint(pass_on(node)),
+        }
+    }
+}
+
+impl Block {
+    /// Returns the refusal that the blocked party gets. It has neither the operator nor the message.
+    pub fn refusal(&self) -> Refusal {
+        match self.target.clone() {
+            BlockTarget::Id(node) => RuleRefusal::Blocked { node, since: self.at }.into(),
+            target => RuleRefusal::SubjectBlocked { target, since: self.at }.into(),
         }
     }
 }

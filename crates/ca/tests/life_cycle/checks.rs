@@ -123,7 +123,7 @@ impl World {
                 let request = JoinRequest { secret_hash: *secret_hash, role: Role::Worker, id, public_key };
                 let is_free = certus_ca::plan_join(view, now, &request).unwrap().is_ok();
                 ensure!(
-                    is_free == entry.is_forgotten,
+                    is_free == (entry.is_forgotten && !entry.is_blocked()),
                     "{name} is {status:?}, and its name is free: {is_free}"
                 );
             }
@@ -250,7 +250,8 @@ impl World {
                 let named = self.credentials.iter().filter(|(_, (credential, _))| is_named(*credential));
                 named.map(|(name, _)| name.clone()).collect()
             }
-            Subject::Issuer
+            Subject::Block
+            | Subject::Issuer
             | Subject::AdoptedCa
             | Subject::Setting
             | Subject::Certificate

@@ -24,6 +24,7 @@ mod population;
 mod rows;
 mod tasks;
 mod thief;
+mod withdrawal;
 mod world;
 
 use std::sync::Mutex;
@@ -122,14 +123,7 @@ impl Run {
 
     /// Does the jobs on all cores. Fails with the shortest sequence of each failure.
     fn each(&self, jobs: usize, work: impl Fn(usize) + Sync) {
-        let next = AtomicUsize::new(0);
-        let jobs =
-            || std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|job| *job < jobs);
-        std::thread::scope(|scope| {
-            for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
-                scope.spawn(|| jobs().for_each(&work));
-            }
-        });
+        on_all_cores(jobs, work);
         let failures = std::mem::take(&mut *self.failures.lock().unwrap());
         let count = failures.len();
         let mut printed = std::collections::BTreeSet::new();
@@ -141,7 +135,7 @@ impl Run {
             )
         };
         for (variant, events, why) in failures.into_iter().filter(is_new).take(PRINTED_MAX) {
-            let (events, why) = self.shortest(variant, events, why);
+            let (events, why) = shortest(events, why, |rest| self.sequence(variant, rest));
             printed.insert(format!("\nseed {}, {variant:?}, {events:?}\n    {why}", self.seed));
         }
         assert!(count == 0, "{count} sequences fail:{}", String::from_iter(printed));
@@ -184,20 +178,35 @@ impl Run {
     fn note(&self, variant: Variant, events: &[Event], result: Checked) {
         self.failures.lock().unwrap().extend(result.err().map(|why| (variant, events.to_vec(), why)));
     }
+}
 
-    /// Leaves out events for as long as the rest fails too.
-    fn shortest(&self, variant: Variant, mut events: Vec<Event>, mut why: String) -> (Vec<Event>, String) {
-        let mut size = events.len().div_ceil(2);
-        while size > 0 {
-            let without = |from: usize| [&events[..from], &events[events.len().min(from + size)..]].concat();
-            let mut shorter = (0..events.len()).step_by(size).rev().map(without);
-            match shorter.find_map(|rest| self.sequence(variant, &rest).err().map(|why| (rest, why))) {
-                Some(failure) => (events, why) = failure,
-                None => size /= 2,
-            }
+fn on_all_cores(jobs: usize, work: impl Fn(usize) + Sync) {
+    let next = AtomicUsize::new(0);
+    let jobs =
+        || std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|job| *job < jobs);
+    std::thread::scope(|scope| {
+        for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
+            scope.spawn(|| jobs().for_each(&work));
         }
-        (events, why)
+    });
+}
+
+/// Leaves out events for as long as the rest fails too.
+fn shortest<E: Clone>(
+    mut events: Vec<E>,
+    mut why: String,
+    run: impl Fn(&[E]) -> Checked,
+) -> (Vec<E>, String) {
+    let mut size = events.len().div_ceil(2);
+    while size > 0 {
+        let without = |from: usize| [&events[..from], &events[events.len().min(from + size)..]].concat();
+        let mut shorter = (0..events.len()).step_by(size).rev().map(without);
+        match shorter.find_map(|rest| run(&rest).err().map(|why| (rest, why))) {
+            Some(failure) => (events, why) = failure,
+            None => size /= 2,
+        }
     }
+    (events, why)
 }
 
 fn run_events(world: &mut World, events: &[Event]) -> Checked {

@@ -99,6 +99,13 @@ pub(crate) struct Entry {
     pub(crate) is_forgotten: bool,
 }
 
+impl Entry {
+    /// A block outlasts the record.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.is_revoked && !self.is_released
+    }
+}
+
 /// A token, an account or a rule.
 #[derive(Clone)]
 pub(crate) struct Right {
@@ -220,9 +227,8 @@ impl Model {
 
     /// Returns true if the subject of a node joins by its admission rule, with a new token and a new key.
     pub(crate) fn may_join(&self, name: &str) -> bool {
-        let is_blocked = |entry: &Entry| entry.is_revoked && !entry.is_released && !entry.is_forgotten;
         self.right(&admission_of(name)) == Status::Valid
-            && !self.record.holders.get(name).is_some_and(is_blocked)
+            && !self.record.holders.get(name).is_some_and(Entry::is_blocked)
     }
 
     /// The cluster's lifetime for a kind of holder.

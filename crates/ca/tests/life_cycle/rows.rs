@@ -175,6 +175,12 @@ pub(crate) fn command_row(command: &Command) -> Place {
             LifeCycleCommand::SetTermsAndRanges { .. } => {
                 Place::Absent("it is `SetTerms` with IP ranges, and has tests of its own")
             }
+            LifeCycleCommand::Block { .. }
+            | LifeCycleCommand::Unblock { .. }
+            | LifeCycleCommand::RecordAddresses { .. }
+            | LifeCycleCommand::ConfirmIncidents { .. } => {
+                Place::Absent("the property of withdrawals has it")
+            }
             LifeCycleCommand::RecordBackup { .. }
             | LifeCycleCommand::SetNodeSubject { .. }
             | LifeCycleCommand::SetWebhook { .. }

@@ -36,6 +36,8 @@ Examples:
         /// Id of the account, as `certus acme accounts` shows it
         #[arg(value_name = "ID")]
         id: String,
+        #[command(flatten)]
+        no_question: super::options::withdrawal::NoQuestion,
     },
 }
 
@@ -61,11 +63,13 @@ Examples:
 )]
 pub(crate) struct AcmeConfirm {
     /// Id of the account, as `certus acme accounts` shows it
-    #[arg(value_name = "ID", required_unless_present = "unchanged_since")]
+    #[arg(value_name = "ID", required_unless_present = "unchanged_since", conflicts_with = "incident")]
     pub(crate) id: Option<String>,
     /// All accounts that were neither created nor changed at this time or later; `3d` means three days ago
     #[arg(long, value_name = "TIME", conflicts_with = "id", value_parser = time_or_age)]
     pub(crate) unchanged_since: Option<UnixTime>,
+    #[command(flatten)]
+    pub(crate) incidents: super::options::withdrawal::Incidents,
     /// Only show what it would do
     #[arg(long)]
     pub(crate) dry_run: bool,

@@ -1,4 +1,6 @@
-//! `certus admit …`.
+//! `certus admit …`, and its counterpart `certus block …`.
+
+pub(super) mod block;
 
 use std::path::PathBuf;
 
@@ -32,6 +34,8 @@ pub(crate) enum AdmitCommand {
         /// Show what it would do, and change nothing
         #[arg(long)]
         dry_run: bool,
+        #[command(flatten)]
+        no_question: super::options::withdrawal::NoQuestion,
     },
     /// Say which rule admits a token, or which claim differs. Exits with 3 if none does
     #[command(after_help = "The token goes to a manager, which admits nobody with it.
@@ -49,12 +53,17 @@ Examples:
         after_help = "An intruder may have added any rule. `certus admit remove --revoke` removes those that are not yours.
 
 Examples:
-  certus admit confirm --unchanged-since 2026-11-20T08:00:00Z"
+  certus admit confirm --unchanged-since 2026-11-20T08:00:00Z --dry-run
+      lists the rules that would admit again; those that another incident has suspended stay so
+  certus admit confirm --unchanged-since 9d --incident ann
+      for the earlier theft of ann's key"
     )]
     Confirm {
         /// All rules that were neither added nor changed at this time or later; `3d` means three days ago
         #[arg(long, value_name = "TIME", value_parser = super::acme::time_or_age)]
         unchanged_since: UnixTime,
+        #[command(flatten)]
+        incidents: super::options::withdrawal::Incidents,
         /// Show what it would do, and change nothing
         #[arg(long)]
         dry_run: bool,

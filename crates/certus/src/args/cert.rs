@@ -34,7 +34,7 @@ pub(crate) enum CertCommand {
     /// Show what a certificate contains
     #[command(aliases = ["inspect", "show"])]
     Info(Info),
-    /// Revoke one certificate, or all certificates of a node
+    /// Revoke one certificate, or all with a name; a node's id is then blocked
     Revoke(Revoke),
     /// Renew certificates of a cluster now, with new keys: yours, one node's or all
     Rotate(Rotate),
@@ -91,7 +91,7 @@ pub(crate) struct List {
     /// Only certificates signed by this issuer: a manager's id, or a prefix of the issuer's key hash
     #[arg(long, value_name = "ISSUER")]
     pub(crate) issuer: Option<String>,
-    /// Include replaced, revoked and expired certificates
+    /// Include revoked and expired certificates, and those that nodes have replaced
     #[arg(long)]
     pub(crate) all: bool,
     /// Sort by time of expiry, by time of issue (newest first), or by node [default: node where --node,
@@ -154,7 +154,7 @@ Files: certificates, bundles, requests, CRLs, keys, PKCS#7, PKCS#12; PEM or DER.
 certificates are shown, also those that Certus would not accept. If one object cannot be read, the
 others are still shown and the exit code is 1.")]
 pub(crate) struct Info {
-    /// File, HOST:PORT, serial or node id; `-` reads standard input [default: this user's certificate]
+    /// File, HOST:PORT, serial, node id or name of a service; `-` reads standard input [default: this user's certificate]
     #[arg(value_name = "FILE|HOST:PORT|SERIAL|NODE")]
     pub(crate) object: Option<String>,
     /// Show all fields of each certificate
@@ -179,7 +179,7 @@ pub(crate) struct Info {
       all certificates of web-2; returns when all connected nodes reject them
   certus cert revoke 7c01f0…e9 --reason superseded
   certus cert revoke shop.apps.internal
-      the newest certificate of a service with this name
+      all valid certificates with this name; write service/NAME if a node has it as its id
   certus cert revoke shop.crt
       the first certificate in this file, also if a restore has lost its record
   certus cert revoke --account 3f09c1a2b4d5-1 --reason key-compromise
@@ -215,6 +215,8 @@ pub(crate) struct Revoke {
     /// Show what it would do, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) no_question: super::options::withdrawal::NoQuestion,
 }
 
 /// Several holders of a cluster.

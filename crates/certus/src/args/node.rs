@@ -36,7 +36,7 @@ pub(crate) enum NodeCommand {
         #[arg(value_name = "NODE")]
         id: String,
     },
-    /// Remove a node from the cluster and revoke all its certificates
+    /// Remove a node from the cluster: revoke all its certificates, and block its id
     Remove(RemoveNode),
     /// Show the failed handshakes and streams of a node: of any by its id, or of the one on this machine
     #[command(after_help = "Examples:

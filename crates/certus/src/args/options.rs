@@ -7,3 +7,4 @@ pub(crate) mod oidc;
 pub(crate) mod public_port;
 pub(crate) mod server;
 pub(crate) mod service_accounts;
+pub(crate) mod withdrawal;

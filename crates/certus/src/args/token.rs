@@ -28,6 +28,8 @@ pub(crate) enum TokenCommand {
         /// Id of the token, as `certus token list` shows it
         #[arg(value_name = "ID")]
         id: TokenId,
+        #[command(flatten)]
+        no_question: super::options::withdrawal::NoQuestion,
     },
 }
 
@@ -93,7 +95,7 @@ pub(crate) struct Create {
     /// With --role client: what it may do
     #[arg(long, value_name = "GRANT", default_value = "read")]
     pub(crate) grant: GrantWord,
-    /// Let a node join with an id that exists, because its key was lost
+    /// Let a node join with an id that exists or is blocked; that join revokes the former key, and ends the block
     #[arg(long, requires = "id")]
     pub(crate) replace: bool,
     #[command(flatten)]

@@ -26,6 +26,8 @@ Examples:
         /// All rules that were neither created nor changed at this time or later; `3d` means three days ago
         #[arg(long, value_name = "TIME", value_parser = super::acme::time_or_age)]
         unchanged_since: UnixTime,
+        #[command(flatten)]
+        incidents: super::options::withdrawal::Incidents,
         /// Show what it would do, and change nothing
         #[arg(long)]
         dry_run: bool,
@@ -71,4 +73,6 @@ pub(crate) struct ForbidWorkload {
     /// Show what it would do, and change nothing
     #[arg(long)]
     pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) no_question: super::options::withdrawal::NoQuestion,
 }

@@ -66,7 +66,7 @@ pub(crate) async fn run(context: &Context, command: AcmeCommand) -> Result<Exit,
         }
         AcmeCommand::Accounts => accounts::list(context).await,
         AcmeCommand::Confirm(confirm) => accounts::confirm(context, confirm).await,
-        AcmeCommand::Deactivate { id } => accounts::deactivate(context, id).await,
+        AcmeCommand::Deactivate { id, .. } => accounts::deactivate(context, id).await,
     }
 }
 

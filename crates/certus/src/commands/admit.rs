@@ -1,10 +1,11 @@
 //! `certus admit`: the rules that admit nodes by the tokens of OpenID Connect issuers and of Kubernetes.
 
 mod add;
+pub(super) mod block;
 mod list;
 mod test;
 
-use certus_pki::{Diagnostic, NodeId};
+use certus_pki::{Diagnostic, NodeId, UnixTime};
 use certus_server::EffectReport;
 use certus_wire::v1::{self, event_request, preview_request};
 use serde::Serialize;
@@ -26,22 +27,21 @@ pub(crate) async fn run(context: &Context, command: AdmitCommand) -> Result<Exit
     match command {
         AdmitCommand::Add(args) => add::run(context, *args).await,
         AdmitCommand::List => list::run(context).await,
-        AdmitCommand::Remove { name, revoke, dry_run } => remove(context, &name, revoke, dry_run).await,
+        AdmitCommand::Remove { name, revoke, dry_run, .. } => remove(context, &name, revoke, dry_run).await,
         AdmitCommand::Test { file } => test::run(context, &file).await,
-        AdmitCommand::Confirm { unchanged_since, dry_run } => {
-            let kind = event_request::Kind::ConfirmRules(unchanged_since.secs());
-            let exit = confirmation::confirm(context, kind, dry_run, "admission_rule").await?;
-            if !dry_run {
-                note_suspended(context).await?;
-            }
+        AdmitCommand::Confirm { unchanged_since, incidents, dry_run } => {
+            let kind = confirmation::Kind::AdmissionRules;
+            let exit =
+                confirmation::by_time(context, kind, unchanged_since, incidents.incident, dry_run).await?;
+            note_suspended(context, unchanged_since).await?;
             Ok(exit)
         }
     }
 }
 
-async fn note_suspended(context: &Context) -> Result<(), Diagnostic> {
+async fn note_suspended(context: &Context, since: UnixTime) -> Result<(), Diagnostic> {
     let rules = context.managers().await?.rules().await?;
-    for rule in rules.iter().filter(|rule| rule.suspended_at.is_some()) {
+    for rule in rules.iter().filter(|rule| rule.suspended_at.is_some() && rule.set_at >= since.secs()) {
         context.terminal.note(&format!(
             "{} was set later, and stays suspended: remove it, or add it again with --replace",
             rule.name

@@ -1,7 +1,5 @@
 //! `certus workload`: the rules that say on which workers a workload may run.
 
-use std::time::Duration;
-
 use certus_pki::{ClusterName, Diagnostic, NodeId, Serial, error_code};
 use certus_server::EffectReport;
 use certus_wire::v1::{self, preview_request};
@@ -9,7 +7,7 @@ use serde::Serialize;
 
 use crate::args::{AllowWorkload, ForbidWorkload, WorkloadCommand};
 use crate::context::Context;
-use crate::events::enforcement::{EnforcementData, enforced, note_lists, wait};
+use crate::events::enforcement::{EnforcementData, enforced, note_lists, wait_for_withdrawal};
 use crate::events::{confirmation, effects};
 use crate::output::format;
 use crate::output::terminal::{Exit, count, table, thousands};
@@ -52,14 +50,9 @@ pub(crate) async fn run(context: &Context, command: WorkloadCommand) -> Result<E
         WorkloadCommand::Allow(args) => allow(context, &args).await,
         WorkloadCommand::Forbid(args) => forbid(context, &args).await,
         WorkloadCommand::List => list(context).await,
-        WorkloadCommand::Confirm { unchanged_since, dry_run } => {
-            let event = v1::ConfirmAccounts {
-                account: None,
-                unchanged_since: Some(unchanged_since.secs()),
-                rules: true,
-            };
-            confirmation::confirm(context, v1::event_request::Kind::Confirm(event), dry_run, "workload_rule")
-                .await
+        WorkloadCommand::Confirm { unchanged_since, incidents, dry_run } => {
+            let kind = confirmation::Kind::WorkloadRules;
+            confirmation::by_time(context, kind, unchanged_since, incidents.incident, dry_run).await
         }
     }
 }
@@ -93,10 +86,8 @@ async fn forbid(context: &Context, args: &ForbidWorkload) -> Result<Exit, Diagno
     }
     let reply = managers.forbid_workload(request.clone()).await?;
     let epoch = reply.epoch.unwrap_or_default();
-    let enforcement = match args.wait {
-        true => Some(wait(&managers, epoch, Duration::from_secs(args.timeout.secs().into())).await?),
-        false => None,
-    };
+    let enforcement =
+        wait_for_withdrawal(&managers, epoch, &reply.certs, args.wait.then_some(args.timeout)).await?;
     let serials = reply.certs.iter().filter_map(|id| Serial::from_be_bytes(&id.serial));
     let short = |managers: &[String]| managers.iter().map(|manager| format::short_node(manager)).collect();
     let report = Forbidden {

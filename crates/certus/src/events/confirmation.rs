@@ -1,7 +1,8 @@
 //! Confirms the ACME accounts and the rules that were suspended after a compromise.
 
-use certus_pki::Diagnostic;
+use certus_pki::{Diagnostic, UnixTime};
 use certus_server::EffectReport;
+pub(crate) use certus_wire::v1::confirm_incidents::Kind;
 use certus_wire::v1::{self, event_request, preview_request};
 use serde::Serialize;
 
@@ -14,6 +15,34 @@ struct Confirmed {
     /// The number of suspended subjects of the counted kind that are now confirmed.
     confirmed: u64,
     effects: Vec<EffectReport>,
+}
+
+/// Confirms the credentials of one kind that are unchanged since a time, for the named incidents or else the last one.
+pub(crate) async fn by_time(
+    context: &Context,
+    kind: Kind,
+    since: UnixTime,
+    incidents: Vec<String>,
+    is_dry_run: bool,
+) -> Result<Exit, Diagnostic> {
+    let unchanged_since = since.secs();
+    let accounts =
+        |rules| v1::ConfirmAccounts { account: None, unchanged_since: Some(unchanged_since), rules };
+    // Earlier managers know only these requests.
+    let (for_last, subject) = match kind {
+        Kind::WorkloadRules => (event_request::Kind::Confirm(accounts(true)), "workload_rule"),
+        Kind::AdmissionRules => (event_request::Kind::ConfirmRules(unchanged_since), "admission_rule"),
+        Kind::Accounts | Kind::Unspecified => (event_request::Kind::Confirm(accounts(false)), "account"),
+    };
+    let event = match incidents.is_empty() {
+        true => for_last,
+        false => event_request::Kind::ConfirmIncidents(v1::ConfirmIncidents {
+            kind: kind.into(),
+            incidents,
+            unchanged_since,
+        }),
+    };
+    confirm(context, event, is_dry_run, subject).await
 }
 
 /// Sends the event, and prints its effects. The report counts those of the kind `subject`.

@@ -136,7 +136,11 @@ pub(crate) fn lines(effects: &[EffectReport]) -> String {
 fn line(effect: &EffectReport) -> String {
     let shown = match &effect.outcome[..] {
         "unchanged" | "follows" => 0,
-        "listed" | "suspended" | "distrusted" | "closed" | "lacks_list" => NAMES_TO_CHECK,
+        // A confirmation lists all that it brings back.
+        "confirmed" => usize::MAX,
+        "listed" | "suspended" | "other_incident" | "changed" | "distrusted" | "closed" | "lacks_list" => {
+            NAMES_TO_CHECK
+        }
         _ if effect.subject == "certificate" => 0,
         _ => NAMES_SHOWN,
     };

@@ -104,6 +104,22 @@ pub(crate) fn serials(reply: &v1::RevokeReply) -> Vec<String> {
     serials.map(|serial| serial.to_string()).collect()
 }
 
+/// Waits for a withdrawal that has revoked `certs`, if the user has given a `timeout`.
+pub(crate) async fn wait_for_withdrawal(
+    managers: &ManagerClient,
+    epoch: v1::Epoch,
+    certs: &[v1::CertId],
+    timeout: Option<certus_pki::Lifetime>,
+) -> Result<Option<v1::EnforcementReply>, Diagnostic> {
+    let Some(timeout) = timeout else { return Ok(None) };
+    let reply = wait(managers, epoch, Duration::from_secs(timeout.secs().into())).await?;
+    // Without a revocation, the epoch and its cuts are those of an earlier command.
+    Ok(Some(match certs {
+        [] => v1::EnforcementReply { cut: 0, cut_after_us: None, ..reply },
+        _ => reply,
+    }))
+}
+
 /// Waits until every connected node has reported, or the timeout is over.
 pub(crate) async fn wait(
     managers: &ManagerClient,

@@ -1,7 +1,9 @@
 //! Joining by rules, with the tokens of OpenID Connect issuers. Pods are in `kubernetes`.
 
+mod blocks;
 mod fixture;
 mod issuers;
 mod people;
 mod rules;
 mod sources;
+mod withdrawal;

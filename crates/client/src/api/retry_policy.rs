@@ -84,6 +84,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/ListRules", Repeat::Freely),
     ("/certus.v1.Cluster/TestRules", Repeat::Freely),
     ("/certus.v1.Cluster/CompanyRoot", Repeat::Freely),
+    ("/certus.v1.Cluster/ListBlocks", Repeat::Freely),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),

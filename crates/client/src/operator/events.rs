@@ -1,4 +1,4 @@
-//! Dry runs, and events that concern several holders.
+//! Dry runs, blocks, and events that concern several holders.
 
 use certus_pki::{Diagnostic, error_code};
 use certus_wire::v1::{self, event_request, preview_request};
@@ -26,6 +26,22 @@ impl ManagerClient {
         let request = v1::PreviewRequest { kind: Some(kind) };
         let answer = self.api.cluster(async |mut c| c.preview(request).await).await;
         self.explain_result(answer).map_err(explain_older)
+    }
+
+    /// Returns all blocks.
+    pub async fn blocks(&self) -> CallResult<Vec<v1::Block>> {
+        let mut blocks = Vec::new();
+        let mut after = Vec::new();
+        loop {
+            let request = v1::ListRequest { after, limit: super::PAGE };
+            let answer = self.api.cluster(async |mut c| c.list_blocks(request).await).await;
+            let page = self.explain_result(answer).map_err(explain_older)?;
+            blocks.extend(page.blocks);
+            after = page.next;
+            if after.is_empty() {
+                return Ok(blocks);
+            }
+        }
     }
 
     /// Carries out an event.

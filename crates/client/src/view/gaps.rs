@@ -81,6 +81,47 @@ pub fn effects(list: &v1::FlowList, cluster: &str) -> Vec<v1::Effect> {
     kept.into_iter().chain(unknown).collect()
 }
 
+/// Adds to the `effects` on connections what nodes have reported before: the connections that no revocation can name
+/// because their certificates have expired, and the nodes that cannot store a revocation.
+pub fn with_reported(mut effects: Vec<v1::Effect>, reports: &[v1::Gaps]) -> Vec<v1::Effect> {
+    let effect = |subject: &str, outcome: &str, names: Vec<String>, text: &str, remedy: &str| {
+        (!names.is_empty()).then(|| v1::Effect {
+            subject: subject.to_owned(),
+            outcome: outcome.to_owned(),
+            count: names.len() as u64,
+            names: names.into_iter().take(NAMES_MAX).collect(),
+            text: text.to_owned(),
+            remedy: Some(remedy.to_owned()),
+        })
+    };
+    if effects.iter().all(|effect| effect.outcome != "kept") {
+        let of_node = |gaps: &v1::Gaps| {
+            let name = |kept: &v1::KeptConnections| {
+                format!("{} by {}", kept.peer, keeper(kept, &short_node(&gaps.node)))
+            };
+            gaps.first_kept.iter().map(name).collect::<Vec<_>>()
+        };
+        let text = "live connections of peers whose right has ended: kept open, not cut";
+        effects.extend(effect(
+            "connection",
+            "kept",
+            reports.iter().flat_map(of_node).collect(),
+            text,
+            END_KEPT,
+        ));
+    }
+    let unsaved =
+        reports.iter().filter(|gaps| gaps.unsaved_trust.is_some()).map(|gaps| short_node(&gaps.node));
+    effects.extend(effect(
+        "worker",
+        "unsaved",
+        unsaved.collect(),
+        "workers: cannot store revocations, and would forget them at a restart without a manager",
+        "free or repair their disks; `certus cluster status` has the errors",
+    ));
+    effects
+}
+
 fn keeper(kept: &v1::KeptConnections, node: &str) -> String {
     let side = if kept.dialed { "peer entry" } else { "listener" };
     format!("the {side} {} of {node} with `{}`", kept.name, kept.setting)
@@ -89,7 +130,10 @@ fn keeper(kept: &v1::KeptConnections, node: &str) -> String {
 /// Explains the connections with revoked peers that a node keeps.
 pub fn kept(gaps: &v1::Gaps) -> Option<Diagnostic> {
     let node = short_node(&gaps.node);
-    let message = format!("{node} keeps {} with a revoked peer", count(gaps.kept.into(), "live connection"));
+    let message = format!(
+        "{node} keeps {} with a peer whose right has ended",
+        count(gaps.kept.into(), "live connection")
+    );
     let why = Diagnostic::new(error_code::CONNECTION_KEPT, message).hint(END_KEPT);
     let fact = |why: Diagnostic, kept: &v1::KeptConnections| {
         why.fact("peer", format!("{} ({}), by {}", kept.peer, kept.live, keeper(kept, &node)))
@@ -151,6 +195,18 @@ mod tests {
         assert_eq!(Cuts::of(&flow), Cuts { cut: 0, kept: 0, unknown: 2 });
         let reply = v1::EnforcementReply { connected: 1, ..Default::default() };
         assert_eq!(of_enforcement(&reply)[0].0, "unknown");
+    }
+
+    #[test]
+    fn a_withdrawal_names_the_gaps_that_nodes_have_reported() {
+        let kept = v1::KeptConnections { peer: "spiffe://prod/workload/app".into(), ..Default::default() };
+        let (node, unsaved_trust) = ("spiffe://prod/worker/db".into(), Some(v1::Explanation::default()));
+        let reports = [v1::Gaps { node, first_kept: vec![kept], unsaved_trust, ..Default::default() }];
+        let effects = with_reported(Vec::new(), &reports);
+        assert!(effects[0].names[0].starts_with("spiffe://prod/workload/app by the listener"));
+        assert_eq!((effects[1].outcome.as_str(), &effects[1].names[..]), ("unsaved", &["db".to_owned()][..]));
+        assert_eq!(with_reported(effects[..1].to_vec(), &reports), effects);
+        assert_eq!(with_reported(Vec::new(), &[]), []);
     }
 
     #[test]

@@ -5,6 +5,7 @@ use certus_wire::status::explanation_from_wire;
 use certus_wire::traffic::condition_from_wire;
 use certus_wire::v1;
 
+use super::blocks::target_arguments;
 use super::flows::label;
 use super::format::{self, at, short_node};
 use super::node_state::{NodeState, refusal};
@@ -21,7 +22,8 @@ pub fn admission_text(admission: &v1::Admission) -> String {
     } else {
         format!("rule {}", admission.rule)
     };
-    format!("{rule}, as {} of {}", admission.subject, admission.issuer)
+    let state = if admission.may_renew { "" } else { " (removed or suspended: it gives no new certificate)" };
+    format!("{rule}{state}, as {} of {}", admission.subject, admission.issuer)
 }
 
 /// Says what the state of a node means.
@@ -112,9 +114,13 @@ pub fn lifetime_text(detail: &v1::NodeDetail) -> String {
 pub fn next_step(detail: &v1::NodeDetail, now: UnixTime) -> Option<String> {
     let node = detail.node.as_ref()?;
     match NodeState::of(node, now) {
+        _ if detail.admission.is_some() && !detail.blocks.is_empty() => {
+            let end = |block: &v1::Block| format!("`certus block remove {}`", target_arguments(block.target.as_ref()));
+            Some(format!("to let its rule admit it again: {}", detail.blocks.iter().map(end).collect::<Vec<_>>().join(" and ")))
+        }
         NodeState::Revoked | NodeState::CertificateRevoked if detail.admission.is_some() => {
             let (role, id) = (format::role(&node.identity), short_node(&node.identity));
-            Some(format!("to let its rule admit it again: `certus token create --role {role} --id {id} --replace`; nobody needs that token"))
+            Some(format!("unless it is blocked, a matching rule admits it again. To block it: `certus block add {role}/{id}`"))
         }
         NodeState::Overdue if detail.admission.is_some() && format::role(&node.identity) == "client" => None,
         NodeState::Away | NodeState::Expired if detail.admission.is_some() => {

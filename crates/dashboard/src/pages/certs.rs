@@ -87,6 +87,15 @@ pub(super) fn row(visit: &Visit, cert: &v1::Cert) -> Vec<Cell> {
 fn service(visit: &Visit, cert: &v1::ServiceCert) -> Vec<Cell> {
     let mut cells = row(visit, &format::of_service(cert));
     cells[0] = Cell::prose(format::service_name(cert)).below(format::service_holder(cert));
+    if visit.may(Grant::Operate) && cert.revoked_at.is_none() && visit.now.secs() <= cert.not_after {
+        let serial =
+            format::serial(&format::of_service(cert)).map(|serial| serial.to_string()).unwrap_or_default();
+        let name = format!("service/{}", format::service_name(cert));
+        cells[6] = Cell::buttons(vec![
+            Form::post("/revoke", "Revoke", &serial),
+            Form::post("/revoke", "Revoke name", &name),
+        ]);
+    }
     cells
 }
 

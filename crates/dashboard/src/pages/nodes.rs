@@ -1,5 +1,6 @@
 //! The list of nodes, and the page of one.
 
+use certus_client::view::blocks::block_text;
 use certus_client::view::flows;
 use certus_client::view::format::{self, count, thousands};
 use certus_client::view::node::{
@@ -137,6 +138,7 @@ fn facts(visit: &Visit, detail: &v1::NodeDetail, node: &v1::NodeRecord) -> Vec<(
         }),
     );
     facts.extend(detail.admission.as_ref().map(|one| ("Admitted by", Cell::new(admission_text(one)))));
+    facts.extend(detail.blocks.iter().map(|block| ("Blocked", Cell::new(block_text(block, visit.now)))));
     facts.extend(node.connected_since.map(|since| ("Connected since", Cell::time(since, visit.now))));
     facts.extend((!node.revoked).then(|| ("Lifetime", Cell::prose(lifetime_text(detail)))));
     facts

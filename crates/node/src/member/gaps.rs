@@ -18,8 +18,8 @@ pub(super) fn report(credentials: &Credentials, state: &watch::Receiver<State>) 
     let state = state.borrow();
     let mut gaps = v1::Gaps {
         kept: u32::try_from(kept.len()).unwrap_or(u32::MAX),
-        first_kept: grouped(kept),
-        expired: grouped(expired),
+        first_kept: grouped(kept, false),
+        expired: grouped(expired, true),
         unsaved_trust: state.unsaved_trust.as_ref().map(explanation_to_wire),
         unsaved_certificate: state.unsaved_certificate.as_ref().map(explanation_to_wire),
         ..v1::Gaps::default()
@@ -28,16 +28,19 @@ pub(super) fn report(credentials: &Credentials, state: &watch::Receiver<State>) 
     gaps
 }
 
-fn grouped(connections: Vec<LiveConnection>) -> Vec<v1::KeptConnections> {
+fn grouped(connections: Vec<LiveConnection>, by_cert: bool) -> Vec<v1::KeptConnections> {
     let mut groups = BTreeMap::<_, u32>::new();
     for one in connections {
-        *groups.entry((one.is_dialed, one.name, one.peer, one.kept_by)).or_default() += 1;
+        *groups
+            .entry((one.is_dialed, one.name, one.peer, one.kept_by, one.cert.filter(|_| by_cert)))
+            .or_default() += 1;
     }
-    let groups = groups.into_iter().map(|((dialed, name, peer, setting), live)| v1::KeptConnections {
+    let groups = groups.into_iter().map(|((dialed, name, peer, setting, cert), live)| v1::KeptConnections {
         dialed,
         name: name.to_string(),
         peer,
         live,
+        cert: cert.map(certus_wire::cert_id_to_wire),
         setting: setting.unwrap_or_default(),
     });
     groups.collect()

@@ -50,6 +50,8 @@ pub enum Feature {
     /// The subject of a node can have its role. A worker that loses a name loses its programs' certificates for it. A
     /// new account of a secret URL renews the certificate of an earlier one.
     GrantedNames,
+    /// Blocks are records of their own, and each suspension belongs to an incident.
+    Withdrawals,
 }
 
 impl Feature {
@@ -73,6 +75,7 @@ impl Feature {
         Feature::HardwareKeys,
         Feature::ProgramsInForce,
         Feature::GrantedNames,
+        Feature::Withdrawals,
     ];
 
     /// Returns the name.
@@ -96,6 +99,7 @@ impl Feature {
             Feature::HardwareKeys => "hardware-keys",
             Feature::ProgramsInForce => "programs-in-force",
             Feature::GrantedNames => "granted-names",
+            Feature::Withdrawals => "withdrawals",
         }
     }
 }

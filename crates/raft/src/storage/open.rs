@@ -131,6 +131,26 @@ impl Kind {
             Kind::State => STATE_FORMAT,
         }
     }
+
+    fn newest(self) -> u64 {
+        match self {
+            Kind::Log => LOG_FORMAT,
+            Kind::State => STATE_FORMAT_WITH_BLOCKS,
+        }
+    }
+}
+
+/// Raises the format of the state if this row needs that.
+pub(super) fn raise_format(
+    txn: &redb::WriteTransaction,
+    table: certus_ca::store::Table,
+    key: &[u8],
+    value: &[u8],
+) -> Result<(), redb::Error> {
+    if certus_ca::begins_withdrawals(table, key, value) {
+        txn.open_table(FORMAT)?.insert(Kind::State.name(), STATE_FORMAT_WITH_BLOCKS)?;
+    }
+    Ok(())
 }
 
 fn open_slot(
@@ -177,8 +197,8 @@ fn check_format(database: &Database, file: &Arc<str>, kind: Kind) -> Result<(), 
     };
     drop(table);
     drop(txn);
-    if found > kind.format() {
-        return Err(StorageError::NewerFormat { file: file.clone(), found, known: kind.format() });
+    if found > kind.newest() {
+        return Err(StorageError::NewerFormat { file: file.clone(), found, known: kind.newest() });
     }
     // An older format is readable as it is and gets the missing tables. The number is raised, because an
     // older version could not read what is written from now on.
@@ -196,9 +216,9 @@ fn refuse_newer(path: &Path, kind: Kind) -> Result<(), StorageError> {
     };
     // redb panics on some unexpected content; the verification that follows reports damage.
     match std::panic::catch_unwind(std::panic::AssertUnwindSafe(number)).unwrap_or(Ok(None)) {
-        Ok(Some(found)) if found > kind.format() => {
+        Ok(Some(found)) if found > kind.newest() => {
             let file = path.display().to_string().into();
-            Err(StorageError::NewerFormat { file, found, known: kind.format() })
+            Err(StorageError::NewerFormat { file, found, known: kind.newest() })
         }
         // Opening the file reports other errors.
         _ => Ok(()),
@@ -274,9 +294,10 @@ pub(super) const STATE_FILE: &str = "state.redb";
 /// of command or entry, because an older version could not read it. 2: managers, the offline root, restores
 /// and recoveries.
 pub(super) const LOG_FORMAT: u64 = 2;
-/// The newest format of `state.redb`, raised with every new kind of row or field; `ca::format` numbers the
-/// rows. 2: the table of managers.
+/// The format that `state.redb` gets when it is opened; `ca::format` numbers the rows. 2: the table of managers.
 pub(super) const STATE_FORMAT: u64 = 2;
+/// Its format once the cluster uses the feature `withdrawals`. An older version would ignore the blocks.
+pub(super) const STATE_FORMAT_WITH_BLOCKS: u64 = 3;
 
 /// Normally only the end of the log is read, soon after it was written.
 const LOG_CACHE_BYTES: usize = 2 << 20;

@@ -41,6 +41,8 @@ struct Recent {
     tables: [BTreeMap<Vec<u8>, History>; TABLES],
     meta: BTreeMap<MetaRow, History>,
     bytes: usize,
+    /// True if a row raises the format of the file.
+    raises_format: bool,
 }
 
 /// A consistent view of the state.
@@ -89,6 +91,11 @@ impl StateView {
             None => Ok(i64::MIN),
             bytes => number(&self.file().name, MetaRow::At, bytes).map(u64::cast_signed),
         }
+    }
+
+    /// Returns true if writing the file would raise its format.
+    pub(super) fn raises_format(&self) -> bool {
+        self.recent().read().raises_format
     }
 
     /// Returns the bytes that were written since the file was.
@@ -190,6 +197,7 @@ impl Applying {
     fn write(&mut self, table: Table, key: &[u8], value: Option<&[u8]>) {
         let mut recent = self.view.recent().write();
         recent.bytes += key.len() + value.map_or(0, <[u8]>::len);
+        recent.raises_format |= value.is_some_and(|value| certus_ca::begins_withdrawals(table, key, value));
         recent.tables[table as usize].entry(key.to_vec()).or_default().set(self.view.version, value);
     }
 }

@@ -12,6 +12,7 @@ use redb::{
     ReadOnlyTable, ReadTransaction, ReadableTable, ReadableTableMetadata, TableDefinition, WriteTransaction,
 };
 
+use super::open::raise_format;
 use super::{StorageError, failed};
 
 /// A consistent view of the file.
@@ -136,7 +137,10 @@ impl<'t> Pending<'t> {
             let mut open = self.txn.open_table(definition(table))?;
             for (key, value) in rows {
                 match value {
-                    Some(value) => open.insert(key, value)?,
+                    Some(value) => {
+                        raise_format(self.txn, table, key, value)?;
+                        open.insert(key, value)?
+                    }
                     None => open.remove(key)?,
                 };
             }
@@ -201,6 +205,7 @@ impl View for Pending<'_> {
 
 impl Store for Pending<'_> {
     fn put(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
+        raise_format(self.txn, table, key, value).map_err(|error| fault(table, error))?;
         self.table_mut(table)?.insert(key, value).map(drop).map_err(|error| fault(table, error))
     }
 

@@ -114,7 +114,7 @@ fn a_newer_format_and_a_foreign_file_are_refused() {
     let state = directory.join(STATE_FILE);
     set_format(&state, "state", STATE_FORMAT + 7);
     let message = Storage::in_directory(&directory).unwrap_err().to_string();
-    assert!(message.ends_with("has format 9, this version knows formats up to 2"), "{message}");
+    assert!(message.ends_with("has format 9, this version knows formats up to 3"), "{message}");
 
     fs::remove_file(&state).unwrap();
     fs::copy(directory.join(LOG_FILE), &state).unwrap();
@@ -152,6 +152,24 @@ fn a_newer_format_of_either_file_is_refused_without_changes() {
         assert_eq!(diagnostic.code, error_code::NEWER_FORMAT);
         assert!(diagnostic.hint.is_some());
         assert!(bytes() == before, "{kind}: the files were changed");
+    }
+}
+
+#[test]
+fn a_state_with_blocks_has_a_format_that_older_versions_refuse() {
+    for (row, format) in
+        [(&b"\x1f\x01\0\0\0\x01\0\0\0\x06resume"[..], 2), (b"\x1f\x02\0\0\0\x01\0\0\0\x0bwithdrawals", 3)]
+    {
+        let (_parent, directory) = directory();
+        let storage = Storage::in_directory(&directory).unwrap();
+        change(&storage, Durability::Immediate, |pending| {
+            pending.put(Table::Meta, b"features", row).unwrap()
+        });
+        drop(storage);
+        let storage = Storage::in_directory(&directory).unwrap();
+        assert_eq!(certus_ca::features(&storage.view().unwrap()).unwrap().len(), 1);
+        drop(storage);
+        assert_eq!(format_of(&directory.join(STATE_FILE), "state"), format);
     }
 }
 

@@ -5,7 +5,8 @@
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{
-    Command, CreateToken, Holder, HolderKind, JoinRequest, NodeState, Refusal, Reply, RuleRefusal,
+    AdmissionRule, Command, CreateToken, Holder, HolderKind, JoinRequest, NodeState, Refusal, Reply,
+    RuleRefusal, TokenSubject,
 };
 use certus_pki::jwt::{PodToken, TokenClaims};
 use certus_pki::{
@@ -52,6 +53,14 @@ pub(crate) async fn join_by_token(
     // The decision needs every revocation that was committed before the call (I10).
     if !state.catch_up().await {
         return Err(StateError::Behind.explain());
+    }
+    let subject = TokenSubject {
+        issuer: AdmissionRule::KUBERNETES.to_owned(),
+        sub: judgement.claims.registered.subject.clone(),
+    };
+    let blocks = state.read(|view| certus_ca::blocks_on(view, node, Some((&subject, false))));
+    if let Some(block) = blocks.map_err(|error| error.explain())?.first() {
+        return Err(block.refusal().explain());
     }
     let read = state.read(|view| {
         let exists = has_join_token(view, pod)?;

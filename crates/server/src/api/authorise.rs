@@ -80,6 +80,7 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/ListRules", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/TestRules", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/CompanyRoot", Requirement::Grant(Grant::Admin)),
+    ("/certus.v1.Cluster/ListBlocks", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Quorum/Replicate", Requirement::Manager),
     ("/certus.v1.Quorum/Snapshot", Requirement::Manager),
     ("/certus.v1.Quorum/Propose", Requirement::Manager),

@@ -1,5 +1,6 @@
 //! The `Cluster` service: status, tokens, nodes, certificates and managers.
 
+pub(super) mod blocks;
 mod events;
 mod outlook;
 mod outstanding;
@@ -83,6 +84,10 @@ impl v1::cluster_server::Cluster for Cluster {
         self.rules().await.map(|rules| Response::new(v1::RuleList { rules }))
     }
 
+    async fn list_blocks(&self, request: Request<v1::ListRequest>) -> Answer<v1::BlockList> {
+        self.blocks(request.get_ref()).map(Response::new)
+    }
+
     async fn test_rules(&self, request: Request<v1::TestRulesRequest>) -> Answer<v1::RuleTest> {
         self.test_token(&zeroize::Zeroizing::new(request.into_inner().token)).await.map(Response::new)
     }
@@ -157,7 +162,7 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn forbid_workload(&self, request: Request<v1::WorkloadRequest>) -> Answer<v1::EventReply> {
         let mut reply = self.forbid(request.get_ref(), caller_of(&request)?).await?;
-        reply.effects.extend(super::reports::kept_after(&self.context, &reply.certs).await);
+        super::reports::add_kept(&self.context, &reply.certs, &mut reply.effects).await;
         Ok(Response::new(reply))
     }
 
@@ -198,7 +203,7 @@ impl v1::cluster_server::Cluster for Cluster {
     async fn revoke(&self, request: Request<v1::RevokeRequest>) -> Answer<v1::RevokeReply> {
         self.catch_up_for(&request.get_ref().name).await;
         let mut reply = self.revoke_named(request.get_ref(), caller_of(&request)?).await?;
-        reply.effects.extend(super::reports::kept_after(&self.context, &reply.certs).await);
+        super::reports::add_kept(&self.context, &reply.certs, &mut reply.effects).await;
         Ok(Response::new(reply))
     }
 
@@ -213,7 +218,7 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn carry_out(&self, request: Request<v1::EventRequest>) -> Answer<v1::EventReply> {
         let mut reply = self.event(request.get_ref(), caller_of(&request)?).await?;
-        reply.effects.extend(super::reports::kept_after(&self.context, &reply.certs).await);
+        super::reports::add_kept(&self.context, &reply.certs, &mut reply.effects).await;
         Ok(Response::new(reply))
     }
 

@@ -88,9 +88,8 @@ pub(super) fn gaps(context: &ManagerContext, connected: &Connected) -> Result<Ve
             let lists_fail = node.dependents.as_ref().is_some_and(|report| report.has_failing_lists);
             let mut gaps = v1::Gaps { lists_fail, ..node.gaps.clone().unwrap_or_default() };
             for expired in std::mem::take(&mut gaps.expired) {
-                let Ok(peer) = expired.peer.parse::<SpiffeId>() else { continue };
-                let record = certus_ca::node(view, &peer)?.filter(|record| record.identity == peer);
-                if record.is_some_and(|record| record.state != NodeState::Active) {
+                let Ok(cert) = certus_wire::cert_id(expired.cert.as_ref()) else { continue };
+                if certus_ca::has_lost_right(view, &cert)? {
                     gaps.kept = gaps.kept.saturating_add(expired.live);
                     gaps.first_kept.push(expired);
                 }

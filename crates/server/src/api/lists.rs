@@ -12,6 +12,7 @@ use certus_wire::{cert_id_to_wire, parsed, v1};
 use tonic::Status;
 
 use super::cluster::Cluster;
+use super::cluster::blocks::block_to_wire;
 use super::enforcement::later_generation;
 use super::page::{cursor, page_of};
 use super::resolve_name::{self, Named};
@@ -19,7 +20,7 @@ use super::tokens::tokens_to_wire;
 use super::{refuse, services};
 use crate::state::view::Seen;
 
-/// Valid certificates listed for one node: a healthy node has two.
+/// Valid certificates listed for one name: a healthy holder has two.
 const LISTED_CERTS_MAX: usize = 100;
 
 impl Cluster {
@@ -143,37 +144,53 @@ impl Cluster {
         read.map_err(|error| refuse(&error))
     }
 
+    /// Returns the certificate with a serial, or the newest one of a name and then its other valid ones.
     pub(super) fn cert(&self, name: &str) -> Result<v1::CertList, Status> {
         let now = self.context.state.now();
-        let found = match self.find(name)? {
-            Named::Service(cert) => {
-                let read = self
-                    .context
-                    .state
-                    .read(|view| services::cert_to_wire(&Standings::read(view, now)?, *cert, false));
-                let services = vec![read.map_err(|error| refuse(&error))?];
-                return Ok(v1::CertList { services, ..v1::CertList::default() });
-            }
-            found => found,
+        let same = self.context.state.scan(|view| resolve_name::same_name(view, name, now));
+        let mut services = same.map_err(|error| refuse(&error))?.services;
+        let mut node = None;
+        let mut certs = Vec::new();
+        let newest = match self.find(name) {
+            found if services.is_empty() => Some(found?),
+            found => found.ok().filter(|found| matches!(found, Named::Service(_))),
         };
-        let read = self.context.state.read(|view| match &found {
-            Named::Node(node) => certus_ca::cert(view, &node.newest),
-            Named::Cert(cert) => Ok(Some(CertRecord::clone(cert))),
-            Named::Adopted(_) | Named::Service(_) => Ok(None),
-        });
-        if let Named::Adopted(cert) = &found {
-            let message = format!("the cluster has no copy of the certificate of `{}`", cert.name);
-            let diagnostic = Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, message)
-                .fact("issued by", "the adopted CA")
-                .hint("certus cert info FILE; certus cert list --adopted shows the record");
-            return Err(refuse(&diagnostic));
+        match newest {
+            None => {}
+            Some(Named::Service(cert)) => {
+                services.retain(|other| other.cert != cert.cert);
+                services.insert(0, *cert);
+            }
+            Some(Named::Cert(cert)) => certs.push(*cert),
+            Some(Named::Node(record)) => node = Some(record),
+            Some(Named::Adopted(cert)) => {
+                let message = format!("the cluster has no copy of the certificate of `{}`", cert.name);
+                let diagnostic = Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, message)
+                    .fact("issued by", "the adopted CA")
+                    .hint("certus cert info FILE; certus cert list --adopted shows the record");
+                return Err(refuse(&diagnostic));
+            }
         }
-        let cert = read.map_err(|error| refuse(&error))?;
-        let converted = self.context.state.read(|view| {
-            cert.map(|cert| cert_to_wire(view, &Standings::read(view, now)?, cert, false)).transpose()
+        let read = self.context.state.scan(|view| {
+            if let Some(node) = node {
+                certs.extend(certus_ca::cert(view, &node.newest)?);
+                let live = certus_ca::live_certs(view, &node.identity, now)?.into_iter().rev();
+                certs.extend(live.filter(|cert| cert.cert != node.newest));
+            }
+            let standings = Standings::read(view, now)?;
+            let certs = certs
+                .into_iter()
+                .take(LISTED_CERTS_MAX)
+                .map(|cert| cert_to_wire(view, &standings, cert, false));
+            let services = services.into_iter().take(LISTED_CERTS_MAX);
+            let services = services.map(|cert| services::cert_to_wire(&standings, cert, false));
+            Ok(v1::CertList {
+                certs: certs.collect::<Result<_, _>>()?,
+                services: services.collect::<Result<_, _>>()?,
+                ..v1::CertList::default()
+            })
         });
-        let certs = converted.map_err(|error| refuse(&error))?.into_iter().collect();
-        Ok(v1::CertList { certs, ..v1::CertList::default() })
+        read.map_err(|error| refuse(&error))
     }
 
     pub(super) async fn node(&self, name: &str) -> Result<v1::NodeDetail, Status> {
@@ -209,7 +226,14 @@ impl Cluster {
         };
         let (admission, of_rule) = self.admission_of(&identity)?.unzip();
         let rule = admission.as_ref().and_then(|one| non_empty(one.rule.clone()));
+        let blocks = self.context.state.read(|view| {
+            let origin = certus_ca::admission(view, &identity)?;
+            let blocks =
+                certus_ca::blocks_on(view, &identity, origin.as_ref().map(|one| (&one.subject, false)))?;
+            blocks.into_iter().map(|block| block_to_wire(view, block)).collect()
+        });
         Ok(v1::NodeDetail {
+            blocks: blocks.map_err(|error| refuse(&error))?,
             admission,
             lifetime_secs: of_rule
                 .flatten()

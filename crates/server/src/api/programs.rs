@@ -22,6 +22,7 @@ pub(super) async fn certify(
     peer: &Peer,
 ) -> Result<v1::Certified, Diagnostic> {
     require_current(context, &node, peer).await?;
+    let worker = node.clone();
     let (holder, profile) = match &request.holder {
         Some(Holder::Program(entry)) => {
             (ServiceHolder::Program { node, entry: entry.clone() }, profile(&request.profile)?)
@@ -39,8 +40,10 @@ pub(super) async fn certify(
     };
     use_features(context).await?;
     let now = context.state.now();
-    let request =
-        service_request(holder, profile, &request.csr, &request.names, end(now, request.lifetime_secs))?;
+    let own_end = context.state.read(|view| certus_ca::dependents_end(view, &worker, now));
+    let not_after =
+        end(now, request.lifetime_secs).into_iter().chain(own_end.map_err(|error| error.explain())?).min();
+    let request = service_request(holder, profile, &request.csr, &request.names, not_after)?;
     let issued = issue(context, now, request.clone()).await;
     if issued.as_ref().is_err_and(is_forbidden) {
         context.services.record_refusal(request).await;

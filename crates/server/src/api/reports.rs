@@ -63,24 +63,59 @@ async fn flows_within(
     Ok(all)
 }
 
-/// Returns the open connections that end if these certificates are revoked.
+/// Returns the open connections that end with these certificates and the blocks in `effects`; `None` without either.
 pub(super) async fn ended_by(
     context: &ManagerContext,
     revoked: &[CertId],
-) -> Result<v1::FlowList, StateError> {
-    flows(context, &ending(context, revoked)?).await
+    effects: &[v1::Effect],
+) -> Result<Option<v1::FlowList>, StateError> {
+    let request = with_withdrawn(context, ending(context, revoked)?, effects);
+    if is_empty(&request) { Ok(None) } else { flows(context, &request).await.map(Some) }
 }
 
-/// Returns the effects on the connections that outlast the revocation of `certs`, which is committed.
-pub(super) async fn kept_after(context: &ManagerContext, certs: &[v1::CertId]) -> Vec<v1::Effect> {
+/// Adds the effects on the connections that outlast the revocation of `certs`, which is committed.
+pub(super) async fn add_kept(context: &ManagerContext, certs: &[v1::CertId], effects: &mut Vec<v1::Effect>) {
     let revoked: Vec<CertId> =
         certs.iter().filter_map(|cert| certus_wire::cert_id(Some(cert)).ok()).collect();
-    kept_of(context, &ending(context, &revoked).unwrap_or_default()).await
+    let request = with_withdrawn(context, ending(context, &revoked).unwrap_or_default(), effects);
+    let is_withdrawal =
+        effects.iter().any(|effect| ["revoked", "blocked"].contains(&effect.outcome.as_str()));
+    let known = async {
+        let connected = tokio::time::timeout(AFTER_COMMIT_WITHIN, context.view.connected_everywhere());
+        let connected = if is_withdrawal { connected.await.ok() } else { None };
+        connected.and_then(|all| super::enforcement::gaps(context, &all).ok()).unwrap_or_default()
+    };
+    let (kept, known) = tokio::join!(kept_of(context, &request), known);
+    effects.extend(gaps::with_reported(kept, &known));
+}
+
+/// Adds the nodes that `effects` block or revoke: an expired one has no certificate to revoke, but its connections may
+/// have been kept.
+fn with_withdrawn(
+    context: &ManagerContext,
+    mut request: v1::ListFlowsRequest,
+    effects: &[v1::Effect],
+) -> v1::ListFlowsRequest {
+    let ids = effects.iter().flat_map(|effect| {
+        let prefix = match (effect.subject.as_str(), effect.outcome.as_str()) {
+            ("block", "blocked") => Some(""),
+            ("worker" | "pod", "revoked") => Some("worker/"),
+            _ => None,
+        };
+        let names = effect.names.iter().filter_map(move |name| Some(format!("{}{name}", prefix?)));
+        names.filter_map(|name| super::resolve_name::identity(&context.identity.cluster, &name))
+    });
+    request.ending_nodes.extend(ids.map(|id| id.to_string()));
+    request
+}
+
+fn is_empty(ending: &v1::ListFlowsRequest) -> bool {
+    ending.ending_serials.is_empty() && ending.ending_nodes.is_empty()
 }
 
 /// Returns the effects on those connections of `ending` that are not cut. The revocation stands, so nothing fails.
 pub(super) async fn kept_of(context: &ManagerContext, ending: &v1::ListFlowsRequest) -> Vec<v1::Effect> {
-    if ending.ending_serials.is_empty() {
+    if is_empty(ending) {
         return Vec::new();
     }
     let list = flows_within(context, ending, AFTER_COMMIT_WITHIN).await.unwrap_or_default();

@@ -2,10 +2,7 @@
 //! matches.
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{
-    AdoptedCert, CertRecord, NodeRecord, NodeState, ServiceCert, ServiceCertFilter, ServiceHolder,
-};
-use certus_pki::CertId;
+use certus_ca::{AdoptedCert, BlockTarget, CertRecord, NodeRecord, NodeState, ServiceCert, ServiceHolder};
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::escape::shorten;
 use certus_pki::{ClusterName, NodeId, Role, Serial, SerialPart, Sha256, SpiffeId, UnixTime, error_code};
@@ -25,7 +22,9 @@ impl Named {
             Named::Node(node) => node.state == NodeState::Active,
             Named::Cert(cert) => cert.is_live(now),
             Named::Adopted(cert) => cert.revoked.is_none() && now <= cert.not_after,
-            Named::Service(cert) => cert.is_live(now) || has_live_service_cert(view, name, now)?,
+            Named::Service(cert) => {
+                cert.is_live(now) || !certus_ca::service_certs_called(view, name, now)?.is_empty()
+            }
         })
     }
 
@@ -49,6 +48,7 @@ fn matches(view: &dyn View, name: &str) -> Result<Result<Vec<Named>, Diagnostic>
         Err(several) => return Ok(Err(several)),
     };
     let name = without_cluster_of_workload(view, name)?;
+    let name = name.strip_prefix(SERVICE).unwrap_or(name);
     let own = node.as_ref().map(|node| node.identity.clone());
     let mut found: Vec<Named> = node.map(Named::Node).into_iter().collect();
     found.extend(certs(view, name)?.into_iter().map(|cert| Named::Cert(Box::new(cert))));
@@ -89,16 +89,51 @@ fn without_cluster_of_workload<'a>(view: &dyn View, name: &'a str) -> Result<&'a
     Ok(path.filter(|path| path.starts_with("workload/")).unwrap_or(name))
 }
 
-/// Returns the valid certificates of the adopted CA with this common name, if `name` matches nothing else.
-/// They count as one holder's, as in a CA directory.
-pub(crate) fn adopted_holder(view: &dyn View, name: &str) -> Result<Vec<CertId>, StoreError> {
-    let found = matches(view, name)?.unwrap_or_default();
-    let is_whole = (2..MATCHES_MAX).contains(&found.len());
-    let of_holder = |one: &Named| match one {
-        Named::Adopted(cert) if is_whole && cert.name == name && cert.revoked.is_none() => Some(cert.cert),
-        _ => None,
+/// The valid certificates with one name, whose holders are no nodes.
+#[derive(Default)]
+pub(crate) struct SameName {
+    /// The newest first.
+    pub(crate) services: Vec<ServiceCert>,
+    pub(crate) adopted: Vec<AdoptedCert>,
+}
+
+/// Returns all valid certificates with this name, as a CA directory does. Returns none if the name may mean an active
+/// node or a serial, unless it begins with `service/`.
+pub(crate) fn same_name(view: &dyn View, name: &str, now: UnixTime) -> Result<SameName, StoreError> {
+    let name = match name.strip_prefix(SERVICE) {
+        Some(name) => name,
+        None if find_node(view, name)?
+            .is_ok_and(|node| node.is_none_or(|node| node.state != NodeState::Active))
+            && certs(view, name)?.is_empty() =>
+        {
+            without_cluster_of_workload(view, name)?
+        }
+        None => return Ok(SameName::default()),
     };
-    Ok(found.iter().map(of_holder).collect::<Option<_>>().unwrap_or_default())
+    let mut services = certus_ca::service_certs_called(view, name, now)?;
+    services.sort_by_key(|cert| (cert.replaced_by.is_some(), std::cmp::Reverse(cert.issued_at)));
+    let mut adopted = certus_ca::find_adopted_certs(view, name, usize::MAX)?;
+    let has_name = |cert: &AdoptedCert| cert.name == name || cert.names.contains(&format!("dns:{name}"));
+    adopted.retain(|cert| has_name(cert) && cert.revoked.is_none() && now <= cert.not_after);
+    Ok(SameName { services, adopted })
+}
+
+/// Tells the name in certificates from the id of a node.
+const SERVICE: &str = "service/";
+
+/// Returns the identities with the id or the `ROLE/ID` `name` that have had a certificate or have a block.
+pub(crate) fn ever_known(view: &dyn View, name: &str) -> Result<Vec<SpiffeId>, StoreError> {
+    let Some(cluster) = certus_ca::cluster(view)? else { return Ok(Vec::new()) };
+    let names = Role::ALL.map(|role| format!("{role}/{name}")).into_iter().chain([name.to_owned()]);
+    let mut known = Vec::new();
+    for node in names.filter_map(|name| identity(&cluster.name, &name)) {
+        if certus_ca::last_cert_of(view, &node)?.is_some()
+            || certus_ca::block(view, &BlockTarget::Id(node.clone()))?.is_some()
+        {
+            known.push(node);
+        }
+    }
+    Ok(known)
 }
 
 /// Finds the only object called `name`.
@@ -111,7 +146,7 @@ pub(crate) fn find(view: &dyn View, name: &str) -> Result<Result<Named, Diagnost
     if found.len() > 1 {
         let several =
             Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, format!("`{shown}` has several matches"))
-                .hint("use ROLE/ID or a whole serial");
+                .hint("use ROLE/ID, a whole serial, or service/NAME for all certificates with that name");
         return Ok(Err(found.iter().fold(several, |several, one| several.fact("match", one.describe()))));
     }
     Ok(found.pop().ok_or_else(|| {
@@ -150,21 +185,6 @@ pub(crate) fn find_node(
         .hint("use ROLE/ID")));
     }
     Ok(Ok(nodes.pop().map(Box::new)))
-}
-
-/// Returns true if any valid certificate of a service has this name, not only the newest.
-fn has_live_service_cert(view: &dyn View, name: &str, now: UnixTime) -> Result<bool, StoreError> {
-    let filter =
-        ServiceCertFilter { live_at: Some(now), prefix: name.to_owned(), ..ServiceCertFilter::default() };
-    let mut after = None;
-    loop {
-        let page = certus_ca::service_certs(view, &filter, after.as_ref(), certus_ca::limits::PAGE_MAX)?;
-        let has_name = page.items.iter().flat_map(ServiceCert::all_names).any(|one| one == name);
-        if has_name || page.next.is_none() {
-            return Ok(has_name);
-        }
-        after = page.next;
-    }
 }
 
 /// Returns the certificates whose serial is or matches `name`: `7c01f0a2`, or `7c01…e9` as in lists.

@@ -231,18 +231,23 @@ pub(super) fn certs(
     let now = context.state.now();
     let filter = ServiceCertFilter {
         live_at: (!request.all).then_some(now).filter(|_| !request.revoked),
-        newest: !request.all && !request.revoked,
+        newest: false,
         revoked: request.revoked,
         expiring_before: request.expiring_before.map(UnixTime::from_secs),
         prefix: request.id_prefix,
     };
+    // The expiry of a renewed certificate needs no attention.
+    let asks_what_expires = request.expiring_before.is_some() && filter.live_at.is_some();
     let is_listed = |cert: &ServiceCert| !request.revoked || request.all || cert.not_after >= now;
     let read = context.state.scan(|view| {
         let page = certus_ca::service_certs(view, &filter, after.as_ref(), limit)?;
         let standings = Standings::read(view, now)?;
-        let certs = page.items.into_iter().filter(is_listed);
-        let services = certs.map(|cert| cert_to_wire(&standings, cert, request.without_der));
-        let services = services.collect::<Result<_, _>>()?;
+        let mut services = Vec::new();
+        for cert in page.items.into_iter().filter(is_listed) {
+            if !(asks_what_expires && certus_ca::has_successor(view, &cert)?) {
+                services.push(cert_to_wire(&standings, cert, request.without_der)?);
+            }
+        }
         Ok(v1::CertList { services, next: cursor(page.next), ..v1::CertList::default() })
     });
     read.map_err(|error| error.explain())

@@ -46,25 +46,30 @@ pub(crate) async fn use_feature(managers: &Managers, feature: Feature) -> Result
     }
 }
 
-/// Returns the commands that enable the feature `life-cycle` once `leaving` is gone, for a preview. `None` if
-/// another manager is older or does not answer.
-pub(crate) async fn adoption_of_life_cycle(
+/// Returns the commands that enable `features` once `leaving` is gone, for a preview. `None` if another manager is
+/// older or does not answer.
+pub(crate) async fn adoption_of(
     managers: &Managers,
+    features: &[Feature],
     leaving: Option<&SpiffeId>,
 ) -> Result<Option<Vec<Command>>, StateError> {
     let state = &managers.state;
-    if state.uses(Feature::LifeCycle)? {
+    if features.iter().try_fold(true, |all, feature| state.uses(*feature).map(|uses| all && uses))? {
         return Ok(Some(Vec::new()));
     }
     let mut poll = managers.poll().await?;
     poll.present.retain(|present| Some(&present.node) != leaving);
     poll.away.retain(|away| Some(&away.node) != leaving);
-    let members = managers.present()?.into_iter().map(|manager| manager.member).collect();
-    let feature = Feature::LifeCycle.name().to_owned();
-    let by = managers.own.clone();
-    Ok(missing_support(Feature::LifeCycle, &poll, state.now())
-        .is_none()
-        .then(|| vec![Command::UseFeature { feature, members, by }]))
+    let members: Vec<_> = managers.present()?.into_iter().map(|manager| manager.member).collect();
+    let adopt = |feature: &Feature| {
+        let command = Command::UseFeature {
+            feature: feature.name().to_owned(),
+            members: members.clone(),
+            by: managers.own.clone(),
+        };
+        missing_support(*feature, &poll, state.now()).is_none().then_some(command)
+    };
+    Ok(features.iter().map(adopt).collect())
 }
 
 /// Returns the numbers of all managers. Fails if one does not know `feature`, or does not answer.

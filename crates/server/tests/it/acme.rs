@@ -160,7 +160,7 @@ async fn an_operator_has_a_client_renew_and_revokes_its_certificate() {
     let listed = cluster.operator().api().cluster(async |mut c| c.list_certs(request).await).await.unwrap();
     let of_account: Vec<_> = listed.services.iter().filter(|cert| !cert.account.is_empty()).collect();
     assert_eq!(of_account.len(), 2);
-    assert_eq!(of_account.iter().filter(|cert| cert.revoked_at.is_some()).count(), 1);
+    assert_eq!(of_account.iter().filter(|cert| cert.revoked_at.is_some()).count(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]

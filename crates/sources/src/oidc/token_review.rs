@@ -50,7 +50,8 @@ impl TokenReview {
             Ok((status @ (StatusCode::FORBIDDEN | StatusCode::NOT_FOUND), _)) => Review::Forbidden(status),
             Ok((status, _)) if !status.is_success() => Review::Failed(status.to_string()),
             Ok((_, body)) if body["status"]["authenticated"] == true => Review::Confirmed,
-            Ok(_) => Review::Refused,
+            Ok((_, body)) if body["status"].is_object() => Review::Refused,
+            Ok(_) => Review::Failed("the answer is no TokenReview".to_owned()),
         }
     }
 

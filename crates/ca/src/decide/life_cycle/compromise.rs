@@ -2,14 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use certus_pki::{CertId, Grant, NodeId, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
+use certus_pki::{CertId, Grant, NodeId, Reason, Role, Sha256, SpiffeId, TokenId};
 
 use super::rules;
-use crate::decide::{ChangeSet, manager, withdraw};
-use crate::limits::PLAN_TOLERANCE;
+use crate::decide::incident::{self, Confirmation};
+use crate::decide::{ChangeSet, block, manager, withdraw, withdrawal_rows};
 use crate::plan::{Abort, existing_account, require_grant};
-use crate::read::{self, each_change};
-use crate::record::{AccountId, Compromise, Event, LifeCycleEvent, NodeRecord, NodeState, ServiceEvent};
+use crate::read::{self, Credential, each_change};
+use crate::record::{
+    AccountId, Block, BlockTarget, Compromise, Event, LifeCycleEvent, NodeRecord, NodeState, ServiceEvent,
+    Suspendable,
+};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::key;
@@ -55,8 +58,9 @@ pub(super) fn manager(
     Ok(())
 }
 
-/// Revokes an operator and, transitively, the operators that this one admitted or changed the grant of. Revokes their
-/// joining managers, and suspends the accounts and rules that they created or changed.
+/// Revokes an operator and, transitively, the operators that this one admitted, let back or changed the grant of. Revokes their
+/// joining managers, and suspends the accounts and rules that they created or changed. Sets the blocks again that they
+/// ended, except those of workers and managers: these are listed, as are the workers that they admitted.
 pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
     let record = match read::node(change_set.view, node)? {
@@ -67,6 +71,7 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
         let why = "only an operator can be reported, and only by another admin".to_owned();
         return Err(Refusal::NotPermitted { by: by.clone(), why }.into());
     }
+    incident::open(change_set, node)?;
     let traces = Traces::of(change_set.view, node, by)?;
     let is_hers = |other: &NodeRecord| other.identity != *node && traces.nodes.contains(&other.identity);
     let mut others = read::active_of_role(change_set.view, Role::Client)?;
@@ -76,8 +81,14 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
     if record.state == NodeState::Active {
         withdraw::node(change_set, &record, Reason::KeyCompromise)?;
     } else {
-        rules::block(change_set, &record)?;
+        rules::end_release(change_set, &record)?;
+        if let Some(new) = withdrawal_rows::block_for_id(change_set, node, Reason::KeyCompromise)? {
+            let message = read::block(change_set.view, &new.target)?.map(|known| known.message);
+            block::enforce(change_set, &Block { message: message.unwrap_or_default(), ..new })?;
+        }
     }
+    let ended = traces.ended_blocks.iter().filter(|ended| ended.target != BlockTarget::Id(node.clone()));
+    block::set_again(change_set, ended)?;
     withdraw::tokens(change_set, |token| traces.tokens.contains(&token.id()))?;
     withdraw::rules(change_set, |rule| traces.nodes.contains(&rule.by) || traces.confirmed_rules)?;
     withdraw::admission_rules(change_set, |rule| {
@@ -105,28 +116,62 @@ struct Traces {
     admission_rules: BTreeSet<NodeId>,
     /// True if one of them confirmed admission rules.
     confirmed_admission: bool,
+    /// The blocks of clients, subjects and addresses that one of them has ended last.
+    ended_blocks: Vec<Block>,
 }
 
 impl Traces {
     /// Collects the traces of `operator`. The reporter and the reporter's changes are exempt.
     fn of(view: &dyn View, operator: &SpiffeId, reporter: &SpiffeId) -> Result<Traces, StoreError> {
         let mut traces = Traces { nodes: BTreeSet::from([operator.clone()]), ..Traces::default() };
+        let mut addresses = BTreeSet::new();
         each_change(view, |record| {
             let is_theirs = record.by.is_some_and(|by| by.role == Role::Client && traces.nodes.contains(&by));
+            let has_let_back =
+                |target: BlockTarget| traces.ended_blocks.iter().any(|block| block.target == target);
             match record.event {
-                Event::Joined { node, token, .. } if traces.tokens.contains(&token) && node != *reporter => {
-                    traces.nodes.insert(node);
-                }
-                Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), .. })
-                    if traces.admission_rules.contains(&rule) && node != *reporter =>
+                Event::Joined { node, token, .. }
+                    if (traces.tokens.contains(&token) || has_let_back(BlockTarget::Id(node.clone())))
+                        && node != *reporter =>
                 {
                     traces.nodes.insert(node);
+                }
+                Event::LifeCycle(LifeCycleEvent::AddressesRecorded { subject, addresses: own }) => {
+                    addresses.extend(
+                        own.into_iter().map(|one| (subject.issuer.clone(), subject.sub.clone(), one)),
+                    );
+                }
+                Event::LifeCycle(LifeCycleEvent::AdmittedByRule {
+                    node, rule: Some(rule), subject, ..
+                }) => {
+                    let was_blocked = traces.ended_blocks.iter().any(|block| match &block.target {
+                        _ if block.is_person && block.subjects.contains(&subject) => true,
+                        BlockTarget::Id(id) => *id == node,
+                        BlockTarget::Subject(own) => *own == subject,
+                        BlockTarget::Address(own) => {
+                            addresses.contains(&(subject.issuer.clone(), subject.sub.clone(), own.clone()))
+                        }
+                    });
+                    // The audit log does not say which rules a confirmation has brought back.
+                    let is_by_theirs = traces.admission_rules.contains(&rule)
+                        || (traces.confirmed_admission && node.role == Role::Client);
+                    if (was_blocked || is_by_theirs) && node != *reporter {
+                        traces.nodes.insert(node);
+                    }
                 }
                 Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => {
                     traces.admission_rules.remove(&rule.name);
                     traces.admission_rules.extend(is_theirs.then_some(rule.name));
                 }
+                Event::LifeCycle(LifeCycleEvent::BlockEnded { block }) => {
+                    block::note_end(&mut traces.ended_blocks, block, is_theirs);
+                }
                 _ if !is_theirs => {}
+                Event::LifeCycle(LifeCycleEvent::IncidentsConfirmed { kind, .. }) => match kind {
+                    Suspendable::Accounts => traces.confirmed_all = true,
+                    Suspendable::WorkloadRules => traces.confirmed_rules = true,
+                    Suspendable::AdmissionRules => traces.confirmed_admission = true,
+                },
                 Event::LifeCycle(LifeCycleEvent::RulesConfirmed { .. }) => traces.confirmed_admission = true,
                 Event::GrantChanged { node, .. } if node != *reporter => {
                     traces.nodes.insert(node);
@@ -154,24 +199,17 @@ impl Traces {
     }
 }
 
+/// Confirms one account, whichever incidents have suspended it.
+pub(super) fn confirm_account(change_set: &mut ChangeSet<'_>, account: AccountId) -> Result<(), Abort> {
+    existing_account(change_set.view, &account)?;
+    change_set.delete(Table::Meta, key::suspended(&account));
+    incident::confirm_named(change_set, Credential::Account(account))
+}
+
 /// Confirms suspended accounts. A compromised manager can forge everything but the time of the log, so
 /// accounts are confirmed by the time of their last change.
-pub(super) fn confirm(
-    change_set: &mut ChangeSet<'_>,
-    account: Option<AccountId>,
-    unchanged_since: Option<UnixTime>,
-    by: &SpiffeId,
-) -> Result<(), Abort> {
-    require_grant(change_set.view, by, Grant::Admin)?;
-    if let Some(account) = account {
-        existing_account(change_set.view, &account)?;
-        change_set.delete(Table::Meta, key::suspended(&account));
-    }
-    let Some(since) = unchanged_since else { return Ok(()) };
-    // A typing error must not confirm the intruder's accounts.
-    if since > change_set.at.plus(PLAN_TOLERANCE) {
-        return Err(Refusal::out_of_bounds("time of the intrusion", "one in the past", since).into());
-    }
+pub(super) fn confirm(change_set: &mut ChangeSet<'_>, confirmation: &Confirmation) -> Result<(), Abort> {
+    let since = confirmation.since;
     let mut tokens = BTreeSet::new();
     let mut accounts = BTreeSet::new();
     each_change(change_set.view, |record| match record.event {
@@ -186,7 +224,10 @@ pub(super) fn confirm(
         let is_changed = account.created_at >= since
             || accounts.contains(&account.id)
             || tokens.contains(&account.id.token);
-        if !is_changed && read::suspended_since(change_set.view, &account.id)?.is_some() {
+        if !is_changed
+            && read::suspended_since(change_set.view, &account.id)?.is_some()
+            && confirmation.frees(change_set, Credential::Account(account.id))?
+        {
             change_set.delete(Table::Meta, key::suspended(&account.id));
         }
     }

@@ -7,10 +7,10 @@ use certus_pki::renewal::overdue_at;
 use certus_pki::{Change, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId};
 
 use crate::command::UnrecordedCert;
-use crate::decide::{ChangeSet, admit, genesis, restore, withdraw};
+use crate::decide::{ChangeSet, admit, block, genesis, restore, withdraw};
 use crate::plan::{self, Abort, VerifiedUnrecorded, require_grant};
 use crate::read;
-use crate::record::{Admission, AdoptedCert, CertRecord, IssueReason, NodeRecord, NodeState};
+use crate::record::{Admission, AdoptedCert, BlockTarget, CertRecord, IssueReason, NodeRecord, NodeState};
 use crate::refusal::Refusal;
 use crate::store::Table;
 use crate::tables::key;
@@ -35,6 +35,9 @@ pub(super) fn record_chain(
     }
     if let Some(former) = &former {
         admit::release(change_set, former, grant)?;
+    }
+    if let Some(ended) = read::block(change_set.view, &BlockTarget::Id(identity.clone()))? {
+        block::end(change_set, ended, by);
     }
     // Connections with its earlier certificates follow this certificate, unless the node was revoked in
     // between.

@@ -6,17 +6,18 @@ use certus_pki::defaults::LEAF_LIFETIME_MIN;
 use certus_pki::{Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
 
 use crate::command::{Reply, RuleRequest};
-use crate::decide::{ChangeSet, admit, withdraw};
-use crate::limits::{ADMISSION_RULES_MAX, CHUNK, PLAN_TOLERANCE, TOKEN_REMEMBERED};
+use crate::decide::incident::{self, Confirmation};
+use crate::decide::{ChangeSet, admit, block, withdraw};
+use crate::limits::{ADMISSION_RULES_MAX, TOKEN_REMEMBERED};
 use crate::plan::{self, Abort, ByRule, Former, NewByRule, require_grant, window_is_over};
-use crate::read;
+use crate::read::{self, Credential};
 use crate::record::{
-    Admission, AdmissionRule, Event, IssueReason, LifeCycleEvent, NodeRecord, NodeState, RuleRecord,
-    TokenRecord, UsedToken,
+    Admission, AdmissionRule, BlockTarget, Event, IssueReason, LifeCycleEvent, NodeRecord, NodeState,
+    RuleRecord, TokenRecord, UsedToken,
 };
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::Table;
-use crate::tables::{META_USED_TOKEN, key, walk};
+use crate::tables::{META_USED_TOKEN, key};
 
 /// The expired tokens that each admission and each deletion of a node removes. More than one, because renewals add rows.
 const TOKENS_DELETED_AT_ONCE: usize = 8;
@@ -73,11 +74,16 @@ pub(super) fn set(
         suspended_at: None,
     };
     change_set.put_rule(&record);
+    incident::forget(change_set, credential(&rule.name))?;
     for node in nodes.into_iter().filter(|node| node.grant > rule.grant) {
         withdraw::tokens_above(change_set, &node.identity, rule.grant)?;
         change_set.put(Table::Nodes, key::node(&node.identity), &NodeRecord { grant: rule.grant, ..node });
     }
     Ok(())
+}
+
+fn credential(name: &NodeId) -> Credential {
+    Credential::Admission(AdmissionRule::id_of(name))
 }
 
 /// Returns the active nodes that the rule `name` has admitted.
@@ -104,24 +110,17 @@ pub(super) fn remove(
         return Err(RuleRefusal::Unknown { name: name.clone() }.into());
     }
     change_set.delete(Table::Meta, key::admission_rule(&AdmissionRule::id_of(name)));
+    incident::forget(change_set, credential(name))?;
     withdraw::nodes_without_blame(change_set, &nodes)
 }
 
 /// Confirms rules by their time: a compromised manager can forge everything else.
-pub(super) fn confirm(
-    change_set: &mut ChangeSet<'_>,
-    unchanged_since: UnixTime,
-    by: &SpiffeId,
-) -> Result<(), Abort> {
-    require_grant(change_set.view, by, Grant::Admin)?;
-    // A typing error must not confirm the intruder's rules.
-    if unchanged_since > change_set.at.plus(PLAN_TOLERANCE) {
-        return Err(
-            Refusal::out_of_bounds("time of the intrusion", "one in the past", unchanged_since).into()
-        );
-    }
+pub(super) fn confirm(change_set: &mut ChangeSet<'_>, confirmation: &Confirmation) -> Result<(), Abort> {
     for record in read::admission_rules(change_set.view)? {
-        if record.suspended_at.is_some() && record.set_at < unchanged_since {
+        if record.suspended_at.is_some()
+            && record.set_at < confirmation.since
+            && confirmation.frees(change_set, credential(&record.rule.name))?
+        {
             change_set.put_rule(&RuleRecord { suspended_at: None, ..record });
         }
     }
@@ -137,7 +136,7 @@ pub(super) fn admit(
 ) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
     let at = change_set.at;
-    let NewByRule { plan, grant, admission, former, released } =
+    let NewByRule { plan, grant, admission, former, ends, released } =
         match plan::by_rule(change_set.view, &change_set.cluster, at, planned_at, request)? {
             ByRule::New(new) => *new,
             ByRule::Existing(record) => return Ok(Reply::Admitted(admit::existing(*record))),
@@ -177,6 +176,13 @@ pub(super) fn admit(
             }
         }
     }
+    for (ended, consent) in ends {
+        match ended.target == BlockTarget::Id(node.identity.clone()) {
+            true => block::end(change_set, ended, &consent.by),
+            false => block::end_and_free(change_set, ended, &consent.by)?,
+        }
+        change_set.put_token(&TokenRecord { used: consent.used + 1, ..consent });
+    }
     for (former_id, consent) in released {
         change_set.put(
             Table::Meta,
@@ -199,8 +205,8 @@ pub(super) fn admit(
     Ok(Reply::Admitted(admit::issued(record)))
 }
 
-/// Blocks the id of a compromised client that is revoked already. Its release from an earlier revocation ends.
-pub(super) fn block(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Result<(), Abort> {
+/// Keeps the record of a compromised client that is revoked already, which blocks it in earlier versions.
+pub(super) fn end_release(change_set: &mut ChangeSet<'_>, record: &NodeRecord) -> Result<(), Abort> {
     if let Some(admission) = read::admission(change_set.view, &record.identity)? {
         withdraw::origin(change_set, record)?;
         change_set.put(
@@ -218,21 +224,8 @@ pub(in crate::decide) fn block_deleted(
     identity: &SpiffeId,
     reason: Reason,
 ) -> Result<NodeRecord, Abort> {
-    let mut newest = None;
-    let from = key::by_node_prefix(identity);
-    let to = key::after_prefix(&from);
-    walk(change_set.view, Table::ByNode, Included(&from), Excluded(&to), CHUNK, |(row, _)| {
-        newest = Some(key::cert_at_end(Table::ByNode, &row)?);
-        Ok(true)
-    })?;
-    let mut admitted = None;
-    read::each_change(change_set.view, |record| {
-        if let Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule, subject, .. }) = record.event
-            && node == *identity
-        {
-            admitted = Some((record.at, Admission { rule, subject, is_released: false }));
-        }
-    })?;
+    let newest = read::last_cert_of(change_set.view, identity)?;
+    let admitted = read::last_admission(change_set.view, identity)?;
     let (Some(newest), Some((admitted_at, admission))) = (newest, admitted) else {
         return Err(Refusal::UnknownNode { node: identity.clone() }.into());
     };

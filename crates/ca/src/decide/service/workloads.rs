@@ -1,14 +1,15 @@
 //! Adds and removes the rules that say on which workers a workload may run.
 
 use certus_pki::escape::shorten;
-use certus_pki::{Grant, NodeId, Reason, SpiffeId, UnixTime};
+use certus_pki::{Grant, NodeId, Reason, SpiffeId};
 
 use super::audit;
 use crate::command::ServiceReply;
+use crate::decide::incident::{self, Confirmation};
 use crate::decide::{ChangeSet, withdraw};
-use crate::limits::{PAGE_MAX, PLAN_TOLERANCE, WORKLOAD_RULES_MAX};
+use crate::limits::{PAGE_MAX, WORKLOAD_RULES_MAX};
 use crate::plan::{Abort, require_grant};
-use crate::read;
+use crate::read::{self, Credential};
 use crate::record::{ServiceEvent, ServiceHolder, WorkloadRule};
 use crate::refusal::{Refusal, ServiceRefusal};
 use crate::store::Table;
@@ -54,6 +55,7 @@ pub(super) fn allow(
             suspended_at: None,
         };
         change_set.put(Table::Meta, key::workload_rule(&rule.id()), &rule);
+        incident::forget(change_set, Credential::Rule(rule.id()))?;
     }
     audit(
         change_set,
@@ -65,20 +67,15 @@ pub(super) fn allow(
 }
 
 /// Confirms rules by their time: a compromised manager can forge everything else.
-pub(super) fn confirm(
+pub(in crate::decide) fn confirm(
     change_set: &mut ChangeSet<'_>,
-    unchanged_since: UnixTime,
-    by: &SpiffeId,
-) -> Result<ServiceReply, Abort> {
-    require_grant(change_set.view, by, Grant::Admin)?;
-    // A typing error must not confirm the intruder's rules.
-    if unchanged_since > change_set.at.plus(PLAN_TOLERANCE) {
-        return Err(
-            Refusal::out_of_bounds("time of the intrusion", "one in the past", unchanged_since).into()
-        );
-    }
+    confirmation: &Confirmation,
+) -> Result<(), Abort> {
     for rule in read::workload_rules(change_set.view, None)? {
-        if rule.suspended_at.is_some() && rule.allowed_at < unchanged_since {
+        if rule.suspended_at.is_some()
+            && rule.allowed_at < confirmation.since
+            && confirmation.frees(change_set, Credential::Rule(rule.id()))?
+        {
             change_set.put(
                 Table::Meta,
                 key::workload_rule(&rule.id()),
@@ -86,9 +83,8 @@ pub(super) fn confirm(
             );
         }
     }
-    audit(change_set, by, ServiceEvent::RulesConfirmed { unchanged_since });
     change_set.wake_watchers();
-    Ok(ServiceReply::RulesChanged { revision: change_set.next_revision() })
+    Ok(())
 }
 
 pub(super) fn forbid(
@@ -107,6 +103,7 @@ pub(super) fn forbid(
         rules.into_iter().partition(|rule| nodes.is_empty() || nodes.contains(&rule.nodes));
     for rule in removed {
         change_set.delete(Table::Meta, key::workload_rule(&rule.id()));
+        incident::forget(change_set, Credential::Rule(rule.id()))?;
     }
     for cert in read::live_service_certs(change_set.view, change_set.at)? {
         if let ServiceHolder::Workload { node, workload: own } = &cert.holder

@@ -15,7 +15,7 @@ use crate::{
 
 const HOUR: Lifetime = Lifetime::from_hours(1);
 
-fn rule(name: &str, role: Role, grant: Grant) -> AdmissionRule {
+pub(super) fn rule(name: &str, role: Role, grant: Grant) -> AdmissionRule {
     AdmissionRule {
         name: id(name),
         issuer: if name == "pods" { AdmissionRule::KUBERNETES } else { "https://login.example.org" }.into(),
@@ -34,23 +34,30 @@ fn rule(name: &str, role: Role, grant: Grant) -> AdmissionRule {
 }
 
 /// A cluster with the rules `vms`, `pods` and `staff`.
-fn world() -> World {
+pub(super) fn world() -> World {
+    world_with(|_| true)
+}
+
+pub(super) fn use_feature(world: &mut World, feature: Feature) {
+    let feature = feature.name().to_owned();
+    world.apply(&Command::UseFeature { feature, members: Vec::new(), by: manager("m1") }).unwrap();
+}
+
+pub(super) fn world_with(has: impl Fn(&Feature) -> bool) -> World {
     let mut world = World::initialised();
-    for feature in Feature::KNOWN.iter().map(|feature| feature.name().to_owned()) {
-        world.apply(&Command::UseFeature { feature, members: Vec::new(), by: manager("m1") }).unwrap();
-    }
+    Feature::KNOWN.iter().copied().filter(has).for_each(|feature| use_feature(&mut world, feature));
     set(&mut world, rule("vms", Role::Worker, Grant::None));
     set(&mut world, rule("pods", Role::Worker, Grant::None));
     set(&mut world, rule("staff", Role::Client, Grant::Admin));
     world
 }
 
-fn set(world: &mut World, rule: AdmissionRule) {
+pub(super) fn set(world: &mut World, rule: AdmissionRule) {
     world.apply(&LifeCycleCommand::SetRule { rule, replace: true, by: operator() }.into()).unwrap();
 }
 
 /// A join with a new token and a new key.
-fn request(world: &World, rule: &str, name: &str) -> RuleRequest {
+pub(super) fn request(world: &World, rule: &str, name: &str) -> RuleRequest {
     let record = read::admission_rule(&world.store, &id(rule)).unwrap().unwrap();
     let public_key = key().public_key().clone();
     RuleRequest {
@@ -73,7 +80,7 @@ fn sign(world: &World, request: &RuleRequest) -> Result<Vec<u8>, Refusal> {
     })
 }
 
-fn admit(world: &mut World, request: &RuleRequest) -> Result<Issued, Refusal> {
+pub(super) fn admit(world: &mut World, request: &RuleRequest) -> Result<Issued, Refusal> {
     let (der, request) = (sign(world, request)?, request.clone());
     let command = LifeCycleCommand::AdmitByRule { request, planned_at: world.now, der, by: manager("m1") };
     match world.apply(&command.into())? {
@@ -82,24 +89,24 @@ fn admit(world: &mut World, request: &RuleRequest) -> Result<Issued, Refusal> {
     }
 }
 
-fn join(world: &mut World, rule: &str, name: &str) -> Result<Issued, Refusal> {
+pub(super) fn join(world: &mut World, rule: &str, name: &str) -> Result<Issued, Refusal> {
     admit(world, &request(world, rule, name))
 }
 
-fn is_live(world: &World, cert: CertId) -> bool {
+pub(super) fn is_live(world: &World, cert: CertId) -> bool {
     read::cert(&world.store, &cert).unwrap().unwrap().is_live(world.now)
 }
 
-fn is_on_record(world: &World, node: &SpiffeId) -> bool {
+pub(super) fn is_on_record(world: &World, node: &SpiffeId) -> bool {
     read::node(&world.store, node).unwrap().is_some()
 }
 
-fn is_blocked(joined: Result<Issued, Refusal>) -> bool {
+pub(super) fn is_blocked(joined: Result<Issued, Refusal>) -> bool {
     matches!(joined, Err(Refusal::Rule(RuleRefusal::Blocked { .. })))
 }
 
 /// Waits, and applies the leader's steps.
-fn pass(world: &mut World, hours: u32) {
+pub(super) fn pass(world: &mut World, hours: u32) {
     let (leader, leads_since, none) = (manager("m1"), world.now, BTreeSet::new);
     let presence = Presence {
         leader,
@@ -217,8 +224,10 @@ fn a_client_renews_only_with_a_valid_certificate_of_its_own() {
 
 #[test]
 fn a_revocation_blocks_an_id_until_a_join_consumes_a_replace_token() {
-    let mut world = world();
-    for (number, rule) in [(1, "vms"), (2, "pods"), (3, "staff")] {
+    for ((number, rule), has_blocks) in
+        [(1, "vms"), (2, "pods"), (3, "staff")].into_iter().flat_map(|one| [(one, true), (one, false)])
+    {
+        let mut world = world_with(|feature| has_blocks || *feature != Feature::Withdrawals);
         let node = join(&mut world, rule, rule).unwrap().node;
         world.revoke(Target::Node(node.clone())).unwrap();
         assert!(is_blocked(join(&mut world, rule, rule)));
@@ -229,7 +238,7 @@ fn a_revocation_blocks_an_id_until_a_join_consumes_a_replace_token() {
         assert!(!read::token(&world.store, &token).unwrap().unwrap().is_live(world.now));
         world.revoke(Target::Node(node)).unwrap();
         pass(&mut world, 2);
-        assert_eq!(is_blocked(join(&mut world, rule, rule)), rule != "pods");
+        assert_eq!(is_blocked(join(&mut world, rule, rule)), has_blocks || rule != "pods");
     }
 }
 

@@ -6,9 +6,10 @@ use certus_pki::{Role, SpiffeId};
 
 use super::{Comparison, Suspects};
 use crate::life_cycle::report::{Outcome, Subject};
-use crate::read::{self, AnyToken, Holder, Permit};
+use crate::read::{self, AnyToken, Credential, Holder, Permit};
 use crate::record::{
-    Event, LifeCycleEvent, NodeRecord, NodeState, ServiceAccount, ServiceCert, ServiceHolder,
+    AdmissionRule, CertRecord, Event, LifeCycleEvent, NodeRecord, NodeState, ServiceAccount, ServiceCert,
+    ServiceHolder,
 };
 use crate::store::{StoreError, Table};
 use crate::tables::{META_SERVICE_ACCOUNT, META_SERVICE_CERT};
@@ -30,6 +31,87 @@ impl Comparison<'_> {
                 && read::permits(self.after, token.credential(), self.now)? == Permit::Open
             {
                 self.report.add(subject_of(&token), Outcome::StillOpen, id, self.now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the accounts and rules by which the holders of revoked certificates get new ones.
+    pub(super) fn sources_of_revoked(&mut self) -> Result<(), StoreError> {
+        let mut open = BTreeSet::new();
+        for cert in self.written::<ServiceCert>(Table::Meta, META_SERVICE_CERT)? {
+            match &cert.holder {
+                _ if cert.revoked.is_none() => {}
+                ServiceHolder::Account { account, .. } => {
+                    open.insert((Subject::Account, Credential::Account(*account), account.to_string()));
+                }
+                ServiceHolder::Workload { node, workload }
+                    if read::active_parent(self.after, node)?.is_some() =>
+                {
+                    let rules = read::workload_rules(self.after, Some(workload))?.into_iter();
+                    let rules = rules.filter(|rule| rule.matches(&node.id));
+                    open.extend(
+                        rules.map(|rule| (Subject::Rule, Credential::Rule(rule.id()), rule.to_string())),
+                    );
+                }
+                _ => {}
+            }
+        }
+        for cert in
+            self.written::<CertRecord>(Table::Certs, &[])?.into_iter().filter(|cert| cert.revoked.is_some())
+        {
+            let is_active =
+                read::node(self.after, &cert.node)?.is_some_and(|node| node.state == NodeState::Active);
+            if let Some(rule) =
+                read::admission(self.after, &cert.node)?.and_then(|one| one.rule).filter(|_| is_active)
+            {
+                open.insert((
+                    Subject::AdmissionRule,
+                    Credential::Admission(AdmissionRule::id_of(&rule)),
+                    rule.to_string(),
+                ));
+            }
+        }
+        for (subject, credential, name) in open {
+            if read::permits(self.after, credential, self.now)? == Permit::Open {
+                self.report.add(subject, Outcome::StillOpen, name, self.now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the nodes that still have a valid certificate with the id or a name of a revoked one.
+    pub(super) fn nodes_with_revoked_names(&mut self) -> Result<(), StoreError> {
+        let certs = self.written::<CertRecord>(Table::Certs, &[])?.into_iter();
+        let mut nodes: BTreeSet<SpiffeId> =
+            certs.filter(|cert| cert.revoked.is_some()).map(|cert| cert.node).collect();
+        let mut names = Vec::new();
+        for cert in self.written::<ServiceCert>(Table::Meta, META_SERVICE_CERT)? {
+            // The withdrawal of a worker is not about its names.
+            let is_with_worker = match &cert.holder {
+                ServiceHolder::Program { node, .. } => read::active_parent(self.after, node)?.is_none(),
+                _ => false,
+            };
+            names.extend(cert.names.into_iter().filter(|_| cert.revoked.is_some() && !is_with_worker));
+        }
+        if !names.is_empty() {
+            let workers = read::active_of_role(self.after, Role::Worker)?.into_iter();
+            nodes.extend(
+                workers
+                    .filter(|node| node.sans.iter().any(|name| names.contains(name)))
+                    .map(|node| node.identity),
+            );
+        }
+        for node in nodes {
+            if !read::live_certs(self.after, &node, self.now)?.is_empty()
+                && let Some(holder) = read::node_holder(self.before, &node)?
+            {
+                self.report.add(
+                    Subject::Holder(holder.kind()),
+                    Outcome::StillOpen,
+                    holder.name(),
+                    holder.since(),
+                );
             }
         }
         Ok(())
@@ -81,8 +163,7 @@ impl Comparison<'_> {
         let mut tokens = BTreeMap::new();
         let mut settings = BTreeMap::new();
         read::each_change(self.before, |record| {
-            let is_suspect = suspects.since.is_some_and(|since| record.at >= since)
-                || record.by.is_some_and(|by| suspects.operators.contains(&by));
+            let is_suspect = suspects.includes(&record);
             match record.event {
                 _ if !is_suspect => None,
                 Event::LifeCycle(

@@ -45,16 +45,17 @@ pub(crate) enum OperatorsCommand {
         #[arg(long)]
         dry_run: bool,
     },
-    /// Revoke an operator's certificates, and close her open tokens
+    /// Revoke an operator's certificates, close her open tokens, and block her
     #[command(after_help = "The nodes, operators and ACME accounts that she admitted stay, and are listed.
 
 Examples:
   certus cluster operators remove ann
+  certus cluster operators remove ann@example.org
   certus cluster operators remove ann --compromised --dry-run
       her key may be stolen: shows which operators would be revoked, and which accounts suspended")]
     Remove {
-        /// Id of the operator
-        #[arg(value_name = "ID")]
+        /// Id of the operator, or the e-mail address that she logs in with
+        #[arg(value_name = "ID|ADDRESS")]
         id: String,
         /// Her key may be stolen: also revoke the operators and suspend the ACME accounts that she created or changed
         #[arg(long, alias = "emergency")]
@@ -62,6 +63,8 @@ Examples:
         /// Show what it would do, and change nothing
         #[arg(long)]
         dry_run: bool,
+        #[command(flatten)]
+        no_question: crate::args::options::withdrawal::NoQuestion,
     },
 }
 

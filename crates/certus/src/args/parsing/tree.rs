@@ -33,9 +33,9 @@ const OVERVIEW: [(&str, &[(&str, &str)]); 5] = [
     (
         "Operate a cluster",
         &[
-            ("cluster", "Status, connections, settings, root, backups, audit log"),
+            ("cluster, manager", "Status, settings, root, backups, audit log; the managers"),
             ("login, dashboard", "Get an operator's identity; see the cluster in a browser"),
-            ("node, manager", "List, add and remove nodes and managers"),
+            ("node, block", "List and remove nodes; keep machines and people out"),
             ("token, approve", "Let nodes and operators join"),
             ("admit, workload", "Rules: who joins without a secret; where workloads may run"),
         ],

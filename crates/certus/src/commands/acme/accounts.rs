@@ -42,8 +42,12 @@ pub(super) async fn list(context: &Context) -> Result<Exit, Diagnostic> {
 }
 
 pub(super) async fn confirm(context: &Context, confirm: AcmeConfirm) -> Result<Exit, Diagnostic> {
-    let unchanged_since = confirm.unchanged_since.map(UnixTime::secs);
-    let event = v1::ConfirmAccounts { account: confirm.id, unchanged_since, rules: false };
+    if let Some(since) = confirm.unchanged_since {
+        let kind = confirmation::Kind::Accounts;
+        return confirmation::by_time(context, kind, since, confirm.incidents.incident, confirm.dry_run)
+            .await;
+    }
+    let event = v1::ConfirmAccounts { account: confirm.id, unchanged_since: None, rules: false };
     confirmation::confirm(context, v1::event_request::Kind::Confirm(event), confirm.dry_run, "account").await
 }
 

@@ -16,9 +16,13 @@ use crate::output::terminal::Exit;
 pub(super) const KUBERNETES: &str = "kubernetes";
 
 pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagnostic> {
-    let replace = args.replace;
+    let (replace, requires_review) = (args.replace, args.require_review);
     let rule = rule_of(args)?;
     let managers = context.managers().await?;
+    if requires_review {
+        // A manager without blocks would store the rule, and not enforce it.
+        managers.blocks().await?;
+    }
     let rule = managers.set_rule(v1::SetRuleRequest { rule: Some(rule), replace }).await?;
     let url =
         managers.working().zip(managers.known_root()).and_then(|(address, root)| login_url(&address, &root));

@@ -104,7 +104,10 @@ pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
     };
     let mut lines = vec![("rule", origin)];
     lines.extend(rule.suspended_at.map(|at| {
-        ("suspended", format!("{}; if it is yours: certus admit confirm --unchanged-since TIME", ago(at)))
+        (
+            "suspended",
+            format!("{}; if it is yours: certus admit confirm --unchanged-since TIME --dry-run", ago(at)),
+        )
     }));
     let lifetime = Lifetime::from_secs(rule.lifetime_secs);
     if rule.issuer == KUBERNETES {

@@ -81,7 +81,8 @@ fn is_file(object: &str) -> bool {
 /// Returns whether the argument is `ROLE/ID` or `spiffe://…`, as lists and messages name nodes.
 fn is_node(object: &str) -> bool {
     let is_short = |(role, id): (&str, &str)| {
-        (role == "workload" || role.parse::<Role>().is_ok()) && id.parse::<NodeId>().is_ok()
+        (["workload", "service"].contains(&role) || role.parse::<Role>().is_ok())
+            && id.parse::<NodeId>().is_ok()
     };
     object.starts_with("spiffe://") || object.split_once('/').is_some_and(is_short)
 }
@@ -165,7 +166,7 @@ async fn show_issued(context: &Context, name: &str, info: &Info) -> Result<Exit,
             issued,
         });
     }
-    for cert in &certs {
+    for cert in certs.iter().filter(|cert| certs.len() == 1 || !cert.der.is_empty()) {
         if cert.der.is_empty() {
             return Err(unrecorded(cert));
         }

@@ -3,9 +3,6 @@
 mod ca_directory;
 mod same_name;
 
-use std::path::Path;
-use std::time::Duration;
-
 use certus_client::operator::ManagerClient;
 use certus_pki::{Certificate, Diagnostic, error_code};
 use certus_server::EffectReport;
@@ -13,12 +10,13 @@ use certus_wire::v1;
 use certus_wire::v1::event_request::Kind as Event;
 use certus_wire::v1::preview_request::Kind;
 use serde::Serialize;
+use std::path::Path;
 
 use self::same_name::StillValid;
 use crate::args::{Revoke, Selection};
 use crate::context::Context;
 use crate::events::effects;
-use crate::events::enforcement::{EnforcementData, enforced, note_lists, serials, wait};
+use crate::events::enforcement::{EnforcementData, enforced, note_lists, serials, wait_for_withdrawal};
 use crate::files;
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
@@ -89,10 +87,8 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
     let still_valid =
         if is_one_cert { same_name::still_valid(context, &managers, &object).await } else { Vec::new() };
     let epoch = reply.epoch.unwrap_or_default();
-    let enforcement = match revoke.wait {
-        true => Some(wait(&managers, epoch, Duration::from_secs(revoke.timeout.secs().into())).await?),
-        false => None,
-    };
+    let enforcement =
+        wait_for_withdrawal(&managers, epoch, &reply.certs, revoke.wait.then_some(revoke.timeout)).await?;
     let serials = serials(&reply);
     let text = || {
         let what = reply.node.as_deref().map_or_else(|| object.clone(), format::short_node);
@@ -177,6 +173,6 @@ async fn note_last(context: &Context, managers: &ManagerClient, serial: &str) {
     let back = NodeState::CertificateRevoked.advice(&cert.node);
     let back = back.unwrap_or_default();
     context.terminal.note(&format!(
-        "this was the newest certificate of {id}, so {id} stops when it learns of this. To bring it back: {back}"
+        "this was the newest certificate of {id}, so the node that uses it stops when it learns of this. To bring it back: {back}"
     ));
 }

@@ -7,7 +7,8 @@ use certus_wire::v1;
 use certus_wire::v1::preview_request::Kind;
 use serde::Serialize;
 
-use crate::args::{Operators, OperatorsCommand};
+use crate::args::{Operators, OperatorsCommand, Party};
+use crate::commands::admit::block::note_unknown;
 use crate::context::Context;
 use crate::events::effects;
 use crate::output::format;
@@ -60,13 +61,51 @@ pub(crate) async fn run(context: &Context, operators: Operators) -> Result<Exit,
                 || format!("changed   {}   it may {grant}{}", changed.node, effects::lines(&changed.effects));
             context.terminal.report(&changed, text);
         }
-        Some(OperatorsCommand::Remove { id, compromised, dry_run }) => {
+        Some(OperatorsCommand::Remove { id, compromised, dry_run, .. }) => {
             let managers = context.managers().await?;
+            if id.contains('@') {
+                return remove_person(context, &managers, id, compromised, dry_run).await;
+            }
             let name = if id.contains('/') { id } else { format!("client/{id}") };
             return remove(context, &managers, name, compromised, dry_run).await;
         }
     }
     Ok(Exit::Done)
+}
+
+/// Blocks an e-mail address, and with it every id under which that person has logged in.
+async fn remove_person(
+    context: &Context,
+    managers: &ManagerClient,
+    address: String,
+    compromised: bool,
+    dry_run: bool,
+) -> Result<Exit, Diagnostic> {
+    let target = Party::named(&address).to_wire();
+    let event = match compromised {
+        true => v1::event_request::Kind::CompromisedOperator(address.clone()),
+        false => v1::event_request::Kind::Block(v1::SetBlock {
+            target: Some(target.clone()),
+            reason: Reason::PrivilegeWithdrawn.number().into(),
+            message: String::new(),
+        }),
+    };
+    if dry_run {
+        return effects::dry_run(context, managers, Kind::Event(v1::EventRequest { kind: Some(event) }))
+            .await;
+    }
+    let reply = managers.carry_out(event).await?;
+    report_removal(context, "blocked", address, &reply.effects);
+    // Nobody was removed, although the operator expects that.
+    let is_unknown = reply.certs.is_empty() && note_unknown(context, managers, &target, false).await;
+    Ok(if is_unknown { Exit::Problems } else { Exit::Done })
+}
+
+fn report_removal(context: &Context, word: &str, node: String, effects: &[v1::Effect]) {
+    let changed = Changed { node, grant: None, effects: effects::of(effects) };
+    context
+        .terminal
+        .report(&changed, || format!("{word}   {}{}", changed.node, effects::lines(&changed.effects)));
 }
 
 async fn remove(
@@ -99,10 +138,7 @@ async fn remove(
         let reply = managers.revoke(&name, reason).await?;
         (reply.node, reply.effects)
     };
-    let changed = Changed { node: node.unwrap_or(name), grant: None, effects: effects::of(&effects) };
-    context
-        .terminal
-        .report(&changed, || format!("removed   {}{}", changed.node, effects::lines(&changed.effects)));
+    report_removal(context, "removed", node.unwrap_or(name), &effects);
     Ok(Exit::Done)
 }
 

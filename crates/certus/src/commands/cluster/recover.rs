@@ -110,7 +110,9 @@ fn preview_text(preview: &RecoveryPreview) -> String {
         let address = if address.is_empty() { "no address" } else { address };
         lines.push(format!("lost      {} ({address})", preview.name(*member)));
     }
-    lines.push("          and what only they had stored: certificates, tokens, revocations".to_owned());
+    lines.push(
+        "          and what only they had stored: certificates, tokens, revocations, blocks".to_owned(),
+    );
     lines.push(
         "warning   never start a lost manager again: there would be two clusters with one name.".to_owned(),
     );

@@ -1,10 +1,12 @@
 //! `certus node info`: shows all that is on record about a node.
 
+use certus_client::view::blocks::block_text;
 use certus_client::view::node::{admission_text, endpoint_text, failures, token_of, traffic_of};
 use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
 
+use crate::commands::admit::block::BlockData;
 use crate::commands::node::list::NodeData;
 use crate::context::Context;
 use crate::output::format::{self, IssuedData, State};
@@ -31,6 +33,8 @@ struct Report {
     admitted_by: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     admission: Option<AdmissionData>,
+    /// The blocks that keep the node out.
+    blocks: Vec<BlockData>,
     /// The revision that the node enforces, if it is connected.
     enforces_revision: Option<u64>,
     /// When its connection ended, if the answering manager has observed that.
@@ -105,6 +109,7 @@ pub(crate) async fn run(context: &Context, name: &str) -> Result<Exit, Diagnosti
             subject: one.subject,
             may_renew: one.may_renew,
         }),
+        blocks: detail.blocks.iter().map(BlockData::of).collect(),
         admitted_by: token_of(&detail).map(|token| token.to_string()),
         enforces_revision: detail.enforced.map(|epoch| epoch.revision),
         away_since: detail.departed_at.map(format::rfc3339),
@@ -134,6 +139,9 @@ fn report_text(node: &v1::NodeRecord, detail: &v1::NodeDetail, now: UnixTime) ->
             None => NodeState::of(node, now).as_str().to_owned(),
         },
     );
+    for block in &detail.blocks {
+        line("blocked", block_text(block, now));
+    }
     if let Some(refused) = &node.refused {
         line("refused", refusal(refused, now));
     }

@@ -2,9 +2,8 @@
 
 mod expired;
 
-use std::time::Duration;
-
-use certus_pki::{Diagnostic, SpiffeId, error_code};
+use certus_client::operator::ManagerClient;
+use certus_pki::{Diagnostic, Reason, SpiffeId, error_code};
 use certus_server::EffectReport;
 use certus_wire::v1;
 use certus_wire::v1::preview_request::Kind;
@@ -14,7 +13,7 @@ use serde::Serialize;
 use crate::args::RemoveNode;
 use crate::context::Context;
 use crate::events::effects;
-use crate::events::enforcement::{EnforcementData, enforced, note_lists, serials, wait};
+use crate::events::enforcement::{EnforcementData, enforced, note_lists, serials, wait_for_withdrawal};
 use crate::output::format;
 use crate::output::terminal::{Exit, Terminal, count};
 
@@ -42,35 +41,30 @@ pub(crate) async fn run(context: &Context, remove: RemoveNode) -> Result<Exit, D
         (id, None) => id.as_deref().unwrap_or_default(),
     };
     let managers = context.managers().await?;
-    let detail = managers.node(id).await?;
+    let request =
+        |name: &str| v1::RevokeRequest { name: name.to_owned(), reason: remove.reason.number().into() };
+    let (identity, detail) = match managers.node(id).await {
+        Ok(detail) => (detail.node.as_ref().map(|node| node.identity.clone()).unwrap_or_default(), detail),
+        Err(why) if why.code == error_code::UNKNOWN_NODE => {
+            (deleted_node(&managers, id, why, request).await?, v1::NodeDetail::default())
+        }
+        Err(why) => return Err(why),
+    };
     // Check this before the prompt.
     refuse_manager(&detail)?;
-    let identity = detail.node.as_ref().map(|node| node.identity.clone()).unwrap_or_default();
     if remove.dry_run {
-        if detail.revoked_at.is_some() {
-            return Ok(effects::report_dry_run(context, &[]));
-        }
-        let request = v1::RevokeRequest { name: identity, reason: remove.reason.number().into() };
-        return effects::dry_run(context, &managers, Kind::Revoke(request)).await;
+        return match effects::dry_run(context, &managers, Kind::Revoke(request(&identity))).await {
+            Err(why) if why.code == error_code::ALREADY_REVOKED => Ok(effects::report_dry_run(context, &[])),
+            done => done,
+        };
     }
-    if !remove.yes && detail.revoked_at.is_none() {
+    if !remove.yes && detail.node.is_some() && detail.revoked_at.is_none() {
         confirm(context.terminal, id, &detail)?;
     }
-    // Use the full name, because another role may have the same id. A revoked node is already removed.
-    let (reply, reason) = match detail.revoked_at {
-        None => (managers.revoke(&identity, remove.reason).await?, remove.reason.to_string()),
-        Some(since) => {
-            let since = format::at(since).relative_to(format::now());
-            let reason = format::reason(detail.reason);
-            context.terminal.note(&format!("{id} was already revoked {since} ({reason})"));
-            (managers.revoked(&identity).await?, reason)
-        }
-    };
+    let (reply, reason) = block(context, &managers, &identity, &detail, remove.reason).await?;
     let epoch = reply.epoch.unwrap_or_default();
-    let enforcement = match remove.wait {
-        true => Some(wait(&managers, epoch, Duration::from_secs(remove.timeout.secs().into())).await?),
-        false => None,
-    };
+    let enforcement =
+        wait_for_withdrawal(&managers, epoch, &reply.certs, remove.wait.then_some(remove.timeout)).await?;
     let report = Report {
         removed: identity.clone(),
         serials: serials(&reply),
@@ -95,6 +89,93 @@ pub(crate) async fn run(context: &Context, remove: RemoveNode) -> Result<Exit, D
     Ok(if unfinished { Exit::Problems } else { Exit::Done })
 }
 
+/// Returns the identity of a node that a rule has admitted, and whose record was deleted after its expiry.
+async fn deleted_node(
+    managers: &ManagerClient,
+    id: &str,
+    unknown: Diagnostic,
+    request: impl Fn(&str) -> v1::RevokeRequest,
+) -> Result<String, Diagnostic> {
+    let cluster = managers.cluster().uri();
+    let candidates = [
+        format!("{cluster}/worker/{id}"),
+        format!("{cluster}/client/{id}"),
+        format!("{cluster}/{id}"),
+        id.to_owned(),
+    ];
+    let candidates: Vec<SpiffeId> = candidates.iter().filter_map(|name| name.parse().ok()).collect();
+    let mut found = Vec::new();
+    for node in candidates.iter().map(SpiffeId::to_string) {
+        if managers.node(&node).await.is_ok() {
+            // Several nodes on record have this id.
+            return Err(unknown);
+        }
+        match managers.preview(Kind::Revoke(request(&node))).await {
+            Err(why) if why.code == error_code::UNKNOWN_NODE => {}
+            Err(why) if why.code != error_code::ALREADY_REVOKED && managers.blocks().await.is_ok() => {
+                return Err(why);
+            }
+            Err(why) if why.code != error_code::ALREADY_REVOKED => {}
+            _ => found.push(node),
+        }
+    }
+    match (found.pop(), candidates.first()) {
+        (Some(node), _) if found.is_empty() => Ok(node),
+        (Some(_), _) => {
+            Err(Diagnostic::new(error_code::UNKNOWN_NODE, format!("`{id}` is the id of several nodes"))
+                .hint("use ROLE/ID"))
+        }
+        (None, Some(node)) => Err(unknown.hint(format!(
+            "certus node list; to keep out an id that has never joined: certus block add {}/{}",
+            node.role, node.id
+        ))),
+        (None, _) => Err(unknown),
+    }
+}
+
+/// Revokes a node in any state, and makes sure that it is blocked. Returns the reason on record too.
+async fn block(
+    context: &Context,
+    managers: &ManagerClient,
+    identity: &str,
+    detail: &v1::NodeDetail,
+    reason: Reason,
+) -> Result<(v1::RevokeReply, String), Diagnostic> {
+    let is_revoked = |why: &Diagnostic| why.code == error_code::ALREADY_REVOKED;
+    let mut reply = match managers.revoke(identity, reason).await {
+        Err(why) if is_revoked(&why) => {
+            // An earlier manager gives this answer also for a node that its rule admits again.
+            if detail.admission.is_some() {
+                managers.blocks().await?;
+            }
+            let id = format::short_node(identity);
+            let Some(since) = detail.revoked_at else {
+                context.terminal.note(&format!("{id} was already blocked"));
+                let epoch = managers.status().await?.epoch;
+                return Ok((v1::RevokeReply { epoch, ..Default::default() }, reason.to_string()));
+            };
+            let (since, reason) =
+                (format::at(since).relative_to(format::now()), format::reason(detail.reason));
+            context.terminal.note(&format!("{id} was already revoked {since} ({reason})"));
+            return Ok((managers.revoked(identity).await?, reason));
+        }
+        reply => reply?,
+    };
+    // For the sake of `--expired`, the first revocation of a pod that has expired sets no block.
+    let newest =
+        detail.node.as_ref().and_then(|node| node.newest.as_ref()).filter(|_| detail.revoked_at.is_none());
+    if newest.is_some()
+        && reply.certs.is_empty()
+        && reply.effects.iter().all(|effect| effect.subject != "block")
+    {
+        match managers.revoke(identity, reason).await {
+            Err(why) if is_revoked(&why) => {}
+            second => reply.effects.extend(second?.effects),
+        }
+    }
+    Ok((reply, reason.to_string()))
+}
+
 fn refuse_manager(detail: &v1::NodeDetail) -> Result<(), Diagnostic> {
     let Some(manager) = &detail.manager else { return Ok(()) };
     let id = format::short_node(&manager.node);
@@ -112,9 +193,7 @@ fn confirm(terminal: Terminal, id: &str, detail: &v1::NodeDetail) -> Result<(), 
         return Err(not_removed("removing a node needs a confirmation, and this is not a terminal"));
     }
     let certs = count(detail.live.len() as u64, "certificate");
-    let question = format!(
-        "Remove {id}? This revokes its {certs} and cuts its connections. To come back it must join again."
-    );
+    let question = format!("Remove {id}? This revokes its {certs}, and blocks its id.");
     match Confirm::new(&question).with_default(false).prompt() {
         Ok(true) => Ok(()),
         Ok(false) | Err(_) => Err(not_removed("not removed")),
@@ -123,16 +202,20 @@ fn confirm(terminal: Terminal, id: &str, detail: &v1::NodeDetail) -> Result<(), 
 
 fn report_text(identity: &str, certs: u64, revision: u64) -> String {
     let node = format::short_node(identity);
+    let pad = 10usize.saturating_sub(node.chars().count()).max(2);
+    let live = match certs {
+        0 => String::new(),
+        _ => format!(
+            "nodes     reject it when they receive this, and cut its connections unless `on_revocation` keeps them\n\
+             {node}{:<pad$}stops when it receives this\n",
+            ""
+        ),
+    };
     let certs = count(certs, "certificate");
     let back = identity.parse::<SpiffeId>().map(|node| certus_client::readmission::readmission_hint(&node));
     format!(
-        "removed   {node}   {certs} revoked   revision {revision}\n\
-         nodes     reject it and cut its connections when they receive this\n\
-         {node}{:<pad$}stops when it receives this\n\
-         back      {}",
-        "",
-        back.unwrap_or_default(),
-        pad = 10usize.saturating_sub(node.chars().count()).max(2),
+        "removed   {node}   {certs} revoked   revision {revision}\n{live}back      {}",
+        back.unwrap_or_default()
     )
 }
 

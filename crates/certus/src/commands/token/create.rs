@@ -1,5 +1,6 @@
 //! `certus token create`: creates a token; standard output has nothing else.
 
+use certus_client::view::blocks::target_text;
 use certus_pki::{Diagnostic, JoinToken, defaults, error_code};
 use certus_wire::v1;
 use serde::Serialize;
@@ -82,6 +83,19 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
                 "{role} {id} already exists, and only its own key can join with this token; for a new key, add --replace"
             ));
         }
+    }
+    if let Some(name) = create.id.as_ref().map(|id| format!("{role}/{id}"))
+        && let Ok(blocks) = managers.blocks().await
+        && blocks.iter().any(|block| target_text(block.target.as_ref()) == name)
+    {
+        context.terminal.note(&match create.replace {
+            true => format!(
+                "{name} is blocked; its next join ends that, with this token or by a rule that admits the id"
+            ),
+            false => {
+                format!("{name} is blocked, so this token admits nobody until: certus block remove {name}")
+            }
+        });
     }
     if !context.terminal.json() {
         let whom = match (&create.id, uses) {

@@ -58,20 +58,13 @@ pub(crate) fn listed(world: &World, option: &str) -> Vec<Value> {
 }
 
 #[test]
-fn a_revocation_by_name_names_the_certificates_that_stay_valid() {
+fn a_revocation_by_name_leaves_no_certificate_valid() {
     let world = World::new();
     let manager = manager(&world, port());
     agents(&world, &manager, &["a", "b"], &[]);
     let revoked = world.run(&["cert", "revoke", NAME, "--json"]).ok().json();
-    let others = revoked["still_valid"].as_array().unwrap();
-    assert_eq!(others.len(), 1, "{revoked}");
-    assert_ne!(others[0]["serial"], revoked["serials"][0]);
-    let command = others[0]["revoke"].as_str().unwrap();
-    // The newest one is revoked already: the error names the other too.
-    let again = world.run(&["cert", "revoke", NAME]).failed(1, "CT-2214").stderr;
-    assert!(again.contains(command), "{again}");
-    let words: Vec<&str> = command.split(' ').skip(1).collect();
-    world.run(&words).ok();
+    assert_eq!(revoked["serials"].as_array().unwrap().len(), 2, "{revoked}");
+    assert_eq!(revoked["still_valid"], Value::Null);
     assert_eq!(listed(&world, "--services"), [] as [Value; 0]);
     let again = world.run(&["cert", "revoke", NAME]).failed(1, "CT-2214").stderr;
     assert!(!again.contains("certus cert revoke"), "{again}");

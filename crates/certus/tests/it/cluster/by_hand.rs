@@ -96,9 +96,9 @@ fn the_status_warns_in_the_last_third_until_the_certificate_is_issued_again() {
     assert_eq!(due(), Some(1));
     run(&world, &format!("{issue} --force")).ok();
     assert_eq!(due(), Some(0));
-    assert_eq!(by_hand(&world).len(), 1);
+    assert_eq!(by_hand(&world).len(), 2, "the former one is still valid");
     let revoked = run(&world, "cert revoke app_user").ok().stdout;
-    assert!(revoked.contains("1 other certificate with this name"), "{revoked}");
+    assert!(revoked.contains("2 certificates") && by_hand(&world).is_empty(), "{revoked}");
 }
 
 #[test]

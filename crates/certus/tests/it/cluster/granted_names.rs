@@ -225,7 +225,7 @@ fn commands_and_the_status_say_what_a_worker_has_lost() {
     site.until("the workload has renewed", || site.save("web") != first);
     assert_eq!(world.line("cert revoke spiffe://other/workload/web").code, 1);
     let said = world.line("cert revoke spiffe://prod/workload/web").ok().stdout;
-    assert!(said.contains("with this name. To revoke"), "{said}");
+    assert!(said.contains("2 certificates") && said.contains("certus workload forbid"), "{said}");
     world.line("workload forbid web").ok();
     until("the status names the workload", || status().contains("remove it from `workloads`"), status);
 

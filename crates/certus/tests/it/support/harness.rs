@@ -27,7 +27,7 @@ const COMMAND_MAX: Duration = Duration::from_secs(300);
 pub(crate) const PUBLIC_PORT: &str = "CERTUS_TEST_PUBLIC_PORT";
 
 /// The words of the commands that take access back.
-const WITHDRAWALS: [&str; 5] = ["revoke", "remove", "forbid", "--compromised", "--emergency"];
+const WITHDRAWALS: [&str; 6] = ["block", "revoke", "remove", "forbid", "--compromised", "--emergency"];
 
 /// The output and exit code of a command.
 pub(crate) struct Said {

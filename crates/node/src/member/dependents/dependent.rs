@@ -105,6 +105,8 @@ pub(crate) struct Dependent {
     order: Order,
     /// The newest certificate, and when it is due.
     current: Option<(Arc<Certified>, UnixTime)>,
+    /// True if it ended with the worker's own certificate when it came.
+    is_capped: bool,
     /// Every attempt has the same key, so a lost answer leaves no second certificate on record.
     next_key: Option<Arc<PrivateKey>>,
     /// The attempts that failed in a row.
@@ -128,14 +130,18 @@ impl Dependent {
             state.is_incomplete = matches!(order.holder, Holder::Workload(_));
             state.cert = stored.as_ref().map(|stored| (stored.id, stored.leaf.not_after));
         });
+        let current = stored.map(|stored| with_due_time(stored, &all.0.credentials));
         Dependent {
+            is_capped: current
+                .as_ref()
+                .is_some_and(|(stored, _)| own_leaf_ending_with(stored, &all.0.credentials).is_some()),
             credentials: all.0.credentials.clone(),
             to_renew: all.0.to_renew.subscribe(),
             connected: all.0.connected.subscribe(),
             all,
             reporter,
             order,
-            current: stored.map(with_due_time),
+            current,
             next_key: None,
             failures: 0,
             short_lived: 0,
@@ -163,7 +169,8 @@ impl Dependent {
                 };
                 self.failures = 0;
                 self.next_key = None;
-                self.current = Some(with_due_time(certified.clone()));
+                self.current = Some(with_due_time(certified.clone(), &self.credentials));
+                self.is_capped = own_leaf_ending_with(certified, &self.credentials).is_some();
                 let cert = Some((certified.id, certified.leaf.not_after));
                 self.reporter.update(|state| (state.cert, state.refusal) = (cert, None));
                 tracing::info!(name, serial = %certified.id.serial, not_after = %certified.leaf.not_after,
@@ -196,6 +203,13 @@ impl Dependent {
             let now = self.credentials.now();
             let wait = match &self.current {
                 Some((current, due)) if now < *due && !self.must_replace(current) => time_until(*due, now),
+                // The next one would end no later, so the worker renews first.
+                Some((current, _))
+                    if own_leaf_ending_with(current, &self.credentials).is_some()
+                        && !self.must_replace(current) =>
+                {
+                    CHECK_INTERVAL
+                }
                 _ => self.attempted_at.map_or(Duration::ZERO, |at| self.pause.saturating_sub(at.elapsed())),
             };
             if wait.is_zero() {
@@ -215,7 +229,10 @@ impl Dependent {
     }
 
     fn must_replace(&self, current: &Certified) -> bool {
-        self.to_renew.borrow().contains(&current.id)
+        let own_end = self.credentials.current().identity().map(|own| own.leaf().not_after);
+        let has_shorter_right = self.is_capped && own_end.is_some_and(|end| end < current.leaf.not_after);
+        has_shorter_right
+            || self.to_renew.borrow().contains(&current.id)
             || self.credentials.current().bundle().revocation(&current.id).is_some()
     }
 
@@ -244,7 +261,15 @@ impl Dependent {
     }
 }
 
-fn with_due_time(certified: Arc<Certified>) -> (Arc<Certified>, UnixTime) {
-    let due = renewal_due(&certified.leaf, jitter());
+/// Returns the worker's own certificate if `certified` ends with it, as those of a worker by a rule do.
+fn own_leaf_ending_with(certified: &Certified, credentials: &Credentials) -> Option<Certificate> {
+    let own = credentials.current().identity()?.leaf().clone();
+    (own.not_after == certified.leaf.not_after).then_some(own)
+}
+
+/// A certificate that ends with the worker's is due with it, so that it outlasts the same outage of the managers.
+fn with_due_time(certified: Arc<Certified>, credentials: &Credentials) -> (Arc<Certified>, UnixTime) {
+    let own = own_leaf_ending_with(&certified, credentials);
+    let due = renewal_due(own.as_ref().unwrap_or(&certified.leaf), jitter());
     (certified, due)
 }

@@ -1,6 +1,8 @@
 //! Describes the audit records of the feature `life-cycle`.
 
-use certus_ca::{Event, LifeCycleEvent, Selection, Terms, TokenName};
+use certus_ca::{
+    Block, BlockTarget, Event, LifeCycleEvent, Selection, ServiceEvent, Suspendable, Terms, TokenName,
+};
 use certus_pki::TokenId;
 
 type Facts = Vec<(&'static str, String)>;
@@ -111,6 +113,36 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
                 [vec![("node", node.to_string())], fact("rule", rule), origin, fact("certificate", serial)];
             (if *is_renewal { "node_renewed" } else { "node_joined" }, facts.concat())
         }
+        LifeCycleEvent::Blocked { target, reason, message } => {
+            let message = Some(message).filter(|message| !message.is_empty());
+            (
+                "block_set",
+                [party(target), vec![("reason", reason.to_string())], fact("message", &message)].concat(),
+            )
+        }
+        LifeCycleEvent::BlockEnded { block: Block { target, .. } }
+        | LifeCycleEvent::UnblockRequested { target } => ("block_ended", party(target)),
+        LifeCycleEvent::AddressesRecorded { subject, addresses } => (
+            "addresses_recorded",
+            [party(&BlockTarget::Subject(subject.clone())), list("addresses", addresses.iter())].concat(),
+        ),
+        LifeCycleEvent::IncidentsConfirmed { kind, incidents, unchanged_since } => {
+            let (name, facts) = match kind {
+                Suspendable::Accounts => describe(&LifeCycleEvent::AccountsConfirmed {
+                    account: None,
+                    unchanged_since: Some(*unchanged_since),
+                }),
+                Suspendable::WorkloadRules => {
+                    super::describe(&Event::Service(ServiceEvent::RulesConfirmed {
+                        unchanged_since: *unchanged_since,
+                    }))
+                }
+                Suspendable::AdmissionRules => {
+                    describe(&LifeCycleEvent::RulesConfirmed { unchanged_since: *unchanged_since })
+                }
+            };
+            (name, [facts, list("incidents", incidents.iter())].concat())
+        }
         LifeCycleEvent::BackupMade => ("backup_made", Vec::new()),
         LifeCycleEvent::CallRefused { call, why } => {
             ("call_refused", vec![("call", call.clone()), ("why", why.clone())])
@@ -130,6 +162,16 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
         LifeCycleEvent::FinishRequested { root } => {
             ("root_rotation_finish_requested", vec![("root", root.to_string())])
         }
+    }
+}
+
+fn party(target: &BlockTarget) -> Facts {
+    match target {
+        BlockTarget::Id(node) => vec![("node", node.to_string())],
+        BlockTarget::Subject(subject) => {
+            vec![("issuer", subject.issuer.clone()), ("subject", subject.sub.clone())]
+        }
+        BlockTarget::Address(address) => vec![("address", address.clone())],
     }
 }
 

@@ -1,8 +1,11 @@
 //! Events and their effects: dry runs, and the commands that concern several holders.
 
-use certus_ca::{Command, Effects, LifeCycleCommand, Reply, Selection, ServiceCommand, ServiceReply};
+use certus_ca::{
+    BlockTarget, Command, Effects, LifeCycleCommand, Reply, Selection, ServiceCommand, ServiceReply,
+    Suspendable,
+};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Feature, Grant, Role, SpiffeId, UnixTime, error_code};
+use certus_pki::{Feature, Grant, Reason, Role, SpiffeId, UnixTime, error_code};
 use certus_wire::v1::{self, event_request, preview_request, selection};
 use certus_wire::{cert_id_to_wire, epoch_to_wire, parsed};
 use tonic::Status;
@@ -12,7 +15,7 @@ use super::{Cluster, unexpected_reply};
 use crate::api::{refuse, reports, resolve_name};
 use crate::effects::to_wire;
 use crate::managers::remove::revoke_compromised::Reporter;
-use crate::state::features::{adoption_of_life_cycle, use_feature};
+use crate::state::features::{adoption_of, use_feature};
 
 impl Cluster {
     /// Proposes a command, and returns its effects too.
@@ -56,20 +59,21 @@ impl Cluster {
                 vec![Command::SetGrant { node, grant, by: by.node.clone() }]
             }
             Kind::Event(event) => {
-                let adoption =
-                    adoption_of_life_cycle(&context.managers, None).await.map_err(|error| refuse(&error))?;
+                let adoption = adoption_of(&context.managers, &[Feature::LifeCycle], None)
+                    .await
+                    .map_err(|error| refuse(&error))?;
                 if adoption.is_none() {
                     self.use_life_cycle(event).await?;
                 }
-                adoption.into_iter().flatten().chain([self.command_of(event, by.node.clone())?]).collect()
+                adoption.into_iter().flatten().chain(self.commands_of(event, by.node).await?).collect()
             }
         };
+        let commands = [self.use_withdrawals(&commands, true).await?, commands].concat();
         let effects = context.state.preview(&commands).await.map_err(|error| refuse(&error))?;
-        let connections = match &effects.revoked[..] {
-            [] => None,
-            revoked => Some(reports::ended_by(context, revoked).await.map_err(|error| refuse(&error))?),
-        };
-        Ok(v1::PreviewReply { effects: self.effects_to_wire(&effects), connections })
+        let wire = self.effects_to_wire(&effects);
+        let connections =
+            reports::ended_by(context, &effects.revoked, &wire).await.map_err(|error| refuse(&error))?;
+        Ok(v1::PreviewReply { effects: wire, connections })
     }
 
     fn require_admin(&self, by: &SpiffeId) -> Result<(), Status> {
@@ -90,21 +94,24 @@ impl Cluster {
         request: &v1::EventRequest,
         by: SpiffeId,
     ) -> Result<v1::EventReply, Status> {
-        let command = self.command_of(request, by.clone())?;
+        self.context.state.catch_up().await;
+        let commands = self.commands_of(request, &by).await?;
         self.use_life_cycle(request).await?;
-        if command.feature() == Some(Feature::AdmissionRules) {
+        if commands.iter().any(|command| command.feature() == Some(Feature::AdmissionRules)) {
             self.use_rules().await?;
         }
-        self.context.state.catch_up().await;
-        let (
-            Reply::Done { revision }
-            | Reply::AdoptedCertRevoked { revision, .. }
-            | Reply::Service(ServiceReply::RulesChanged { revision }),
-            effects,
-        ) = self.commit(command).await?
-        else {
-            return Err(unexpected_reply());
-        };
+        self.use_withdrawals(&commands, false).await?;
+        // A command that the rules refuse is proposed all the same, for the audit record.
+        let effects = self.context.state.preview(&commands).await.unwrap_or_default();
+        let mut revision = 0;
+        for command in &commands {
+            revision = match self.propose(command).await? {
+                Reply::Done { revision }
+                | Reply::AdoptedCertRevoked { revision, .. }
+                | Reply::Service(ServiceReply::RulesChanged { revision }) => revision,
+                _ => return Err(unexpected_reply()),
+            };
+        }
         info!(revoked = effects.revoked.len(), %by, revision, "an event concerns several holders");
         Ok(self.event_reply(revision, effects))
     }
@@ -155,6 +162,28 @@ impl Cluster {
         to_wire(effects).into_iter().chain(behind).collect()
     }
 
+    /// Returns the commands of an event. Most have one.
+    async fn commands_of(&self, request: &v1::EventRequest, by: &SpiffeId) -> Result<Vec<Command>, Status> {
+        if let Some(event_request::Kind::CompromisedOperator(address)) = &request.kind
+            && address.contains('@')
+        {
+            let clients = self.context.state.scan(|view| certus_ca::clients_with_address(view, address));
+            let report = |node| LifeCycleCommand::ReportOperator { node, by: by.clone() };
+            let (target, reason) = (BlockTarget::address(address), Reason::KeyCompromise);
+            let block = LifeCycleCommand::Block { target, reason, message: String::new(), by: by.clone() };
+            let reports = clients.map_err(|error| refuse(&error))?.into_iter().map(report);
+            return Ok([block].into_iter().chain(reports).map(Command::from).collect());
+        }
+        let command = self.command_of(request, by.clone())?;
+        let unrecorded = match &command {
+            Command::LifeCycle(LifeCycleCommand::Block { target: BlockTarget::Id(node), reason, .. }) => {
+                self.unrecorded_revocations(|cert| cert.node == node.to_string(), *reason, by).await?
+            }
+            _ => Vec::new(),
+        };
+        Ok([vec![command], unrecorded].concat())
+    }
+
     fn command_of(&self, request: &v1::EventRequest, by: SpiffeId) -> Result<Command, Status> {
         use event_request::Kind;
         let malformed = |error: certus_wire::Malformed| refuse(&error);
@@ -199,6 +228,26 @@ impl Cluster {
             Kind::RemoveRule(remove) => LifeCycleCommand::RemoveRule {
                 name: parsed("name", &remove.name).map_err(malformed)?,
                 revoke: remove.revoke,
+                by,
+            },
+            Kind::Block(block) => LifeCycleCommand::Block {
+                target: self.block_target(block.target.as_ref())?,
+                reason: certus_wire::reason(block.reason).map_err(malformed)?,
+                message: block.message.clone(),
+                by,
+            },
+            Kind::Unblock(target) => {
+                LifeCycleCommand::Unblock { target: self.block_target(Some(target))?, by }
+            }
+            Kind::ConfirmIncidents(confirm) => LifeCycleCommand::ConfirmIncidents {
+                kind: match confirm.kind() {
+                    v1::confirm_incidents::Kind::Unspecified => return Err(unknown_kind()),
+                    v1::confirm_incidents::Kind::Accounts => Suspendable::Accounts,
+                    v1::confirm_incidents::Kind::WorkloadRules => Suspendable::WorkloadRules,
+                    v1::confirm_incidents::Kind::AdmissionRules => Suspendable::AdmissionRules,
+                },
+                incidents: confirm.incidents.clone(),
+                unchanged_since: UnixTime::from_secs(confirm.unchanged_since),
                 by,
             },
             Kind::ConfirmRules(since) => {
@@ -246,7 +295,7 @@ fn read_selection(selection: &v1::Selection) -> Result<Selection, Status> {
     read.map_err(|error| refuse(&error))
 }
 
-fn unknown_kind() -> Status {
+pub(super) fn unknown_kind() -> Status {
     refuse(
         &Diagnostic::new(error_code::BAD_MESSAGE, "the request names nothing that this manager knows")
             .hint("upgrade the managers"),

@@ -1,11 +1,12 @@
-//! Revokes one node or certificate by its name.
+//! Revokes a node, a certificate, or all certificates with a name.
 
-use certus_ca::{
-    Command, LifeCycleCommand, NodeRecord, NodeState, Outcome, Reply, ServiceReply, Subject, Target,
-};
+use std::collections::BTreeSet;
+
+use certus_ca::{Command, LifeCycleCommand, NodeRecord, Outcome, Reply, ServiceReply, Subject, Target};
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Grant, SpiffeId, error_code};
+use certus_pki::{Feature, Grant, Reason, SpiffeId, error_code};
 use certus_wire::{cert_id_to_wire, epoch_to_wire, v1};
+use futures_util::future::join_all;
 use tonic::Status;
 use tracing::info;
 
@@ -24,14 +25,20 @@ impl Cluster {
     ) -> Result<v1::RevokeReply, Status> {
         let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
         let commands = self.revocations(request, &by).await?;
+        self.use_withdrawals(&commands, false).await?;
         let whole_node = matches!(commands.first(), Some(Command::Revoke { target: Target::Node(_), .. }));
         // A command that the rules refuse is proposed all the same, for the audit record.
         let effects = self.context.state.preview(&commands).await.unwrap_or_default();
         let mut node = None;
         let mut certs = Vec::new();
         let mut revision = 0;
-        for command in &commands {
-            revision = match self.propose(command).await? {
+        // A client that renews each hour has thousands of valid certificates. A node comes before its unrecorded ones.
+        let mut replies = Vec::new();
+        for batch in commands.chunks(if whole_node { 1 } else { certus_ca::limits::STEPS_AT_ONCE }) {
+            replies.extend(join_all(batch.iter().map(|command| self.propose(command))).await);
+        }
+        for reply in replies {
+            let own = match reply? {
                 Reply::Revoked { node: of, certs: revoked, revision } => {
                     node = Some(of);
                     certs = revoked;
@@ -45,9 +52,10 @@ impl Cluster {
                 Reply::Done { revision } => revision,
                 _ => return Err(unexpected_reply()),
             };
+            revision = revision.max(own);
         }
         // Also report the certificates with the same compromised key, and the unrecorded ones.
-        let named: std::collections::BTreeSet<_> = certs.iter().copied().collect();
+        let named: BTreeSet<_> = certs.iter().copied().collect();
         certs.extend(effects.revoked.iter().filter(|cert| !named.contains(cert)));
         let epoch = self.epoch_at(revision);
         self.context.presence.committed(epoch);
@@ -80,41 +88,67 @@ impl Cluster {
         by: &SpiffeId,
     ) -> Result<Vec<Command>, Status> {
         let reason = certus_wire::reason(request.reason).map_err(|error| refuse(&error))?;
-        let adopted = self.context.state.read(|view| resolve_name::adopted_holder(view, &request.name));
-        let adopted = adopted.map_err(|error| refuse(&error))?;
-        if !adopted.is_empty() {
-            let revoke = |cert| Command::Revoke { target: Target::Cert(cert), reason, by: by.clone() };
-            return Ok(adopted.into_iter().map(revoke).collect());
+        let (state, name) = (&self.context.state, &request.name);
+        let revoke = |target| Command::Revoke { target, reason, by: by.clone() };
+        let same = state
+            .scan(|view| resolve_name::same_name(view, name, state.now()))
+            .map_err(|error| refuse(&error))?;
+        // The revocation of a stolen key also ends the other certificates with that key.
+        let ends_key = reason == Reason::KeyCompromise
+            && state.uses(Feature::LifeCycle).map_err(|error| refuse(&error))?;
+        let mut keys = BTreeSet::new();
+        let services = same.services.iter().filter(|cert| keys.insert(cert.key_hash) || !ends_key);
+        let certs = services.map(|cert| cert.cert).chain(same.adopted.iter().map(|cert| cert.cert));
+        let commands: Vec<Command> = certs.map(|cert| revoke(Target::Cert(cert))).collect();
+        if !commands.is_empty() {
+            return Ok(commands);
         }
-        let name = &request.name;
-        let on_record = self.revocation(request, by);
-        // A client whom a rule has admitted is deleted after its expiry, and can still be blocked.
-        let named = resolve_name::identity(&self.context.identity.cluster, name);
-        if let Some(node) = named.filter(|node| on_record.is_err() && node.role == certus_pki::Role::Client)
-            && matches!(self.context.state.read(|view| certus_ca::node(view, &node)), Ok(None))
+        let mut on_record = self.revocation(request, by);
+        // A node whom a rule has admitted is deleted after its expiry, and can still be blocked.
+        if self.find(name).is_err()
+            && let Ok([node]) = state.read(|view| resolve_name::ever_known(view, name)).as_deref()
+            && matches!(state.read(|view| certus_ca::node(view, node)), Ok(None))
         {
-            let block = vec![Command::Revoke { target: Target::Node(node), reason, by: by.clone() }];
-            if self.context.state.preview(&block).await.is_ok() {
-                return Ok(block);
-            }
+            on_record = Ok(revoke(Target::Node(node.clone())));
         }
         let node = match &on_record {
-            Ok(Command::Revoke { target: Target::Node(node), .. }) => Some(node.clone()),
+            Ok(Command::Revoke { target: Target::Node(node), .. }) => Some(node.to_string()),
             Ok(Command::Revoke { .. }) => return on_record.map(|command| vec![command]),
             _ => None,
         };
-        let mut seen = restored::everywhere(&self.context).await.map_err(|error| refuse(&error))?.certs;
-        let read = |node: &SpiffeId| self.context.state.read(|view| certus_ca::node(view, node));
-        let is_unknown = |node: &str| node.parse().is_ok_and(|node| matches!(read(&node), Ok(None)));
-        seen.retain(|cert| match &node {
-            Some(node) => cert.node == node.to_string(),
-            None if certus_wire::cert_id(cert.id.as_ref())
-                .is_ok_and(|id| name.parse().ok() == Some(id.serial)) =>
-            {
-                true
+        let is_unknown = |node: &str| {
+            node.parse().is_ok_and(|node| matches!(state.read(|view| certus_ca::node(view, &node)), Ok(None)))
+        };
+        let is_meant = |cert: &v1::UnrecordedCert| match &node {
+            Some(node) => cert.node == *node,
+            None => {
+                certus_wire::cert_id(cert.id.as_ref()).is_ok_and(|id| name.parse().ok() == Some(id.serial))
+                    || (cert.node.ends_with(&format!("/{name}")) && is_unknown(&cert.node))
             }
-            None => cert.node.ends_with(&format!("/{name}")) && is_unknown(&cert.node),
-        });
+        };
+        let mut commands = self.unrecorded_revocations(is_meant, reason, by).await?;
+        if commands.is_empty() {
+            return Ok(vec![on_record?]);
+        }
+        // A node that was revoked before may have called with such a certificate since.
+        if let (Some(_), Ok(command)) = (node, on_record)
+            && state.preview(std::slice::from_ref(&command)).await.is_ok()
+        {
+            commands.insert(0, command);
+        }
+        Ok(commands)
+    }
+
+    /// Returns the commands that revoke the certificates of one node which managers have seen since a restore, and
+    /// which are not on record.
+    pub(super) async fn unrecorded_revocations(
+        &self,
+        is_meant: impl Fn(&v1::UnrecordedCert) -> bool,
+        reason: Reason,
+        by: &SpiffeId,
+    ) -> Result<Vec<Command>, Status> {
+        let mut seen = restored::everywhere(&self.context).await.map_err(|error| refuse(&error))?.certs;
+        seen.retain(is_meant);
         let is_one_node = seen.iter().all(|cert| cert.node == seen[0].node);
         let mut commands = Vec::new();
         for cert in seen.into_iter().filter(|_| is_one_node) {
@@ -124,11 +158,6 @@ impl Cluster {
             if self.context.state.preview(std::slice::from_ref(&command)).await.is_ok() {
                 commands.push(command);
             }
-        }
-        // A node that was revoked before may have called with such a certificate since.
-        let record = node.as_ref().map(read).transpose().map_err(|error| refuse(&error))?.flatten();
-        if commands.is_empty() || record.is_some_and(|record| record.state == NodeState::Active) {
-            commands.insert(0, on_record?);
         }
         Ok(commands)
     }

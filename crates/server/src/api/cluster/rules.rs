@@ -1,6 +1,6 @@
 //! Adds, lists and tests the rules that admit nodes by their tokens.
 
-use certus_ca::{AdmissionRule, LifeCycleCommand, Login};
+use certus_ca::{AdmissionRule, LifeCycleCommand, Login, TokenSubject};
 use certus_pki::{Diagnostic, Feature, Lifetime, SpiffeId, UnixTime, defaults, error_code};
 use certus_wire::status::explanation_to_wire;
 use certus_wire::{Malformed, parsed, v1};
@@ -10,7 +10,7 @@ use tracing::info;
 use super::Cluster;
 use super::outstanding::names;
 use crate::api::refuse;
-use crate::issuing::admission::Wish;
+use crate::issuing::admission::{Candidate, Wish};
 use crate::state::features::use_feature;
 
 impl Cluster {
@@ -38,6 +38,10 @@ impl Cluster {
             return Err(refuse(&why.hint("--issuer must be exactly the claim `iss`. --issuer-roots names the roots of a private server, and --keys a fixed JWK set")));
         }
         self.use_rules().await?;
+        // Managers without this feature would admit the rule's pods by a laxer rule.
+        if rule.claims.iter().any(|(name, _)| name == certus_wire::REVIEW_CLAIM) {
+            use_feature(&context.managers, Feature::Withdrawals).await.map_err(|error| refuse(&error))?;
+        }
         let name = rule.name.clone();
         self.propose(&LifeCycleCommand::SetRule { rule, replace: request.replace, by: by.clone() }.into())
             .await?;
@@ -133,7 +137,28 @@ impl Cluster {
                     .collect(),
             });
         }
-        Ok(v1::RuleTest { rules, refusal: judgement.choose(&wish).err().as_ref().map(explanation_to_wire) })
+        let refusal = match judgement.choose(&wish) {
+            Err(why) => Some(why),
+            Ok((Candidate { rule, .. }, granted)) => {
+                let node = SpiffeId { role: rule.role, id: granted.id.clone(), ..context.identity.clone() };
+                let subject = TokenSubject {
+                    issuer: rule.issuer.clone(),
+                    sub: judgement.claims.registered.subject.clone(),
+                };
+                let (addresses, now) = (certus_ca::addresses_in(&judgement.claims), context.state.now());
+                let refusal = context.state.read(|view| {
+                    certus_ca::refusal_by_blocks(
+                        view,
+                        now,
+                        &node,
+                        (&subject, rule.login.is_some()),
+                        &addresses,
+                    )
+                });
+                refusal.map_err(|error| refuse(&error))?.as_ref().map(certus_pki::Explain::explain)
+            }
+        };
+        Ok(v1::RuleTest { rules, refusal: refusal.as_ref().map(explanation_to_wire) })
     }
 
     /// Returns the origin of a node that a rule has admitted, and the lifetime that the rule gives now.

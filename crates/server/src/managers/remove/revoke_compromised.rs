@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use tracing::warn;
 
 use crate::managers::remove::removal::{Removal, Removed};
-use crate::state::features::{adoption_of_life_cycle, use_feature};
+use crate::state::features::{adoption_of, use_feature};
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// Commands that are proposed at once; they share log entries.
@@ -114,7 +114,7 @@ impl Removal {
             let by = by.node.clone();
             return Ok(vec![LifeCycleCommand::Confirm { account: None, unchanged_since, by }.into()]);
         }
-        match adoption_of_life_cycle(&self.managers, Some(node)).await? {
+        match adoption_of(&self.managers, &[Feature::LifeCycle], Some(node)).await? {
             Some(adoption) => commands.extend(adoption.into_iter().chain([report_command(node, by)?])),
             None => commands.extend(state.scan(|view| revocations(view, by, None, state.now()))?),
         }

@@ -8,7 +8,7 @@ use certus_wire::v1::rotate_root_request::Step;
 
 use super::{RootRotator, explain_offline};
 use crate::keys::KeysError;
-use crate::state::features::adoption_of_life_cycle;
+use crate::state::features::adoption_of;
 use crate::state::replicated_state::StateError;
 
 impl RootRotator {
@@ -21,7 +21,9 @@ impl RootRotator {
     ) -> Result<Effects, Diagnostic> {
         let state = &self.managers.state;
         state.catch_up().await;
-        let adoption = adoption_of_life_cycle(&self.managers, None).await.map_err(|error| error.explain())?;
+        let adoption = adoption_of(&self.managers, &[certus_pki::Feature::LifeCycle], None)
+            .await
+            .map_err(|error| error.explain())?;
         let will_adopt = adoption.is_some();
         let mut commands = adoption.unwrap_or_default();
         commands.push(match request.step() {

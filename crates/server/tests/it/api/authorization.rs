@@ -134,6 +134,7 @@ fn effect(call: &str) -> Effect {
         | "Cluster/ListWorkloads"
         | "Cluster/ListRules"
         | "Cluster/TestRules"
+        | "Cluster/ListBlocks"
         | "Cluster/ListFlows"
         | "Cluster/GetReport"
         | "Cluster/Outlook"

@@ -1,5 +1,5 @@
-//! Finds the service certificates that stay valid when the newest certificate with their name is revoked: its
-//! predecessors, and certificates of other holders.
+//! Finds the service certificates that are valid after their name was revoked: those that were issued meanwhile, and
+//! those that a manager of an earlier version leaves.
 
 use certus_client::operator::{ManagerClient, PAGE};
 use certus_pki::{Diagnostic, San, UnixTime};

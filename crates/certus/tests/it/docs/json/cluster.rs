@@ -97,6 +97,9 @@ pub(super) fn nodes(book: &Book) {
     ask("certus admit list", &["admit", "list"]);
     ask("certus admit test", &["admit", "test", "job.jwt"]);
     ask("certus admit confirm", &["admit", "confirm", "--unchanged-since", "1d"]);
+    ask("certus block add", &["block", "add", "ann@example.org", "--wait"]);
+    ask("certus block list", &["block", "list"]);
+    ask("certus block remove", &["block", "remove", "ann@example.org"]);
     ask("certus admit remove", &["admit", "remove", "ci"]);
     world.write(
         "pod.yaml",

@@ -180,7 +180,7 @@ fn managers_and_operators_come_and_go_as_written() {
     reader.output_of(remove);
     log_in(&login.replace("URL", &url), block_with(RUNBOOKS, "approve CODE").lines().last().unwrap());
 
-    let transcript = block_with("docs/life-cycle.md", "--dry-run");
+    let transcript = block_with("docs/life-cycle.md", "m2 --dry-run");
     reader.output_of(transcript.lines().next().unwrap());
     reader.output_of(&format!("{} --yes", block_with(RUNBOOKS, "manager remove m2 --compromised")));
 }

@@ -1,0 +1,203 @@
+//! Sets and ends blocks. A revocation of a node sets one, and a replacement ends it.
+
+use certus_pki::{CertId, Grant, Reason, Role, SpiffeId};
+
+use super::{ChangeSet, withdraw};
+use crate::limits::{ADDRESSES_MAX, BLOCK_TEXT_BYTES_MAX};
+use crate::plan::{Abort, check_not_last, require_grant};
+use crate::read::{self, AnyToken};
+use crate::record::{Addresses, Block, BlockTarget, Event, LifeCycleEvent, NodeState, TokenSubject};
+use crate::refusal::{Refusal, RuleRefusal};
+use crate::store::Table;
+use crate::tables::key;
+
+/// Blocks a party in any state at an operator's request, and returns the revoked certificates.
+pub(super) fn set(
+    change_set: &mut ChangeSet<'_>,
+    target: &BlockTarget,
+    reason: Reason,
+    message: &str,
+    by: &SpiffeId,
+) -> Result<Vec<CertId>, Abort> {
+    check_target(change_set, target)?;
+    check_text("message", message)?;
+    let view = change_set.view;
+    let new = read::new_block(view, target.clone(), by.clone(), change_set.at, reason)?;
+    let covered = read::covered_nodes(view, &new)?;
+    // An operator may remove those who may do no more. The grant of any other client is not on record.
+    let needed = match (target, covered.first()) {
+        (BlockTarget::Id(id), Some(node)) if node.identity == *id => node.grant.max(Grant::Operate),
+        _ => grant_for(target),
+    };
+    require_grant(view, by, needed)?;
+    for node in &covered {
+        let allowed = match read::manager(view, &node.identity)? {
+            Some(_) => "no manager: run `certus manager remove` first",
+            None if node.identity == *by => "not you: another admin can block you",
+            None => {
+                check_not_last(view, node)?;
+                continue;
+            }
+        };
+        return Err(Refusal::out_of_bounds("party of the block", allowed, &node.identity).into());
+    }
+    // A repeated command keeps the first explanation, unless it has one of its own.
+    let block = match read::block(view, target)?.filter(|_| message.is_empty()) {
+        Some(known) => {
+            let reason = if reason == Reason::KeyCompromise { reason } else { known.reason };
+            Block { by: known.by, at: known.at, reason, message: known.message, ..new }
+        }
+        None => Block { message: message.to_owned(), ..new },
+    };
+    let certs = enforce(change_set, &block)?;
+    if let BlockTarget::Address(address) = target {
+        // Their next login shows their addresses.
+        let mut unknown = read::logins_without_address(view, address, change_set.at)?;
+        unknown.retain(|node| node.identity != *by && !change_set.revoked_nodes.contains(&node.identity));
+        withdraw::nodes_without_blame(change_set, &unknown)?;
+    }
+    Ok(certs)
+}
+
+/// Writes a block. Revokes the nodes that it covers, and closes the tokens that would end it.
+pub(super) fn enforce(change_set: &mut ChangeSet<'_>, block: &Block) -> Result<Vec<CertId>, Abort> {
+    if let BlockTarget::Id(id) = &block.target {
+        withdraw::tokens(change_set, |token| names(token, id))?;
+    }
+    withdraw::blocked(change_set, block)
+}
+
+/// Returns the block of an id, unless an open token would end it.
+pub(super) fn final_for(change_set: &ChangeSet<'_>, id: &SpiffeId) -> Result<Option<Block>, Abort> {
+    let has_token = read::open_tokens(change_set.view, change_set.at)?.iter().any(|token| names(token, id));
+    Ok(read::block(change_set.view, &BlockTarget::Id(id.clone()))?.filter(|_| !has_token))
+}
+
+fn names(token: &AnyToken, id: &SpiffeId) -> bool {
+    matches!(token, AnyToken::Node(token) if token.names(id))
+}
+
+/// Ends a block at an operator's request. What it has revoked stays revoked.
+pub(super) fn remove(
+    change_set: &mut ChangeSet<'_>,
+    target: &BlockTarget,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(change_set.view, by, grant_for(target))?;
+    let unknown = || RuleRefusal::NotBlocked { target: target.clone() };
+    let block = read::block(change_set.view, target)?.ok_or_else(unknown)?;
+    end_and_free(change_set, block, by)
+}
+
+/// Ends a block, and frees the id of its revoked node.
+pub(super) fn end_and_free(change_set: &mut ChangeSet<'_>, block: Block, by: &SpiffeId) -> Result<(), Abort> {
+    if let BlockTarget::Id(id) = &block.target
+        && let Some(node) = read::node(change_set.view, id)?.filter(|node| node.state != NodeState::Active)
+        && !withdraw::release(change_set, &node)?
+    {
+        change_set.mark(Table::Meta, key::forgotten(id));
+        if let Some(newest) = read::cert(change_set.view, &node.newest)? {
+            change_set.delete(Table::Meta, key::revoked_pod(newest.not_after, id));
+        }
+    }
+    end(change_set, block, by);
+    Ok(())
+}
+
+/// Ends a block whose id gets a new record in this command. `by` has consented.
+pub(super) fn end(change_set: &mut ChangeSet<'_>, block: Block, by: &SpiffeId) {
+    let row = key::block(&block.target);
+    for subject in &block.subjects {
+        change_set.delete(Table::Meta, [key::blocks_of_subject(subject), row.clone()].concat());
+    }
+    change_set.delete(Table::Meta, row);
+    change_set.audit(Some(by.clone()), Event::LifeCycle(LifeCycleEvent::BlockEnded { block }), None);
+}
+
+/// Notes the end of a block in the audit log. `ended` has those of people whose last end is suspect. Machines get new
+/// keys as a matter of routine, so their blocks are only listed.
+pub(super) fn note_end(ended: &mut Vec<Block>, block: Block, is_suspect: bool) {
+    ended.retain(|earlier| earlier.target != block.target);
+    let is_machine = matches!(&block.target, BlockTarget::Id(id) if id.role != Role::Client);
+    ended.extend((is_suspect && !is_machine).then_some(block));
+}
+
+/// Sets the blocks again that an intruder may have ended, unless they would cover the requester.
+pub(super) fn set_again<'a>(
+    change_set: &mut ChangeSet<'_>,
+    ended: impl Iterator<Item = &'a Block>,
+) -> Result<(), Abort> {
+    for Block { target, by, at, reason, message, .. } in ended.cloned() {
+        let again = Block { message, ..read::new_block(change_set.view, target, by, at, reason)? };
+        let covered = read::covered_nodes(change_set.view, &again)?;
+        if read::block(change_set.view, &again.target)?.is_none()
+            && covered.iter().all(|one| Some(&one.identity) != change_set.by.as_ref())
+        {
+            enforce(change_set, &again)?;
+        }
+    }
+    Ok(())
+}
+
+/// Records the addresses in a verified token. Former ones stay, so that a new address does not evade a block.
+pub(super) fn record_addresses(
+    change_set: &mut ChangeSet<'_>,
+    subject: &TokenSubject,
+    addresses: &[String],
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    addresses.iter().try_for_each(|address| check_text("address", address))?;
+    let mut all: Vec<String> = Vec::new();
+    for address in
+        addresses.iter().take(ADDRESSES_MAX).cloned().chain(read::addresses(change_set.view, subject)?)
+    {
+        let is_blocked =
+            || read::block(change_set.view, &BlockTarget::address(&address)).map(|one| one.is_some());
+        if !all.contains(&address) && (all.len() < ADDRESSES_MAX || is_blocked()?) {
+            all.push(address);
+        }
+    }
+    change_set.put(Table::Meta, key::addresses(subject), &Addresses { subject: subject.clone(), all });
+    Ok(())
+}
+
+/// Returns the grant that is needed to admit the party.
+fn grant_for(target: &BlockTarget) -> Grant {
+    match target {
+        BlockTarget::Id(id) => read::grant_to_admit(id.role),
+        BlockTarget::Subject(_) | BlockTarget::Address(_) => read::grant_to_admit(Role::Client),
+    }
+}
+
+fn check_target(change_set: &ChangeSet<'_>, target: &BlockTarget) -> Result<(), Refusal> {
+    match target {
+        BlockTarget::Id(id) if id.cluster == change_set.cluster.name => Ok(()),
+        BlockTarget::Id(id) => Err(Refusal::UnknownNode { node: id.clone() }),
+        BlockTarget::Subject(TokenSubject { issuer, sub }) if issuer.is_empty() || sub.is_empty() => {
+            Err(Refusal::out_of_bounds("subject", "an issuer and a subject", "an empty text"))
+        }
+        BlockTarget::Subject(TokenSubject { issuer, sub }) => {
+            check_text("issuer", issuer).and_then(|()| check_text("subject", sub))
+        }
+        // A pattern or a link would look like a block, and match nobody.
+        BlockTarget::Address(address)
+            if crate::is_address(address) && !address.contains(['*', ':', '<', ',']) =>
+        {
+            Ok(())
+        }
+        BlockTarget::Address(address) => {
+            let shown = certus_pki::escape::shorten(address, 80);
+            Err(Refusal::out_of_bounds("e-mail address", "one NAME@DOMAIN, without a pattern", shown))
+        }
+    }
+}
+
+fn check_text(what: &str, text: &str) -> Result<(), Refusal> {
+    if text.len() > BLOCK_TEXT_BYTES_MAX || text.contains(certus_pki::escape::is_unprintable) {
+        let allowed = format!("at most {BLOCK_TEXT_BYTES_MAX} bytes of printable text");
+        let actual = if text.len() > BLOCK_TEXT_BYTES_MAX { "a longer text" } else { "a control character" };
+        return Err(Refusal::out_of_bounds(what, allowed, actual));
+    }
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! Ties each suspension to its incident. A credential gives certificates again when all its incidents are confirmed.
+
+use certus_pki::{Feature, Grant, SpiffeId, UnixTime};
+
+use super::withdrawal_rows::put_suspension;
+use super::{ChangeSet, block};
+use crate::limits::PLAN_TOLERANCE;
+use crate::plan::{Abort, require_grant};
+use crate::read::{self, Credential};
+use crate::record::{Event, Incident, LifeCycleEvent, NodeState, Suspendable, Suspension};
+use crate::refusal::Refusal;
+use crate::store::Table;
+use crate::tables::key;
+
+/// Makes the compromise of `node` the incident of this command. A repeated report continues its incident.
+pub(super) fn open(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<(), Abort> {
+    if change_set.incident.is_some() || !read::uses(change_set.view, Feature::Withdrawals)? {
+        return Ok(());
+    }
+    let all = read::incidents(change_set.view)?;
+    let name = format!("{}/{}", node.role, node.id);
+    let record = read::node(change_set.view, node)?.filter(|record| record.state != NodeState::Active);
+    let is_same =
+        |one: &&Incident| one.name == name && record.as_ref().is_some_and(|node| node.admitted_at <= one.at);
+    let number = match all.iter().rfind(is_same) {
+        Some(known) => known.number,
+        None => {
+            let number = all.len() as u64 + 1;
+            put(
+                change_set,
+                &Incident { number, name, at: change_set.at, audit: change_set.next_audit_number() },
+            );
+            number
+        }
+    };
+    change_set.incident = Some(number);
+    Ok(())
+}
+
+fn put(change_set: &mut ChangeSet<'_>, incident: &Incident) {
+    change_set.put(Table::Meta, key::incident(incident.number), incident);
+}
+
+/// Deletes the suspensions of a rule that is set anew or removed.
+pub(super) fn forget(change_set: &mut ChangeSet<'_>, credential: Credential) -> Result<(), Abort> {
+    for suspension in read::suspensions(change_set.view, credential)? {
+        change_set.delete(Table::Meta, key::suspension(credential, suspension.incident));
+    }
+    Ok(())
+}
+
+/// Confirms a credential for all its incidents, because an admin has named it.
+pub(super) fn confirm_named(change_set: &mut ChangeSet<'_>, credential: Credential) -> Result<(), Abort> {
+    for incident in read::open_incidents(change_set.view, credential)? {
+        let confirmed = Some((change_set.at, change_set.next_audit_number()));
+        put_suspension(change_set, credential, Suspension { incident, confirmed });
+    }
+    Ok(())
+}
+
+/// Writes the incidents of earlier versions, when the feature comes into use.
+pub(super) fn begin(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    let (incidents, suspensions) = read::implied_incidents(change_set.view)?;
+    incidents.iter().for_each(|incident| put(change_set, incident));
+    for (credential, incident) in suspensions {
+        put_suspension(change_set, credential, Suspension { incident, confirmed: None });
+    }
+    Ok(())
+}
+
+/// An admin's statement that the intrusion of some incidents began at `since` or later.
+pub(super) struct Confirmation {
+    pub(super) since: UnixTime,
+    /// `None` without the feature: then it holds for every suspension.
+    incidents: Option<Vec<Incident>>,
+}
+
+impl Confirmation {
+    /// Checks a command. `names` are its incidents, if it has any.
+    pub(super) fn of(
+        change_set: &ChangeSet<'_>,
+        kind: Suspendable,
+        names: &[String],
+        since: UnixTime,
+        by: &SpiffeId,
+    ) -> Result<Confirmation, Abort> {
+        require_grant(change_set.view, by, Grant::Admin)?;
+        // A typing error must not confirm what the intruder has made.
+        if since > change_set.at.plus(PLAN_TOLERANCE) {
+            return Err(Refusal::out_of_bounds("time of the intrusion", "one in the past", since).into());
+        }
+        let incidents = match read::uses(change_set.view, Feature::Withdrawals)? {
+            true => Some(read::confirmed_incidents(change_set.view, kind, names, since)??),
+            false => None,
+        };
+        // The time of another intrusion would confirm all that this intruder has made.
+        let mut named = incidents.iter().flatten().filter(|_| !names.is_empty());
+        if let Some(earlier) = named.find(|incident| incident.at < since) {
+            let allowed = format!("at most {}, when {earlier} was reported", earlier.at);
+            return Err(Refusal::out_of_bounds("time of the intrusion", allowed, since).into());
+        }
+        Ok(Confirmation { since, incidents })
+    }
+
+    /// Sets the blocks again that were ended during the intrusion into a manager, which can write in any name.
+    pub(super) fn undo_ends_of_blocks(&self, change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+        let of_managers = self.incidents.iter().flatten().filter(|one| one.name.starts_with("manager/"));
+        let Some(report) = of_managers.map(|one| one.audit).max() else { return Ok(()) };
+        let mut ended = Vec::new();
+        read::each_change(change_set.view, |record| {
+            if let Event::LifeCycle(LifeCycleEvent::BlockEnded { block }) = record.event {
+                block::note_end(&mut ended, block, self.since <= record.at && record.number < report);
+            }
+        })?;
+        block::set_again(change_set, ended.iter())
+    }
+
+    /// Confirms a suspended credential that has not changed since. Returns true if no incident suspends it any more.
+    pub(super) fn frees(
+        &self,
+        change_set: &mut ChangeSet<'_>,
+        credential: Credential,
+    ) -> Result<bool, Abort> {
+        let Some(incidents) = &self.incidents else { return Ok(true) };
+        let all = read::suspensions(change_set.view, credential)?;
+        let is_meant = |one: &Suspension| incidents.iter().any(|incident| incident.number == one.incident);
+        if !all.iter().any(|one| is_meant(one) && one.confirmed.is_none()) {
+            return Ok(all.iter().all(|one| one.confirmed.is_some()));
+        }
+        let mut is_free = true;
+        for one in all {
+            let confirmed = match one.confirmed {
+                None if is_meant(&one) => Some((change_set.at, change_set.next_audit_number())),
+                // The intruder may have confirmed an earlier incident. A time after the report does not rule that out.
+                Some((at, audit))
+                    if !is_meant(&one)
+                        && incidents.iter().any(|later| {
+                            audit < later.audit && (self.since <= at || later.at < self.since)
+                        }) =>
+                {
+                    None
+                }
+                other => other,
+            };
+            put_suspension(change_set, credential, Suspension { confirmed, ..one });
+            is_free &= confirmed.is_some();
+        }
+        Ok(is_free)
+    }
+}

@@ -1,0 +1,76 @@
+//! Golden bytes of the values of the feature `withdrawals`.
+
+use certus_pki::Reason;
+
+use super::rotation::{audit, checked};
+use crate::command::{Command, LifeCycleCommand};
+use crate::record::{
+    Addresses, Block, BlockTarget, Event, Incident, LifeCycleEvent, Suspendable, Suspension, TokenSubject,
+};
+use crate::refusal::{Refusal, RuleRefusal};
+use crate::tests::{START, operator, worker};
+
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/withdrawals.hex");
+
+#[test]
+fn the_encodings_have_not_changed() {
+    let command = |name, command| checked(name, &Command::LifeCycle(command));
+    let event = |name, event| checked(name, &audit(Event::LifeCycle(event)));
+    let refusal = |name, refusal| checked(name, &Refusal::Rule(refusal));
+    let subject = || TokenSubject { issuer: "https://login.example.org".into(), sub: "ann".into() };
+    let (id, address) = (|| BlockTarget::Id(worker("db-1")), || BlockTarget::address("ann@example.org"));
+    let (reason, message, texts) = (Reason::KeyCompromise, || "stolen".to_owned(), || vec!["a".to_owned()]);
+    let block = Block {
+        target: id(),
+        by: operator(),
+        at: START,
+        reason,
+        message: message(),
+        subjects: vec![subject()],
+        is_person: true,
+    };
+    let incident = Incident { number: 1, name: "client/ann".into(), at: START, audit: 7 };
+    let confirm = |kind| LifeCycleCommand::ConfirmIncidents {
+        kind,
+        incidents: texts(),
+        unchanged_since: START,
+        by: operator(),
+    };
+    let today = [
+        checked("block-row", &block),
+        checked("addresses-row", &Addresses { subject: subject(), all: texts() }),
+        checked("incident-row", &incident),
+        checked("suspension-row", &Suspension { incident: 1, confirmed: Some((START, 9)) }),
+        command(
+            "block",
+            LifeCycleCommand::Block { target: address(), reason, message: message(), by: operator() },
+        ),
+        command(
+            "unblock",
+            LifeCycleCommand::Unblock { target: BlockTarget::Subject(subject()), by: operator() },
+        ),
+        command(
+            "addresses",
+            LifeCycleCommand::RecordAddresses { subject: subject(), addresses: texts(), by: operator() },
+        ),
+        command("confirm-accounts", confirm(Suspendable::Accounts)),
+        command("confirm-workloads", confirm(Suspendable::WorkloadRules)),
+        event("blocked", LifeCycleEvent::Blocked { target: id(), reason, message: message() }),
+        event("ended", LifeCycleEvent::BlockEnded { block }),
+        event("end-refused", LifeCycleEvent::UnblockRequested { target: id() }),
+        event("recorded", LifeCycleEvent::AddressesRecorded { subject: subject(), addresses: texts() }),
+        event(
+            "confirmed",
+            LifeCycleEvent::IncidentsConfirmed {
+                kind: Suspendable::AdmissionRules,
+                incidents: texts(),
+                unchanged_since: START,
+            },
+        ),
+        refusal("subject-blocked", RuleRefusal::SubjectBlocked { target: address(), since: START }),
+        refusal("not-blocked", RuleRefusal::NotBlocked { target: id() }),
+        refusal("which-incident", RuleRefusal::WhichIncident { open: vec![incident] }),
+    ]
+    .concat();
+    assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "withdrawals.hex would now be:\n{today}");
+}

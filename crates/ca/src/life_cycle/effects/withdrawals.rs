@@ -1,0 +1,151 @@
+//! Reports the blocks that commands set and end, and the suspensions that a confirmation leaves to other incidents.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use certus_pki::{Feature, UnixTime};
+
+use super::{Comparison, Suspects};
+use crate::command::{Command, LifeCycleCommand, ServiceCommand};
+use crate::life_cycle::report::{Outcome, Subject};
+use crate::read::{self, Credential};
+use crate::record::{Block, BlockTarget, Event, LifeCycleEvent, Suspendable};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{META_BLOCK, decode};
+
+/// A confirmation by time.
+pub(super) struct Confirmed {
+    pub(super) kind: Suspendable,
+    pub(super) since: UnixTime,
+    /// The numbers of its incidents.
+    incidents: BTreeSet<u64>,
+    /// True if its time is after their report, so that it covers the intruder's changes too.
+    pub(super) is_late: bool,
+}
+
+impl Confirmed {
+    /// Returns the confirmation that `command` is, if any.
+    pub(super) fn of(view: &dyn View, command: &Command) -> Result<Option<Confirmed>, StoreError> {
+        let (kind, names, since) = match command {
+            Command::LifeCycle(LifeCycleCommand::ConfirmIncidents {
+                kind,
+                incidents,
+                unchanged_since,
+                ..
+            }) => (*kind, &incidents[..], *unchanged_since),
+            Command::LifeCycle(LifeCycleCommand::Confirm { unchanged_since: Some(since), .. }) => {
+                (Suspendable::Accounts, &[][..], *since)
+            }
+            Command::LifeCycle(LifeCycleCommand::ConfirmRules { unchanged_since, .. }) => {
+                (Suspendable::AdmissionRules, &[][..], *unchanged_since)
+            }
+            Command::Service(ServiceCommand::ConfirmRules { unchanged_since, .. }) => {
+                (Suspendable::WorkloadRules, &[][..], *unchanged_since)
+            }
+            _ => return Ok(None),
+        };
+        let incidents = read::confirmed_incidents(view, kind, names, since)?.unwrap_or_default();
+        let is_late = incidents.iter().any(|one| one.at < since);
+        Ok(Some(Confirmed {
+            kind,
+            since,
+            is_late,
+            incidents: incidents.iter().map(|one| one.number).collect(),
+        }))
+    }
+}
+
+impl Comparison<'_> {
+    /// Reports a credential that other incidents keep suspended after a confirmation. Returns true if it did.
+    pub(super) fn other_incidents(
+        &mut self,
+        (kind, subject): (Suspendable, Subject),
+        credential: Credential,
+        name: &str,
+        suspects: &Suspects,
+    ) -> Result<bool, StoreError> {
+        let Some(confirmed) = suspects.confirmed.as_ref().filter(|confirmed| confirmed.kind == kind) else {
+            return Ok(false);
+        };
+        let mut open = read::open_incidents(self.after, credential)?;
+        open.retain(|number| !confirmed.incidents.contains(number));
+        if open.is_empty() || read::permits(self.after, credential, self.now)? == read::Permit::Ended {
+            return Ok(false);
+        }
+        let all = read::incidents(self.after)?.into_iter().filter(|one| open.contains(&one.number));
+        let incidents: Vec<String> = all.map(|one| one.to_string()).collect();
+        self.report.add(
+            subject,
+            Outcome::OtherIncident,
+            format!("{name} by {}", incidents.join(" and ")),
+            self.now,
+        );
+        Ok(true)
+    }
+
+    pub(super) fn blocks(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
+        let mut remaining = BTreeMap::new();
+        // A dry run may include the upgrade, which only writes down the blocks that hold already.
+        let is_upgrade =
+            read::uses(self.before, Feature::Withdrawals)? != read::uses(self.after, Feature::Withdrawals)?;
+        let implied = if is_upgrade { read::implied_blocks(self.before, self.now)? } else { Vec::new() };
+        for (row, is) in self.after.written(Table::Meta, META_BLOCK) {
+            let was = self.before.get(Table::Meta, row)?;
+            match (was, is) {
+                (None, Some(is)) => {
+                    let block: Block = decode(Table::Meta, is)?;
+                    if implied.iter().all(|one| one.target != block.target) {
+                        self.report.add(Subject::Block, Outcome::Blocked, &block.target, block.at);
+                    }
+                }
+                (Some(was), None) => {
+                    let block: Block = decode(Table::Meta, &was)?;
+                    self.report.add(Subject::Block, Outcome::Unblocked, &block.target, block.at);
+                    remaining.extend(
+                        self.same_party(&block)?.into_iter().map(|one| (one.target.to_string(), one.at)),
+                    );
+                }
+                _ => {}
+            }
+        }
+        remaining
+            .into_iter()
+            .for_each(|(name, at)| self.report.add(Subject::Block, Outcome::StillBlocked, name, at));
+        self.ended_by_intruder(suspects)
+    }
+
+    /// Returns the remaining blocks that cover the party of an ended one.
+    fn same_party(&self, ended: &Block) -> Result<Vec<Block>, StoreError> {
+        let now =
+            read::new_block(self.before, ended.target.clone(), ended.by.clone(), ended.at, ended.reason)?;
+        let own = match &ended.target {
+            BlockTarget::Id(id) => read::admission(self.before, id)?.map(|admission| admission.subject),
+            BlockTarget::Subject(subject) => Some(subject.clone()),
+            BlockTarget::Address(_) => None,
+        };
+        let subjects = ended.subjects.iter().chain(&now.subjects).chain(&own);
+        let blocks = subjects.map(|subject| read::blocks_on_subject(self.after, subject, false));
+        Ok(blocks.collect::<Result<Vec<_>, _>>()?.concat())
+    }
+
+    /// Reports the blocks that an intruder may have ended.
+    fn ended_by_intruder(&mut self, suspects: &Suspects) -> Result<(), StoreError> {
+        if (suspects.since.is_none() && !suspects.is_compromise)
+            || !read::uses(self.before, Feature::Withdrawals)?
+        {
+            return Ok(());
+        }
+        let mut ended = BTreeMap::new();
+        read::each_change(self.before, |record| {
+            let is_suspect = suspects.includes(&record);
+            if let Event::LifeCycle(LifeCycleEvent::BlockEnded { block }) = record.event {
+                ended.insert(block.target.to_string(), is_suspect.then_some((block.target, record.at)));
+            }
+        })?;
+        for (target, at) in ended.into_values().flatten() {
+            if read::block(self.after, &target)?.is_none() {
+                self.report.add(Subject::Block, Outcome::Changed, target, at);
+            }
+        }
+        Ok(())
+    }
+}

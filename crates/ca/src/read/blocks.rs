@@ -1,0 +1,311 @@
+//! Reads the blocks, and finds those that keep a party out.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+use certus_pki::{CertId, Feature, NodeId, Reason, Role, SpiffeId, UnixTime};
+
+use super::page::{Cursor, Page, page_of_meta};
+use super::{
+    Holder, HolderKind, admission, admission_rule, admitted, cert, each_change, is_forgotten, live_certs,
+    node, uses,
+};
+use crate::limits::{CHUNK, PAGE_MAX};
+use crate::matching::id_for_address;
+use crate::record::{
+    Addresses, Admission, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
+};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{META_ADDRESSES, META_BLOCK, decode, get, key, walk, walk_meta};
+
+/// Returns the block for exactly this target.
+pub fn block(view: &dyn View, target: &BlockTarget) -> Result<Option<Block>, StoreError> {
+    get(view, Table::Meta, &key::block(target))
+}
+
+/// Lists the blocks: addresses, then ids, then subjects.
+pub fn blocks(
+    view: &dyn View,
+    after: Option<&Cursor>,
+    limit: usize,
+    now: UnixTime,
+) -> Result<Page<Block>, StoreError> {
+    if uses(view, Feature::Withdrawals)? {
+        return page_of_meta(view, META_BLOCK, after, limit);
+    }
+    let mut items = implied_blocks(view, now)?;
+    items.retain(|block| after.is_none_or(|after| after.as_bytes() < &key::block(&block.target)[..]));
+    let limit = limit.clamp(1, PAGE_MAX);
+    let next = (items.len() > limit).then(|| Cursor::from_bytes(key::block(&items[limit - 1].target)));
+    items.truncate(limit);
+    Ok(Page { items, next })
+}
+
+/// Returns the blocks that keep `node` out. `subject` is that of its token, with true if its rule is for people.
+pub fn blocks_on(
+    view: &dyn View,
+    node: &SpiffeId,
+    subject: Option<(&TokenSubject, bool)>,
+) -> Result<Vec<Block>, StoreError> {
+    let own = BlockTarget::Id(node.clone());
+    let mut found = Vec::from_iter(block(view, &own)?);
+    if let Some((subject, is_login)) = subject {
+        found.extend(
+            blocks_on_subject(view, subject, is_login)?.into_iter().filter(|block| block.target != own),
+        );
+    }
+    Ok(found)
+}
+
+/// Returns the blocks that keep a subject out under every id.
+pub(crate) fn blocks_on_subject(
+    view: &dyn View,
+    subject: &TokenSubject,
+    is_login: bool,
+) -> Result<Vec<Block>, StoreError> {
+    let mut rows = vec![key::block(&BlockTarget::Subject(subject.clone()))];
+    rows.extend(
+        addresses(view, subject)?.into_iter().map(|address| key::block(&BlockTarget::Address(address))),
+    );
+    let prefix = key::blocks_of_subject(subject);
+    walk_meta(view, &prefix, &[], |(row, _)| {
+        rows.push(row[prefix.len()..].to_vec());
+        Ok(true)
+    })?;
+    rows.sort_unstable();
+    rows.dedup();
+    let mut found = Vec::new();
+    for row in rows {
+        found.extend(get::<Block>(view, Table::Meta, &row)?.filter(|block| block.is_person || is_login));
+    }
+    Ok(found)
+}
+
+/// Returns the e-mail addresses that the tokens of `subject` have had, the newest first.
+pub fn addresses(view: &dyn View, subject: &TokenSubject) -> Result<Vec<String>, StoreError> {
+    Ok(get::<Addresses>(view, Table::Meta, &key::addresses(subject))?
+        .map_or_else(Vec::new, |known| known.all))
+}
+
+/// Returns the block that a command for `target` sets, with the subjects that are known to be the same party.
+pub(crate) fn new_block(
+    view: &dyn View,
+    target: BlockTarget,
+    by: SpiffeId,
+    at: UnixTime,
+    reason: Reason,
+) -> Result<Block, StoreError> {
+    let (subjects, is_person) = match &target {
+        BlockTarget::Id(node) if node.role == Role::Client => match last_admission(view, node)? {
+            Some((_, admission)) => {
+                let is_person = is_for_people(view, &admission)?;
+                (vec![admission.subject], is_person)
+            }
+            None => (Vec::new(), false),
+        },
+        BlockTarget::Id(_) => (Vec::new(), false),
+        BlockTarget::Subject(_) => (Vec::new(), true),
+        BlockTarget::Address(address) => (subjects_with(view, address)?, true),
+    };
+    Ok(Block { target, by, at, reason, message: String::new(), subjects, is_person })
+}
+
+/// Returns the subjects whose tokens have had `address`.
+fn subjects_with(view: &dyn View, address: &str) -> Result<Vec<TokenSubject>, StoreError> {
+    let mut subjects = Vec::new();
+    walk_meta(view, META_ADDRESSES, &[], |(_, value)| {
+        let known: Addresses = decode(Table::Meta, &value)?;
+        subjects.extend(known.all.iter().any(|own| own == address).then_some(known.subject));
+        Ok(true)
+    })?;
+    // Earlier versions recorded no addresses, but most ids of people are made from one.
+    let mut ids = BTreeMap::new();
+    each_change(view, |record| match record.event {
+        Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => {
+            drop(ids.insert(rule.name, id_for_address(&rule.id, address)))
+        }
+        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), subject, .. })
+            if ids.get(&rule).is_some_and(|id| id.as_ref() == Some(&node.id))
+                && !subjects.contains(&subject) =>
+        {
+            subjects.push(subject)
+        }
+        _ => {}
+    })?;
+    Ok(subjects)
+}
+
+/// Returns the people who logged in before addresses were recorded, and who may have `address`.
+pub(crate) fn logins_without_address(
+    view: &dyn View,
+    address: &str,
+    now: UnixTime,
+) -> Result<Vec<NodeRecord>, StoreError> {
+    let (mut earlier, mut is_recorded) = (BTreeSet::new(), false);
+    each_change(view, |record| match record.event {
+        Event::FeatureUsed { feature } => is_recorded |= feature == Feature::Withdrawals.name(),
+        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, .. }) if node.role == Role::Client => {
+            if is_recorded {
+                earlier.remove(&node)
+            } else {
+                earlier.insert(node)
+            };
+        }
+        _ => {}
+    })?;
+    // Only the hash at the end of an id depends on the case of its address.
+    let readable = |id: &NodeId| id.as_str().split('_').next().map(str::to_lowercase);
+    let mut found = Vec::new();
+    for (node, admission) in
+        admitted(view)?.into_iter().filter(|(node, _)| is_recorded && earlier.contains(&node.identity))
+    {
+        let rule = admission.rule.as_ref().map(|name| admission_rule(view, name)).transpose()?.flatten();
+        let may_be_hers = match rule.and_then(|record| id_for_address(&record.rule.id, address)) {
+            Some(id) => readable(&id) == readable(&node.identity.id),
+            None => is_for_people(view, &admission)?,
+        };
+        if may_be_hers
+            && addresses(view, &admission.subject)?.is_empty()
+            && !live_certs(view, &node.identity, now)?.is_empty()
+        {
+            found.push(node);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns the clients that rules have admitted for the subjects with `address`, also those that are deleted.
+pub fn clients_with_address(view: &dyn View, address: &str) -> Result<Vec<SpiffeId>, StoreError> {
+    let subjects = subjects_with(view, &address.to_lowercase())?;
+    let mut last = BTreeMap::new();
+    each_change(view, |record| match record.event {
+        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, subject, .. })
+            if node.role == Role::Client =>
+        {
+            last.insert(node, subjects.contains(&subject));
+        }
+        Event::Joined { node, .. } => drop(last.remove(&node)),
+        _ => {}
+    })?;
+    Ok(last.into_iter().filter_map(|(node, is_hers)| is_hers.then_some(node)).collect())
+}
+
+/// Returns true if the rule of `admission` is for people, or was so before its removal.
+fn is_for_people(view: &dyn View, admission: &Admission) -> Result<bool, StoreError> {
+    let Some(name) = &admission.rule else { return Ok(false) };
+    if let Some(record) = admission_rule(view, name)? {
+        return Ok(record.rule.login.is_some());
+    }
+    let mut is_login = false;
+    each_change(view, |record| match record.event {
+        Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) if rule.name == *name => {
+            is_login = rule.login.is_some()
+        }
+        _ => {}
+    })?;
+    Ok(is_login)
+}
+
+/// Returns the origin of a node that a rule has admitted, and the time. Only the audit log has that of a deleted node.
+pub(crate) fn last_admission(
+    view: &dyn View,
+    identity: &SpiffeId,
+) -> Result<Option<(UnixTime, Admission)>, StoreError> {
+    if let Some(record) = node(view, identity)? {
+        return Ok(admission(view, identity)?.map(|admission| (record.admitted_at, admission)));
+    }
+    let mut last = None;
+    each_change(view, |record| {
+        if let Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule, subject, .. }) = record.event
+            && node == *identity
+        {
+            last = Some((record.at, Admission { rule, subject, is_released: false }));
+        }
+    })?;
+    Ok(last)
+}
+
+/// Returns the last certificate that was recorded for `identity`, also if its node is deleted.
+pub fn last_cert_of(view: &dyn View, identity: &SpiffeId) -> Result<Option<CertId>, StoreError> {
+    let mut last = None;
+    let from = key::by_node_prefix(identity);
+    let to = key::after_prefix(&from);
+    walk(view, Table::ByNode, Included(&from), Excluded(&to), CHUNK, |(row, _)| {
+        last = Some(key::cert_at_end(Table::ByNode, &row)?);
+        Ok(true)
+    })?;
+    Ok(last)
+}
+
+/// Returns the active nodes that `block` keeps out.
+pub(crate) fn covered_nodes(view: &dyn View, block: &Block) -> Result<Vec<NodeRecord>, StoreError> {
+    let mut subjects = if block.is_person { block.subjects.clone() } else { Vec::new() };
+    let mut covered = Vec::new();
+    match &block.target {
+        BlockTarget::Id(id) => covered.extend(node(view, id)?.filter(|node| node.state == NodeState::Active)),
+        BlockTarget::Subject(subject) => subjects.push(subject.clone()),
+        BlockTarget::Address(_) => {}
+    }
+    if !subjects.is_empty() {
+        for (node, admission) in admitted(view)? {
+            if subjects.contains(&admission.subject) && !covered.contains(&node) {
+                covered.push(node);
+            }
+        }
+    }
+    Ok(covered)
+}
+
+/// Returns true if a revoked record keeps its id out, as versions without the feature `withdrawals` decide.
+pub fn is_blocked_by_record(view: &dyn View, record: &NodeRecord, now: UnixTime) -> Result<bool, StoreError> {
+    let identity = &record.identity;
+    if record.state == NodeState::Active
+        || is_forgotten(view, identity)?
+        || admission(view, identity)?.is_some_and(|admission| admission.is_released)
+    {
+        return Ok(false);
+    }
+    Ok(Holder::of_node(view, record.clone())?.kind() != HolderKind::Pod
+        || cert(view, &record.newest)?.is_some_and(|newest| now <= newest.not_after))
+}
+
+/// Returns the blocks that the revoked records of earlier versions stand for, in the order of their rows.
+pub(crate) fn implied_blocks(view: &dyn View, now: UnixTime) -> Result<Vec<Block>, StoreError> {
+    let mut revoked = Vec::new();
+    walk(view, Table::Nodes, Unbounded, Unbounded, CHUNK, |(_, row)| {
+        let record: NodeRecord = decode(Table::Nodes, &row)?;
+        if let NodeState::Revoked { at, reason } = record.state
+            && is_blocked_by_record(view, &record, now)?
+        {
+            revoked.push((record.identity, at, reason));
+        }
+        Ok(true)
+    })?;
+    if revoked.is_empty() {
+        return Ok(Vec::new());
+    }
+    // A command that revokes several nodes does not name them, so its time identifies it.
+    let mut by_time = BTreeMap::new();
+    let mut by_node = BTreeMap::new();
+    each_change(view, |record| match (record.event, record.by) {
+        (Event::NodeRevoked { node, .. }, Some(by)) => drop(by_node.insert((node, record.at), by)),
+        (
+            Event::ManagerRemoved { .. }
+            | Event::Restored { .. }
+            | Event::Recovered { .. }
+            | Event::RootReplaced { .. }
+            | Event::LifeCycle(
+                LifeCycleEvent::AllRevoked { .. }
+                | LifeCycleEvent::CompromiseReported { .. }
+                | LifeCycleEvent::KeptConfirmed { .. },
+            ),
+            Some(by),
+        ) => drop(by_time.insert(record.at, by)),
+        _ => {}
+    })?;
+    let block = |(node, at, reason): (SpiffeId, UnixTime, Reason)| {
+        let by = by_node.get(&(node.clone(), at)).or(by_time.get(&at)).unwrap_or(&node).clone();
+        new_block(view, BlockTarget::Id(node), by, at, reason)
+    };
+    revoked.into_iter().map(block).collect()
+}

@@ -1,0 +1,100 @@
+//! The persisted records of the feature `withdrawals`: blocks, and the incidents that suspensions belong to.
+
+use std::fmt;
+
+use certus_pki::{Reason, SpiffeId, UnixTime};
+
+use super::TokenSubject;
+
+/// The party that a block keeps out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BlockTarget {
+    /// Any node with this identity.
+    Id(SpiffeId),
+    /// Any node whose token has this issuer and subject.
+    Subject(TokenSubject),
+    /// Any subject whose tokens have had this e-mail address, in lower case.
+    Address(String),
+}
+
+impl BlockTarget {
+    /// Returns the target for an e-mail address in any case.
+    pub fn address(address: &str) -> BlockTarget {
+        BlockTarget::Address(address.to_lowercase())
+    }
+}
+
+impl fmt::Display for BlockTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            BlockTarget::Id(node) => write!(f, "{}/{}", node.role, node.id),
+            BlockTarget::Subject(subject) => write!(f, "{} of {}", subject.sub, subject.issuer),
+            BlockTarget::Address(address) => f.write_str(address),
+        }
+    }
+}
+
+/// A block. It does not depend on the record of any node, and only a command that names it ends it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Block {
+    /// The party.
+    pub target: BlockTarget,
+    /// The operator or manager who has set it.
+    pub by: SpiffeId,
+    /// The time of that command.
+    pub at: UnixTime,
+    /// The reason in the revocations.
+    pub reason: Reason,
+    /// The operator's explanation; may be empty.
+    pub message: String,
+    /// The subjects that have logged in as the target.
+    pub subjects: Vec<TokenSubject>,
+    /// True if these subjects are people, whom no rule admits then. Jobs may share a subject, so for other subjects
+    /// only the rules for people are closed.
+    pub is_person: bool,
+}
+
+/// The e-mail addresses that the tokens of a subject have had, the newest first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Addresses {
+    pub(crate) subject: TokenSubject,
+    pub(crate) all: Vec<String>,
+}
+
+/// A reported compromise.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Incident {
+    /// The incident's number; the first is 1.
+    pub number: u64,
+    /// The manager or operator as `ROLE/ID`.
+    pub name: String,
+    /// The time of the report.
+    pub at: UnixTime,
+    /// The number of the report's audit record.
+    pub audit: u64,
+}
+
+impl fmt::Display for Incident {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "incident {} ({})", self.number, self.name)
+    }
+}
+
+/// The suspension of one credential by one incident.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Suspension {
+    pub(crate) incident: u64,
+    /// The time and the audit record of its confirmation. An intruder may have made that too.
+    pub(crate) confirmed: Option<(UnixTime, u64)>,
+}
+
+/// The kinds of credentials that a compromise suspends. Each has a command that confirms them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Suspendable {
+    /// ACME accounts.
+    Accounts,
+    /// Rules for workloads.
+    WorkloadRules,
+    /// Admission rules.
+    AdmissionRules,
+}

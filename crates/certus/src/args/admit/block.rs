@@ -1,0 +1,105 @@
+//! `certus block …`.
+
+use certus_pki::{Lifetime, Reason};
+use certus_wire::v1::{self, block_target::Kind};
+use clap::builder::NonEmptyStringValueParser;
+use clap::{Args, Subcommand};
+
+use crate::args::options::withdrawal::NoQuestion;
+
+/// The commands of `certus block`.
+#[derive(Subcommand)]
+pub(crate) enum BlockCommand {
+    /// Keep a machine, a person or a subject out, whatever its state; revoke what it has
+    Add(AddBlock),
+    /// List all blocks, with who set them and why
+    #[command(after_help = "`node remove`, `cert revoke NODE` and `cluster operators remove` set blocks too.
+
+Examples:
+  certus block list
+  certus block list --json")]
+    List,
+    /// End a block; revoked certificates stay revoked
+    #[command(after_help = "The party can then join again: by its rule, or with a join token.
+
+Examples:
+  certus block remove worker/vm-7
+  certus block remove ann@example.org --dry-run")]
+    Remove {
+        #[command(flatten)]
+        party: Party,
+        /// Show what it would do, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        #[command(flatten)]
+        no_question: NoQuestion,
+    },
+}
+
+/// `certus block add`.
+#[derive(Args)]
+#[command(
+    after_help = "The party may be active, revoked, expired, deleted, or not seen yet. A worker's id needs the grant
+operate; an address or a subject needs admin.
+
+Examples:
+  certus block add worker/vm-7 --reason key-compromise --message 'ticket 4711' --wait
+  certus block add ann@example.org
+      a person, under every id, by the address that she logs in with
+  certus block add --issuer https://gitlab.com --subject project_path:shop/web:ref_type:branch:ref:main
+      all nodes whose tokens have this `iss` and `sub`; `certus node info` shows both"
+)]
+pub(crate) struct AddBlock {
+    #[command(flatten)]
+    pub(crate) party: Party,
+    /// Reason of the revocations
+    #[arg(long, value_name = "REASON", default_value = "privilege-withdrawn")]
+    pub(crate) reason: Reason,
+    /// Why; `certus block list` shows it, and the blocked party does not see it
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) message: Option<String>,
+    /// Wait until every connected node reports that it rejects the certificates
+    #[arg(long)]
+    pub(crate) wait: bool,
+    /// Longest time to wait
+    #[arg(long, value_name = "TIME", default_value = "30s")]
+    pub(crate) timeout: Lifetime,
+    /// Show what it would do, and change nothing
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+    #[command(flatten)]
+    pub(crate) no_question: NoQuestion,
+}
+
+/// The party of a block.
+#[derive(Args)]
+pub(crate) struct Party {
+    /// Node id, ROLE/ID, or a person's e-mail address
+    #[arg(value_name = "NODE|ADDRESS", required_unless_present = "subject", conflicts_with_all = ["issuer", "subject"])]
+    pub(crate) name: Option<String>,
+    /// The claim `iss` of the subject's tokens; `kubernetes` for pods
+    #[arg(long, value_name = "URL", requires = "subject", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) issuer: Option<String>,
+    /// Instead of a node: the exact claim `sub` of its tokens
+    #[arg(long, value_name = "TEXT", requires = "issuer", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) subject: Option<String>,
+}
+
+impl Party {
+    /// Returns the party with this id or address.
+    pub(crate) fn named(name: &str) -> Party {
+        Party { name: Some(name.to_owned()), issuer: None, subject: None }
+    }
+
+    pub(crate) fn to_wire(&self) -> v1::BlockTarget {
+        let kind = match self.name.clone() {
+            Some(name) if name.contains('@') => Kind::Address(name),
+            Some(name) => Kind::Node(name),
+            None => Kind::Subject(v1::TokenSubject {
+                issuer: self.issuer.clone().unwrap_or_default(),
+                subject: self.subject.clone().unwrap_or_default(),
+            }),
+        };
+        v1::BlockTarget { kind: Some(kind) }
+    }
+}

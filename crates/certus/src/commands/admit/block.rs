@@ -1,0 +1,221 @@
+//! `certus block`: sets, lists and ends blocks.
+
+use certus_client::operator::ManagerClient;
+use certus_client::view::blocks::{target_text, why_text};
+use certus_pki::{Diagnostic, Serial, error_code};
+use certus_server::EffectReport;
+use certus_wire::v1::{self, block_target, event_request, preview_request};
+use serde::Serialize;
+
+use crate::args::{AddBlock, BlockCommand, Party};
+use crate::context::Context;
+use crate::events::effects;
+use crate::events::enforcement::{EnforcementData, enforced, note_lists, wait_for_withdrawal};
+use crate::output::format;
+use crate::output::terminal::{Exit, count, table};
+
+#[derive(Serialize)]
+struct Blocks {
+    blocks: Vec<BlockData>,
+}
+
+/// A block, as data. It has one of `node`, `address` and `subject`.
+#[derive(Serialize)]
+pub(crate) struct BlockData {
+    node: Option<String>,
+    address: Option<String>,
+    issuer: Option<String>,
+    subject: Option<String>,
+    by: String,
+    blocked_at: String,
+    reason: String,
+    message: Option<String>,
+    /// The last e-mail address of each subject that the block covers.
+    addresses: Vec<String>,
+}
+
+impl BlockData {
+    pub(crate) fn of(block: &v1::Block) -> BlockData {
+        let (mut node, mut address, mut issuer, mut subject) = (None, None, None, None);
+        match block.target.clone().and_then(|target| target.kind) {
+            Some(block_target::Kind::Node(own)) => node = Some(own),
+            Some(block_target::Kind::Address(own)) => address = Some(own),
+            Some(block_target::Kind::Subject(own)) => {
+                (issuer, subject) = (Some(own.issuer), Some(own.subject))
+            }
+            None => {}
+        }
+        BlockData {
+            node,
+            address,
+            issuer,
+            subject,
+            by: block.by.clone(),
+            blocked_at: format::rfc3339(block.at),
+            reason: format::reason(block.reason),
+            message: Some(block.message.clone()).filter(|message| !message.is_empty()),
+            addresses: block.addresses.clone(),
+        }
+    }
+}
+
+#[derive(Serialize)]
+struct Blocked {
+    blocked: String,
+    serials: Vec<String>,
+    revision: u64,
+    lists_behind: Vec<String>,
+    lists_final: Vec<String>,
+    effects: Vec<EffectReport>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    enforcement: Option<EnforcementData>,
+}
+
+#[derive(Serialize)]
+struct Unblocked {
+    unblocked: String,
+    effects: Vec<EffectReport>,
+}
+
+pub(crate) async fn run(context: &Context, command: BlockCommand) -> Result<Exit, Diagnostic> {
+    let managers = context.managers().await?;
+    match command {
+        BlockCommand::Add(args) => add(context, &managers, &args).await,
+        BlockCommand::List => list(context, &managers).await,
+        BlockCommand::Remove { party, dry_run, .. } => remove(context, &managers, &party, dry_run).await,
+    }
+}
+
+async fn dry_run(
+    context: &Context,
+    managers: &ManagerClient,
+    kind: event_request::Kind,
+) -> Result<Exit, Diagnostic> {
+    effects::dry_run(context, managers, preview_request::Kind::Event(v1::EventRequest { kind: Some(kind) }))
+        .await
+}
+
+async fn add(context: &Context, managers: &ManagerClient, args: &AddBlock) -> Result<Exit, Diagnostic> {
+    let target = args.party.to_wire();
+    let kind = event_request::Kind::Block(v1::SetBlock {
+        target: Some(target.clone()),
+        reason: args.reason.number().into(),
+        message: args.message.clone().unwrap_or_default(),
+    });
+    if args.dry_run {
+        let exit = dry_run(context, managers, kind).await?;
+        note_unknown(context, managers, &target, true).await;
+        return Ok(exit);
+    }
+    let reply = managers.carry_out(kind).await?;
+    let epoch = reply.epoch.unwrap_or_default();
+    let enforcement =
+        wait_for_withdrawal(managers, epoch, &reply.certs, args.wait.then_some(args.timeout)).await?;
+    let serials = reply.certs.iter().filter_map(|id| Serial::from_be_bytes(&id.serial));
+    let short = |managers: &[String]| managers.iter().map(|manager| format::short_node(manager)).collect();
+    let report = Blocked {
+        blocked: target_text(Some(&target)),
+        serials: serials.map(|serial| serial.to_string()).collect(),
+        revision: epoch.revision,
+        lists_behind: short(&reply.lists_behind),
+        lists_final: short(&reply.lists_final),
+        effects: effects::of(&reply.effects),
+        enforcement: enforcement.as_ref().map(EnforcementData::of),
+    };
+    context.terminal.report(&report, || {
+        let revoked = count(report.serials.len() as u64, "certificate");
+        let enforced = enforcement.as_ref().map(|reply| format!("\n{}", enforced(reply, format::now())));
+        let more = enforced.unwrap_or_default() + &effects::lines(&report.effects);
+        format!("blocked   {}   {revoked} revoked   revision {}{more}", report.blocked, epoch.revision)
+    });
+    note_lists(context, &report.lists_behind, &report.lists_final);
+    if reply.effects.iter().all(|effect| effect.subject == "block") {
+        note_unknown(context, managers, &target, false).await;
+    }
+    let is_pending = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());
+    Ok(if is_pending { Exit::Problems } else { Exit::Done })
+}
+
+/// Points to a typing error, because a block holds for a party that was never seen. Returns true if it did.
+pub(crate) async fn note_unknown(
+    context: &Context,
+    managers: &ManagerClient,
+    target: &v1::BlockTarget,
+    is_dry_run: bool,
+) -> bool {
+    let note = match &target.kind {
+        Some(block_target::Kind::Subject(own)) => match managers.rules().await {
+            Ok(rules) if rules.iter().all(|rule| rule.issuer != own.issuer) => {
+                "no rule has this issuer: compare it with `certus admit list`"
+            }
+            _ if is_dry_run => return false,
+            _ => "no active node has this subject. It must equal the claim `sub`, without a pattern",
+        },
+        Some(block_target::Kind::Address(address)) if !is_dry_run => match managers.blocks().await {
+            Ok(blocks) if blocks.iter().any(|block| is_unused(block, address)) => {
+                "no login with this address is on record; the block holds when one comes. Check its spelling. An \
+                 operator who joined with a token or an approval has no address: remove her by her id"
+            }
+            _ => return false,
+        },
+        Some(block_target::Kind::Node(name)) => match managers.node(name).await {
+            Err(why) if why.code == error_code::UNKNOWN_NODE => {
+                "no node on record has this id. Check its spelling and its case"
+            }
+            _ => return false,
+        },
+        _ => return false,
+    };
+    context.terminal.note(note);
+    true
+}
+
+fn is_unused(block: &v1::Block, address: &str) -> bool {
+    target_text(block.target.as_ref()) == address.to_lowercase() && block.addresses.is_empty()
+}
+
+async fn remove(
+    context: &Context,
+    managers: &ManagerClient,
+    party: &Party,
+    is_dry_run: bool,
+) -> Result<Exit, Diagnostic> {
+    let target = party.to_wire();
+    let kind = event_request::Kind::Unblock(target.clone());
+    if is_dry_run {
+        return dry_run(context, managers, kind).await;
+    }
+    let reply = managers.carry_out(kind).await?;
+    let report = Unblocked { unblocked: target_text(Some(&target)), effects: effects::of(&reply.effects) };
+    context
+        .terminal
+        .report(&report, || format!("unblocked {}{}", report.unblocked, effects::lines(&report.effects)));
+    Ok(Exit::Done)
+}
+
+async fn list(context: &Context, managers: &ManagerClient) -> Result<Exit, Diagnostic> {
+    let blocks = managers.blocks().await?;
+    let now = format::now();
+    let row = |block: &v1::Block| {
+        let party = target_text(block.target.as_ref());
+        let others: Vec<&str> =
+            block.addresses.iter().map(String::as_str).filter(|one| *one != party).collect();
+        vec![
+            if others.is_empty() { party.clone() } else { format!("{party} ({})", others.join(", ")) },
+            format::short_node(&block.by),
+            format::at(block.at).relative_to(now),
+            why_text(block),
+        ]
+    };
+    context.terminal.report(&Blocks { blocks: blocks.iter().map(BlockData::of).collect() }, || match blocks
+        .len()
+    {
+        0 => "nobody is blocked".to_owned(),
+        len => format!(
+            "{}\n{}",
+            table(&["BLOCKED", "BY", "SINCE", "WHY"], blocks.iter().map(row)),
+            count(len as u64, "block")
+        ),
+    });
+    Ok(Exit::Done)
+}
