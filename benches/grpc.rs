@@ -45,6 +45,13 @@ impl Bootstrap for Works {
         Ok(Response::new(InfoReply { cluster: "bench".into(), ..InfoReply::default() }))
     }
 
+    async fn give_way(
+        &self,
+        _: Request<certus_wire::v1::GiveWayRequest>,
+    ) -> Result<Response<certus_wire::v1::GiveWayReply>, Status> {
+        Err(Status::unimplemented("not part of this benchmark"))
+    }
+
     async fn join(&self, _: Request<JoinRequest>) -> Result<Response<Credentials>, Status> {
         Err(Status::unimplemented("not part of this benchmark"))
     }

@@ -10,8 +10,10 @@ mod change_set;
 mod feature;
 mod genesis;
 mod incident;
+mod journal;
 mod life_cycle;
 mod manager;
+mod overlay;
 mod policy;
 mod restore;
 mod resume;
@@ -28,8 +30,9 @@ use std::net::IpAddr;
 use certus_pki::{Certificate, UnixTime};
 
 pub(crate) use change_set::ChangeSet;
+pub(crate) use overlay::Overlay;
 
-use crate::command::{Command, Reply, Target};
+use crate::command::{Command, LifeCycleCommand, Reply, Target};
 use crate::plan::{Abort, initialised_cluster, separate_refusal};
 use crate::record::Event;
 use crate::refusal::Refusal;
@@ -137,7 +140,7 @@ pub(crate) fn execute(
     change_set.by = command.requester().cloned();
     change_set.from = from;
     change_set.is_preview = is_preview;
-    let reply = match command {
+    let mut reply = match command {
         Command::Genesis(_) => return Err(Refusal::NotInitialised.into()),
         Command::CreateToken(create) => token::create(&mut change_set, create)?,
         Command::RevokeToken { token, by } => token::revoke(&mut change_set, token, by)?,
@@ -184,7 +187,25 @@ pub(crate) fn execute(
         }
         Command::Service(command) => service::execute(&mut change_set, command)?,
     };
+    if !repeats_history(command) {
+        journal::note_withdrawals(&mut change_set)?;
+    }
+    // Whoever waits for this revision waits until the nodes have the journal too.
+    if let Reply::Done { revision } | Reply::Revoked { revision, .. } = &mut reply {
+        *revision = change_set.next_epoch().revision.max(*revision);
+    }
     Ok((reply, change_set.finish()?))
+}
+
+/// Returns true for a restore, and for the commands that put on record what it has lost. They withdraw nothing anew.
+fn repeats_history(command: &Command) -> bool {
+    use LifeCycleCommand::{BeginGeneration, ConfirmKept, RecordChain, RecoverWithdrawal};
+    matches!(
+        command,
+        Command::LifeCycle(
+            BeginGeneration(_) | ConfirmKept { .. } | RecordChain { .. } | RecoverWithdrawal { .. }
+        )
+    )
 }
 
 /// Returns the audit record of a refused command.

@@ -7,6 +7,7 @@
 mod audit;
 mod codec;
 mod commands;
+mod journal;
 mod life_cycle;
 mod records;
 mod services;
@@ -17,7 +18,8 @@ pub(crate) use codec::{Persist, Reader, Writer, documents, persist_enum, persist
 
 use crate::command::{Command, Reply};
 use crate::record::{
-    AuditRecord, CertRecord, IssuerRecord, ManagerRecord, NodeRecord, RootRecord, TokenRecord,
+    AuditRecord, CertRecord, IssuerRecord, JournalEntry, ManagerRecord, NodeRecord, Receipt, RootRecord,
+    TokenRecord,
 };
 use crate::refusal::Refusal;
 
@@ -187,6 +189,8 @@ public! {
     encode_root, decode_root, RootRecord, "a root's record";
     encode_manager, decode_manager, ManagerRecord, "a manager's record";
     encode_audit, decode_audit, AuditRecord, "an audit record";
+    encode_entry, decode_entry, JournalEntry, "an entry of the journal";
+    encode_receipt, decode_receipt, Receipt, "a receipt";
     encode_delta, decode_delta, certus_pki::Delta, "a delta";
 }
 

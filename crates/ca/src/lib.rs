@@ -48,6 +48,7 @@ pub use read::company::{
     Company, CompanyState, NameLimits, company, current_roots, name_limits, names_outside,
     root_awaiting_lists, root_signatures, valid_signatures,
 };
+pub use read::journal;
 pub use read::{
     AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit, all_issuers,
     compromise, grant_to_admit, holders, live_service_certs, node_holder, open_tokens, permits, terms,
@@ -83,6 +84,9 @@ pub use record::{Admission, AdmissionRule, Login, RuleRecord, TokenSubject};
 pub use record::{
     AdoptedCa, AdoptedCert, AuditRecord, CertRecord, ClusterState, DueNode, Event, IssueReason, IssuerRecord,
     ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
+};
+pub use record::{
+    Allowance, CertOrigin, JournalEntry, JournalRow, Receipt, Remainder, Restore, Withdrawal, Witness,
 };
 pub use record::{Block, BlockTarget, Incident, Suspendable};
 pub use record::{

@@ -13,7 +13,6 @@
 mod effects;
 mod finishing;
 mod outstanding;
-mod overlay;
 mod report;
 mod standing;
 mod steps;

@@ -111,3 +111,12 @@ pub const BLOCK_TEXT_BYTES_MAX: usize = 512;
 
 /// The e-mail addresses on record for one subject, beside blocked ones. A token has three at most.
 pub(crate) const ADDRESSES_MAX: usize = 16;
+
+/// The size of the journal of withdrawals, which every worker stores: about 3,000 entries. The oldest go first.
+pub const JOURNAL_BYTES_MAX: u64 = 768 << 10;
+
+/// What an entry counts beside its encoding: at least its seal and its padding, so that nodes have room for all.
+pub(crate) const JOURNAL_ENTRY_OVERHEAD: u64 = 144;
+
+/// The largest entry: it must fit into one request of a node.
+pub(crate) const JOURNAL_ENTRY_BYTES_MAX: u64 = 30 << 10;

@@ -27,7 +27,7 @@ pub use by_rule::plan_by_rule;
 pub(crate) use by_rule::{ByRule, Former, NewByRule, by_rule};
 pub use grants::plan_token;
 pub(crate) use grants::{check_not_last, require_grant};
-pub(crate) use restored::{VerifiedUnrecorded, recordable, unrecorded};
+pub(crate) use restored::{VerifiedUnrecorded, check_approved, recordable, unrecorded};
 pub use restored::{check_chain, distrust_unknown, unconfirmed};
 pub(crate) use service::{Counted, PlannedService, charge, existing_account, open_account, service};
 pub use service::{ServiceDecision, open_service_account, plan_service, service_lifetime};
@@ -220,6 +220,10 @@ fn renew_with_proof(
     let window = read::recovery_window(view, node.identity.role)?;
     if window.is_some_and(|window| at > from.not_after.plus(window)) {
         return Err(deny(RenewalDenied::CertExpired { not_after: from.not_after }).into());
+    }
+    // Nodes have forgotten the revocation of an expired certificate.
+    if from.not_after < at && node.identity.role == Role::Worker {
+        check_approved(view, cluster)?;
     }
     let newest: CertRecord = get_required(view, Table::Certs, &key::cert(&node.newest))?;
     if from.cert != node.newest && node.previous != Some(from.cert) {

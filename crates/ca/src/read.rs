@@ -12,6 +12,7 @@ mod dependents;
 mod holder;
 mod incidents;
 mod issuers;
+pub mod journal;
 mod list;
 pub(crate) mod page;
 mod population;

@@ -12,6 +12,7 @@ use crate::command::Settings;
 mod admission;
 mod authorization;
 mod company;
+mod journal;
 mod life_cycle;
 pub(crate) mod meta;
 mod service;
@@ -25,6 +26,10 @@ pub use admission::{Admission, AdmissionRule, Login, RuleRecord, TokenSubject};
 pub use authorization::{AuthorizationId, AuthorizationOutcome};
 pub use company::RootSignature;
 pub(crate) use company::RootSignatures;
+pub(crate) use journal::JournalHead;
+pub use journal::{
+    Allowance, CertOrigin, JournalEntry, JournalRow, Receipt, Remainder, Restore, Withdrawal, Witness,
+};
 pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since};
 pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, RootPlace, Selection, Terms, Webhook};
 pub use service::{

@@ -62,6 +62,8 @@ pub(crate) const META_REVOKED_POD: &[u8] = b"revoked pod/";
 pub(crate) const META_FORMER_ROOT: &[u8] = b"former root/";
 /// Followed by the key identifier of a root that was undone. The value names the root that signed it.
 pub(crate) const META_UNDONE_ROOT: &[u8] = b"undone root/";
+/// Followed by the id of a token for services that has IP ranges or a secret URL.
+pub(crate) const META_TOKEN_OPTIONS: &[u8] = b"token options/";
 /// Followed by the id of a token that has terms.
 pub(crate) const META_TERMS: &[u8] = b"terms/";
 /// Followed by the id of a suspended ACME account.
@@ -89,6 +91,19 @@ pub(crate) const META_BLOCK: &[u8] = b"block/";
 pub(crate) const META_ADDRESSES: &[u8] = b"addresses/";
 /// Followed by the number of an incident.
 pub(crate) const META_INCIDENT: &[u8] = b"incident/";
+
+/// The size of the journal. Exists once the cluster uses the feature `journal`.
+pub(crate) const META_JOURNAL_HEAD: &[u8] = b"journal";
+/// Followed by the subject of a withdrawal, and its generation.
+pub(crate) const META_JOURNAL: &[u8] = b"journal/";
+/// Followed by the revision at which an entry came on record, its subject and its generation.
+pub(crate) const META_JOURNAL_ORDER: &[u8] = b"journal order/";
+/// Followed by a worker, and a certificate of its own or of its programs that a restore has lost.
+pub(crate) const META_RECEIPT: &[u8] = b"receipt/";
+/// Followed by the generation that a restore or a recovery began.
+pub(crate) const META_RESTORE: &[u8] = b"restore/";
+/// Followed by the row key of a credential, a slash, and the number of an incident that suspends it.
+pub(crate) const META_SUSPENSION: &[u8] = b"suspension/";
 
 /// Reads and decodes the value of `key`.
 pub(crate) fn get<T: Document>(view: &dyn View, table: Table, key: &[u8]) -> Result<Option<T>, StoreError> {
@@ -218,7 +233,7 @@ pub(crate) mod key {
     }
 
     pub(crate) fn token_options(token: &TokenId) -> Vec<u8> {
-        [&b"token options/"[..], token.as_bytes()].concat()
+        [META_TOKEN_OPTIONS, token.as_bytes()].concat()
     }
 
     pub(crate) fn service_account(account: &AccountId) -> Vec<u8> {
@@ -326,11 +341,38 @@ pub(crate) mod key {
             Credential::Rule(id) => workload_rule(&id),
             Credential::Admission(id) => admission_rule(&id),
         };
-        [&b"suspension/"[..], &own, b"/"].concat()
+        [META_SUSPENSION, &own, b"/"].concat()
     }
 
     pub(crate) fn suspension(credential: Credential, incident: u64) -> Vec<u8> {
         [suspensions(credential), number(incident)].concat()
+    }
+
+    pub(crate) fn journal(subject: &Sha256, generation: u64) -> Vec<u8> {
+        [META_JOURNAL, subject.as_bytes(), &number(generation)].concat()
+    }
+
+    /// Returns the index key for the entry with the row key `row`.
+    pub(crate) fn journal_order(position: u64, row: &[u8]) -> Vec<u8> {
+        [META_JOURNAL_ORDER, &number(position), &row[META_JOURNAL.len()..]].concat()
+    }
+
+    /// Returns the common prefix of a worker's receipts.
+    pub(crate) fn receipts(id: &SpiffeId) -> Vec<u8> {
+        [META_RECEIPT, &node(id), b"/"].concat()
+    }
+
+    pub(crate) fn receipt(id: &SpiffeId, of: &CertId) -> Vec<u8> {
+        [receipts(id), cert(of)].concat()
+    }
+
+    /// Returns the key of the mark that a worker has returned what it has kept.
+    pub(crate) fn returned(generation: u64, id: &SpiffeId) -> Vec<u8> {
+        [&b"returned/"[..], &number(generation), &node(id)].concat()
+    }
+
+    pub(crate) fn restore(generation: u64) -> Vec<u8> {
+        [META_RESTORE, &number(generation)].concat()
     }
 
     pub(crate) fn former_root(key_hash: &Sha256) -> Vec<u8> {

@@ -12,3 +12,4 @@ pub mod node;
 pub mod node_state;
 pub mod reach;
 pub mod records;
+pub mod restore;

@@ -6,6 +6,8 @@ pub(crate) mod dependents;
 pub(crate) mod enrol;
 pub(crate) mod events;
 mod gaps;
+pub(crate) mod journal;
+pub(crate) mod kept_file;
 pub(crate) mod readmission;
 pub(crate) mod recovery;
 pub(crate) mod renew;

@@ -15,6 +15,7 @@ use certus_client::api::Api;
 use certus_client::files::NodeDir;
 use certus_client::skew::ClockCheck;
 use certus_os::files::installation;
+use certus_os::files::names;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{AgentId, SpiffeId, UnixTime};
 use certus_runtime::boxed;
@@ -36,6 +37,7 @@ use crate::member::credential_task::{CredentialTask, Disk, State, WatchedManager
 use crate::member::dependents::{Dependents, Reporter};
 use crate::member::enrol::{Enrolled, enrol, learned};
 use crate::member::events::{CredentialEvent, EVENTS_QUEUED_MAX, Enforced};
+use crate::member::kept_file::KeptFile;
 use crate::member::readmission;
 use crate::member::renew::RenewError;
 use crate::member::watch::{Reported, run as watch_managers};
@@ -194,7 +196,10 @@ impl Node {
         let enforced = Enforced { epoch: credentials.current().epoch(), ..Enforced::default() };
         let (enforced, reports) = watch::channel(enforced);
         let clocks = ClockCheck::new(credentials.clone(), metrics.clone());
-        let dependents = Dependents::new(api.clone(), credentials.clone(), metrics.clone(), stop.clone());
+        let [journal, receipts, lists] = [names::JOURNAL, names::RECEIPTS, names::LISTS]
+            .map(|name| KeptFile::new(identity_dir.path().join(name), node.handover.ownership.clone()));
+        let dependents =
+            Dependents::new(api.clone(), credentials.clone(), metrics.clone(), lists, stop.clone());
         node.member
             .iter_mut()
             .for_each(|member| member.dependents = Some((dependents.clone(), dependents.section())));
@@ -242,7 +247,7 @@ impl Node {
             events.clone(),
             reports,
             clocks,
-            Reported { installation, dependents, traffic, state: reported_state },
+            Reported { installation, dependents, traffic, state: reported_state, kept: [journal, receipts] },
             watch_stop,
         ));
         tasks.spawn(async move {

@@ -16,6 +16,7 @@ use crate::issuing::admission::service_accounts::{ServiceAccountOptions, Service
 use crate::issuing::approval_queue::ApprovalQueue;
 use crate::issuing::issuance::Issuance;
 use crate::issuing::issuers::Issuers;
+use crate::issuing::journal_seal::JournalSeal;
 use crate::issuing::own_certificate::OwnCertificate;
 use crate::issuing::services::ServiceIssuance;
 use crate::issuing::trust_updates::TrustUpdates;
@@ -23,6 +24,7 @@ use crate::issuing::unknown_certificates::UnknownCertificates;
 use crate::keys::ManagerDir;
 use crate::managers::addresses::AddressCheck;
 use crate::managers::announce::Announcement;
+use crate::managers::former::FormerManagers;
 use crate::managers::register::Registration;
 use crate::managers::remove::distrusted::Distrusted;
 use crate::managers::remove::notice::RemovalNotice;
@@ -70,6 +72,11 @@ pub(crate) struct ManagerContext {
     pub(crate) has_new_issuers: AtomicBool,
     pub(crate) own_certificate: OwnCertificate,
     pub(crate) unknown_certificates: UnknownCertificates,
+    /// Unset until a node needs it.
+    pub(crate) journal_seal: OnceLock<JournalSeal>,
+    /// Held while a withdrawal that a node has returned is put on record.
+    pub(crate) recovering: tokio::sync::Mutex<()>,
+    pub(crate) former_managers: FormerManagers,
     pub(crate) revocation_lists: Arc<RevocationLists>,
     pub(crate) services: Arc<ServiceIssuance>,
     /// Admits nodes by the tokens of OpenID Connect issuers and of Kubernetes.

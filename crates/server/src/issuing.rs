@@ -5,7 +5,7 @@
 //!   Their files are in `keys`.
 //! - This manager's own credentials: `init`, `own_certificate`, `port_certificate`, `trust_updates`.
 //! - Admission: `tokens`, `approval_queue`, `admission`, `revocation`.
-//! - What a restore has lost: `unknown_certificates`, `kept_reports`.
+//! - What a restore has lost: `unknown_certificates`, `kept_reports`, `journal_seal`.
 
 pub(crate) mod admission;
 pub(crate) mod approval_queue;
@@ -15,6 +15,7 @@ pub(crate) mod init;
 pub(crate) mod issuance;
 pub(crate) mod issuer_keeper;
 pub(crate) mod issuers;
+pub(crate) mod journal_seal;
 pub(crate) mod kept_reports;
 pub(crate) mod list_gate;
 pub(crate) mod overdue;

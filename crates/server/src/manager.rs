@@ -264,11 +264,12 @@ impl Manager {
         self.context.publisher.registry()
     }
 
-    /// Waits until the manager cannot go on: its disk or state failed, or it was removed. A removed manager
+    /// Waits until the manager cannot go on: its disk or state failed, a restore has replaced it, or it was removed. A removed manager
     /// deletes its root data key.
     pub async fn failed(&self) -> Diagnostic {
         let failure = tokio::select! {
             failure = self.context.state.replica.failed() => failure,
+            why = self.context.former_managers.given_way() => return why,
             () = self.context.removed.cancelled() => {
                 self.delete_root_data_key();
                 let message = "this manager was removed from the cluster: it stops";

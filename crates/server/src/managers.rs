@@ -5,6 +5,7 @@
 
 pub(crate) mod addresses;
 pub(crate) mod announce;
+pub(crate) mod former;
 pub(crate) mod join;
 pub(crate) mod membership_sync;
 pub mod recover;

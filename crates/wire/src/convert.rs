@@ -122,3 +122,13 @@ pub fn reason(number: u32) -> Result<Reason, Malformed> {
 pub fn csr_of(der: &[u8]) -> Result<Csr, Malformed> {
     Csr::read(der).map_err(Malformed::Request)
 }
+
+/// Returns the number of `all`, with the first hundred of them.
+pub fn names(all: impl IntoIterator<Item = impl ToString>) -> v1::Names {
+    let mut names = v1::Names::default();
+    for name in all {
+        names.count += 1;
+        names.names.extend((names.names.len() < 100).then(|| name.to_string()));
+    }
+    names
+}

@@ -11,7 +11,7 @@ pub mod traffic;
 
 pub use bundle::{bundle_from_wire, bundle_to_wire, credentials_from_wire, kept_from_wire, kept_to_wire};
 pub use convert::{
-    Malformed, cert_id, cert_id_to_wire, csr_of, epoch, epoch_to_wire, hash, identity, parsed, reason,
+    Malformed, cert_id, cert_id_to_wire, csr_of, epoch, epoch_to_wire, hash, identity, names, parsed, reason,
     secret_hash, serial, token_id,
 };
 
@@ -106,9 +106,11 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Bootstrap/Login",
     "/certus.v1.Bootstrap/Admit",
     "/certus.v1.Bootstrap/ListProviders",
+    "/certus.v1.Bootstrap/GiveWay",
     "/certus.v1.Node/Renew",
     "/certus.v1.Node/Watch",
     "/certus.v1.Node/Certify",
+    "/certus.v1.Node/ReturnJournal",
     "/certus.v1.Cluster/Status",
     "/certus.v1.Cluster/Bundle",
     "/certus.v1.Cluster/CreateToken",

@@ -450,6 +450,9 @@ pub struct WatchReport {
     /// In the first report, with each new epoch, and after a change. Older nodes never send it.
     #[prost(message, optional, tag = "9")]
     pub gaps: ::core::option::Option<Gaps>,
+    /// In the first report, if the node keeps a journal: that journal without its entries and receipts.
+    #[prost(message, optional, tag = "10")]
+    pub journal: ::core::option::Option<Journal>,
 }
 /// Where a node's enforcement of its trust is incomplete.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -507,7 +510,7 @@ pub struct WatchUpdate {
     /// its own.
     #[prost(string, repeated, tag = "8")]
     pub understands: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(oneof = "watch_update::Kind", tags = "1, 2, 3, 4, 7, 9")]
+    #[prost(oneof = "watch_update::Kind", tags = "1, 2, 3, 4, 7, 9, 10")]
     pub kind: ::core::option::Option<watch_update::Kind>,
 }
 /// Nested message and enum types in `WatchUpdate`.
@@ -531,6 +534,9 @@ pub mod watch_update {
         /// Those of the reported dependents that the worker should renew now.
         #[prost(message, tag = "9")]
         Renew(super::CertIds),
+        /// New entries and receipts. It precedes the delta of its revision.
+        #[prost(message, tag = "10")]
+        Journal(super::Journal),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -643,6 +649,9 @@ pub struct ClusterStatus {
     /// The connected nodes that report a gap.
     #[prost(message, repeated, tag = "110")]
     pub gaps: ::prost::alloc::vec::Vec<Gaps>,
+    /// Missing without a recent restore or recovery.
+    #[prost(message, optional, tag = "111")]
+    pub restore: ::core::option::Option<RestoreState>,
 }
 /// The settings that operators can change while the cluster runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1096,6 +1105,9 @@ pub struct UnrecordedCert {
     /// True if the certificate's issuer is not on record either.
     #[prost(bool, tag = "11")]
     pub is_issuer_unknown: bool,
+    /// True if neither a receipt nor the record says whether a rule or a token has admitted its holder.
+    #[prost(bool, tag = "12")]
+    pub is_origin_unknown: bool,
 }
 /// The state of the root's key, and how long certificates can be issued without it.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1830,7 +1842,7 @@ pub struct ConfirmAccounts {
 pub struct EventRequest {
     #[prost(
         oneof = "event_request::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 20, 21, 22, 23"
     )]
     pub kind: ::core::option::Option<event_request::Kind>,
 }
@@ -1874,6 +1886,9 @@ pub mod event_request {
         /// Records revocations and distrusted issuers that nodes have kept.
         #[prost(message, tag = "22")]
         ConfirmKept(super::KeptTrust),
+        /// Ends the suspension after a restore.
+        #[prost(bool, tag = "23")]
+        ApproveRestore(bool),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1905,6 +1920,9 @@ pub struct Restored {
     pub more: bool,
     #[prost(message, repeated, tag = "3")]
     pub reports: ::prost::alloc::vec::Vec<KeptReport>,
+    /// Missing without a recent restore, and between managers.
+    #[prost(message, optional, tag = "4")]
+    pub restore: ::core::option::Option<RestoreState>,
 }
 /// The trust data that some nodes have retained.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3164,6 +3182,173 @@ pub struct IssuerKey {
     #[prost(bool, tag = "4")]
     pub retiring: bool,
 }
+/// What a node keeps for the managers, or a part of it.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Journal {
+    /// Identifies the cluster's key.
+    #[prost(bytes = "vec", tag = "1")]
+    pub cluster: ::prost::alloc::vec::Vec<u8>,
+    /// The node has the entries that came on record until this epoch.
+    #[prost(message, optional, tag = "2")]
+    pub reached: ::core::option::Option<Epoch>,
+    /// It has every withdrawal after this epoch.
+    #[prost(message, optional, tag = "3")]
+    pub complete_from: ::core::option::Option<Epoch>,
+    /// The time at which it last heard from a manager, by that manager's clock.
+    #[prost(int64, tag = "4")]
+    pub heard_at: i64,
+    /// The withdrawals.
+    #[prost(message, repeated, tag = "5")]
+    pub entries: ::prost::alloc::vec::Vec<Sealed>,
+    /// The origins of the node's own certificates, and of those of its programs and workloads.
+    #[prost(message, repeated, tag = "6")]
+    pub receipts: ::prost::alloc::vec::Vec<Sealed>,
+}
+/// An entry or a receipt. Only managers can read or make its data.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Sealed {
+    /// Of those with one slot, a node keeps the one with the highest epoch.
+    #[prost(bytes = "vec", tag = "1")]
+    pub slot: ::prost::alloc::vec::Vec<u8>,
+    #[prost(message, optional, tag = "2")]
+    pub epoch: ::core::option::Option<Epoch>,
+    #[prost(bytes = "vec", tag = "3")]
+    pub data: ::prost::alloc::vec::Vec<u8>,
+    /// Of a receipt: the expiry of its certificate, and true if that is the node's own.
+    #[prost(int64, tag = "4")]
+    pub not_after: i64,
+    #[prost(bool, tag = "5")]
+    pub is_own: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReturnJournalRequest {
+    /// The first request has no entries and no receipts, and the others as many as fit.
+    #[prost(message, optional, tag = "1")]
+    pub journal: ::core::option::Option<Journal>,
+    #[prost(bool, tag = "2")]
+    pub is_last: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReturnJournalReply {
+    /// False if the managers have all that the node has.
+    #[prost(bool, tag = "1")]
+    pub is_wanted: bool,
+    /// The last epoch on record of each generation. Entries up to these need not be sent.
+    #[prost(message, repeated, tag = "2")]
+    pub ends: ::prost::alloc::vec::Vec<Epoch>,
+    /// After the last request: the node's `reached` from now on.
+    #[prost(message, optional, tag = "3")]
+    pub reached: ::core::option::Option<Epoch>,
+}
+/// The last restore or recovery, and what it has left to do.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RestoreState {
+    #[prost(int64, tag = "1")]
+    pub at: i64,
+    /// The time of the backup.
+    #[prost(int64, tag = "2")]
+    pub data_at: i64,
+    /// True until an admin approves. Meanwhile nothing admits by itself.
+    #[prost(bool, tag = "3")]
+    pub is_pending: bool,
+    #[prost(bool, tag = "4")]
+    pub is_drill: bool,
+    /// The nodes whose journals reach furthest into the lost time, the best first.
+    #[prost(message, repeated, tag = "5")]
+    pub witnesses: ::prost::alloc::vec::Vec<Witness>,
+    /// The lost withdrawals that came on record since the last approval, and the first of them.
+    #[prost(uint64, tag = "6")]
+    pub recovered: u64,
+    #[prost(message, repeated, tag = "7")]
+    pub first_recovered: ::prost::alloc::vec::Vec<RecoveredWithdrawal>,
+    /// What the approval lets admit again.
+    #[prost(message, optional, tag = "8")]
+    pub admission_rules: ::core::option::Option<Names>,
+    #[prost(message, optional, tag = "9")]
+    pub workload_rules: ::core::option::Option<Names>,
+    #[prost(message, optional, tag = "10")]
+    pub accounts: ::core::option::Option<Names>,
+    /// The workers on record that have returned no journal: those that are away, and the connected ones.
+    #[prost(message, optional, tag = "11")]
+    pub away: ::core::option::Option<Names>,
+    #[prost(message, optional, tag = "12")]
+    pub without_journal: ::core::option::Option<Names>,
+    /// The time in which workers that are away may still notice that this manager has started.
+    #[prost(uint32, tag = "13")]
+    pub expected_secs: u32,
+    #[prost(message, repeated, tag = "14")]
+    pub unlisted: ::prost::alloc::vec::Vec<UnlistedRevocations>,
+    #[prost(message, repeated, tag = "15")]
+    pub former: ::prost::alloc::vec::Vec<FormerManager>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Witness {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(int64, tag = "2")]
+    pub heard_at: i64,
+    /// False if its journal begins after the backup.
+    #[prost(bool, tag = "3")]
+    pub is_complete: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoveredWithdrawal {
+    #[prost(int64, tag = "1")]
+    pub at: i64,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    /// What an admin has left to do.
+    #[prost(string, optional, tag = "3")]
+    pub remedy: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// Revoked certificates that no list can have, because the key of their issuer was lost with its manager.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UnlistedRevocations {
+    #[prost(string, tag = "1")]
+    pub manager: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub issuer: ::core::option::Option<Issuer>,
+    #[prost(message, optional, tag = "3")]
+    pub holders: ::core::option::Option<Names>,
+    /// The last expiry among them.
+    #[prost(int64, tag = "4")]
+    pub until: i64,
+}
+/// A manager from before the restore that has answered since.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FormerManager {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+    #[prost(int64, tag = "3")]
+    pub seen_at: i64,
+    /// True if it has stopped for the restored cluster.
+    #[prost(bool, tag = "4")]
+    pub has_given_way: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GiveWayRequest {
+    #[prost(uint64, tag = "1")]
+    pub generation: u64,
+    #[prost(int64, tag = "2")]
+    pub restored_at: i64,
+    /// Shows that the caller has the cluster's key. Empty if the caller only asks.
+    #[prost(bytes = "vec", tag = "3")]
+    pub proof: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GiveWayReply {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub generation: u64,
+    /// True if the manager was not lost: it belonged to a majority at the time of the restore.
+    #[prost(bool, tag = "3")]
+    pub was_in_service: bool,
+    #[prost(bool, tag = "4")]
+    pub gives_way: bool,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum CertOrder {
@@ -3251,6 +3436,13 @@ pub mod bootstrap_client {
         ) -> rpc::Reply<'_, super::ProviderList> {
             self.0.unary("/certus.v1.Bootstrap/ListProviders", request.into_request())
         }
+        /// From a restored manager, to a manager that the restore has left behind.
+        pub fn give_way(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GiveWayRequest>,
+        ) -> rpc::Reply<'_, super::GiveWayReply> {
+            self.0.unary("/certus.v1.Bootstrap/GiveWay", request.into_request())
+        }
     }
 }
 pub mod bootstrap_server {
@@ -3287,6 +3479,11 @@ pub mod bootstrap_server {
             &self,
             request: tonic::Request<super::ListProvidersRequest>,
         ) -> Result<tonic::Response<super::ProviderList>, tonic::Status>;
+        /// From a restored manager, to a manager that the restore has left behind.
+        async fn give_way(
+            &self,
+            request: tonic::Request<super::GiveWayRequest>,
+        ) -> Result<tonic::Response<super::GiveWayReply>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct BootstrapServer {
@@ -3341,6 +3538,9 @@ pub mod bootstrap_server {
                         |service, request| service.list_providers(request),
                     )
                 }
+                "/certus.v1.Bootstrap/GiveWay" => {
+                    call.unary(service, |service, request| service.give_way(request))
+                }
                 _ => call.unimplemented(),
             }
         }
@@ -3394,6 +3594,13 @@ pub mod node_client {
         ) -> rpc::Reply<'_, super::Certified> {
             self.0.unary("/certus.v1.Node/Certify", request.into_request())
         }
+        /// Returns the node's journal to managers that have lost a part of it. The certificate need not be on record.
+        pub fn return_journal(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReturnJournalRequest>,
+        ) -> rpc::Reply<'_, super::ReturnJournalReply> {
+            self.0.unary("/certus.v1.Node/ReturnJournal", request.into_request())
+        }
     }
 }
 pub mod node_server {
@@ -3420,6 +3627,11 @@ pub mod node_server {
             &self,
             request: tonic::Request<super::CertifyRequest>,
         ) -> Result<tonic::Response<super::Certified>, tonic::Status>;
+        /// Returns the node's journal to managers that have lost a part of it. The certificate need not be on record.
+        async fn return_journal(
+            &self,
+            request: tonic::Request<super::ReturnJournalRequest>,
+        ) -> Result<tonic::Response<super::ReturnJournalReply>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct NodeServer {
@@ -3464,6 +3676,12 @@ pub mod node_server {
                 }
                 "/certus.v1.Node/Certify" => {
                     call.unary(service, |service, request| service.certify(request))
+                }
+                "/certus.v1.Node/ReturnJournal" => {
+                    call.unary(
+                        service,
+                        |service, request| service.return_journal(request),
+                    )
                 }
                 _ => call.unimplemented(),
             }

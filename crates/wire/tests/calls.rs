@@ -30,6 +30,13 @@ impl Node for Echo {
         Err(Status::unimplemented("no test calls it"))
     }
 
+    async fn return_journal(
+        &self,
+        _: Request<certus_wire::v1::ReturnJournalRequest>,
+    ) -> Result<Response<certus_wire::v1::ReturnJournalReply>, Status> {
+        Err(Status::unimplemented("no test calls it"))
+    }
+
     async fn watch(
         &self,
         request: Request<Incoming<WatchReport>>,

@@ -7,8 +7,8 @@ use certus_pki::{
 
 use super::{Command, CreateToken, Settings};
 use crate::record::{
-    AccountId, AdmissionRule, BlockTarget, IpRange, RootPlace, RootSignature, Selection, Suspendable, Terms,
-    TokenSubject,
+    AccountId, AdmissionRule, BlockTarget, IpRange, JournalEntry, Receipt, RootPlace, RootSignature,
+    Selection, Suspendable, Terms, TokenSubject, Witness,
 };
 
 /// An event in the life of a cluster.
@@ -309,6 +309,34 @@ pub enum LifeCycleCommand {
         /// An admin.
         by: SpiffeId,
     },
+    /// Repeats a withdrawal that a restore has lost, and a node has kept. The manager has checked its seal.
+    RecoverWithdrawal {
+        /// The entry.
+        entry: Box<JournalEntry>,
+        /// The node.
+        reporter: SpiffeId,
+        /// That manager.
+        by: SpiffeId,
+    },
+    /// Records that a node has returned its journal, and the receipts of its certificates that are not on record.
+    RecordWitness {
+        /// The node; `None` while it has more to return.
+        witness: Option<Witness>,
+        /// The receipts, whose seals the manager has checked.
+        receipts: Vec<Receipt>,
+        /// That manager.
+        by: SpiffeId,
+    },
+    /// Ends the suspension after a restore.
+    ApproveRestore {
+        /// An admin.
+        by: SpiffeId,
+    },
+    /// Makes the last restore a drill.
+    BeginDrill {
+        /// The restored manager.
+        by: SpiffeId,
+    },
 }
 
 impl LifeCycleCommand {
@@ -335,6 +363,10 @@ impl LifeCycleCommand {
             | LifeCycleCommand::Unblock { .. }
             | LifeCycleCommand::RecordAddresses { .. }
             | LifeCycleCommand::ConfirmIncidents { .. } => Some(Feature::Withdrawals),
+            LifeCycleCommand::RecoverWithdrawal { .. }
+            | LifeCycleCommand::RecordWitness { .. }
+            | LifeCycleCommand::ApproveRestore { .. }
+            | LifeCycleCommand::BeginDrill { .. } => Some(Feature::Journal),
             _ => Some(Feature::LifeCycle),
         }
     }
@@ -376,6 +408,10 @@ impl LifeCycleCommand {
             | LifeCycleCommand::Unblock { by, .. }
             | LifeCycleCommand::RecordAddresses { by, .. }
             | LifeCycleCommand::ConfirmIncidents { by, .. }
+            | LifeCycleCommand::RecoverWithdrawal { by, .. }
+            | LifeCycleCommand::RecordWitness { by, .. }
+            | LifeCycleCommand::ApproveRestore { by }
+            | LifeCycleCommand::BeginDrill { by }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }

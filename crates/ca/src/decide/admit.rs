@@ -113,6 +113,9 @@ pub(super) fn revoke_replaced(
         change_set.revoke(cert, Reason::Superseded);
     }
     withdraw::dependents(change_set, &former.identity, Reason::Superseded)?;
+    withdraw::unrecorded(change_set, Some(&former.identity), Reason::Superseded, |receipt| {
+        receipt.origin.is_own()
+    })?;
     Ok(u32::try_from(live.len()).unwrap_or(u32::MAX))
 }
 

@@ -65,6 +65,13 @@ pub(super) fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<R
 pub(super) fn distrust(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<Reply, Abort> {
     change_set.require_active(by)?;
     let signing = signing_root(change_set)?;
+    let root = end_trust(change_set)?;
+    change_set.audit(Some(by.clone()), Event::AdoptedCaDistrusted { root: Some(root) }, None);
+    Ok(Reply::RootsReplaced { signing: signing.key_hash, revision: change_set.next_revision(), tokens: 0 })
+}
+
+/// Deletes the adopted CA with its certificates, and returns its key.
+pub(super) fn end_trust(change_set: &mut ChangeSet<'_>) -> Result<Sha256, Abort> {
     let none = || Refusal::RotationState { expected: "an adopted CA".to_owned(), actual: "none".to_owned() };
     let adopted = read::adopted_ca(change_set.view)?.ok_or_else(none)?;
     let root = parse_certificate("root", &adopted.root_der)?;
@@ -87,9 +94,7 @@ pub(super) fn distrust(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<
         }
         put_rotation(change_set, &rotation)?;
     }
-    let event = Event::AdoptedCaDistrusted { root: Some(root.key_hash()) };
-    change_set.audit(Some(by.clone()), event, None);
-    Ok(Reply::RootsReplaced { signing: signing.key_hash, revision: change_set.next_revision(), tokens: 0 })
+    Ok(root.key_hash())
 }
 
 /// Revokes a certificate of the adopted CA. `None` if there is no such certificate.

@@ -89,6 +89,16 @@ impl<'a> ChangeSet<'a> {
         self.rows.push(Write::Delete { table, key });
     }
 
+    /// Returns the writes so far.
+    pub(crate) fn rows(&self) -> &[Write] {
+        &self.rows
+    }
+
+    /// Drops the directives so far.
+    pub(crate) fn drop_directives(&mut self) {
+        self.changes.retain(|change| !matches!(change, Change::Direct { .. }));
+    }
+
     /// Adds a change for watchers. All changes of a command share one revision.
     pub(crate) fn change(&mut self, change: Change) {
         self.changes.push(change);

@@ -5,7 +5,7 @@
 
 use certus_pki::{Feature, SpiffeId};
 
-use super::{ChangeSet, incident, withdraw, withdrawal_rows};
+use super::{ChangeSet, incident, journal, withdraw, withdrawal_rows};
 use crate::command::Reply;
 use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::plan::Abort;
@@ -51,6 +51,9 @@ pub(super) fn enable(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<()
             .iter()
             .for_each(|one| withdrawal_rows::put_block(change_set, one));
         return incident::begin(change_set);
+    }
+    if feature == Feature::Journal.name() {
+        journal::begin(change_set);
     }
     if feature == Feature::LifeCycle.name() { begin_life_cycle(change_set) } else { Ok(()) }
 }

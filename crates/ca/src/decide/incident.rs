@@ -37,6 +37,25 @@ pub(super) fn open(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<()
     Ok(())
 }
 
+/// Returns the numbers of the incidents with these names and times, and records those that a restore has lost.
+pub(super) fn recover(
+    change_set: &mut ChangeSet<'_>,
+    lost: &[(String, UnixTime)],
+) -> Result<Vec<u64>, Abort> {
+    let mut all = read::incidents(change_set.view)?;
+    let mut numbers = Vec::new();
+    for (name, at) in lost.iter().cloned() {
+        let known = all.iter().find(|one| one.name == name && one.at == at).map(|one| one.number);
+        let number = known.unwrap_or(all.len() as u64 + 1);
+        if known.is_none() {
+            all.push(Incident { number, name, at, audit: change_set.next_audit_number() });
+            put(change_set, &all[all.len() - 1]);
+        }
+        numbers.push(number);
+    }
+    Ok(numbers)
+}
+
 fn put(change_set: &mut ChangeSet<'_>, incident: &Incident) {
     change_set.put(Table::Meta, key::incident(incident.number), incident);
 }

@@ -2,6 +2,7 @@
 
 mod company;
 mod compromise;
+mod recovered;
 mod restored;
 pub(super) mod rules;
 mod selected;
@@ -77,6 +78,12 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::ConfirmKept { revocations, distrusted, .. } => {
             restored::confirm_kept(change_set, revocations, distrusted, by)?
         }
+        LifeCycleCommand::RecoverWithdrawal { entry, .. } => recovered::withdrawal(change_set, entry, by)?,
+        LifeCycleCommand::RecordWitness { witness, receipts, .. } => {
+            restored::record_witness(change_set, witness.as_ref(), receipts, by)?
+        }
+        LifeCycleCommand::ApproveRestore { .. } => restored::approve(change_set, by)?,
+        LifeCycleCommand::BeginDrill { .. } => restored::begin_drill(change_set, by)?,
         LifeCycleCommand::RecordBackup { .. } => {
             change_set.require_manager(by)?;
             change_set.put(Table::Meta, META_LAST_BACKUP.to_vec(), &Since { at: change_set.at });
@@ -189,6 +196,15 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::RecordFollowers { root, workers, .. } => {
             LifeCycleEvent::RootFollowed { root, workers: workers.len() as u64 }
         }
+        Command::RecoverWithdrawal { entry, reporter, .. } => {
+            LifeCycleEvent::WithdrawalRecovered { entry, reporter }
+        }
+        Command::RecordWitness { witness, receipts, .. } => LifeCycleEvent::WitnessRecorded {
+            node: witness.map(|witness| witness.node).or_else(|| Some(receipts.first()?.node.clone())),
+            receipts: receipts.len() as u64,
+        },
+        Command::ApproveRestore { .. } => LifeCycleEvent::RestoreApproved,
+        Command::BeginDrill { .. } => LifeCycleEvent::DrillBegun,
         Command::RecordBackup { .. } => LifeCycleEvent::BackupMade,
         Command::RecordRefusal { call, why, .. } => LifeCycleEvent::CallRefused { call, why },
         Command::RefuseApproval { node, key, .. } => LifeCycleEvent::ApprovalRefused { node, key },

@@ -162,6 +162,7 @@ pub(super) fn contain_compromise(
     by: &SpiffeId,
 ) -> Result<Compromise, Abort> {
     incident::open(change_set, node)?;
+    withdraw::backups(change_set)?;
     let has_numbers = !read::managers(change_set.view)?.is_empty();
     withdraw::issuers(change_set, |issuer| {
         issuer.manager.as_ref().map_or(has_numbers, |owner| owner == node)

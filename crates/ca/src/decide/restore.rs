@@ -11,7 +11,7 @@ use crate::limits::{CHUNK, GENERATION_MAX};
 use crate::plan::Abort;
 use crate::read;
 use crate::record::meta::Counters;
-use crate::record::{CertRecord, Event, IssueReason, ManagerRecord, NodeState, Since, TokenRecord};
+use crate::record::{CertRecord, Event, IssueReason, ManagerRecord, NodeState, Restore, Since, TokenRecord};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_COUNTERS, META_LAST_BACKUP, decode, key, walk};
@@ -46,11 +46,29 @@ fn enter_generation(
 ) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
     let from = change_set.cluster.epoch;
+    let data_at = backup_made_at.unwrap_or(change_set.cluster.last_at);
     remove_other_managers(change_set, by)?;
     if change_set.has_life_cycle() {
         withdraw::joining_managers(change_set, Some(by))?;
     }
     let to = begin_generation(change_set, generation)?;
+    if read::uses(change_set.view, Feature::Journal)? {
+        let managers =
+            read::managers(change_set.view)?.into_iter().filter(|manager| manager.removed_at.is_none());
+        let before = read::journal::restore_of(change_set.view, from.generation)?;
+        let restore = Restore {
+            from,
+            generation,
+            at: change_set.at,
+            data_at,
+            is_pending: backup_made_at.is_some() || before.as_ref().is_some_and(|before| before.is_pending),
+            approved_revision: to.revision,
+            is_drill: backup_made_at.is_none() && before.is_some_and(|before| before.is_drill),
+            former: managers.map(|manager| (manager.node, manager.address)).collect(),
+            witnesses: Vec::new(),
+        };
+        change_set.put(Table::Meta, key::restore(generation), &restore);
+    }
     let Some(made_at) = backup_made_at else {
         change_set.audit(Some(by.clone()), Event::Recovered { from, to }, None);
         return Ok(Reply::Recovered { epoch: to });

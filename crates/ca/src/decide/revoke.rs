@@ -75,7 +75,9 @@ fn block_inactive(
         }
         .into());
     }
-    if read::last_cert_of(change_set.view, node)?.is_none() {
+    if read::last_cert_of(change_set.view, node)?.is_none()
+        && !read::journal::has_receipts(change_set.view, node)?
+    {
         return Err(why.into());
     }
     let certs = block::set(change_set, &BlockTarget::Id(node.clone()), reason, "", by)?;

@@ -76,6 +76,7 @@ pub(super) fn begin(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot) -> Resu
     let mut trusted = TrustedRoots { roots: vec![root.clone()], intermediates };
     let signing = root.key_hash();
     if compromised {
+        withdraw::backups(change_set)?;
         for record in read::roots(change_set.view)? {
             retire(change_set, record);
         }

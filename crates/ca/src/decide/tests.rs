@@ -5,6 +5,7 @@ mod audit;
 mod features;
 mod invariants;
 mod join;
+mod journal;
 mod managers;
 mod policy;
 mod renew;

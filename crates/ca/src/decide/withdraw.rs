@@ -11,8 +11,9 @@ use super::{ChangeSet, withdrawal_rows};
 use crate::plan::Abort;
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerView, Permit};
 use crate::record::{
-    Admission, AdmissionRule, Block, BlockTarget, IssuerCert, IssuerEnd, IssuerRecord, NodeRecord, NodeState,
-    RuleRecord, ServiceAccount, ServiceCert, ServiceIssuer, ServiceToken, Since, TokenRecord, WorkloadRule,
+    Admission, AdmissionRule, Block, BlockTarget, CertOrigin, IssuerCert, IssuerEnd, IssuerRecord,
+    NodeRecord, NodeState, Receipt, RuleRecord, ServiceAccount, ServiceCert, ServiceIssuer, ServiceToken,
+    Since, TokenRecord, WorkloadRule,
 };
 use crate::store::Table;
 use crate::tables::key;
@@ -62,6 +63,9 @@ pub(super) fn revoke_nodes(
             certs.push(change_set.revoke(&cert, reason));
             keys.push(cert.key_hash);
         }
+        certs.extend(unrecorded(change_set, Some(&record.identity), reason, |receipt| {
+            receipt.origin.is_own()
+        })?);
         end_record(change_set, record, reason)?;
         change_set.revoked_nodes.insert(record.identity.clone());
         change_set.change(Change::Direct { node: record.identity.clone(), directive: Directive::Removed });
@@ -95,7 +99,17 @@ pub(super) fn blocked(change_set: &mut ChangeSet<'_>, block: &Block) -> Result<V
     withdrawal_rows::put_block(change_set, block);
     let mut covered = read::covered_nodes(change_set.view, block)?;
     covered.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
-    let certs = revoke_nodes(change_set, &covered, block.reason)?;
+    let mut certs = revoke_nodes(change_set, &covered, block.reason)?;
+    certs.extend(unrecorded_workers(change_set, block.reason, |receipt| {
+        match (&block.target, &receipt.origin) {
+            (BlockTarget::Id(id), _) => receipt.node == *id,
+            (BlockTarget::Subject(subject), CertOrigin::Rule(admission)) => admission.subject == *subject,
+            (BlockTarget::Address(_), CertOrigin::Rule(admission)) => {
+                block.subjects.contains(&admission.subject)
+            }
+            _ => false,
+        }
+    })?);
     for node in covered.iter().filter(|node| BlockTarget::Id(node.identity.clone()) != block.target) {
         release(change_set, node)?;
     }
@@ -184,7 +198,44 @@ pub(super) fn dependents(
     for cert in read::dependents(change_set.view, worker, change_set.at)? {
         service_cert(change_set, cert, reason);
     }
-    Ok(())
+    unrecorded(change_set, Some(worker), reason, |receipt| !receipt.origin.is_own()).map(drop)
+}
+
+/// Revokes the lost certificates of the workers that have a matching receipt, with those of their programs.
+pub(super) fn unrecorded_workers(
+    change_set: &mut ChangeSet<'_>,
+    reason: Reason,
+    matches: impl Fn(&Receipt) -> bool,
+) -> Result<Vec<CertId>, Abort> {
+    let all = read::journal::receipts(change_set.view, None, change_set.at)?;
+    let workers: std::collections::BTreeSet<SpiffeId> =
+        all.into_iter().filter(matches).map(|receipt| receipt.node).collect();
+    if workers.is_empty() {
+        Ok(Vec::new())
+    } else {
+        unrecorded(change_set, None, reason, |receipt| workers.contains(&receipt.node))
+    }
+}
+
+/// Revokes the matching certificates that a restore has lost, and of which one worker or any has returned a receipt.
+pub(super) fn unrecorded(
+    change_set: &mut ChangeSet<'_>,
+    worker: Option<&SpiffeId>,
+    reason: Reason,
+    matches: impl Fn(&Receipt) -> bool,
+) -> Result<Vec<CertId>, Abort> {
+    let mut certs = Vec::new();
+    for receipt in
+        read::journal::receipts(change_set.view, worker, change_set.at)?.into_iter().filter(matches)
+    {
+        let Receipt { node, cert, not_after, .. } = receipt;
+        if change_set.revoked_dependents.insert(cert) {
+            change_set.put_revocation(Revocation { cert, at: change_set.at, reason, not_after });
+            change_set.delete(Table::Meta, key::receipt(&node, &cert));
+            certs.push(cert);
+        }
+    }
+    Ok(certs)
 }
 
 /// Revokes the certificates of a worker's programs that have a name outside `names`, the worker's names from now on.
@@ -201,7 +252,8 @@ pub(super) fn lost_names(
             service_cert(change_set, cert, Reason::PrivilegeWithdrawn);
         }
     }
-    Ok(())
+    let has_lost = |receipt: &Receipt| matches!(&receipt.origin, CertOrigin::Program(own) if !own.iter().all(|name| is_for(names, name)));
+    unrecorded(change_set, Some(&worker.identity), Reason::PrivilegeWithdrawn, has_lost).map(drop)
 }
 
 /// Revokes the nodes of role manager that are not members, apart from `except`. They could register without a
@@ -395,4 +447,12 @@ pub(super) fn remember_issuer_cert(change_set: &mut ChangeSet<'_>, certificate: 
             &IssuerCert { root_id, serial: certificate.serial, not_after: certificate.not_after },
         );
     }
+}
+
+/// Notes that no backup so far can be used: it has keys that a thief has too.
+pub(super) fn backups(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    if read::uses(change_set.view, Feature::Journal)? {
+        change_set.delete(Table::Meta, crate::tables::META_LAST_BACKUP.to_vec());
+    }
+    Ok(())
 }

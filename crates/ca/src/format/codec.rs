@@ -175,6 +175,16 @@ impl<T: Persist> Persist for Option<T> {
     }
 }
 
+impl<T: Persist> Persist for Box<T> {
+    fn write(&self, out: &mut Writer) {
+        T::write(self, out);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        T::read(from).map(Box::new)
+    }
+}
+
 impl<A: Persist, B: Persist> Persist for (A, B) {
     fn write(&self, out: &mut Writer) {
         self.0.write(out);

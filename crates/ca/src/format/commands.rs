@@ -132,6 +132,8 @@ persist_enum!(RuleRefusal, "refusal about a rule" {
     20 = SubjectBlocked { target, since };
     21 = NotBlocked { target };
     22 = WhichIncident { open };
+    30 = AwaitsApproval { since };
+    31 = OriginUnknown { node };
 });
 
 persist_enum!(RenewalDenied, "reason" {

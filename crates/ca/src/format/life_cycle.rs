@@ -46,6 +46,10 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     81 = Unblock { target, by };
     82 = RecordAddresses { subject, addresses, by };
     83 = ConfirmIncidents { kind, incidents, unchanged_since, by };
+    90 = RecoverWithdrawal { entry, reporter, by };
+    91 = RecordWitness { witness, receipts, by };
+    92 = ApproveRestore { by };
+    93 = BeginDrill { by };
 });
 
 persist_enum!(LifeCycleEvent, "event of the life cycle" {
@@ -83,6 +87,10 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     82 = AddressesRecorded { subject, addresses };
     83 = IncidentsConfirmed { kind, incidents, unchanged_since };
     84 = UnblockRequested { target };
+    90 = WithdrawalRecovered { entry, reporter };
+    91 = WitnessRecorded { node, receipts };
+    92 = RestoreApproved;
+    93 = DrillBegun;
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });

@@ -8,6 +8,7 @@ pub(crate) mod examples;
 mod features;
 mod generation;
 mod in_force;
+mod journal;
 mod life_cycle;
 mod names;
 mod policy;

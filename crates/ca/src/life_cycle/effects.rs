@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use certus_pki::{Revocation, Role, SpiffeId, TokenId, UnixTime};
 
 use self::withdrawals::Confirmed;
-use super::overlay::Overlay;
 use super::report::{Effects, Outcome, Report, Subject};
 use super::standing::{Acceptance, Standing, Standings};
 use crate::command::{Command, LifeCycleCommand};
+use crate::decide::Overlay;
 use crate::decide::execute;
 use crate::plan::separate_refusal;
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerState, Permit};
@@ -113,6 +113,7 @@ impl Comparison<'_> {
             self.nodes_with_revoked_names()?;
         }
         self.programs_of_revoked()?;
+        self.lost_certificates_of_revoked()?;
         self.blocks(&suspects)?;
         self.changes_of_intruder(&suspects)?;
         if concerns_accounts {

@@ -126,6 +126,8 @@ pub enum Outcome {
     /// A token admits others, although a revoked holder has its secret. An account or a rule replaces a revoked
     /// certificate.
     StillOpen,
+    /// The holder may have certificates that a restore has lost, and that no command can find.
+    Unrecorded,
     /// The subject's chain leads to the former root only.
     BelowFormerRoot,
     /// The subject stays valid, and should renew now.
@@ -212,6 +214,7 @@ impl Outcome {
             Outcome::GrantChanged => "grant_changed",
             Outcome::Confirmed => "confirmed",
             Outcome::LosesWorker => "loses_worker",
+            Outcome::Unrecorded => "unrecorded",
             Outcome::ReplacesRoot => "replaces_root",
             Outcome::LosesRoot => "loses_root",
             Outcome::ReplacesFormerRoot => "replaces_former_root",

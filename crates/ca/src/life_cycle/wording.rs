@@ -122,6 +122,12 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
             "still have a valid certificate with this id or name, and can get more",
             Some("if such a node must stay out: certus cert revoke ROLE/ID"),
         ),
+        (Outcome::Unrecorded, _) => (
+            "a restore has lost their certificates from after the backup, and those of their programs. Any that they have not shown since is not on record, and stays valid",
+            Some(
+                "if you have such a certificate: certus cert revoke FILE. All of them end with the root: certus cluster root rotate, then --finish",
+            ),
+        ),
         (Outcome::GrantChanged, _) => ("have another grant", None),
         (Outcome::Follows, Operator) => (
             "follow at their next command; until then their files lead to the former root only, which other programs may no longer trust",

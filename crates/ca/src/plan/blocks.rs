@@ -44,7 +44,11 @@ pub fn refusal_by_blocks(
             return Ok(Some(block.refusal()));
         }
     }
-    Ok(super::separate_refusal(consents(view, at, node, subject, is_login))?.err())
+    let admits = || {
+        consents(view, at, node, subject, is_login)?;
+        super::check_approved(view, &super::initialised_cluster(view)?)
+    };
+    Ok(super::separate_refusal(admits())?.err())
 }
 
 /// Returns the blocks on a node that joins by a rule, each with the token that ends it. Refuses if one has none.

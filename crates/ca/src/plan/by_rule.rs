@@ -122,6 +122,7 @@ pub(crate) fn by_rule(
         let allowed = format!("at most {CERTS_PER_NODE_MAX} in {}", cluster.lifetime_of(node.role));
         return Err(Refusal::out_of_bounds("number of certificates for one node", allowed, "more").into());
     }
+    super::check_approved(view, cluster)?;
     let plan =
         cluster.plan(node.clone(), request.public_key.clone(), request.names.clone(), &terms, planned_at);
     Ok(ByRule::New(Box::new(NewByRule { plan, grant, admission, former, ends, released })))

@@ -53,6 +53,7 @@ pub(super) fn check_worker(
                 }
                 .into());
             }
+            super::check_approved(view, cluster)?;
             lifetime = lifetime.min(WORKLOAD_LIFETIME);
         }
         ServiceHolder::Program { entry, .. }

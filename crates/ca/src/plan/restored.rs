@@ -2,13 +2,15 @@
 
 use certus_pki::defaults::BACKDATE;
 use certus_pki::verify::CHAIN_MAX;
-use certus_pki::{CertId, Certificate, Issuer, IssuerRef, KeptTrust, Revocation, Role, SpiffeId, UnixTime};
+use certus_pki::{
+    CertId, Certificate, Issuer, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId, UnixTime,
+};
 
 use super::{Abort, check_key_not_revoked, initialised_cluster, separate_refusal};
 use crate::command::{Command, LifeCycleCommand};
 use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
-use crate::record::{BlockTarget, NodeRecord, NodeState};
-use crate::refusal::Refusal;
+use crate::record::{BlockTarget, CertOrigin, ClusterState, NodeRecord, NodeState, Receipt, Withdrawal};
+use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::{StoreError, View};
 
 /// Checks whether [`RecordChain`](crate::LifeCycleCommand::RecordChain) would record `chain` at `at`.
@@ -166,6 +168,43 @@ fn leads_to(roots: &[Certificate], ca: &Certificate, others: &[Certificate]) -> 
     false
 }
 
+/// Refuses a certificate whose key a lost command has ended. Refuses one of unknown origin that is shorter than the
+/// cluster's: a rule or a token has limited its holder, and the record would end that.
+fn check_origin(view: &dyn View, node: &SpiffeId, found: &VerifiedUnrecorded) -> Result<(), Abort> {
+    if read::journal::head(view)?.is_none() {
+        return Ok(());
+    }
+    let cluster = initialised_cluster(view)?;
+    let issued_at = found.leaf.not_before.plus(BACKDATE);
+    let ended = read::journal::about(view, &Withdrawal::Keys { node: node.clone() }.subject())?;
+    // A certificate is planned a moment before its command.
+    let recorded_at = read::journal::recorded_receipt(view, node, &found.cert)?
+        .map_or(issued_at, |receipt| receipt.issued_at);
+    if let Some(entry) =
+        ended.iter().find(|entry| entry.epoch.generation < cluster.epoch.generation && recorded_at < entry.at)
+    {
+        return Err(Refusal::AlreadyRevoked {
+            what: node.to_string(),
+            since: entry.at,
+            reason: Reason::Superseded,
+        }
+        .into());
+    }
+    let is_short = found.leaf.not_after < issued_at.plus(cluster.lifetime_of(node.role));
+    if is_short && !read::journal::is_origin_known(view, node, &found.cert)? {
+        return Err(RuleRefusal::OriginUnknown { node: node.clone() }.into());
+    }
+    Ok(())
+}
+
+/// Refuses while a restore waits for its approval: the record may lack a withdrawal.
+pub(crate) fn check_approved(view: &dyn View, cluster: &ClusterState) -> Result<(), Abort> {
+    match read::journal::restore_of(view, cluster.epoch.generation)?.filter(|restore| restore.is_pending) {
+        Some(restore) => Err(RuleRefusal::AwaitsApproval { since: restore.at }.into()),
+        None => Ok(()),
+    }
+}
+
 /// Returns a chain that may become the newest certificate of its node, with that node and its present record.
 pub(crate) fn recordable(
     view: &dyn View,
@@ -180,7 +219,12 @@ pub(crate) fn recordable(
     };
     check_key_not_revoked(view, &node, &found.leaf.public_key)?;
     let issued_at = found.leaf.not_before.plus(BACKDATE);
-    let subject = read::admission(view, &node)?.map(|admission| admission.subject);
+    check_origin(view, &node, &found)?;
+    let admission = match read::journal::recorded_receipt(view, &node, &found.cert)? {
+        Some(Receipt { origin: CertOrigin::Rule(admission), .. }) => Some(admission),
+        _ => read::admission(view, &node)?,
+    };
+    let subject = admission.map(|admission| admission.subject);
     for block in read::blocks_on(view, &node, subject.as_ref().map(|subject| (subject, false)))? {
         // A later certificate shows that the block of its id has ended after the backup.
         if block.at >= issued_at || block.target != BlockTarget::Id(node.clone()) {

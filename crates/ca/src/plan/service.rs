@@ -219,6 +219,7 @@ pub fn open_service_account(
 /// Reads an account and its token. Refuses one that has ended or is suspended.
 pub(crate) fn open_account(view: &dyn View, id: &AccountId) -> Result<(ServiceAccount, ServiceToken), Abort> {
     let found = existing_account(view, id)?;
+    super::check_approved(view, &initialised_cluster(view)?)?;
     match read::suspended_since(view, id)? {
         Some(since) => Err(ServiceRefusal::AccountSuspended { account: *id, since }.into()),
         None => Ok(found),

@@ -125,6 +125,24 @@ pub enum Selection {
 /// The subject of an audit record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LifeCycleEvent {
+    /// A node has returned a withdrawal that a restore had lost.
+    WithdrawalRecovered {
+        /// The entry.
+        entry: Box<super::JournalEntry>,
+        /// The node.
+        reporter: SpiffeId,
+    },
+    /// A node has returned its journal, or receipts.
+    WitnessRecorded {
+        /// The node.
+        node: Option<SpiffeId>,
+        /// The number of its certificates that are not on record.
+        receipts: u64,
+    },
+    /// An admin has ended the suspension after a restore.
+    RestoreApproved,
+    /// A restore was made a drill.
+    DrillBegun,
     /// A company's certificate for a root was recorded.
     RootSigned {
         /// The root.

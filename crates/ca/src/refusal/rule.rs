@@ -72,6 +72,20 @@ pub enum RuleRefusal {
         /// The incidents that have suspensions of this kind.
         open: Vec<Incident>,
     },
+    /// A restore is not approved yet.
+    #[error(
+        "the cluster was restored from a backup: rules, ACME accounts and expired certificates are suspended until an admin approves"
+    )]
+    AwaitsApproval {
+        /// The time of the restore.
+        since: UnixTime,
+    },
+    /// A certificate that is not on record is shorter than the cluster's, and nothing says why.
+    #[error("the origin of this short certificate of {} is not known", .node.id)]
+    OriginUnknown {
+        /// The node.
+        node: SpiffeId,
+    },
 }
 
 impl RuleRefusal {
@@ -79,7 +93,8 @@ impl RuleRefusal {
         match self {
             RuleRefusal::Unknown { .. } => error_code::UNKNOWN_RULE,
             RuleRefusal::Exists { .. } => error_code::ALREADY_EXISTS,
-            RuleRefusal::Outdated => error_code::UNAVAILABLE,
+            RuleRefusal::Outdated | RuleRefusal::AwaitsApproval { .. } => error_code::UNAVAILABLE,
+            RuleRefusal::OriginUnknown { .. } => error_code::PERMISSION_DENIED,
             RuleRefusal::Suspended { .. } | RuleRefusal::NeedsToken { .. } => error_code::NO_RULE_ADMITS,
             RuleRefusal::TokenUsed => error_code::TOKEN_USED_UP,
             RuleRefusal::Blocked { .. }
@@ -118,6 +133,11 @@ impl RuleRefusal {
                 let fact = |new: Diagnostic, one: &Incident| new.fact("open", format!("{one}, reported {}", one.at));
                 open.iter().fold(new, fact).hint("name it by --incident NUMBER, with the time at which that intrusion can have begun")
             }
+            RuleRefusal::AwaitsApproval { since } => new.fact("restored", since).hint("an admin runs: certus approve --restored"),
+            RuleRefusal::OriginUnknown { node } => new.hint(format!(
+                "if a rule has admitted it, it joins or logs in again; if not: certus token create --role {} --id {} --replace",
+                node.role, node.id
+            )),
             RuleRefusal::OfAnother { node } => new.hint(pass_on(node)),
         }
     }

@@ -425,7 +425,8 @@ impl World {
         self.model.go_back(backup.record.clone(), &backup.keeper.name);
         self.begin_generation(Some(backup.made_at))?;
         self.renew(&backup.keeper.name)?;
-        // Nobody has approved anything yet: traffic goes on, and what was withdrawn stays out.
+        // No node has reported yet: traffic goes on, and what was revoked stays out. The two worlds have the journal.
+        self.apply(LifeCycleCommand::ApproveRestore { by: self.keeper() })?;
         self.check()?;
         if !self.model.may_renew(ADMIN) {
             self.readmit(ADMIN)?;

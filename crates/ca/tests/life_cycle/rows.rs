@@ -152,6 +152,8 @@ pub(crate) fn command_row(command: &Command) -> Place {
             }
             LifeCycleCommand::BeginGeneration(_)
             | LifeCycleCommand::ConfirmKept { .. }
+            | LifeCycleCommand::RecordWitness { .. }
+            | LifeCycleCommand::ApproveRestore { .. }
             | LifeCycleCommand::RecordChain { .. } => Place::Event(Event::Restore),
             LifeCycleCommand::RevokeChain { .. } => Place::Event(Event::Revoke),
             LifeCycleCommand::ReportCompromise { .. } => Place::Event(Event::CompromiseRemoved),
@@ -181,7 +183,9 @@ pub(crate) fn command_row(command: &Command) -> Place {
             | LifeCycleCommand::ConfirmIncidents { .. } => {
                 Place::Absent("the property of withdrawals has it")
             }
+            LifeCycleCommand::RecoverWithdrawal { .. } => Place::Absent("the property of two worlds has it"),
             LifeCycleCommand::RecordBackup { .. }
+            | LifeCycleCommand::BeginDrill { .. }
             | LifeCycleCommand::SetNodeSubject { .. }
             | LifeCycleCommand::SetWebhook { .. }
             | LifeCycleCommand::RecordRefusal { .. }

@@ -7,6 +7,7 @@
 mod doors;
 mod events;
 mod ledger;
+mod restore;
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -71,7 +72,7 @@ impl Cluster {
         (0..events::NODES.len())
             .filter(|n| events::NODES[*n].rule.is_some())
             .for_each(|n| cluster.show_token(n));
-        events::SET_UP.iter().for_each(|event| cluster.cause(*event));
+        events::SET_UP.iter().for_each(|event| assert!(cluster.cause(*event)));
         cluster
     }
 

@@ -323,6 +323,11 @@ impl World {
         (self.draw() % limit as u64) as usize
     }
 
+    /// Continues with other keys and names than its clones.
+    pub(crate) fn diverge(&mut self) {
+        self.random = mix(!self.random ^ self.now().secs().cast_unsigned());
+    }
+
     fn draw(&mut self) -> u64 {
         self.random = mix(self.random);
         self.random

@@ -77,7 +77,7 @@ Examples:
       a node that was off for too long
   certus approve KMXP-TFRT --refuse
   certus approve --restored
-      after a restore: records the workers and the revocations from after the backup
+      after a restore: shows what nodes know, records it, and lets rules and accounts admit again
   certus approve --restored ann --grant admin --key 3f9a
       an operator whose certificate is from after the backup"
 )]
@@ -98,11 +98,12 @@ pub(crate) struct Approve {
     /// Do not ask for confirmation; more than `read` also needs --key
     #[arg(long, requires = "subject")]
     pub(crate) yes: bool,
-    /// Record what nodes know and a restore has lost; with an id or a serial, only that certificate. Needs an admin
+    /// Approve a restore, and record what only nodes know; with an id or a serial, record only that certificate. Needs an admin
     #[arg(long, conflicts_with = "refuse")]
     pub(crate) restored: bool,
-    /// Distrust this issuer from after the backup, by the beginning of its key hash. Repeat the option for each
-    #[arg(long, value_name = "ISSUER", requires = "restored", conflicts_with = "name")]
+    /// Distrust an issuer from after the backup, by the beginning of its key hash, or those of a lost manager whose list lacks
+    /// a revocation, by its id. Repeat the option for each
+    #[arg(long, value_name = "ISSUER|ID", requires = "restored", conflicts_with = "name")]
     pub(crate) distrust: Vec<String>,
     /// Show what --restored would record, and change nothing
     #[arg(long, requires = "restored")]

@@ -1,6 +1,6 @@
 //! `certus approve`: lists, approves and denies pending requests to join.
 
-mod restored;
+pub(crate) mod restored;
 
 use certus_client::view::records::{compare_key, request_code, request_proof};
 use certus_pki::{Diagnostic, Grant, UnixTime, error_code};

@@ -19,7 +19,11 @@ const BEHIND_ENTRIES: u64 = 1_000;
 /// Findings of one kind that are shown.
 pub(super) const NAMED_MAX: usize = 20;
 /// The alarms of the check `renewals`. Without a webhook that works, nobody may learn of the others.
-const RENEWALS: [Kind; 15] = [
+const RENEWALS: [Kind; 19] = [
+    Kind::FormerManager,
+    Kind::RestoreWaits,
+    Kind::RevocationsLost,
+    Kind::NotListed,
     Kind::Overdue,
     Kind::Expired,
     Kind::Refused,

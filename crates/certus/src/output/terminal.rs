@@ -68,7 +68,8 @@ impl Exit {
 }
 
 /// Errors that neither time nor a restart repairs. Errors of the clock, the disk and the network may pass.
-const NEEDS_OPERATOR: [ErrorCode; 12] = [
+const NEEDS_OPERATOR: [ErrorCode; 13] = [
+    error_code::FORMER_MANAGER,
     error_code::REVOKED,
     error_code::TOKEN_EXPIRED,
     error_code::TOKEN_USED_UP,

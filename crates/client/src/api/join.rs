@@ -291,27 +291,6 @@ pub async fn is_manager_at(address: &str, pin: Pin, clock: &Clock) -> bool {
     }
 }
 
-/// Returns true if a manager of a cluster with this name answers at `address`, below whatever root. A
-/// certificate that is not valid now counts too. Sends no request and presents no certificate.
-#[boxed]
-pub async fn is_manager_of(address: &str, cluster: &ClusterName, clock: &Clock) -> bool {
-    let handshake = async |pin: Pin| {
-        let tcp = connect_manager(address).await.ok()?;
-        Some(connect_pinned(tcp, pin, vec![ALPN.to_vec()], clock()).await.map(|(_, manager)| manager))
-    };
-    // No root has this pin, so the error names those that the peer presents.
-    let first = handshake(Pin::from(&Sha256::from_bytes([0; 32]))).await;
-    let Some(Err(HandshakeError::NotPinned(PinError::WrongPin { came, .. }))) = first else { return false };
-    for root in &came {
-        match handshake(Pin::from(root)).await {
-            Some(Ok(manager)) => return manager.cluster == *cluster,
-            Some(Err(HandshakeError::NotPinned(PinError::Rejected(_)))) => return true,
-            Some(Err(_)) | None => {}
-        }
-    }
-    false
-}
-
 /// Returns the pin of the root that replaced the one of `pin`, if the managers do not present that one any
 /// more. Only a manager whose issuer `bundle` accepts can name it; the second value is that issuer. Sends no
 /// request.

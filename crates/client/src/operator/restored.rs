@@ -27,6 +27,8 @@ pub struct RestorePlan {
     pub recorded: Vec<v1::UnrecordedCert>,
     /// The certificates that stay unrecorded, each with the reason and the next step.
     pub skipped: Vec<(v1::UnrecordedCert, String)>,
+    /// True if the suspension after the restore ends, and the admin has seen the withdrawals that nodes have returned.
+    pub approves: bool,
 }
 
 /// A revocation that nodes know, and the managers do not.
@@ -70,16 +72,32 @@ impl RestorePlan {
 
     /// Returns true if the plan changes nothing.
     pub fn is_empty(&self) -> bool {
-        self.recorded.is_empty() && self.revocations.is_empty() && self.distrusted.is_empty()
+        !self.approves
+            && self.recorded.is_empty()
+            && self.revocations.is_empty()
+            && self.distrusted.is_empty()
     }
 
-    /// Distrusts the accepted issuer whose key hash begins with `digits`.
-    pub fn distrust(&mut self, digits: &str) -> Result<(), Diagnostic> {
+    /// Distrusts the accepted issuer whose key hash begins with `digits`, or the issuers of the lost manager with this id
+    /// whose lists lack revocations.
+    pub fn distrust(&mut self, digits: &str, unlisted: &[v1::UnlistedRevocations]) -> Result<(), Diagnostic> {
+        let of_manager = unlisted.iter().filter(|one| one.manager.ends_with(&format!("/{digits}")));
+        let kept = v1::KeptTrust {
+            distrusted: of_manager.filter_map(|one| one.issuer.clone()).collect(),
+            ..Default::default()
+        };
+        let issuers = kept_from_wire(&kept).map_err(|error| error.explain())?.distrusted;
+        if !issuers.is_empty() {
+            issuers.into_iter().for_each(|issuer| _ = self.distrusted.entry(issuer).or_default());
+            return Ok(());
+        }
         let has_digits =
             |issuer: &&IssuerRef| issuer.key_hash.to_string().starts_with(&digits.to_ascii_lowercase());
         let matches: Vec<IssuerRef> = self.accepted.keys().filter(has_digits).copied().collect();
         if matches.is_empty() || matches.iter().any(|issuer| issuer.key_hash != matches[0].key_hash) {
-            let message = format!("`{digits}` does not name one unrecorded issuer that nodes accept");
+            let message = format!(
+                "`{digits}` names neither one unrecorded issuer that nodes accept, nor a lost manager whose list lacks a revocation"
+            );
             return Err(Diagnostic::new(error_code::USAGE, message).hint(
                 "certus approve --restored --dry-run lists them; for a manager on record: certus manager remove ID \
                  --compromised",
@@ -120,6 +138,12 @@ impl RestorePlan {
                     let serial = serial_of(&cert);
                     format!("another one has the same id; for this one: certus approve --restored {serial}")
                 }
+                (None, None) if cert.is_origin_unknown => {
+                    let id = cert.node.rsplit('/').next().unwrap_or_default();
+                    format!(
+                        "its origin is not known. If a rule has admitted it, it joins again by itself; if a token: certus approve --restored {id}"
+                    )
+                }
                 (None, None) => {
                     self.recorded.push(cert);
                     continue;
@@ -130,7 +154,7 @@ impl RestorePlan {
     }
 
     /// Carries out the plan; operators get `grant`. Revokes and distrusts first: no certificate below a distrusted
-    /// issuer may be recorded.
+    /// issuer may be recorded. Ends the suspension last.
     pub async fn carry_out(&self, managers: &ManagerClient, grant: Grant) -> Result<(), Diagnostic> {
         let revocations: Vec<Revocation> =
             self.revocations.values().map(|reported| reported.revocation).collect();
@@ -150,6 +174,9 @@ impl RestorePlan {
                 .await
                 .map_err(|why| why.fact("node", &cert.node))?;
         }
+        if self.approves {
+            managers.carry_out(Kind::ApproveRestore(true)).await?;
+        }
         Ok(())
     }
 
@@ -163,7 +190,13 @@ impl RestorePlan {
             return Some("its issuer is distrusted: create a token for the node".to_owned());
         }
         let refused = cert.refused.as_ref()?;
-        Some(format!("{}; to end it: certus cert revoke {}", refused.message, id.serial))
+        let other = refused
+            .hint
+            .as_ref()
+            .filter(|_| cert.is_origin_unknown)
+            .map(|hint| format!("; {hint}"))
+            .unwrap_or_default();
+        Some(format!("{}{other}; to end it: certus cert revoke {}", refused.message, id.serial))
     }
 }
 

@@ -12,8 +12,8 @@ use certus_wire::v1;
 
 pub use super::format::named;
 use super::format::{self, at, count, short_node};
-use super::gaps;
 use super::node_state::{NodeState, ahead};
+use super::{gaps, restore};
 use crate::readmission::readmission_hint;
 pub use kind::{Kind, Severity};
 
@@ -398,6 +398,15 @@ impl Found<'_> {
             Diagnostic::new(error_code::UNRECORDED_REVOCATIONS, message).hint(hint)
         });
         self.of_cluster(Kind::RevocationsLost, lost, None);
+        if let Some(state) = &status.restore {
+            self.of_cluster(Kind::RestoreWaits, restore::waits(state), None);
+            for one in &state.unlisted {
+                self.add(Kind::NotListed, vec![short_node(&one.manager)], true, restore::unlisted(one));
+            }
+            for one in state.former.iter().filter(|one| !one.has_given_way) {
+                self.add(Kind::FormerManager, vec![short_node(&one.node)], true, restore::former(one));
+            }
+        }
 
         let last = status
             .last_backup_at

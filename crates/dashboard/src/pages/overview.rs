@@ -131,10 +131,14 @@ fn place(kind: Kind) -> (&'static str, &'static str) {
             ("Certificates", "/certs?kind=services")
         }
         Kind::AccountsSuspended => ("Accounts", "/accounts?state=suspended"),
-        Kind::RulesSuspended | Kind::AdmissionSuspended | Kind::RevocationsLost => ("Audit", "/audit"),
+        Kind::RulesSuspended | Kind::AdmissionSuspended | Kind::RevocationsLost | Kind::RestoreWaits => {
+            ("Audit", "/audit")
+        }
         Kind::Approvals => ("Waiting", "/waiting"),
         Kind::NoQuorum
         | Kind::OlderData
+        | Kind::FormerManager
+        | Kind::NotListed
         | Kind::TokenFails
         | Kind::ReviewFails
         | Kind::SignatureNeeded

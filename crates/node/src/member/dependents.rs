@@ -1,7 +1,7 @@
 //! The certificates that a worker requests for others: the programs of `certificates`, and workloads.
 //!
 //! Each has a [`Dependent`], which gets and renews it. This module collects their states for the watch stream,
-//! and passes on what the managers say of them. It writes no files and serves no socket.
+//! and passes on what the managers say of them. It writes no files of programs and serves no socket.
 
 mod dependent;
 mod lists;
@@ -24,6 +24,8 @@ pub(crate) use lists::Lists;
 pub(crate) use report::InForce;
 use report::State;
 
+use crate::member::kept_file::KeptFile;
+
 /// The requests that a worker makes at once. A manager commits concurrent requests together.
 const REQUESTS_AT_ONCE: usize = 8;
 
@@ -45,6 +47,7 @@ struct Shared {
     /// Changes when a watch stream opens.
     connected: watch::Sender<()>,
     lists: OnceLock<watch::Receiver<Lists>>,
+    lists_file: KeptFile,
 }
 
 /// One part of the worker's report. Dropping it removes that part.
@@ -58,6 +61,7 @@ impl Dependents {
         api: Api,
         credentials: Credentials,
         metrics: Metrics,
+        lists_file: KeptFile,
         stop: CancellationToken,
     ) -> Dependents {
         Dependents(Arc::new(Shared {
@@ -71,6 +75,7 @@ impl Dependents {
             to_renew: watch::Sender::default(),
             connected: watch::Sender::default(),
             lists: OnceLock::new(),
+            lists_file,
         }))
     }
 
@@ -100,7 +105,16 @@ impl Dependents {
             .lists
             .get_or_init(|| {
                 let connected = self.0.connected.subscribe();
-                lists::follow(self.0.api.clone(), self.0.credentials.clone(), connected, self.0.stop.clone())
+                let Shared { api, credentials, lists_file, stop, .. } = &*self.0;
+                let reporter = self.reporter("revocation lists".to_owned());
+                lists::follow(
+                    api.clone(),
+                    credentials.clone(),
+                    lists_file.clone(),
+                    reporter,
+                    connected,
+                    stop.clone(),
+                )
             })
             .clone()
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use certus_client::api::{Api, ApiError, WatchStream};
 use certus_client::skew::ClockCheck;
-use certus_pki::diagnostic::Diagnostic;
+use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::renewal::backoff_secs;
 use certus_pki::{CertId, Delta, Epoch, Feature, Features, UnixTime, defaults, error_code};
 use certus_runtime::clock::{duration, jitter, wait};
@@ -23,6 +23,8 @@ use crate::member::credential_task::State;
 use crate::member::dependents::Dependents;
 use crate::member::events::{CredentialEvent, Enforced, WatchEvent};
 use crate::member::gaps;
+use crate::member::journal::Journal;
+use crate::member::kept_file::KeptFile;
 
 /// The longest pause between attempts, so that a manager that is back is found soon, even after a long
 /// absence.
@@ -54,6 +56,8 @@ pub(crate) struct Reported {
     /// The newest report of the node's connections.
     pub(crate) traffic: watch::Receiver<Option<v1::Traffic>>,
     pub(crate) state: watch::Receiver<State>,
+    /// The files of the journal and of the receipts.
+    pub(crate) kept: [KeptFile; 2],
 }
 
 /// Watches until the credential task ends or `stop` is cancelled.
@@ -68,19 +72,21 @@ pub(crate) async fn run(
 ) {
     let mut failures = 0;
     let mut attempts = Attempts::default();
+    let mut journal = Journal::load(own.kept.clone()).await;
     loop {
         attempts.received = false;
         tokio::select! {
-            () = stop.cancelled() => return,
+            () = stop.cancelled() => break,
             _ = enforced.wait_for(|enforced| !enforced.is_paused) => {}
         }
         let identity = enforced.borrow().identity;
         let ended = tokio::select! {
-            () = stop.cancelled() => return,
+            () = stop.cancelled() => break,
             ended = watch_once(
-                &api, &credentials, &events, &mut enforced, &mut clocks, &own, &mut attempts,
+                &api, &credentials, &events, &mut enforced, (&mut clocks, &mut journal), &own, &mut attempts,
             ) => ended,
         };
+        journal.save().await;
         let error = match ended {
             // Reopen under the new certificate, from the current epoch.
             StreamEnd::IdentityChanged => continue,
@@ -88,9 +94,17 @@ pub(crate) async fn run(
                 api.move_on();
                 continue;
             }
-            StreamEnd::TaskEnded => return,
+            StreamEnd::TaskEnded => break,
             StreamEnd::Failed(error) => error,
         };
+        // Restored managers ask for the journal, or do not know this node.
+        if !attempts.received && !error.is_passing() && !error.says_revoked() {
+            match stop.run_until_cancelled(journal.give_back(&api)).await {
+                Some(Ok(true)) => continue,
+                Some(Err(error)) => tracing::debug!(why = %error.explain(), "the journal was not returned"),
+                Some(Ok(false)) | None => {}
+            }
+        }
         failures = if attempts.received { 1 } else { failures + 1 };
         let pause = match failures {
             // All nodes of a stopped manager notice it at once, and must not reconnect at once.
@@ -99,16 +113,17 @@ pub(crate) async fn run(
         };
         let closed = WatchEvent::Closed { error, pause, was_open: attempts.received };
         if events.send(CredentialEvent::Watch(closed)).await.is_err() {
-            return;
+            break;
         }
         tokio::select! {
-            () = stop.cancelled() => return,
+            () = stop.cancelled() => break,
             () = tokio::time::sleep(pause) => {}
             // A manager has answered a renewal, so it is back.
             _ = enforced.wait_for(|enforced| enforced.identity != identity) => {}
         }
         api.redial();
     }
+    journal.save_all().await;
 }
 
 /// The state that one attempt to watch passes to the next.
@@ -149,8 +164,8 @@ async fn watch_once(
     credentials: &Credentials,
     events: &mpsc::Sender<CredentialEvent>,
     enforced: &mut watch::Receiver<Enforced>,
-    clocks: &mut ClockCheck,
-    Reported { installation, dependents, traffic, state }: &Reported,
+    (clocks, journal): (&mut ClockCheck, &mut Journal),
+    Reported { installation, dependents, traffic, state, .. }: &Reported,
     attempts: &mut Attempts,
 ) -> StreamEnd {
     let (reports, outgoing) = mpsc::channel(REPORTS_QUEUED_MAX);
@@ -171,6 +186,7 @@ async fn watch_once(
         understands: Features::own_names(),
         kept,
         gaps: Some(reported_gaps.clone()),
+        journal: journal.head(),
         ..report(reported.epoch, 0)
     };
     if reports.send(first).await.is_err() {
@@ -215,6 +231,7 @@ async fn watch_once(
                 return StreamEnd::ReselectManager;
             }
             _ = checks.tick(), if knows_holders == Some(true) => {
+                journal.save().await;
                 let expiring = credentials.expiring_peers(HOLDERS_AT_ONCE);
                 let gaps = changed(&mut reported_gaps, gaps::report(credentials, state));
                 if expiring.is_empty() && gaps.is_none() {
@@ -261,9 +278,19 @@ async fn watch_once(
                                 return StreamEnd::TaskEnded;
                             }
                         }
-                        if let Some(v1::watch_update::Kind::Renew(due)) = &update.kind {
-                            dependents.renew(&due.certs);
-                            continue;
+                        match update.kind {
+                            Some(v1::watch_update::Kind::Renew(due)) => {
+                                dependents.renew(&due.certs);
+                                continue;
+                            }
+                            Some(v1::watch_update::Kind::Journal(new)) => {
+                                journal.add(new);
+                                continue;
+                            }
+                            // The first heartbeat precedes what the node has missed.
+                            Some(v1::watch_update::Kind::Heartbeat(_)) if update.understands.is_empty() => journal.heard(update.now),
+                            Some(v1::watch_update::Kind::Delta(_)) => journal.heard(update.now),
+                            _ => {}
                         }
                         parse_update(&update)
                     }
@@ -287,6 +314,7 @@ async fn watch_once(
                     return StreamEnd::TaskEnded;
                 }
                 if now.epoch > reported.epoch || now.cut > reported.cut {
+                    journal.save().await;
                     let cut = u32::try_from(now.cut - reported.cut).unwrap_or(u32::MAX);
                     let kept = changed(&mut reported_kept, kept_now()).as_ref().map(kept_to_wire);
                     let gaps = changed(&mut reported_gaps, gaps::report(credentials, state));
@@ -331,7 +359,7 @@ fn parse_update(update: &v1::WatchUpdate) -> Result<WatchEvent, ApiError> {
             holders.map(WatchEvent::Holders).map_err(|malformed| ApiError::bad_answer(&malformed))
         }
         // `None` is an update that only newer managers know. It counts as a heartbeat.
-        Some(Kind::Heartbeat(_) | Kind::Renew(_)) | None => Ok(WatchEvent::Heartbeat),
+        Some(Kind::Heartbeat(_) | Kind::Renew(_) | Kind::Journal(_)) | None => Ok(WatchEvent::Heartbeat),
     }
 }
 

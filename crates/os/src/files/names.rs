@@ -59,3 +59,9 @@ pub const REJOINING_KEY: &str = "rejoining.key";
 pub const REMOVED: &str = "removed";
 /// The fingerprint of a certificate that the managers refused to renew.
 pub const REFUSED: &str = "refused";
+/// The withdrawals that a node keeps for the managers, sealed.
+pub const JOURNAL: &str = "journal";
+/// The origins of its certificates, sealed.
+pub const RECEIPTS: &str = "receipts";
+/// The revocation lists that it has last given to other programs.
+pub const LISTS: &str = "lists";

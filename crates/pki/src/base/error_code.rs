@@ -319,6 +319,12 @@ codes! {
     CLOCK_OFF = 4140;
     /// A single manager has older data than its nodes.
     OLDER_DATA = 4141;
+    /// A manager from before a restore or a recovery runs.
+    FORMER_MANAGER = 4142;
+    /// A restore waits for an admin.
+    RESTORE_WAITS = 4143;
+    /// A revocation is in no list, because the key of its issuer was lost.
+    NOT_LISTED = 4144;
 
     /// The command or its options are invalid.
     USAGE = 5101;

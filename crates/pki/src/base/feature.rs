@@ -52,6 +52,8 @@ pub enum Feature {
     GrantedNames,
     /// Blocks are records of their own, and each suspension belongs to an incident.
     Withdrawals,
+    /// Nodes keep a sealed journal of withdrawals, and receipts of their certificates. A restore waits for an approval.
+    Journal,
 }
 
 impl Feature {
@@ -76,6 +78,7 @@ impl Feature {
         Feature::ProgramsInForce,
         Feature::GrantedNames,
         Feature::Withdrawals,
+        Feature::Journal,
     ];
 
     /// Returns the name.
@@ -100,6 +103,7 @@ impl Feature {
             Feature::ProgramsInForce => "programs-in-force",
             Feature::GrantedNames => "granted-names",
             Feature::Withdrawals => "withdrawals",
+            Feature::Journal => "journal",
         }
     }
 }

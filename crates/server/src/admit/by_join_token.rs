@@ -58,9 +58,15 @@ pub(crate) async fn join_by_token(
         issuer: AdmissionRule::KUBERNETES.to_owned(),
         sub: judgement.claims.registered.subject.clone(),
     };
-    let blocks = state.read(|view| certus_ca::blocks_on(view, node, Some((&subject, false))));
-    if let Some(block) = blocks.map_err(|error| error.explain())?.first() {
-        return Err(block.refusal().explain());
+    let refusal =
+        state.read(|view| match certus_ca::blocks_on(view, node, Some((&subject, false)))?.first() {
+            Some(block) => Ok(Some(block.refusal())),
+            None => Ok(certus_ca::journal::last_restore(view)?
+                .filter(|restore| restore.is_pending)
+                .map(|restore| RuleRefusal::AwaitsApproval { since: restore.at }.into())),
+        });
+    if let Some(refusal) = refusal.map_err(|error| error.explain())? {
+        return Err(refusal.explain());
     }
     let read = state.read(|view| {
         let exists = has_join_token(view, pod)?;

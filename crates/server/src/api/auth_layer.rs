@@ -75,7 +75,7 @@ where
         let first = decide(&self.context, &call, caller.as_ref());
         let may_lag = call.starts_with("/certus.v1.Cluster/") && !self.context.state.replica.leads();
         if first.is_ok() && !may_lag {
-            accepted(&self.context, caller.as_ref());
+            accepted(&self.context, &call, caller.as_ref());
             return Box::pin(requester::serve(requester, self.inner.call(request)));
         }
         let context = self.context.clone();
@@ -97,7 +97,7 @@ where
             };
             match decided {
                 Ok(()) => {
-                    accepted(&context, caller.as_ref());
+                    accepted(&context, &call, caller.as_ref());
                     requester::serve(requester, inner.call(request)).await
                 }
                 Err(refusal) => {
@@ -119,8 +119,8 @@ where
     }
 }
 
-fn accepted(context: &ManagerContext, caller: Option<&Caller>) {
-    if let Some((node, _)) = caller.and_then(Caller::node) {
+fn accepted(context: &ManagerContext, call: &str, caller: Option<&Caller>) {
+    if let Some((node, _)) = caller.and_then(Caller::node).filter(|_| !call.ends_with("/ReturnJournal")) {
         context.rejected_nodes.accepted(node);
     }
 }
@@ -176,6 +176,10 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
             })?;
             let read = context.state.read(|view| {
                 let record = certus_ca::node(view, &identity)?;
+                if identity.role == Role::Worker && is_stranger_to_drill(view, context, &peer.peer)? {
+                    let message = "this manager is a restore drill, and serves no node of the real cluster";
+                    return Ok(Err(Diagnostic::new(error_code::UNAVAILABLE, message)));
+                }
                 note_unknown_certificate(view, context, caller, peer)?;
                 let is_operator = identity.role == Role::Client;
                 if record.is_none() || (is_operator && !is_on_record(view, &peer.peer)?) {
@@ -195,6 +199,13 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
     };
     let decided = authorise::decide(call, rights.as_ref());
     decided.map_err(|refused| unknown.unwrap_or(refused))
+}
+
+/// Returns true if this is a drill, and has not issued the caller's certificate.
+fn is_stranger_to_drill(view: &StateView, context: &ManagerContext, peer: &Peer) -> Result<bool, StoreError> {
+    let restore = certus_ca::journal::restore_of(view, context.publisher.current().epoch().generation)?;
+    let Some(drill) = restore.filter(|restore| restore.is_drill) else { return Ok(false) };
+    Ok(certus_ca::cert(view, &peer.cert)?.is_none_or(|cert| cert.issued_at <= drill.data_at))
 }
 
 /// Returns true for the calls that are refused if nodes report the caller's certificate as revoked. `Watch`

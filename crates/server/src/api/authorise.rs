@@ -10,7 +10,9 @@ use certus_pki::{Grant, Role, SpiffeId, UnixTime, error_code};
 pub enum Requirement {
     /// Nothing: the call is for nodes that have no certificate yet.
     Nothing,
-    /// Any certificate of the cluster: the call concerns the caller itself.
+    /// A certificate of the cluster, even one that is not on record.
+    Certificate,
+    /// An active node of the cluster: the call concerns the caller itself.
     Member,
     /// A grant in the caller's node record. Never implied by a role.
     Grant(Grant),
@@ -27,10 +29,14 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Bootstrap/Login", Requirement::Nothing),
     ("/certus.v1.Bootstrap/Admit", Requirement::Nothing),
     ("/certus.v1.Bootstrap/ListProviders", Requirement::Nothing),
+    // The request has a proof of the cluster key: the caller's certificate is newer than the record here.
+    ("/certus.v1.Bootstrap/GiveWay", Requirement::Nothing),
     ("/certus.v1.Node/Renew", Requirement::Member),
     ("/certus.v1.Node/Watch", Requirement::Member),
     // The rules admit only workers, for their own names and for allowed workloads.
     ("/certus.v1.Node/Certify", Requirement::Member),
+    // Only what managers have sealed counts.
+    ("/certus.v1.Node/ReturnJournal", Requirement::Certificate),
     ("/certus.v1.Cluster/Status", Requirement::Grant(Grant::Read)),
     // Roots are public, and every member has them.
     ("/certus.v1.Cluster/Bundle", Requirement::Member),
@@ -101,11 +107,12 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Quorum/Stopping", Requirement::Manager),
 ];
 
-/// The calls that a node with an expired certificate may make: its renewal, and for a manager Raft messages.
+/// The calls that a node with an expired certificate may make: its renewal, the return of its journal, and for a manager Raft messages.
 /// If the certificates of all managers expired while they were off, they can still form a majority and then
 /// renew.
-pub const WITH_EXPIRED_CERTIFICATE: [&str; 4] = [
+pub const WITH_EXPIRED_CERTIFICATE: [&str; 5] = [
     "/certus.v1.Node/Renew",
+    "/certus.v1.Node/ReturnJournal",
     "/certus.v1.Quorum/Replicate",
     "/certus.v1.Quorum/Snapshot",
     "/certus.v1.Quorum/ReadIndex",
@@ -155,6 +162,7 @@ pub fn decide(call: &str, caller: Option<&CallerRights>) -> Result<(), Diagnosti
             .fact("not after", not_after));
     }
     match (requirement, caller.grant) {
+        (Requirement::Certificate, _) => Ok(()),
         (_, None) => Err(refused("an active node of this cluster", "no active node record")),
         (Requirement::Grant(needed), Some(has)) if has < needed => {
             let hint = match caller.identity.role {
@@ -204,7 +212,7 @@ mod tests {
         for (call, requirement) in TABLE {
             for grant in Grant::ALL {
                 let expected = match requirement {
-                    Requirement::Nothing | Requirement::Member => true,
+                    Requirement::Nothing | Requirement::Certificate | Requirement::Member => true,
                     Requirement::Grant(needed) => grant >= *needed,
                     Requirement::Manager | Requirement::ManagerRole => false,
                 };
@@ -212,7 +220,11 @@ mod tests {
                 assert_eq!(got, expected, "{call} with grant {grant}");
             }
             let removed = decide(call, Some(&rights("worker", None))).is_ok();
-            assert_eq!(removed, *requirement == Requirement::Nothing, "{call} without a record");
+            assert_eq!(
+                removed,
+                *requirement == Requirement::Nothing || call.ends_with("/ReturnJournal"),
+                "{call} without a record"
+            );
         }
     }
 
@@ -251,6 +263,9 @@ mod tests {
                 WITH_EXPIRED_CERTIFICATE.contains(call),
                 "{call} ({requirement:?})"
             );
+            if *requirement == Requirement::Certificate {
+                continue;
+            }
             let removed = CallerRights { grant: None, ..expired.clone() };
             assert!(decide(call, Some(&removed)).is_err(), "{call} by a removed manager");
             let joining = CallerRights { is_manager: false, ..expired.clone() };

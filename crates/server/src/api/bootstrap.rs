@@ -83,6 +83,14 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         self.answer(admit(&self.context, application).await, caller.as_ref())
     }
 
+    async fn give_way(
+        &self,
+        request: Request<v1::GiveWayRequest>,
+    ) -> Result<Response<v1::GiveWayReply>, Status> {
+        let reply = self.context.former_managers.answer(request.get_ref(), &self.context.contact);
+        reply.map(Response::new).map_err(|error| refuse(&error))
+    }
+
     async fn list_providers(
         &self,
         _request: Request<v1::ListProvidersRequest>,

@@ -1,5 +1,7 @@
 //! The `Node` service: renewal, certificates for other programs, and the watch for changes.
 
+mod journal;
+
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -13,6 +15,7 @@ use certus_pki::{
 use certus_wire::rpc::{Incoming, Outgoing};
 use certus_wire::v1;
 use certus_wire::v1::watch_update::Kind;
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status};
@@ -103,6 +106,15 @@ impl v1::node_server::Node for Node {
         certified.map(Response::new).map_err(|error| refuse(&error))
     }
 
+    async fn return_journal(
+        &self,
+        request: Request<v1::ReturnJournalRequest>,
+    ) -> Result<Response<v1::ReturnJournalReply>, Status> {
+        let node = caller_of(&request)?;
+        let reply = journal::take_back(&self.context, node, request.into_inner()).await;
+        reply.map(Response::new).map_err(|error| refuse(&error))
+    }
+
     async fn watch(
         &self,
         request: Request<Incoming<v1::WatchReport>>,
@@ -124,13 +136,15 @@ impl v1::node_server::Node for Node {
         let node_epoch = certus_wire::epoch(first.enforced.as_ref());
 
         let context = self.context.clone();
+        let journal =
+            journal::Sent::begin(&context, first.journal.as_ref()).await.map_err(|why| refuse(&why))?;
         let understands = Features::of_names(&first.understands);
         let stream = context.presence.arrived(&node, context.state.now(), node_epoch, &understands);
         context.presence.gaps_reported(&node, stream, first.gaps);
         let from = address.map(tracing::field::display);
         info!(%node, enforces = %node_epoch, from, "watch started");
         context.older_data.compare_epoch(&node, node_epoch);
-        context.unknown_certificates.kept.report(&node, &first.kept.unwrap_or_default(), context.state.now());
+        note_kept(&context, &node, &first.kept.unwrap_or_default());
         let report_request = match address {
             Some(address) => context.copies.opened(&node, stream, &first.installation, address),
             None => Arc::default(),
@@ -145,6 +159,7 @@ impl v1::node_server::Node for Node {
                 stream,
                 report_request,
                 understands,
+                journal: Mutex::new(journal),
                 updates,
             };
             let why = watcher.run(node_epoch, reports).await;
@@ -154,6 +169,14 @@ impl v1::node_server::Node for Node {
             info!(%node, why, "watch ended");
         });
         Ok(Response::new(Box::pin(Updates(receiver))))
+    }
+}
+
+/// Notes the revocations and issuers that a node has kept across a restore.
+fn note_kept(context: &ManagerContext, node: &SpiffeId, kept: &v1::KeptTrust) {
+    let reports = &context.unknown_certificates.kept;
+    if reports.report(node, kept, context.state.now()) {
+        context.revocation_lists.reported.send_replace(reports.revocations());
     }
 }
 
@@ -182,6 +205,7 @@ struct Watcher<'a> {
     report_request: Arc<Notify>,
     /// The features of the node: update kinds beyond those of the first version.
     understands: Features,
+    journal: Mutex<journal::Sent>,
     updates: mpsc::Sender<Update>,
 }
 
@@ -202,6 +226,8 @@ impl Watcher<'_> {
         // The epoch at which the dependents were checked; `None` after a new report.
         let mut checked = None;
         let mut traffic_reports: u64 = 0;
+        // True if the node may lack a receipt.
+        let mut has_new_certs = true;
         loop {
             // Marked before the table is read, so that a commit in between starts another round.
             revision.mark_unchanged();
@@ -225,6 +251,12 @@ impl Watcher<'_> {
                     Err(WatchError::Forged | WatchError::StateError(_)) => {}
                 }
             }
+            if std::mem::take(&mut has_new_certs) {
+                let certs = [&[self.peer.cert], &dependents[..]].concat();
+                if let Err(WatchError::Disconnected) = self.send_journal(&certs).await {
+                    return "the node disconnected";
+                }
+            }
             tokio::select! {
                 changed = revision.changed() => {
                     if changed.is_err() {
@@ -244,12 +276,12 @@ impl Watcher<'_> {
                         self.context.presence.gaps_reported(self.node, self.stream, report.gaps);
                         self.context.presence.reported(self.node, self.stream, enforced, report.cut);
                         if let Some(kept) = &report.kept {
-                            self.context.unknown_certificates.kept.report(self.node, kept, self.context.state.now());
+                            note_kept(self.context, self.node, kept);
                         }
                         if let Some(report) = report.dependents {
                             let certs = report.certs.iter().take(2 * PROGRAMS_MAX);
                             dependents = certs.filter_map(|cert| certus_wire::cert_id(Some(cert)).ok()).collect();
-                            checked = None;
+                            (checked, has_new_certs) = (None, true);
                             self.context.presence.dependents_reported(self.node, self.stream, report);
                         }
                         if let Some(traffic) = report.traffic {
@@ -276,7 +308,8 @@ impl Watcher<'_> {
                     }
                 }
                 _ = heartbeat.tick() => {
-                    traffic_reports = 0;
+                    // This manager may have lagged.
+                    (traffic_reports, has_new_certs) = (0, true);
                     if let Some(since) = self.context.contact.lost_since() {
                         let _ = self.updates.try_send(Box::new(Err(refuse(&lost_contact(since)))));
                         return "this manager has lost contact with the others";
@@ -303,7 +336,12 @@ impl Watcher<'_> {
         }
         loop {
             let deltas = self.context.state.read(|view| self.context.fan_out.deltas_since(view, sent));
-            match &*deltas.map_err(WatchError::StateError)? {
+            let deltas = deltas.map_err(WatchError::StateError)?;
+            // A node that reports an epoch has stored the withdrawals until then.
+            if !matches!(&*deltas, Deltas::UpToDate) {
+                self.send_journal(&[]).await?;
+            }
+            match &*deltas {
                 Deltas::UpToDate => return Ok(sent),
                 Deltas::Changed(deltas) => {
                     for delta in deltas {
@@ -331,6 +369,20 @@ impl Watcher<'_> {
                     self.send(Kind::Bundle(self.compatible_bundle(&bundle)?)).await?;
                 }
             }
+        }
+    }
+
+    /// Sends the new entries of the journal, and the receipts for `certs`. A failure must not hold up a revocation.
+    async fn send_journal(&self, certs: &[CertId]) -> Result<(), WatchError> {
+        if !self.understands.contains(Feature::Journal) {
+            return Ok(());
+        }
+        let next = self.journal.lock().next(self.context, self.node, certs);
+        match next
+            .inspect_err(|why| warn!(node = %self.node, %why, "the journal of withdrawals was not sent"))
+        {
+            Ok(Some(update)) => self.send(Kind::Journal(update)).await,
+            Ok(None) | Err(_) => Ok(()),
         }
     }
 
@@ -458,6 +510,7 @@ fn required_feature(kind: &Kind) -> Option<Feature> {
         Kind::Bundle(_) | Kind::Delta(_) | Kind::Heartbeat(_) | Kind::Managers(_) => None,
         Kind::Holders(_) => Some(Feature::Holders),
         Kind::Renew(_) => Some(Feature::OtherPrograms),
+        Kind::Journal(_) => Some(Feature::Journal),
     }
 }
 

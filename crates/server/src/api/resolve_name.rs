@@ -128,6 +128,7 @@ pub(crate) fn ever_known(view: &dyn View, name: &str) -> Result<Vec<SpiffeId>, S
     let mut known = Vec::new();
     for node in names.filter_map(|name| identity(&cluster.name, &name)) {
         if certus_ca::last_cert_of(view, &node)?.is_some()
+            || certus_ca::journal::has_receipts(view, &node)?
             || certus_ca::block(view, &BlockTarget::Id(node.clone()))?.is_some()
         {
             known.push(node);

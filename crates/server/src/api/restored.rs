@@ -2,17 +2,22 @@
 //! issuers.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
-use certus_pki::Feature;
+use certus_ca::{BlockTarget, JournalEntry, Withdrawal, Witness, journal};
 use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::{Feature, Reason, Role, SpiffeId};
 use certus_wire::status::explanation_to_wire;
-use certus_wire::{cert_id_to_wire, v1};
+use certus_wire::{cert_id_to_wire, names, v1};
 
 use crate::context::ManagerContext;
 use crate::issuing::unknown_certificates::Seen;
+use crate::managers::former::recent_restores;
 
 /// Certificates that one manager lists: each costs the check of a signature.
 const LISTED_MAX: usize = 1000;
+/// The time after its start in which every node that runs has called a manager again.
+const NODES_RETURN_WITHIN: Duration = Duration::from_secs(35);
 
 /// Returns the unrecorded certificates and the nodes' reports that this manager has.
 pub(super) fn here(context: &ManagerContext) -> Result<v1::Restored, Diagnostic> {
@@ -26,10 +31,16 @@ pub(super) fn here(context: &ManagerContext) -> Result<v1::Restored, Diagnostic>
             certs.push(v1::UnrecordedCert {
                 refused: refused.map(|refusal| explanation_to_wire(&refusal.explain())),
                 is_issuer_unknown: certus_ca::issuer(view, &seen.cert.cert.issuer)?.is_none(),
+                is_origin_unknown: !journal::is_origin_known(view, &seen.cert.node, &seen.cert.cert)?,
                 ..to_wire(&seen)
             });
         }
-        Ok(v1::Restored { certs, more, reports: context.unknown_certificates.kept.list(view, now)? })
+        Ok(v1::Restored {
+            certs,
+            more,
+            reports: context.unknown_certificates.kept.list(view, now)?,
+            restore: None,
+        })
     });
     read.map_err(|error| error.explain())
 }
@@ -50,6 +61,106 @@ pub(super) async fn everywhere(context: &ManagerContext) -> Result<v1::Restored,
     let mut listed = HashSet::new();
     all.certs.retain(|cert| listed.insert(cert.fingerprint.clone()));
     Ok(all)
+}
+
+/// Returns the last restore or recovery with what it has left to do, while a certificate from before it can be valid.
+pub(super) fn state(
+    context: &ManagerContext,
+    is_connected: impl Fn(&SpiffeId) -> bool,
+) -> Result<Option<v1::RestoreState>, Diagnostic> {
+    let now = context.state.now();
+    let read = context.state.scan(|view| {
+        let mut restores = recent_restores(view, now)?;
+        let lost: Vec<SpiffeId> =
+            restores.iter().flat_map(|restore| &restore.former).map(|(node, _)| node.clone()).collect();
+        let Some(restore) = restores.pop() else { return Ok(None) };
+        let mut recovered = journal::after(view, restore.approved_revision)?;
+        recovered.retain(|row| row.is_recovered);
+        // A block says that too.
+        let blocked = recovered.iter().filter_map(|row| match &row.entry.withdrawal {
+            Withdrawal::Block { target: BlockTarget::Id(node), .. } => Some(node.clone()),
+            _ => None,
+        });
+        let blocked: HashSet<SpiffeId> = blocked.collect();
+        recovered.retain(
+            |row| !matches!(&row.entry.withdrawal, Withdrawal::Keys { node } if blocked.contains(node)),
+        );
+        let mut state = v1::RestoreState {
+            at: restore.at.secs(),
+            data_at: restore.data_at.secs(),
+            is_pending: restore.is_pending,
+            is_drill: restore.is_drill,
+            recovered: recovered.len() as u64,
+            first_recovered: recovered.iter().take(LISTED_MAX).map(|row| describe(&row.entry)).collect(),
+            ..v1::RestoreState::default()
+        };
+        for Witness { node, heard_at, is_complete } in restore.witnesses.iter().cloned() {
+            // A thief would say that nothing was withdrawn.
+            if certus_ca::block(view, &BlockTarget::Id(node.clone()))?.is_none() {
+                state.witnesses.push(v1::Witness {
+                    node: node.to_string(),
+                    heard_at: heard_at.secs(),
+                    is_complete,
+                });
+            }
+        }
+        if restore.is_pending {
+            let waiting = journal::waiting(view, now)?;
+            state.admission_rules = Some(names(waiting.admission_rules));
+            state.workload_rules = Some(names(waiting.workload_rules));
+            state.accounts = Some(names(waiting.accounts));
+            let (connected, away): (Vec<_>, Vec<_>) =
+                journal::not_returned(view, &restore)?.into_iter().partition(&is_connected);
+            (state.without_journal, state.away) = (Some(names(connected)), Some(names(away)));
+        }
+        Ok(Some((state, lost)))
+    });
+    let Some((state, lost)) = read.map_err(|error| error.explain())? else { return Ok(None) };
+    let expected = NODES_RETURN_WITHIN.saturating_sub(context.former_managers.started.elapsed());
+    Ok(Some(v1::RestoreState {
+        expected_secs: u32::try_from(expected.as_secs()).unwrap_or(0),
+        unlisted: context.revocation_lists.unlisted_of(&lost).map_err(|error| error.explain())?,
+        former: context.former_managers.found(),
+        ..state
+    }))
+}
+
+fn describe(entry: &JournalEntry) -> v1::RecoveredWithdrawal {
+    let remedy = match &entry.withdrawal {
+        Withdrawal::Block { target: BlockTarget::Id(node), block: Some(block) }
+            if node.role == Role::Manager && block.reason == Reason::KeyCompromise =>
+        {
+            Some(format!("run again: certus manager remove {} --compromised", node.id))
+        }
+        Withdrawal::AdmissionRule { name, left: Some(left) } if left.incidents.is_empty() => {
+            Some(format!("its former version is removed; add the current one: certus admit add {name} …"))
+        }
+        Withdrawal::AdmissionRule { left: Some(_), .. } => Some("after a check: certus admit confirm --unchanged-since TIME".to_owned()),
+        Withdrawal::WorkloadRule { left: Some(_), .. } => Some("after a check: certus workload confirm --unchanged-since TIME".to_owned()),
+        Withdrawal::Account { left: Some(left), .. } if left.incidents.is_empty() => {
+            Some("the account is ended; give its client a new token: certus token create --service".to_owned())
+        }
+        Withdrawal::Account { left: Some(_), .. } => Some("after a check: certus acme confirm --unchanged-since TIME".to_owned()),
+        Withdrawal::Grant { node, .. } | Withdrawal::Keys { node } if node.role == Role::Client => {
+            Some(format!("check what was done in this name since the restore: certus cluster audit --node {}", node.id))
+        }
+        Withdrawal::Root { .. } => Some(
+            "the former root signs again, and other programs that trust only the new one refuse the cluster. Give them: \
+             certus cluster bundle --output ca.crt --force. Then replace it again: certus cluster root rotate"
+                .to_owned(),
+        ),
+        _ => None,
+    };
+    v1::RecoveredWithdrawal { at: entry.at.secs(), text: entry.withdrawal.to_string(), remedy }
+}
+
+/// Returns true if nodes report revocations that this manager's lists lack. Until the approval, the lists have them.
+pub(super) fn holds_lists_back(context: &ManagerContext) -> bool {
+    let read = context.state.read(|view| {
+        let is_pending = journal::last_restore(view)?.is_some_and(|restore| restore.is_pending);
+        Ok(!is_pending && count_kept(&context.unknown_certificates.kept.list(view, context.state.now())?) > 0)
+    });
+    read.unwrap_or(false)
 }
 
 /// Returns the number of revocations and distrusted issuers that wait for a confirmation.

@@ -15,11 +15,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use certus_ca::Effects;
+use certus_ca::journal::Waiting;
 use certus_ca::store::Store;
 use certus_client::files::{NewCredentials, NodeDir};
 use certus_hsm::{CaKey, KeyPlace};
 use certus_os::files::replace::sync_dir;
-use certus_pki::{Epoch, NodeId, Passphrase, Role, Root, SpiffeId};
+use certus_pki::{Epoch, NodeId, Passphrase, Role, Root, SpiffeId, TrustedRoots, UnixTime};
 use certus_raft::limits::Cadence;
 use certus_raft::storage::{Durability, Storage, StorageError, blocking};
 use certus_raft::{FIRST_MEMBER, NoPeers, Replica, SnapshotEnd, SnapshotRows, init_single_voter};
@@ -61,6 +62,8 @@ pub struct RestoreOptions {
     pub issuer_key: Option<KeyPlace>,
     /// If set, the restore happens in a new directory below this one, which is removed again.
     pub dry_run_in: Option<PathBuf>,
+    /// True for a drill: the restored manager has no webhook, calls no other manager, and serves no node of the cluster.
+    pub is_drill: bool,
 }
 
 impl RestoreOptions {
@@ -77,6 +80,7 @@ impl RestoreOptions {
             root_key: None,
             issuer_key: None,
             dry_run_in: None,
+            is_drill: false,
         }
     }
 }
@@ -107,6 +111,14 @@ pub struct Restored {
     pub effects: Effects,
     /// The roots that the cluster trusts again. They may have been replaced since the backup.
     pub roots: Vec<Root>,
+    /// The rules and accounts that are suspended until an admin approves.
+    pub waiting: Waiting,
+    /// False if nodes kept no journal of withdrawals yet when the backup was made.
+    pub had_journal: bool,
+    /// True if the backup has valid certificates of ACME clients, of programs, or by hand.
+    pub has_other_programs: bool,
+    trusted: TrustedRoots,
+    at: UnixTime,
 }
 
 /// Restores a backup. The new manager is the only voter of its group and begins a new generation.
@@ -170,6 +182,11 @@ impl Restored {
             other_managers: started.other_managers,
             retiring: started.retiring,
             effects: started.effects,
+            waiting: started.waiting,
+            had_journal: started.had_journal,
+            has_other_programs: started.has_other_programs,
+            trusted: started.bundle.trusted_roots().clone(),
+            at: started.at,
             roots: started.bundle.roots().to_vec(),
         }
     }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_ca::ListingCa;
-use certus_pki::Reason;
+use certus_pki::{CertId, Reason, SpiffeId, UnixTime};
 use certus_wire::v1;
 
 use super::RevocationLists;
 use super::catalogue::Catalogue;
 use super::store::SignedList;
 use crate::issuing::error::MaintenanceError;
+use crate::issuing::kept_reports::holder_name;
 
 /// How long to wait for a CRL that is being signed or copied. That takes less than a second.
 const SETTLED_WITHIN: Duration = Duration::from_secs(2);
@@ -55,6 +56,49 @@ impl RevocationLists {
             };
             ca.is_frozen && !ca.is_root && !self.store.list(&ca.key_hash).is_some_and(is_complete)
         })
+    }
+
+    /// Returns the valid certificates that are revoked, and missing in the last CRL of one of the `lost` managers.
+    pub(crate) fn unlisted_of(
+        &self,
+        lost: &[SpiffeId],
+    ) -> Result<Vec<v1::UnlistedRevocations>, MaintenanceError> {
+        let (catalogue, state) = (self.catalogue()?, &self.managers.state);
+        let mut all = Vec::new();
+        for ca in self.outdated(&catalogue) {
+            let manager = ca.manager.as_ref().filter(|manager| lost.contains(manager));
+            // Programs refuse every certificate of an issuer that has no list.
+            let Some((manager, list)) = manager.zip(self.store.list(&ca.key_hash)) else { continue };
+            let (mut holders, mut until) = (Vec::new(), UnixTime::default());
+            for revoked in
+                certus_ca::unlisted(ca, &list.long).filter(|one| !self.is_of_manager(ca, one.serial))
+            {
+                let id = CertId { issuer: ca.key_hash, serial: revoked.serial };
+                let found =
+                    state.read(|view| Ok((certus_ca::revocation(view, &id)?, holder_name(view, &id)?)));
+                let (revocation, holder) = found.map_err(MaintenanceError::State)?;
+                let revocation =
+                    revocation.or_else(|| self.reported.borrow().iter().find(|one| one.cert == id).copied());
+                if let Some(revocation) = revocation.filter(|one| state.now() <= one.not_after) {
+                    holders.push(holder.unwrap_or_else(|| id.serial.to_string()));
+                    until = until.max(revocation.not_after);
+                }
+            }
+            if !holders.is_empty() {
+                let issuer = v1::Issuer {
+                    key_hash: ca.key_hash.as_bytes().to_vec(),
+                    not_after: ca.certificate.not_after.secs(),
+                };
+                let holders = Some(certus_wire::names(holders));
+                all.push(v1::UnlistedRevocations {
+                    manager: manager.to_string(),
+                    issuer: Some(issuer),
+                    holders,
+                    until: until.secs(),
+                });
+            }
+        }
+        Ok(all)
     }
 
     fn is_of_manager(&self, ca: &ListingCa, serial: certus_pki::Serial) -> bool {

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use certus_ca::NodeState;
 use certus_ca::store::{StoreError, View};
-use certus_pki::{KeptTrust, SpiffeId, UnixTime};
+use certus_pki::{KeptTrust, Revocation, SpiffeId, UnixTime};
 use certus_wire::{KEPT_AT_ONCE, kept_from_wire, kept_to_wire, v1};
 use parking_lot::Mutex;
 
@@ -21,8 +21,8 @@ const REPORTS_MAX: usize = 256;
 pub(crate) struct KeptReports(Mutex<Vec<(KeptTrust, BTreeSet<SpiffeId>)>>);
 
 impl KeptReports {
-    /// Replaces the report of `node`. A malformed one counts as empty.
-    pub(crate) fn report(&self, node: &SpiffeId, kept: &v1::KeptTrust, now: UnixTime) {
+    /// Replaces the report of `node`. A malformed one counts as empty. Returns true if no other node has sent the same.
+    pub(crate) fn report(&self, node: &SpiffeId, kept: &v1::KeptTrust, now: UnixTime) -> bool {
         let kept = kept_from_wire(kept).unwrap_or_default().live(now, KEPT_AT_ONCE);
         let mut reports = self.0.lock();
         reports.retain_mut(|(_, nodes)| {
@@ -33,7 +33,18 @@ impl KeptReports {
             nodes.insert(node.clone());
         } else if !kept.is_empty() && reports.len() < REPORTS_MAX {
             reports.push((kept, BTreeSet::from([node.clone()])));
+            return true;
         }
+        false
+    }
+
+    /// Returns the revocations of all reports, each once.
+    pub(crate) fn revocations(&self) -> Vec<Revocation> {
+        let mut all: Vec<Revocation> =
+            self.0.lock().iter().flat_map(|(kept, _)| kept.revocations.clone()).collect();
+        all.sort_by_key(|revocation| revocation.cert);
+        all.dedup_by_key(|revocation| revocation.cert);
+        all
     }
 
     /// Returns true if an active node reports `cert` as revoked.
@@ -76,7 +87,7 @@ impl KeptReports {
 }
 
 /// Returns the name of the holder of a certificate of any kind, if it is on record.
-fn holder_name(view: &dyn View, cert: &certus_pki::CertId) -> Result<Option<String>, StoreError> {
+pub(crate) fn holder_name(view: &dyn View, cert: &certus_pki::CertId) -> Result<Option<String>, StoreError> {
     if let Some(record) = certus_ca::cert(view, cert)? {
         return Ok(Some(record.node.to_string()));
     }

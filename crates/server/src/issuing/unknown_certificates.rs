@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use certus_ca::UnrecordedCert;
 use certus_ca::store::{StoreError, View};
-use certus_pki::{CertId, Peer, Serial, Sha256, UnixTime};
+use certus_pki::{CertId, Lifetime, Peer, Serial, Sha256, UnixTime};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::kept_reports::KeptReports;
@@ -20,6 +20,8 @@ use super::kept_reports::KeptReports;
 const SEEN_MAX: usize = 20_000;
 /// The record of a younger certificate may not have reached this manager yet, so there is no warning.
 const RECORDED_WITHIN_SECS: i64 = 60;
+/// A node may still call with its former certificate for this long after it has got a new one.
+const CALLS_UNDER_WAY: Lifetime = Lifetime::from_secs(2);
 
 /// The unrecorded certificates that callers have presented.
 #[derive(Default)]
@@ -106,12 +108,18 @@ impl UnknownCertificates {
         warned
     }
 
-    /// Returns the certificates that are still not on record and have not expired.
+    /// Returns the certificates that are valid, in use, and still not on record.
     pub(crate) fn list(&self, view: &dyn View, now: UnixTime) -> Result<Vec<Seen>, StoreError> {
         let all: Vec<Seen> = self.lock().values().cloned().collect();
         let mut left = Vec::new();
         for seen in all {
-            if seen.cert.not_after >= now && certus_ca::cert(view, &seen.cert.cert)?.is_none() {
+            // Its holder has joined again, and calls with the new certificate.
+            let is_replaced = certus_ca::latest_cert(view, &seen.cert.node)?.is_some_and(|newest| {
+                seen.first_seen < newest.issued_at && seen.last_seen <= newest.issued_at.plus(CALLS_UNDER_WAY)
+            });
+            let is_over =
+                seen.cert.not_after < now || certus_ca::revocation(view, &seen.cert.cert)?.is_some();
+            if !is_replaced && !is_over && certus_ca::cert(view, &seen.cert.cert)?.is_none() {
                 left.push(seen);
             }
         }

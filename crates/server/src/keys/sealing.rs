@@ -35,6 +35,8 @@ pub enum Purpose {
     ServiceIssuerKey,
     /// The URL and the signing key of the webhook, which are replicated.
     Webhook,
+    /// The withdrawals and receipts that nodes keep.
+    Journal,
 }
 
 impl Purpose {
@@ -47,6 +49,7 @@ impl Purpose {
             Purpose::NodeKey => "certus node key",
             Purpose::ServiceIssuerKey => "certus service issuer key",
             Purpose::Webhook => "certus webhook",
+            Purpose::Journal => "certus journal",
         }
     }
 }

@@ -26,6 +26,7 @@ use crate::issuing::unknown_certificates::UnknownCertificates;
 use crate::keys::{IssuingKey, ManagerDir};
 use crate::managers::addresses::AddressCheck;
 use crate::managers::announce::Announcement;
+use crate::managers::former::FormerManagers;
 use crate::managers::register::Registration;
 use crate::managers::remove::distrusted::Distrusted;
 use crate::managers::remove::notice::RemovalNotice;
@@ -197,6 +198,9 @@ impl Handles {
                 root_data_key: root_data_key.clone(),
             },
             unknown_certificates: UnknownCertificates::default(),
+            journal_seal: std::sync::OnceLock::new(),
+            recovering: tokio::sync::Mutex::default(),
+            former_managers: FormerManagers::new(managers.clone(), dir.clone()),
             services: Arc::new(ServiceIssuance::new(managers.clone(), dir.clone(), issuance.clone())),
             admission: crate::issuing::admission::Admission::new(state.clone()),
             acme: std::sync::OnceLock::new(),

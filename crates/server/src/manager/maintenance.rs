@@ -58,6 +58,7 @@ const TASKS: &[Task] = &[
     |context| Box::pin(async move { context.revocation_lists.keep(&context.contact).await }),
     |context| Box::pin(async move { context.revocation_lists.copy().await }),
     |context| Box::pin(async move { context.contact.watch(&context.managers, &context.removed).await }),
+    |context| Box::pin(async move { context.former_managers.watch().await }),
     |context| Box::pin(async move { stop_when_removed(&context).await }),
     |context| Box::pin(async move { context.copies.watch(&context.managers).await }),
     |context| Box::pin(async move { context.addresses.run().await }),

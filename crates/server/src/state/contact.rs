@@ -22,11 +22,13 @@ pub(crate) struct Contact {
     started: Instant,
     /// `None` until the first contact.
     last: Mutex<Option<Instant>>,
+    /// The time since which no contact was lost.
+    unbroken_since: Mutex<Option<UnixTime>>,
 }
 
 impl Contact {
     pub(crate) fn new() -> Contact {
-        Contact { started: Instant::now(), last: Mutex::default() }
+        Contact { started: Instant::now(), last: Mutex::default(), unbroken_since: Mutex::default() }
     }
 
     /// Returns how long this manager has had no contact with a majority, if that is longer than
@@ -42,6 +44,11 @@ impl Contact {
         self.last.lock().is_some_and(|last| last.elapsed() <= LOST_AFTER)
     }
 
+    /// Returns the time since which this manager has belonged to a majority without a break; `None` if it does not now.
+    pub(crate) fn unbroken_since(&self) -> Option<UnixTime> {
+        (*self.unbroken_since.lock()).filter(|_| self.is_current())
+    }
+
     /// Returns the time of the last contact, on a clock that shows `now`.
     pub(crate) fn known_at(&self, now: UnixTime) -> Option<UnixTime> {
         let secs = u32::try_from(self.last.lock().as_ref()?.elapsed().as_secs()).ok()?;
@@ -54,6 +61,9 @@ impl Contact {
         let mut lost = false;
         loop {
             if managers.state.catch_up().await {
+                if !self.is_current() {
+                    *self.unbroken_since.lock() = Some(managers.state.now());
+                }
                 *self.last.lock() = Some(Instant::now());
                 if std::mem::take(&mut lost) {
                     info!("in contact with a majority of the managers again");

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use certus_pki::{CertId, Grant, NodeId, Reason, Role, Sha256, SpiffeId, TokenId};
+use certus_pki::{CertId, Grant, NodeId, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
 
 use super::rules;
 use crate::decide::incident::{self, Confirmation};
@@ -71,17 +71,28 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
         let why = "only an operator can be reported, and only by another admin".to_owned();
         return Err(Refusal::NotPermitted { by: by.clone(), why }.into());
     }
+    contain_operator(change_set, &record, by, UnixTime::from_secs(i64::MIN))
+}
+
+/// Does that for an operator on record. The changes before `since` stay, and those of `reporter`.
+pub(super) fn contain_operator(
+    change_set: &mut ChangeSet<'_>,
+    record: &NodeRecord,
+    reporter: &SpiffeId,
+    since: UnixTime,
+) -> Result<(), Abort> {
+    let node = &record.identity;
     incident::open(change_set, node)?;
-    let traces = Traces::of(change_set.view, node, by)?;
+    let traces = Traces::of(change_set.view, node, reporter, since)?;
     let is_hers = |other: &NodeRecord| other.identity != *node && traces.nodes.contains(&other.identity);
     let mut others = read::active_of_role(change_set.view, Role::Client)?;
     others.extend(read::joining_managers(change_set.view)?);
     others.retain(is_hers);
     withdraw::nodes_without_blame(change_set, &others)?;
     if record.state == NodeState::Active {
-        withdraw::node(change_set, &record, Reason::KeyCompromise)?;
+        withdraw::node(change_set, record, Reason::KeyCompromise)?;
     } else {
-        rules::end_release(change_set, &record)?;
+        rules::end_release(change_set, record)?;
         if let Some(new) = withdrawal_rows::block_for_id(change_set, node, Reason::KeyCompromise)? {
             let message = read::block(change_set.view, &new.target)?.map(|known| known.message);
             block::enforce(change_set, &Block { message: message.unwrap_or_default(), ..new })?;
@@ -90,9 +101,11 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
     let ended = traces.ended_blocks.iter().filter(|ended| ended.target != BlockTarget::Id(node.clone()));
     block::set_again(change_set, ended)?;
     withdraw::tokens(change_set, |token| traces.tokens.contains(&token.id()))?;
-    withdraw::rules(change_set, |rule| traces.nodes.contains(&rule.by) || traces.confirmed_rules)?;
+    withdraw::rules(change_set, |rule| {
+        (traces.nodes.contains(&rule.by) && since <= rule.allowed_at) || traces.confirmed_rules
+    })?;
     withdraw::admission_rules(change_set, |rule| {
-        traces.nodes.contains(&rule.by) || traces.confirmed_admission
+        (traces.nodes.contains(&rule.by) && since <= rule.set_at) || traces.confirmed_admission
     })?;
     withdraw::accounts(change_set, |account| {
         traces.tokens.contains(&account.id.token)
@@ -122,11 +135,17 @@ struct Traces {
 
 impl Traces {
     /// Collects the traces of `operator`. The reporter and the reporter's changes are exempt.
-    fn of(view: &dyn View, operator: &SpiffeId, reporter: &SpiffeId) -> Result<Traces, StoreError> {
+    fn of(
+        view: &dyn View,
+        operator: &SpiffeId,
+        reporter: &SpiffeId,
+        since: UnixTime,
+    ) -> Result<Traces, StoreError> {
         let mut traces = Traces { nodes: BTreeSet::from([operator.clone()]), ..Traces::default() };
         let mut addresses = BTreeSet::new();
         each_change(view, |record| {
-            let is_theirs = record.by.is_some_and(|by| by.role == Role::Client && traces.nodes.contains(&by));
+            let is_theirs = since <= record.at
+                && record.by.is_some_and(|by| by.role == Role::Client && traces.nodes.contains(&by));
             let has_let_back =
                 |target: BlockTarget| traces.ended_blocks.iter().any(|block| block.target == target);
             match record.event {

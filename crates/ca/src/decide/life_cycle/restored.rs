@@ -4,16 +4,19 @@ use std::collections::BTreeSet;
 
 use certus_pki::defaults::BACKDATE;
 use certus_pki::renewal::overdue_at;
-use certus_pki::{Change, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId};
+use certus_pki::{Change, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId, TokenId};
 
 use crate::command::UnrecordedCert;
-use crate::decide::{ChangeSet, admit, block, genesis, restore, withdraw};
+use crate::decide::{ChangeSet, admit, block, genesis, journal, restore, withdraw};
 use crate::plan::{self, Abort, VerifiedUnrecorded, require_grant};
-use crate::read;
-use crate::record::{Admission, AdoptedCert, BlockTarget, CertRecord, IssueReason, NodeRecord, NodeState};
+use crate::read::{self, AnyToken};
+use crate::record::{
+    Admission, AdoptedCert, Allowance, BlockTarget, CertOrigin, CertRecord, IssueReason, NodeRecord,
+    NodeState, Receipt, Restore, Terms, TokenRecord, Withdrawal, Witness,
+};
 use crate::refusal::Refusal;
 use crate::store::Table;
-use crate::tables::key;
+use crate::tables::{META_WEBHOOK, key};
 
 /// Makes a certificate the newest one of its node. An issuer that is not on record has no manager, so it retires.
 pub(super) fn record_chain(
@@ -41,8 +44,23 @@ pub(super) fn record_chain(
     }
     // Connections with its earlier certificates follow this certificate, unless the node was revoked in
     // between.
-    let admitted_at =
+    let mut admitted_at =
         former.as_ref().filter(|former| former.state == NodeState::Active).map(|former| former.admitted_at);
+    let mut admitted_by = former.and_then(|former| former.admitted_by);
+    // A node that a rule has admitted still needs a token to renew.
+    let mut admission = read::admission(change_set.view, &identity)?;
+    if let Some(receipt) = read::journal::recorded_receipt(change_set.view, &identity, &cert)? {
+        change_set.delete(Table::Meta, key::receipt(&identity, &cert));
+        match receipt.origin {
+            CertOrigin::Rule(own) => (admission, admitted_by) = (Some(own), None),
+            CertOrigin::Token { admitted_at: at, token } => {
+                (admission, admitted_at) = (None, Some(at));
+                admitted_by =
+                    token.map(|(token, terms)| record_token(change_set, token, terms)).transpose()?;
+            }
+            CertOrigin::Program(_) | CertOrigin::Workload(_) => {}
+        }
+    }
     let node = NodeRecord {
         identity: identity.clone(),
         grant,
@@ -51,7 +69,7 @@ pub(super) fn record_chain(
         newest: cert,
         previous: None,
         admitted_at: admitted_at.unwrap_or(change_set.at),
-        admitted_by: former.and_then(|former| former.admitted_by),
+        admitted_by,
         window_from: change_set.at,
         window_count: 1,
     };
@@ -67,8 +85,7 @@ pub(super) fn record_chain(
         der: leaf.der,
     };
     admit::issue(change_set, &record, &node);
-    // A node that a rule has admitted still needs a token to renew.
-    if let Some(admission) = read::admission(change_set.view, &node.identity)? {
+    if let Some(admission) = admission {
         change_set.put(
             Table::Meta,
             key::admission(&node.identity),
@@ -77,6 +94,90 @@ pub(super) fn record_chain(
         change_set.mark(Table::Meta, key::admitted_until(record.not_after, &node.identity));
     }
     Ok(())
+}
+
+/// Records the token of a receipt, closed. Its holders get no more than the record, the receipt and the journal give.
+fn record_token(change_set: &mut ChangeSet<'_>, token: TokenRecord, terms: Terms) -> Result<TokenId, Abort> {
+    let (view, id) = (change_set.view, token.token);
+    let of_receipt = Allowance { terms, names: token.sans.clone(), ranges: Vec::new() };
+    let mut limits = vec![of_receipt.clone()];
+    let subject = Withdrawal::Token { token: id, is_revoked: false, gives: of_receipt.clone() }.subject();
+    for entry in read::journal::about(view, &subject)? {
+        if let Withdrawal::Token { gives, .. } = entry.withdrawal {
+            limits.push(gives);
+        }
+    }
+    let (token, own) = match AnyToken::read(view, &id)? {
+        Some(known) => (known.clone(), journal::allowance(view, known)?),
+        None => {
+            let closed = TokenRecord { revoked_at: token.revoked_at.or(Some(change_set.at)), ..token };
+            change_set.put_token(&closed);
+            change_set.put(Table::Meta, key::terms(&id), &of_receipt.terms);
+            (AnyToken::Node(closed), of_receipt)
+        }
+    };
+    // A lifetime above the cluster's may be longer than its issuers are planned for.
+    let longest = Some(change_set.cluster.longest_lifetime());
+    if own.terms.leaf_lifetime > longest {
+        limits
+            .push(Allowance { terms: Terms { leaf_lifetime: longest, ..own.terms.clone() }, ..own.clone() });
+    }
+    super::recovered::narrow(change_set, token, own, &limits)?;
+    Ok(id)
+}
+
+/// Records what a node has returned beside withdrawals. The certificates of a blocked worker are revoked at once.
+pub(super) fn record_witness(
+    change_set: &mut ChangeSet<'_>,
+    witness: Option<&Witness>,
+    receipts: &[Receipt],
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    let (view, at) = (change_set.view, change_set.at);
+    for receipt in receipts {
+        if !read::journal::lacks_receipt(view, receipt, at)? {
+            continue;
+        }
+        let Receipt { node, cert, issued_at, not_after, .. } = receipt.clone();
+        match read::block(view, &BlockTarget::Id(node.clone()))?.filter(|block| issued_at < block.at) {
+            Some(block) => {
+                change_set.put_revocation(Revocation { cert, at, reason: block.reason, not_after })
+            }
+            None => change_set.put(Table::Meta, key::receipt(&node, &cert), receipt),
+        }
+    }
+    if let Some((witness, restore)) = witness.zip(read::journal::last_restore(view)?) {
+        change_set.mark(Table::Meta, key::returned(restore.generation, &witness.node));
+        put_restore(change_set, &Restore { witnesses: restore.witnesses_with(witness), ..restore });
+    }
+    Ok(())
+}
+
+/// Ends the suspension after a restore. Workers repeat their refused requests at the new revision.
+pub(super) fn approve(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(), Abort> {
+    require_grant(change_set.view, by, Grant::Admin)?;
+    if let Some(restore) = read::journal::last_restore(change_set.view)? {
+        change_set.wake_watchers();
+        put_restore(
+            change_set,
+            &Restore { is_pending: false, approved_revision: change_set.next_revision(), ..restore },
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn begin_drill(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    if let Some(restore) = read::journal::last_restore(change_set.view)? {
+        put_restore(change_set, &Restore { is_drill: true, ..restore });
+    }
+    change_set.delete(Table::Meta, META_WEBHOOK.to_vec());
+    Ok(())
+}
+
+fn put_restore(change_set: &mut ChangeSet<'_>, restore: &Restore) {
+    change_set.put(Table::Meta, key::restore(restore.generation), restore);
 }
 
 /// Revokes a certificate of any kind that is not on record.

@@ -12,8 +12,8 @@ use crate::limits::{ADMISSION_RULES_MAX, TOKEN_REMEMBERED};
 use crate::plan::{self, Abort, ByRule, Former, NewByRule, require_grant, window_is_over};
 use crate::read::{self, Credential};
 use crate::record::{
-    Admission, AdmissionRule, BlockTarget, Event, IssueReason, LifeCycleEvent, NodeRecord, NodeState,
-    RuleRecord, TokenRecord, UsedToken,
+    Admission, AdmissionRule, BlockTarget, CertOrigin, Event, IssueReason, LifeCycleEvent, NodeRecord,
+    NodeState, Receipt, RuleRecord, TokenRecord, UsedToken,
 };
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::Table;
@@ -87,7 +87,7 @@ fn credential(name: &NodeId) -> Credential {
 }
 
 /// Returns the active nodes that the rule `name` has admitted.
-fn nodes_of(change_set: &ChangeSet<'_>, name: &NodeId) -> Result<Vec<NodeRecord>, Abort> {
+pub(super) fn nodes_of(change_set: &ChangeSet<'_>, name: &NodeId) -> Result<Vec<NodeRecord>, Abort> {
     let admitted = read::admitted(change_set.view)?.into_iter();
     Ok(admitted
         .filter(|(_, admission)| admission.rule.as_ref() == Some(name))
@@ -105,13 +105,19 @@ pub(super) fn remove(
     let mut nodes = if revoke { nodes_of(change_set, name)? } else { Vec::new() };
     // The caller must keep access.
     nodes.retain(|node| node.identity != *by);
+    let is_by_it = |receipt: &Receipt| matches!(&receipt.origin, CertOrigin::Rule(own) if revoke && own.rule.as_ref() == Some(name));
+    let lost = withdraw::unrecorded_workers(change_set, Reason::PrivilegeWithdrawn, is_by_it)?;
     // The nodes of a rule can still be revoked after its removal.
-    if nodes.is_empty() && read::admission_rule(change_set.view, name)?.is_none() {
+    if nodes.is_empty() && lost.is_empty() && read::admission_rule(change_set.view, name)?.is_none() {
         return Err(RuleRefusal::Unknown { name: name.clone() }.into());
     }
-    change_set.delete(Table::Meta, key::admission_rule(&AdmissionRule::id_of(name)));
-    incident::forget(change_set, credential(name))?;
+    delete(change_set, name)?;
     withdraw::nodes_without_blame(change_set, &nodes)
+}
+
+pub(super) fn delete(change_set: &mut ChangeSet<'_>, name: &NodeId) -> Result<(), Abort> {
+    change_set.delete(Table::Meta, key::admission_rule(&AdmissionRule::id_of(name)));
+    incident::forget(change_set, credential(name))
 }
 
 /// Confirms rules by their time: a compromised manager can forge everything else.

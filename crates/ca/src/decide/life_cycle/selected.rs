@@ -5,7 +5,9 @@ use certus_pki::{Change, Directive, Reason, SpiffeId};
 use crate::decide::{ChangeSet, withdraw};
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, AnyToken, Holder, HolderKind};
-use crate::record::{NodeRecord, Selection, ServiceAccount, ServiceCert, ServiceToken, TokenRecord};
+use crate::record::{
+    CertOrigin, NodeRecord, Selection, ServiceAccount, ServiceCert, ServiceToken, TokenRecord,
+};
 use crate::refusal::{Refusal, ServiceRefusal};
 use crate::store::Table;
 use crate::tables::key;
@@ -51,7 +53,10 @@ pub(super) fn revoke(
         Selection::Services => {}
     }
     let nodes: Vec<NodeRecord> = nodes.into_iter().map(|(_, node)| node).collect();
-    let of_nodes = withdraw::nodes(change_set, &nodes, reason)?;
+    let mut of_nodes = withdraw::nodes(change_set, &nodes, reason)?;
+    of_nodes.extend(withdraw::unrecorded_workers(change_set, reason, |receipt| {
+        matches!(&receipt.origin, CertOrigin::Token { token: Some((own, _)), .. } if selection == Selection::Token(own.token))
+    })?);
     let (ids, keys): (Vec<_>, Vec<_>) = certs.iter().map(|cert| (cert.cert, cert.key_hash)).unzip();
     certs.into_iter().for_each(|cert| withdraw::service_cert(change_set, cert, reason));
     withdraw::stolen_keys(change_set, &keys, reason, &ids)?;

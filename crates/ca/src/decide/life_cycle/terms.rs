@@ -62,6 +62,18 @@ pub(super) fn set_terms(
         check_issuers_can_follow(change_set, lifetime)?;
         change_set.change_life_cycle(|state| state.longest_lifetime = state.longest_lifetime.max(lifetime));
     }
+    write_terms(change_set, token, terms, names, ranges)
+}
+
+/// Writes them, and revokes the certificates of programs whose workers lose a name.
+pub(super) fn write_terms(
+    change_set: &mut ChangeSet<'_>,
+    token: AnyToken,
+    terms: &Terms,
+    names: &[San],
+    ranges: Option<&[IpRange]>,
+) -> Result<(), Abort> {
+    let id = &token.id();
     if matches!(&token, AnyToken::Node(token) if token.sans != names)
         && read::uses(change_set.view, Feature::GrantedNames)?
     {
@@ -83,7 +95,7 @@ pub(super) fn set_terms(
         change_set.put(
             Table::Meta,
             key::token_options(id),
-            &TokenOptions { ranges: ranges.to_vec(), ..options },
+            &TokenOptions { ranges: ranges.to_vec(), ..read::token_options(change_set.view, id)? },
         );
     }
     change_set.put(Table::Meta, key::terms(id), terms);

@@ -10,7 +10,7 @@ use crate::decide::{ChangeSet, withdraw};
 use crate::limits::{PAGE_MAX, WORKLOAD_RULES_MAX};
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, Credential};
-use crate::record::{ServiceEvent, ServiceHolder, WorkloadRule};
+use crate::record::{CertOrigin, ServiceEvent, ServiceHolder, WorkloadRule};
 use crate::refusal::{Refusal, ServiceRefusal};
 use crate::store::Table;
 use crate::tables::key;
@@ -99,6 +99,22 @@ pub(super) fn forbid(
     if known.is_empty() || nodes.iter().any(|nodes| !known.contains(nodes)) {
         return Err(ServiceRefusal::UnknownRule { workload: workload.clone(), known }.into());
     }
+    remove(change_set, workload, nodes)?;
+    audit(
+        change_set,
+        by,
+        ServiceEvent::WorkloadForbidden { workload: workload.clone(), nodes: nodes.to_vec() },
+    );
+    Ok(ServiceReply::RulesChanged { revision: change_set.next_revision() })
+}
+
+/// Removes the rules of a workload for these patterns, or all of them. Revokes the certificates that no other rule allows.
+pub(in crate::decide) fn remove(
+    change_set: &mut ChangeSet<'_>,
+    workload: &NodeId,
+    nodes: &[String],
+) -> Result<(), Abort> {
+    let rules = read::workload_rules(change_set.view, Some(workload))?;
     let (removed, left): (Vec<_>, Vec<_>) =
         rules.into_iter().partition(|rule| nodes.is_empty() || nodes.contains(&rule.nodes));
     for rule in removed {
@@ -113,11 +129,10 @@ pub(super) fn forbid(
             withdraw::service_cert(change_set, cert, Reason::PrivilegeWithdrawn);
         }
     }
-    audit(
-        change_set,
-        by,
-        ServiceEvent::WorkloadForbidden { workload: workload.clone(), nodes: nodes.to_vec() },
-    );
+    withdraw::unrecorded(change_set, None, Reason::PrivilegeWithdrawn, |receipt| {
+        receipt.origin == CertOrigin::Workload(workload.clone())
+            && !left.iter().any(|rule| rule.matches(&receipt.node.id))
+    })?;
     change_set.wake_watchers();
-    Ok(ServiceReply::RulesChanged { revision: change_set.next_revision() })
+    Ok(())
 }

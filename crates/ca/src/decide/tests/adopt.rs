@@ -14,7 +14,7 @@ use crate::{
     deltas_since, epoch, find_adopted_certs, root_rotation,
 };
 
-struct OldCa {
+pub(super) struct OldCa {
     root: Issuer,
     key: PrivateKey,
 }
@@ -24,7 +24,7 @@ fn year() -> Validity {
 }
 
 impl OldCa {
-    fn new(path_len: Option<u8>) -> OldCa {
+    pub(super) fn new(path_len: Option<u8>) -> OldCa {
         let key = key();
         let plan = AuthorityPlan::new(Subject::common_name("old CA").unwrap(), path_len, year());
         OldCa { root: Issuer::new_root(&plan, Serial::from_random([201; 16]), &key).unwrap(), key }
@@ -46,7 +46,7 @@ impl OldCa {
         (der, record)
     }
 
-    fn adoption(&self, world: &World, certs: Vec<AdoptedCert>) -> AdoptCa {
+    pub(super) fn adoption(&self, world: &World, certs: Vec<AdoptedCert>) -> AdoptCa {
         let serial = Serial::from_random([202; 16]);
         let cross = self.root.cross_sign(world.root.certificate(), year(), serial, &self.key);
         AdoptCa {

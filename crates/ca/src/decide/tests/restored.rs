@@ -11,7 +11,7 @@ use crate::{
     revocation, unconfirmed,
 };
 
-fn restore(world: &mut World) {
+pub(super) fn restore(world: &mut World) {
     world.wait(Lifetime::from_hours(1));
     world
         .apply(&BeginGeneration { backup_made_at: Some(START), generation: None, by: manager("m1") }.into())
@@ -30,7 +30,7 @@ fn chain(
     (CertId { issuer: issuer.key_hash(), serial }, vec![leaf, issuer.certificate().der.clone()])
 }
 
-fn record(world: &mut World, chain: &[Vec<u8>]) -> Result<(), ErrorCode> {
+pub(super) fn record(world: &mut World, chain: &[Vec<u8>]) -> Result<(), ErrorCode> {
     let checked = check_chain(&world.store, world.now, chain).unwrap();
     let command = LifeCycleCommand::RecordChain { chain: chain.to_vec(), grant: Grant::None, by: operator() };
     let recorded = world.apply(&command.into()).map(drop);

@@ -6,7 +6,7 @@ use certus_pki::{Role, SpiffeId};
 
 use super::{Comparison, Suspects};
 use crate::life_cycle::report::{Outcome, Subject};
-use crate::read::{self, AnyToken, Credential, Holder, Permit};
+use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};
 use crate::record::{
     AdmissionRule, CertRecord, Event, LifeCycleEvent, NodeRecord, NodeState, ServiceAccount, ServiceCert,
     ServiceHolder,
@@ -127,6 +127,43 @@ impl Comparison<'_> {
                 let program = Holder::Service(cert);
                 self.report.add(Subject::Verifier, Outcome::LosesWorker, program.name(), program.since());
             }
+        }
+        Ok(())
+    }
+
+    /// Reports the revoked nodes and ended accounts that may have valid certificates from between a backup and its restore.
+    pub(super) fn lost_certificates_of_revoked(&mut self) -> Result<(), StoreError> {
+        let longest = read::cluster(self.before)?.map(|cluster| cluster.longest_lifetime());
+        let Some((restore, longest)) = read::journal::restores(self.before)?.pop().zip(longest) else {
+            return Ok(());
+        };
+        let until = restore.at.plus(longest);
+        if until < self.now {
+            return Ok(());
+        }
+        let mut holders = Vec::new();
+        for node in self.written::<NodeRecord>(Table::Nodes, &[])? {
+            let Some(holder) = read::node_holder(self.before, &node.identity)? else { continue };
+            let was_active = matches!(&holder, Holder::Node(_, was) if was.state == NodeState::Active);
+            // A worker that has returned its journal has returned its receipts, and one that has joined since has none.
+            let is_known = restore.at < node.admitted_at
+                || read::journal::has_returned(self.before, &node.identity, restore.generation)?;
+            if was_active
+                && node.state != NodeState::Active
+                && node.identity.role != Role::Manager
+                && !is_known
+            {
+                holders.push((holder.kind(), holder.name()));
+            }
+        }
+        for account in self.written::<ServiceAccount>(Table::Meta, META_SERVICE_ACCOUNT)? {
+            if account.deactivated_at.is_some() && account.created_at < restore.at {
+                holders.push((HolderKind::Service, account.id.to_string()));
+            }
+        }
+        for (kind, name) in holders {
+            self.report.add(Subject::Holder(kind), Outcome::Unrecorded, name, self.now);
+            self.report.extend_until(Subject::Holder(kind), Outcome::Unrecorded, until);
         }
         Ok(())
     }

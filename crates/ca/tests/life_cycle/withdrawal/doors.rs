@@ -6,7 +6,7 @@ use certus_ca::{
     ServiceRequest, TokenSubject,
 };
 use certus_pki::{
-    Bundle, CertId, Lifetime, PublicKey, Purpose, Role, San, Sha256, SpiffeId, TokenId, verify_peer,
+    Bundle, CertId, Lifetime, PublicKey, Purpose, Role, San, Sha256, SpiffeId, TokenId, UnixTime, verify_peer,
 };
 
 use super::Cluster;
@@ -31,11 +31,11 @@ pub(super) enum Door {
     /// A worker requests a certificate for its workload, or else for a program.
     Dependent(usize, bool),
     /// Another program looks for this certificate in the lists. It may be that of a worker's program.
-    List(Option<usize>, CertId),
+    List(Option<usize>, CertId, UnixTime),
 }
 
 #[derive(Clone, PartialEq)]
-pub(super) struct Chain(Vec<Vec<u8>>);
+pub(super) struct Chain(pub(super) Vec<Vec<u8>>);
 
 impl std::fmt::Debug for Chain {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -108,11 +108,11 @@ impl Cluster {
             Door::Order(account) => vec![format!("account {account}")],
             Door::Dependent(n, true) => vec![id(*n), "workload_rule db on *".to_owned()],
             Door::Dependent(n, false) => vec![id(*n)],
-            Door::List(parent, own) => parent.map(id).into_iter().chain([cert(own)]).collect(),
+            Door::List(parent, own, _) => parent.map(id).into_iter().chain([cert(own)]).collect(),
         }
     }
 
-    fn is_by_rule(&self, cert: &CertId) -> bool {
+    pub(super) fn is_by_rule(&self, cert: &CertId) -> bool {
         self.by_rule.contains(cert)
     }
 
@@ -121,9 +121,8 @@ impl Cluster {
         let (view, now, key) = (&self.world.store, self.world.now(), self.world.spare_key.clone());
         match door {
             Door::Handshake(_, _, chain) => verify_peer(&chain.0, bundle, now, Purpose::Client).is_ok(),
-            Door::List(_, cert) => {
-                let is_expired = certus_ca::service_cert(view, cert).unwrap().unwrap().not_after < now;
-                !is_expired && certus_ca::revocation(view, cert).unwrap().is_none()
+            Door::List(_, cert, not_after) => {
+                now <= *not_after && certus_ca::revocation(view, cert).unwrap().is_none()
             }
             Door::NewAccount(token) => {
                 certus_ca::decide(view, now, &self.world.create_account(*token, key)).unwrap().reply.is_ok()
@@ -167,8 +166,8 @@ impl Cluster {
                     .unwrap();
                 self.doors.push(match *door {
                     Door::Dependent(n, true) => Door::Handshake(n, cert, Chain(chain)),
-                    Door::Dependent(n, false) => Door::List(Some(n), cert),
-                    _ => Door::List(None, cert),
+                    Door::Dependent(n, false) => Door::List(Some(n), cert, plan.validity.not_after),
+                    _ => Door::List(None, cert, plan.validity.not_after),
                 });
             }
             Door::Join(_, n) | Door::Rule(n) | Door::Renewal(n, _) => {
@@ -187,7 +186,7 @@ impl Cluster {
     }
 
     /// Returns the plan of a node's certificate, and the command for that certificate.
-    fn plan_node(&self, door: &Door, public_key: PublicKey) -> Option<(IssueDecision, Record)> {
+    pub(super) fn plan_node(&self, door: &Door, public_key: PublicKey) -> Option<(IssueDecision, Record)> {
         let (view, planned_at, by) = (&self.world.store, self.world.now(), self.world.keeper());
         let (n, from) = match *door {
             Door::Join(secret_hash, n) => {
@@ -224,7 +223,7 @@ impl Cluster {
         ))
     }
 
-    fn service_request(&self, door: &Door, public_key: PublicKey) -> ServiceRequest {
+    pub(super) fn service_request(&self, door: &Door, public_key: PublicKey) -> ServiceRequest {
         let (holder, names) = match *door {
             Door::Order(account) => {
                 let order = OrderId(*public_key.hash().as_bytes().first_chunk().unwrap());
@@ -251,7 +250,7 @@ impl Cluster {
 }
 
 /// Makes the command that records a signed certificate.
-type Record = Box<dyn FnOnce(Vec<u8>) -> Command>;
+pub(super) type Record = Box<dyn FnOnce(Vec<u8>) -> Command>;
 
 pub(super) fn names_of(role: Role) -> Vec<San> {
     Vec::from_iter((role == Role::Worker).then(|| San::Dns("db.test".to_owned())))

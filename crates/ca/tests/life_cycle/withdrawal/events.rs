@@ -2,7 +2,7 @@
 
 use certus_ca::{
     AdmissionRule, BlockTarget, Command, CreateServiceToken, CreateToken, IssueDecision, JoinRequest,
-    LifeCycleCommand, Login, Presence, Refusal, Reply, Selection, ServiceCommand, Suspendable, Target,
+    LifeCycleCommand, Login, Presence, Refusal, Reply, Selection, ServiceCommand, Suspendable, Target, Terms,
 };
 use certus_pki::{Grant, Lifetime, Reason, Role, SpiffeId, TokenId, defaults};
 
@@ -109,9 +109,15 @@ pub(super) enum Event {
     /// Blocks a party by its id (0), its subject (1) or its address (2).
     Block(usize, usize),
     Unblock(By, usize, usize),
+    /// Lowers the grant of an operator.
+    Demote(usize),
+    /// Gives a token a shorter lifetime, and takes its names away if the number is odd.
+    NarrowToken(usize),
+    /// Gives a rule a shorter lifetime and a lower grant.
+    NarrowRule(usize),
 }
 
-pub(super) const KINDS: [&str; 16] = [
+pub(super) const KINDS: [&str; 19] = [
     "Token",
     "ReplaceToken",
     "ServiceToken",
@@ -128,6 +134,9 @@ pub(super) const KINDS: [&str; 16] = [
     "ConfirmIncident",
     "Block",
     "Unblock",
+    "Demote",
+    "NarrowToken",
+    "NarrowRule",
 ];
 
 pub(super) const SET_UP: [Event; 9] = [
@@ -154,7 +163,7 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Event> {
         let n = if below(5) == 0 { below(NODES.len()) } else { focus[below(2)] };
         let by = [None, Some(0), Some(focus[0])][below(3)].filter(|by| NODES[*by].role == Role::Client);
         let (rule, any) = (NODES[n].rule.unwrap_or(4), below(4));
-        match below(29) {
+        match below(32) {
             0..=4 => Event::Enter(n),
             5 => Event::Order,
             6 | 7 => Event::Wait(any),
@@ -173,6 +182,9 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Event> {
             23 => Event::ConfirmIncident(any),
             24 | 25 => Event::Block(n, any % 3),
             26 | 27 => Event::Unblock(by, n, any % 3),
+            28 => Event::Demote(by.unwrap_or(0)),
+            29 => Event::NarrowToken(any),
+            30 => Event::NarrowRule(rule),
             _ => Event::ConfirmAccount(any),
         }
     };
@@ -200,11 +212,14 @@ impl Cluster {
         }
     }
 
-    pub(super) fn cause(&mut self, event: Event) {
+    /// Returns true after a success.
+    pub(super) fn cause(&mut self, event: Event) -> bool {
         self.world.wait(Lifetime::from_secs(2));
-        if self.succeeds(event) {
+        let is_done = self.succeeds(event);
+        if is_done {
             self.seen.insert(format!("{event:?}").split('(').next().unwrap().to_owned());
         }
+        is_done
     }
 
     fn succeeds(&mut self, event: Event) -> bool {
@@ -234,6 +249,22 @@ impl Cluster {
                 lets_back = Some(format!("admission_rule {}", RULES[number]));
                 LifeCycleCommand::SetRule { rule: rule(number), replace: true, by: operator(by) }.into()
             }
+            Event::NarrowRule(number) => {
+                lets_back = Some(format!("admission_rule {}", RULES[number]));
+                let (grant, lifetime) = (rule(number).grant.min(Grant::Read), Some(Lifetime::from_minutes(30)));
+                LifeCycleCommand::SetRule { rule: AdmissionRule { grant, lifetime, ..rule(number) }, replace: true, by }.into()
+            }
+            Event::Demote(n) => Command::SetGrant { node: node(n), grant: Grant::Read, by },
+            Event::NarrowToken(place) => {
+                let Some(token) = self.pick(place / 2, |door| match door {
+                    Door::Join(secret, n) if NODES[*n].role == Role::Worker => Some(TokenId::from(*secret)),
+                    Door::NewAccount(token) => Some(*token),
+                    _ => None,
+                }) else { return false };
+                let terms = Terms { leaf_lifetime: Some(Lifetime::from_days(3)), ..Terms::default() };
+                let names = if place % 2 == 0 { doors::names_of(Role::Worker) } else { vec!["other.test".parse().unwrap()] };
+                LifeCycleCommand::SetTerms { token, terms, names, by }.into()
+            }
             Event::Allow(by) => {
                 lets_back = Some("workload_rule db on *".to_owned());
                 Command::Service(ServiceCommand::AllowWorkload { workload: db(), nodes: vec!["*".to_owned()], by: operator(by) })
@@ -244,7 +275,7 @@ impl Cluster {
             }
             Event::RevokeSerial(place) => {
                 let Some(cert) = self.pick(place, |door| match door {
-                    Door::Handshake(_, cert, _) | Door::List(_, cert) => Some(*cert),
+                    Door::Handshake(_, cert, _) | Door::List(_, cert, _) => Some(*cert),
                     _ => None,
                 }) else { return false };
                 withdraws = Some(format!("certificate {}", cert.serial));

@@ -42,9 +42,9 @@ pub(crate) struct Backup {
 /// `certus cluster restore`.
 #[derive(Args)]
 #[command(
-    after_help = "Creates the only manager of a new generation of the cluster. Nodes go on serving, and keep the
-revocations that they know. The issuers of the other managers retire, and all tokens become invalid.
-Once the manager runs, `certus approve --restored` records what happened after the backup.
+    after_help = "Creates the only manager of a new generation of the cluster. Nodes go on serving, and return
+what was withdrawn after the backup. The issuers of the other managers retire, and all tokens become
+invalid. Admission rules, workloads and ACME accounts are suspended until `certus approve --restored`.
 
 A dry run restores into a directory below $TMPDIR, and removes it again.
 
@@ -54,7 +54,8 @@ Examples:
   certus cluster restore prod.backup --data-dir m1 --passphrase-file backup.pass --dry-run
   certus cluster restore prod.backup --data-dir m1 --passphrase-file backup.pass --distrust m3
       m3 was stolen
-  certus manager start --data-dir m1"
+  certus cluster restore prod.backup --drill --data-dir drill --passphrase-file backup.pass
+      a drill beside the running cluster"
 )]
 pub(crate) struct Restore {
     /// Backup file; in a directory, the newest one that is named by its time
@@ -69,6 +70,9 @@ pub(crate) struct Restore {
     /// Show what the restore would do, and change nothing
     #[arg(long, conflicts_with = "verify")]
     pub(crate) dry_run: bool,
+    /// Practise: the manager listens on loopback only, has no webhook, and serves no node of the real cluster
+    #[arg(long, requires = "data_dir", conflicts_with = "issuer_key")]
+    pub(crate) drill: bool,
     /// Distrust the issuers of this manager, because it may have been stolen. Repeat the option for each
     #[arg(long, value_name = "ID")]
     pub(crate) distrust: Vec<NodeId>,
@@ -81,7 +85,7 @@ pub(crate) struct Restore {
     /// File with the passphrase of the root's key [default: $CERTUS_PASSPHRASE, or prompt]
     #[arg(long, value_name = "FILE", requires = "root_key")]
     pub(crate) root_passphrase_file: Option<PathBuf>,
-    /// Address where the restored manager listens [default: the one in the backup]
+    /// Address where the restored manager listens [default: the one in the backup; for a drill 127.0.0.1:17443]
     #[arg(long, value_name = "IP:PORT", conflicts_with = "verify")]
     pub(crate) listen: Option<SocketAddr>,
     /// File with the passphrase in its first line; `-` reads standard input [default: prompt]

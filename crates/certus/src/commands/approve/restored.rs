@@ -1,10 +1,16 @@
 //! `certus approve --restored`: records what happened after the backup from which the cluster was restored.
 
+mod state;
+
+use std::time::Duration;
+
 use certus_client::operator::restored::{ReportedRevocation, Reporters, RestorePlan, operator_of, serial_of};
+use certus_client::view::restore;
 use certus_pki::{Diagnostic, Grant, IssuerRef, error_code};
 use certus_wire::{KEPT_AT_ONCE, v1};
 use serde::Serialize;
 
+pub(crate) use self::state::RestoreData;
 use super::compare_key;
 use crate::args::Approve;
 use crate::context::Context;
@@ -21,6 +27,8 @@ struct Report {
     recorded: Vec<CertData>,
     /// Certificates that stay unrecorded.
     left: Vec<CertData>,
+    /// The restore as it was before this command; `None` without a recent one, and for one certificate.
+    restore: Option<RestoreData>,
 }
 
 #[derive(Serialize)]
@@ -51,36 +59,64 @@ struct CertData {
 
 /// The limit of reporting nodes that a line names.
 const NAMED_MAX: usize = 3;
+/// The pause between two looks for the first node.
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
-    let restored = managers.restored().await?;
+    let mut restored = managers.restored().await?;
+    while approve.name.is_none() && !approve.dry_run && expects_nodes(&restored) {
+        context.terminal.progress("waiting for the nodes to return what they know");
+        tokio::time::sleep(LOOK_EVERY).await;
+        restored = managers.restored().await?;
+    }
+    context.terminal.progress("");
     let more = restored.more;
+    let mut state = restored.restore.filter(|_| approve.name.is_none());
     let mut plan = RestorePlan::of_reports(&restored.reports)?;
     for issuer in &approve.distrust {
-        plan.distrust(issuer)?;
+        plan.distrust(issuer, state.as_ref().map_or(&[], |state| &state.unlisted))?;
     }
     match &approve.name {
         Some(name) => plan = plan.only(select(restored.certs, name, approve.key.as_deref())?)?,
         None => plan.add_workers(restored.certs),
     }
+    plan.approves = state.as_ref().and_then(restore::waits).is_some();
     let is_empty = plan.is_empty();
     if !is_empty && !approve.dry_run {
-        confirm(context, approve, &plan)?;
+        confirm(context, approve, &all_lines(&plan, state.as_ref()))?;
         plan.carry_out(&managers, grant).await?;
+        if let Some(state) = &mut state {
+            state.unlisted =
+                managers.restored().await?.restore.map(|after| after.unlisted).unwrap_or_default();
+        }
     }
-    context.terminal.report(&plan_report(&plan, approve.dry_run), || {
+    context.terminal.report(&plan_report(&plan, state.as_ref(), approve.dry_run), || {
         let last = match (is_empty, approve.dry_run) {
             (true, _) => "nothing waits for this command",
             (false, true) => "dry run   nothing was changed",
             (false, false) => "approved  this is on record now",
         };
-        plan_lines(&plan).into_iter().chain([last.to_owned()]).collect::<Vec<_>>().join("\n")
+        format!("{}{last}", all_lines(&plan, state.as_ref()))
     });
     if more || plan.revocations.len() >= KEPT_AT_ONCE {
         context.terminal.note("more may wait: run the command again");
     }
     Ok(Exit::Done)
+}
+
+/// Returns true while no node has said what it knows, and one that runs may not have noticed the new manager yet.
+fn expects_nodes(restored: &v1::Restored) -> bool {
+    restored.restore.as_ref().is_some_and(|state| {
+        let has = |names: &Option<v1::Names>| names.as_ref().is_some_and(|names| names.count > 0);
+        let admits = has(&state.admission_rules) || has(&state.workload_rules) || has(&state.accounts);
+        admits && has(&state.away) && state.witnesses.is_empty() && state.expected_secs > 0 && !state.is_drill
+    })
+}
+
+fn all_lines(plan: &RestorePlan, state: Option<&v1::RestoreState>) -> String {
+    let (before, after) = state.map(|state| (state::known(state), state::left(state))).unwrap_or_default();
+    [before, plan_lines(plan), after].concat().into_iter().map(|line| line + "\n").collect()
 }
 
 /// Finds one certificate by its serial or by its node. An operator's certificate also needs the key hash that the
@@ -117,13 +153,12 @@ fn select(
     Ok(found)
 }
 
-fn confirm(context: &Context, approve: &Approve, plan: &RestorePlan) -> Result<(), Diagnostic> {
+fn confirm(context: &Context, approve: &Approve, lines: &str) -> Result<(), Diagnostic> {
     if approve.yes {
         return Ok(());
     }
-    context.terminal.info(&plan_lines(plan).join("\n"));
-    let prompt =
-        || inquire::Confirm::new("Put this on record?").with_default(false).prompt().unwrap_or(false);
+    context.terminal.info(lines.trim_end());
+    let prompt = || inquire::Confirm::new("Approve this?").with_default(false).prompt().unwrap_or(false);
     if context.terminal.can_ask() && prompt() {
         return Ok(());
     }
@@ -143,7 +178,12 @@ fn plan_lines(plan: &RestorePlan) -> Vec<String> {
         ));
     }
     for (issuer, nodes) in &plan.distrusted {
-        lines.push(format!("distrust  issuer {}   {}", issuer.key_hash.short(), reporters_text(nodes)));
+        let why = match nodes.is_empty() {
+            true => "and the others of its manager: nodes renew; issue the other certificates from it again"
+                .to_owned(),
+            false => reporters_text(nodes),
+        };
+        lines.push(format!("distrust  issuer {}   {why}", issuer.key_hash.short()));
     }
     for cert in &plan.recorded {
         let issuer = format::short_hash(&cert.id.clone().unwrap_or_default().issuer);
@@ -169,7 +209,7 @@ fn plan_lines(plan: &RestorePlan) -> Vec<String> {
     lines
 }
 
-fn plan_report(plan: &RestorePlan, dry_run: bool) -> Report {
+fn plan_report(plan: &RestorePlan, state: Option<&v1::RestoreState>, dry_run: bool) -> Report {
     let names = |nodes: &Reporters| nodes.iter().cloned().collect();
     let issuer = |(issuer, nodes): (&IssuerRef, &Reporters)| IssuerData {
         key_hash: issuer.key_hash.to_string(),
@@ -192,6 +232,7 @@ fn plan_report(plan: &RestorePlan, dry_run: bool) -> Report {
     };
     Report {
         dry_run,
+        restore: state.map(RestoreData::of),
         revocations: plan.revocations.values().map(revocation).collect(),
         distrusted: plan.distrusted.iter().map(issuer).collect(),
         accepted: plan.accepted.iter().map(issuer).collect(),

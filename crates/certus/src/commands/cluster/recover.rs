@@ -7,7 +7,6 @@ use certus_server::managers::recover::{self, RecoveryPreview};
 use serde::Serialize;
 
 use crate::args::Recover;
-use crate::commands::cluster::restore::AFTERWARDS;
 use crate::context::Context;
 use crate::events::effects;
 use crate::output::terminal::Exit;
@@ -89,7 +88,7 @@ pub(crate) async fn run(context: &Context, args: Recover) -> Result<Exit, Diagno
     };
     context.terminal.report(&report, text);
     context.terminal.info(&format!(
-        "\nnext      certus manager start --data-dir {}\n{AFTERWARDS}",
+        "\nnext      certus manager start --data-dir {}\nthen      certus approve --restored   records the certificates and revocations that only nodes know",
         certus_client::files::in_shell(&data_dir)
     ));
     Ok(Exit::Done)

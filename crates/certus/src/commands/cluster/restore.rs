@@ -1,10 +1,13 @@
 //! `certus cluster restore`: checks a backup, or creates a manager from it.
 
-use std::path::PathBuf;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
-use certus_pki::{Diagnostic, Explain};
+use certus_client::files::in_shell;
+use certus_pki::defaults::BACKDATE;
+use certus_pki::{Diagnostic, Explain, error_code};
 use certus_runtime::clock::system_clock;
 use certus_server::EffectReport;
 use certus_server::backup::{self, RestoreOptions, Restored, RootReplaced};
@@ -28,6 +31,7 @@ struct Checked {
 #[derive(Serialize)]
 struct Report {
     dry_run: bool,
+    drill: bool,
     data_dir: String,
     manager: String,
     generation: u64,
@@ -44,14 +48,15 @@ struct Report {
     took_ms: u64,
     /// Set if this user knows that the root was replaced after the backup.
     root_replaced: Option<RootReplaced>,
-    /// True if this user has no bundle of the cluster to compare the root with.
+    /// False if nodes kept no withdrawals yet when the backup was made.
+    has_journal: bool,
+    /// True if this user's certificate is older than the backup; `None` without an identity of the cluster.
     #[serde(skip)]
-    is_root_unknown: bool,
+    own_certificate: Option<bool>,
 }
 
-/// The step after a restore or a recovery.
-pub(super) const AFTERWARDS: &str =
-    "then      certus approve --restored   records the certificates and revocations that only nodes know";
+/// The address of a drill: no manager has this port by default.
+const DRILL_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 17443);
 
 pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagnostic> {
     let passphrase = passphrase(context, args.passphrase_file.as_deref(), false)?;
@@ -59,7 +64,8 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     // No directory has the empty path, so `--verify` finds none in use.
     let data_dir = if args.verify { PathBuf::new() } else { context.data_dir(args.data_dir, "manager")? };
     let mut options = RestoreOptions::new(file_or_newest(&args.file)?, passphrase, data_dir.clone());
-    options.listen = args.listen;
+    options.listen = if args.drill { Some(drill_address(args.listen)?) } else { args.listen };
+    options.is_drill = args.drill;
     options.generation = args.generation;
     options.distrust = args.distrust;
     options.dry_run_in = (args.verify || args.dry_run).then(std::env::temp_dir);
@@ -67,8 +73,11 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         options.unlock = Some(Arc::new(secret::passphrase(file)?));
     }
     // A trial leaves no key in a token.
-    options.issuer_key =
-        if options.dry_run_in.is_some() { Some(certus_hsm::KeyPlace::File) } else { args.issuer_key };
+    options.issuer_key = if options.dry_run_in.is_some() || args.drill {
+        Some(certus_hsm::KeyPlace::File)
+    } else {
+        args.issuer_key
+    };
     secret::forbid_pin_prompt();
     if let Some(key) = &args.root_key {
         let key =
@@ -96,6 +105,11 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     let own = own.filter(|own| own.identity.cluster == restored.manager.cluster);
     let report = Report {
         dry_run: args.dry_run,
+        drill: args.drill,
+        has_journal: restored.had_journal,
+        own_certificate: own
+            .as_ref()
+            .map(|own| own.leaf.not_before.plus(BACKDATE) <= restored.backup.made_at),
         data_dir: data_dir.display().to_string(),
         manager: restored.manager.to_string(),
         generation: restored.epoch.generation,
@@ -109,7 +123,6 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         effects: EffectReport::all(&restored.effects),
         backup: BackupData::of(&restored.backup),
         took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
-        is_root_unknown: own.is_none(),
         root_replaced: own.and_then(|own| restored.root_replaced(&own.bundle)),
     };
     context.terminal.report(&report, || {
@@ -122,11 +135,57 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     if args.dry_run {
         return Ok(Exit::Done);
     }
-    context.terminal.info(&format!(
-        "\nnext      certus manager start --data-dir {}\n{AFTERWARDS}",
-        certus_client::files::in_shell(report.data_dir.as_ref())
-    ));
+    let steps = if args.drill { drill_steps(&data_dir) } else { steps(&report, &restored) };
+    let labels = std::iter::once("next").chain(std::iter::repeat("then"));
+    context
+        .terminal
+        .info(&labels.zip(steps).map(|(label, step)| format!("\n{label:<9} {step}")).collect::<String>());
     Ok(Exit::Done)
+}
+
+fn drill_address(listen: Option<SocketAddr>) -> Result<SocketAddr, Diagnostic> {
+    match listen.unwrap_or(DRILL_ADDRESS) {
+        address if address.ip().is_loopback() => Ok(address),
+        address => Err(Diagnostic::new(
+            error_code::USAGE,
+            "a drill has the keys of your cluster, so it listens on loopback only",
+        )
+        .compared("an address such as 127.0.0.1:17443", address)
+        .hint("leave out --listen")),
+    }
+}
+
+/// Returns the steps of a drill. It has a home of its own, so that it leaves the user's identity alone.
+fn drill_steps(data_dir: &Path) -> Vec<String> {
+    let (dir, home) = (in_shell(data_dir), in_shell(&data_dir.join("home")));
+    vec![
+        format!("certus manager start --home {home} --data-dir {dir}"),
+        format!("certus cluster operators create --home {home} --data-dir {dir}   in another terminal"),
+        format!("certus node list --home {home}"),
+        format!("stop the manager, and delete {dir}: it has the keys of your cluster"),
+    ]
+}
+
+/// Returns the steps that this cluster needs after this restore.
+fn steps(report: &Report, restored: &Restored) -> Vec<String> {
+    let dir = in_shell(report.data_dir.as_ref());
+    let mut steps = vec![format!("certus manager start --data-dir {dir}")];
+    let why = match report.own_certificate {
+        _ if report.root_replaced == Some(RootReplaced::NodesRefuse) => Some("for your own identity"),
+        Some(true) => None,
+        Some(false) => Some("your certificate is newer than the backup"),
+        None => Some("only if no admin has a certificate that is older than the backup"),
+    };
+    steps.extend(why.map(|why| format!("certus cluster operators create --data-dir {dir}   {why}")));
+    steps.push("certus approve --restored   shows what nodes know, and ends the suspension".to_owned());
+    if report.root_replaced.is_some() {
+        steps.push("certus cluster bundle --output ca.crt --force   for other programs: with only the later root they refuse the cluster".to_owned());
+    }
+    for other in &restored.other_managers {
+        steps.push(format!("certus token create --role manager --id {} --replace   and let it join with an empty data directory", other.id));
+    }
+    steps.push(format!("certus cluster backup FILE --data-dir {dir}"));
+    steps
 }
 
 fn contents(file: &str, backup: &backup::Backup) -> String {
@@ -163,11 +222,18 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
         lines.push(format!("root key  online again; {again}"));
     }
     lines.extend(report.root_replaced.map(|replaced| format!("root      {}", replaced_root_text(replaced))));
-    if let Some(root) = restored.roots.first().filter(|_| report.is_root_unknown) {
+    if let Some(root) = restored.roots.first().filter(|_| report.own_certificate.is_none() && !report.drill) {
         lines.push(format!(
             "root      {}. If it was replaced as compromised after the backup, nodes refuse this manager: use a newer backup",
             root.key_hash().short()
         ));
+    }
+    if report.drill {
+        lines.push(format!(
+            "drill     on {}: it has no webhook, and serves no node of the real cluster",
+            report.listen.as_deref().unwrap_or_default()
+        ));
+        return lines.join("\n");
     }
     for other in &report.other_managers {
         lines.push(format!("removed   {other}   must not start again; let it join as a new manager"));
@@ -178,11 +244,36 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
             report.retiring.join(", ")
         ));
     }
-    lines.push(
-        "unknown   workers from after the backup serve and wait for approval; such operators have no grant"
-            .to_owned(),
-    );
-    lines.push("          such pods join again; such ACME accounts need a new token, and their certificates stay valid".to_owned());
+    let waiting = &restored.waiting;
+    let suspended = [
+        (waiting.admission_rules.len(), "admission rule"),
+        (waiting.workload_rules.len(), "workload rule"),
+        (waiting.accounts.len(), "ACME account"),
+    ];
+    let suspended: Vec<String> = suspended
+        .into_iter()
+        .filter(|(number, _)| *number > 0)
+        .map(|(number, noun)| count(number as u64, noun))
+        .collect();
+    if !suspended.is_empty() {
+        lines.push(format!(
+            "suspended {} until the approval; their certificates stay valid",
+            suspended.join(", ")
+        ));
+    }
+    if !restored.had_journal {
+        lines.push(
+            "older     nodes kept only revocations when this backup was made. Repeat the later blocks, and what you took from \
+             rules, workloads, grants, tokens and accounts"
+                .to_owned(),
+        );
+    }
+    if !waiting.accounts.is_empty() {
+        lines.push("ACME      a client that registered after the backup needs a new token: certus token create --service".to_owned());
+    }
+    if restored.has_other_programs {
+        lines.push("programs  certificates by ACME or by hand from after the backup stay valid, and are not listed: certus cert revoke FILE ends one".to_owned());
+    }
     lines.join("\n") + &effects::lines(&report.effects)
 }
 
@@ -193,8 +284,7 @@ fn replaced_root_text(replaced: RootReplaced) -> &'static str {
              run `certus cluster root rotate`"
         }
         RootReplaced::NodesRefuse => {
-            "older than the cluster's last one, and nodes refuse it: let each node join again with a new token, and \
-             run `certus cluster operators create` for your own identity"
+            "older than the cluster's last one, and nodes refuse it: let each node join again with a new token"
         }
     }
 }

@@ -9,6 +9,7 @@ use certus_pki::{Diagnostic, Lifetime, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
 
+use crate::commands::approve::restored::RestoreData;
 use crate::commands::cluster::autolock::plaintext_managers;
 use crate::commands::cluster::company::{self, CompanyData};
 use crate::commands::cluster::policy::webhook::{self, WebhookData};
@@ -19,6 +20,7 @@ use crate::output::format;
 use crate::output::terminal::{Exit, count};
 use certus_client::view::alarms::{self, Alarm, Kind, bare_ids, expiring_root};
 use certus_client::view::node_state::{NodeState, ahead, refusal};
+use certus_client::view::restore;
 use outstanding::OutstandingData;
 use programs::FailingPrograms;
 use rotation::RotationData;
@@ -63,6 +65,8 @@ struct Report {
     unknown: usize,
     /// The number of revocations and distrusted issuers that only nodes know.
     unconfirmed: u32,
+    /// The last restore or recovery, while a certificate from before it can be valid.
+    restore: Option<RestoreData>,
     last_backup_at: Option<String>,
     /// The problem, if an older copy of a manager's data was restored.
     older_data: Option<String>,
@@ -321,6 +325,19 @@ fn report_text(status: &v1::ClusterStatus) -> String {
             ),
         );
     }
+    if let Some(state) = &status.restore {
+        if state.is_drill {
+            line("drill", "this manager has no webhook, and serves no node of the real cluster".to_owned());
+        }
+        let alerts = restore::waits(state).into_iter().chain(state.unlisted.iter().map(restore::unlisted));
+        for (label, why) in alerts
+            .map(|why| ("alert", why))
+            .chain(state.former.iter().map(|one| ("former", restore::former(one))))
+        {
+            line(label, why.message);
+            line("", why.hint.unwrap_or_default());
+        }
+    }
     if status.kept > 0 {
         let kept = count(status.kept.into(), "revocation");
         line("alert", format!("nodes report {kept} that the managers have lost: certus approve --restored"));
@@ -467,6 +484,7 @@ impl Report {
             lock_unknown: root.map(|root| root.lock_unknown.clone()).unwrap_or_default(),
             unknown: status.unrecorded.len(),
             unconfirmed: status.kept,
+            restore: status.restore.as_ref().map(RestoreData::of),
             last_backup_at: status.last_backup_at.filter(|at| *at != 0).map(format::rfc3339),
             older_data: status.older_data.as_ref().map(|alert| alert.message.clone()),
             copied: status.copied.iter().map(copied).collect(),

@@ -28,6 +28,11 @@ enum Event {
     Stolen(&'static str),
     /// An admin confirms the last incident.
     Confirm,
+    Backup,
+    /// All managers are lost, and restored. That changes nothing of what the commands have said.
+    Restore {
+        are_nodes_late: bool,
+    },
 }
 use Event::*;
 
@@ -124,6 +129,14 @@ impl Walk {
             Revoke(name, line) => self.command(line, None).then(|| self.revoke(name)).is_some(),
             Close(name, line) => self.command(line, None).then(|| self.close(name, None)).is_some(),
             LetBack(name, line) => self.command(line, None).then(|| self.ledger.out.remove(name)).is_some(),
+            Backup => {
+                self.stage.back_up();
+                true
+            }
+            Restore { are_nodes_late } => {
+                self.stage.restore(are_nodes_late);
+                true
+            }
             Backdoor => {
                 let is_added = self.command(doors::BACKDOOR, None);
                 is_added.then(|| self.ledger.out.remove("admission_rule backdoor")).is_some()
@@ -212,4 +225,31 @@ fn a_confirmation_revives_nothing_of_an_earlier_thief() {
     assert!(walk.is_out(Party::Eve));
     walk.stage.command(&format!("admit confirm --unchanged-since {since} --incident ann")).unwrap();
     assert!(walk.stage.tries(Party::Eve));
+}
+
+#[test]
+fn i10_a_restore_lets_nobody_back_in_by_any_door() {
+    let Some(mut walk) = Walk::new() else { return };
+    walk.succeeds(&[Enter(Party::Ann), Enter(Party::Shop), Enter(Party::Printer), Backup, Enter(Party::Vm)]);
+    walk.succeeds(&[
+        Revoke("ann@example.org", "block add ann@example.org --wait"),
+        Revoke("account", "cert revoke --account ACCOUNT --wait"),
+        Revoke("printer.internal", "cert revoke printer.internal --wait"),
+        Restore { are_nodes_late: false },
+    ]);
+    // The backup has neither this worker nor its workload's certificate.
+    walk.succeeds(&[Enter(Party::Bob), REVOKE_MACHINES, Restore { are_nodes_late: false }]);
+}
+
+#[test]
+fn i10_nodes_that_return_after_the_approval_close_the_doors_again() {
+    let Some(mut walk) = Walk::new() else { return };
+    walk.succeeds(&[Enter(Party::Ann), Backdoor, Enter(Party::Vm), Backup]);
+    walk.succeeds(&[
+        Stolen("client/ann"),
+        Revoke("workload_rule db", "workload forbid db --wait"),
+        REMOVE_VM,
+    ]);
+    walk.succeeds(&[Restore { are_nodes_late: true }, Enter(Party::Bob)]);
+    assert!(walk.is_out(Party::Eve) && walk.is_out(Party::Vm));
 }

@@ -4,6 +4,7 @@ use std::fs;
 
 use rustix::process::Signal;
 use serde_json::Value;
+use test_requirements::has_program;
 
 use crate::support::harness::{Daemon, Said, World, is_reached, port, service, until};
 
@@ -128,6 +129,10 @@ fn i10_nodes_keep_their_revocations_and_an_admin_confirms_them() {
         world.run(&["cert", "revoke", id, "--reason", "key-compromise", "--wait"]).ok();
     }
     assert_eq!(witness.end(), 0);
+    // Nodes of older versions have no journal, and keep only revocations.
+    for id in ["web-1", "web-2", "web-3"] {
+        let _ = fs::remove_file(world.path(&format!("{id}/certs/worker-{id}/journal")));
+    }
     let _manager = lose(&world, manager, &[]);
     let start = |id: &str| {
         let node = world.daemon(&["worker", "start", "--data-dir", id, "--config", &format!("{id}.yaml")]);
@@ -260,4 +265,165 @@ fn with_an_offline_root_a_restore_uses_the_next_issuer_and_then_needs_the_key() 
     let with_key = ["--data-dir", "new", "--root-key", "root.key", "--root-passphrase-file", "pass"];
     assert!(restore(&world, &with_key).ok().stdout.contains("root key  online again"));
     world.daemon(&["manager", "start", "--data-dir", "new"]).ready(&world.path("new"));
+}
+
+/// Starts a worker that delivers a certificate, the roots and the lists to the directory `tls`.
+fn deliverer(world: &World) -> Daemon {
+    world.token("db.token", &["--id", "db", "--san", "db.internal"]);
+    let (address, dir) = (world.manager_address(), world.path("tls"));
+    let config = format!(
+        "id: db\nmanagers: ['{address}']\ncertificates: [{{names: [db.internal], dir: '{}'}}]\n",
+        dir.display()
+    );
+    world.write("db.yaml", &config);
+    world.start("db", "worker start --config db.yaml --token-file db.token")
+}
+
+/// Returns true if OpenSSL refuses the certificate in `file` by the delivered lists.
+fn is_listed(world: &World, file: &str) -> bool {
+    let said = world.shell(&format!(
+        "openssl verify -crl_check_all -trusted tls/ca.crt -CRLfile tls/crl.pem -untrusted {file} {file}"
+    ));
+    said.stderr.contains("certificate revoked")
+}
+
+#[test]
+fn i10_a_delivered_list_never_loses_a_revocation() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let manager = world.manager();
+    let db = deliverer(&world);
+    for user in ["ann", "bob", "cat"] {
+        world.line(&format!("cert issue --cluster --role client {user}")).ok();
+    }
+    backup(&world);
+    world.line("cert revoke ann --wait").ok();
+    until("ann is listed", || is_listed(&world, "ann.crt"), || db.log());
+    let manager = lose(&world, manager, &[]);
+    waiting(&world, &[("revocations", 1)]);
+    world.line("cert revoke bob --wait").ok();
+    until("bob is listed before the approval", || is_listed(&world, "bob.crt"), || db.log());
+    assert!(is_listed(&world, "ann.crt"));
+
+    // The worker is off at this approval, so no list of the manager has ann and bob.
+    assert_eq!(db.end(), 0);
+    let _manager = lose(&world, manager, &[]);
+    world.line("approve --restored --yes").ok();
+    world.line("cert revoke cat").ok();
+    let db = world.daemon(&["worker", "start", "--data-dir", "db", "--config", "db.yaml"]);
+    let names_it = || world.line("cluster status").stdout.contains("programs keep their list");
+    until("the status names the list that is held back", names_it, || db.log());
+    assert!(is_listed(&world, "ann.crt") && is_listed(&world, "bob.crt") && !is_listed(&world, "cat.crt"));
+    world.line("approve --restored --yes").ok();
+    until("cat is listed", || is_listed(&world, "cat.crt"), || db.log());
+    assert!(is_listed(&world, "ann.crt") && is_listed(&world, "bob.crt"));
+}
+
+#[test]
+fn i10_a_revocation_that_no_list_can_have_is_named_with_a_command_that_ends_it() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let first = world.manager();
+    let (second, at_second) = join(&world, "m2");
+    let db = deliverer(&world);
+    world.line(&format!("--manager {at_second} cert issue --cluster --role client bob")).ok();
+    world.line("cluster crl --output all.crl").ok();
+    backup(&world);
+    second.end_by(Signal::KILL);
+    let _manager = lose(&world, first, &[]);
+    world.line("cert revoke bob").ok();
+    let remedy = "approve --restored --distrust m2";
+    for line in ["approve --restored --yes", "cluster status", "doctor"] {
+        let said = world.line(line);
+        assert!((said.stdout + &said.stderr).contains(remedy), "{line}");
+    }
+    assert!(!is_listed(&world, "bob.crt"));
+    world.line(&format!("{remedy} --yes")).ok();
+    until("the root lists the issuer", || is_listed(&world, "bob.crt"), || db.log());
+    assert!(!world.line("cluster status").stdout.contains(remedy));
+}
+
+#[test]
+fn i10_the_certificates_of_a_program_from_after_the_backup_end_with_its_worker() {
+    let world = World::new();
+    let manager = world.manager();
+    let db = deliverer(&world);
+    backup(&world);
+    let read = |file: &str| fs::read(world.path(file)).unwrap_or_default();
+    let first = read("tls/tls.crt");
+    world.line("cert rotate db.internal").ok();
+    until("the program has a new certificate", || read("tls/tls.crt") != first, || db.log());
+    let lost = certus_pki::Certificate::many_from_pem(&String::from_utf8(read("tls/tls.crt")).unwrap())
+        .unwrap()[0]
+        .serial;
+    let has_receipt = || {
+        read("db/certs/worker-db/receipts").windows(lost.as_bytes().len()).any(|part| part == lost.as_bytes())
+    };
+    until("the worker has its receipt", has_receipt, || db.log());
+    let _manager = lose(&world, manager, &[]);
+    until("the worker is back", || state(&world, "db") == "ok", || db.log());
+    let said = world.line("cert revoke worker/db --json").ok().stdout;
+    assert!(said.contains(&lost.to_string()) && !said.contains("unrecorded"), "{said}");
+}
+
+#[test]
+fn lost_managers_that_come_back_give_way_and_running_ones_do_not() {
+    let world = World::new();
+    let first = world.manager();
+    let others = ["m2", "m3"].map(|id| join(&world, id).0);
+    backup(&world);
+    let former = |home: &str| {
+        world.line(&format!("{home}cluster status --json")).json()["restore"]["former_managers"].clone()
+    };
+    let have = |home: &str, count: usize, gave_way: bool| {
+        former(home)
+            .as_array()
+            .is_some_and(|all| all.len() == count && all.iter().all(|one| one["gave_way"] == gave_way))
+    };
+
+    // A drill without `--drill`, beside the running cluster.
+    restore(&world, &["--data-dir", "copy", "--listen", &format!("127.0.0.1:{}", port())]).ok();
+    let copy = world.start("copy", "--home other manager start");
+    world.line("--home other cluster operators create --data-dir copy").ok();
+    until("the copy names the managers", || have("--home other ", 3, false), || copy.log());
+    world.line("token create").ok();
+    assert_eq!(copy.end(), 0);
+
+    for lost in others {
+        lost.end_by(Signal::KILL);
+    }
+    let restored = lose(&world, first, &[]);
+    for lost in ["m2", "m3"].map(|id| world.daemon(&["manager", "start", "--data-dir", id])) {
+        lost.wait_for_log("CT-4142");
+        assert_eq!(lost.ended(), 1);
+    }
+    until("the status names them", || have("", 2, true), || restored.log());
+}
+
+#[test]
+fn a_drill_has_no_webhook_and_serves_no_node() {
+    let world = World::new();
+    let _manager = world.manager();
+    let web = worker(&world, "web", &world.manager_address(), "");
+    let hook = service();
+    world.write_secret("hook", &format!("http://127.0.0.1:{hook}/\n"));
+    world.line("cluster set --notify-file hook").ok();
+    backup(&world);
+    restore(&world, &["--drill", "--data-dir", "drill", "--listen", "0.0.0.0:17443"]).failed(2, "CT-5101");
+    let address = format!("127.0.0.1:{}", port());
+    restore(&world, &["--drill", "--data-dir", "drill", "--listen", &address]).ok();
+    let _drill = world.start("drill", "--home drill/home manager start");
+    world.line("--home drill/home cluster operators create --data-dir drill").ok();
+    let status = || world.line("--home drill/home cluster status --json").ok().json();
+    assert!(status()["webhook"].is_null() && status()["restore"]["drill"] == true, "{:#}", status());
+
+    assert_eq!(web.end(), 0);
+    fs::remove_file(world.path("web/certs/worker-web/managers")).unwrap();
+    let web = world.daemon(&["worker", "start", "--data-dir", "web", "--id", "web", "--manager", &address]);
+    web.wait_for_log("restore drill");
+    assert_eq!(status()["connected"], serde_json::json!([]));
 }

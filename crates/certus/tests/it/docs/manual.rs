@@ -206,7 +206,7 @@ fn managers_are_joined_backed_up_locked_and_brought_back_as_written() {
     reader.type_in(cluster, "(umask 077; echo 'a passphrase' > backup.pass)");
     reader.follow_first(cluster, "## Backups");
     reader.follow_first(runbooks, "### A restore drill");
-    reader.stop("drill/m1");
+    reader.stop("drill");
     reader.follow_first(cluster, "## Restarting and upgrading");
     for manager in ["m1", "m2", "m3"] {
         reader.stop(manager);

@@ -149,7 +149,7 @@ fn pods_join_with_the_token_of_their_service_account() {
 }
 
 #[test]
-fn pods_that_a_restored_cluster_does_not_know_join_again() {
+fn pods_that_a_restored_cluster_does_not_know_go_on_after_the_approval() {
     if !has_program("python3") {
         return;
     }
@@ -181,11 +181,11 @@ fn pods_that_a_restored_cluster_does_not_know_join_again() {
     let _manager = manager(&world, api_server);
     let is_connected = |id: &str| world.run(&["node", "list", "--connected"]).ok().stdout.contains(id);
     until("the pod that renewed is connected", || is_connected("web-0.shop"), || renewed.log());
-    // Its next renewal is refused.
-    world.run(&["cert", "rotate", "web-0.shop"]);
+    later.wait_for_log("suspended until an admin approves");
+    world.run(&["approve", "--restored", "--yes"]).ok();
     for (worker, id) in [(later, "web-1.shop"), (renewed, "web-0.shop")] {
-        worker.wait_for_log("joined again with a fresh token");
         until("the pod is connected", || is_connected(id), || worker.log());
+        world.run(&["cert", "rotate", "--data-dir", id.trim_end_matches(".shop")]).ok();
         assert_eq!(worker.end(), 0);
     }
 }

@@ -9,13 +9,16 @@ use certus_client::api::Api;
 use certus_pki::backoff::Backoff;
 use certus_pki::defaults::CALL_TIMEOUT;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Bundle, CertId, Crl, Sha256, error_code};
+use certus_pki::{Bundle, CertId, Crl, Sha256, UnixTime, error_code};
 use certus_runtime::clock::duration;
 use certus_tls::Credentials;
 use certus_wire::status::is_passing;
 use certus_wire::v1;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+
+use super::{InForce, Reporter};
+use crate::member::kept_file::KeptFile;
 
 /// The timeout of the long poll. A manager responds at once if it has a newer CRL.
 const WAIT: Duration = Duration::from_secs(30);
@@ -34,31 +37,58 @@ pub(crate) struct Lists {
 pub(super) fn follow(
     api: Api,
     credentials: Credentials,
+    file: KeptFile,
+    reporter: Reporter,
     connected: watch::Receiver<()>,
     stop: CancellationToken,
 ) -> watch::Receiver<Lists> {
     let (lists, receiver) = watch::channel(Lists::default());
-    tokio::spawn(async move { stop.run_until_cancelled(run(&api, &credentials, connected, &lists)).await });
+    tokio::spawn(async move {
+        stop.run_until_cancelled(run(&api, &credentials, file, &reporter, connected, &lists)).await
+    });
     receiver
 }
 
 async fn run(
     api: &Api,
     credentials: &Credentials,
+    mut file: KeptFile,
+    reporter: &Reporter,
     mut connected: watch::Receiver<()>,
     lists: &watch::Sender<Lists>,
 ) {
     let mut have = Vec::new();
-    let mut held = Vec::new();
+    let stored: v1::RevocationListSet = file.load().await;
+    let mut held: ByCa = stored.lists.iter().filter_map(|list| parse(list).ok()).collect();
     let mut failures = 0;
     loop {
         match next(api, &mut have, &held).await {
             Ok(newest) => {
                 failures = 0;
                 let crls = newest.map(|newest| {
-                    held = most_complete(newest, &held, credentials.current().bundle());
+                    let conflict;
+                    (held, conflict) =
+                        without_loss(newest, &held, credentials.current().bundle(), credentials.now());
+                    let cas = held.iter().filter_map(|(_, crl)| crl.authority_key_id.clone()).collect();
+                    reporter.set(
+                        InForce { lists: conflict.is_some().then_some(cas), ..InForce::default() },
+                        conflict,
+                    );
+                    file.is_outdated = true;
                     held.iter().map(|(_, crl)| crl.clone()).collect::<Arc<[Crl]>>()
                 });
+                let list = |(ca, crl): &(Sha256, Crl)| v1::RevocationList {
+                    ca: ca.as_bytes().to_vec(),
+                    der: crl.der.clone(),
+                    ..Default::default()
+                };
+                if file.is_outdated {
+                    file.save(&v1::RevocationListSet {
+                        lists: held.iter().map(list).collect(),
+                        ..Default::default()
+                    })
+                    .await;
+                }
                 lists.send_if_modified(|lists| {
                     let is_new = lists.failure.take().is_some() || crls.is_some();
                     lists.crls = crls.unwrap_or_else(|| lists.crls.clone());
@@ -87,19 +117,39 @@ async fn run(
 /// CRLs, each with the key of its CA.
 type ByCa = Vec<(Sha256, Crl)>;
 
-/// Returns the `newest` CRLs, except where the one in `held` has more of the revocations that this node enforces.
-/// After a restore, the managers' lists lack revocations until an admin has confirmed them.
-fn most_complete(newest: ByCa, held: &[(Sha256, Crl)], bundle: &Bundle) -> ByCa {
+/// Returns the `newest` CRLs, except where one lacks a revocation that the one in `held` has, and that this node enforces.
+/// After a restore, the managers' lists may lack some until an admin has confirmed them. If the held list lacks one too, no
+/// list is right, and the second value says so.
+fn without_loss(
+    newest: ByCa,
+    held: &[(Sha256, Crl)],
+    bundle: &Bundle,
+    now: UnixTime,
+) -> (ByCa, Option<Diagnostic>) {
+    let mut missing = 0;
     let choose = |(ca, new): (Sha256, Crl)| {
-        let enforced = |crl: &Crl| {
-            crl.entries()
-                .filter(|entry| bundle.revocation(&CertId { issuer: ca, serial: entry.serial }).is_some())
-                .count()
+        let Some((_, former)) = held.iter().find(|(own, _)| *own == ca) else { return (ca, new) };
+        // A root lists issuers, which a bundle knows only by their keys.
+        let has_lost_issuer =
+            !bundle.kept().distrusted.is_empty() && bundle.roots().iter().any(|root| root.key_hash() == ca);
+        let is_enforced = |serial| {
+            has_lost_issuer
+                || bundle
+                    .revocation(&CertId { issuer: ca, serial })
+                    .is_some_and(|revoked| now <= revoked.not_after)
         };
-        let former = held.iter().find(|(own, former)| *own == ca && enforced(former) > enforced(&new));
-        (ca, former.map_or(new, |(_, former)| former.clone()))
+        if !former.entries().any(|entry| new.entry(&entry.serial).is_none() && is_enforced(entry.serial)) {
+            return (ca, new);
+        }
+        missing += new.entries().filter(|entry| former.entry(&entry.serial).is_none()).count();
+        (ca, former.clone())
     };
-    newest.into_iter().map(choose).collect()
+    let lists = newest.into_iter().map(choose).collect();
+    let conflict = (missing > 0).then(|| {
+        let message = "the restored managers' list lacks earlier revocations, so programs keep their list, which lacks the newest";
+        Diagnostic::new(error_code::UNRECORDED_REVOCATIONS, message).fact("not delivered", missing).hint("an admin runs: certus approve --restored")
+    });
+    (lists, conflict)
 }
 
 /// Waits for a newer CRL than those in `have`, and returns all of them; `None` if there is none within [`WAIT`].
@@ -117,10 +167,6 @@ async fn next(
         return Err(Diagnostic::new(error_code::UNAVAILABLE, message)
             .hint("if the root's key is offline: certus cluster root bring-online FILE"));
     }
-    let parse = |list: &v1::RevocationList| {
-        let ca = certus_wire::hash("ca", &list.ca).map_err(|error| error.explain())?;
-        Ok((ca, Crl::from_der(&list.der).map_err(|error| error.explain())?))
-    };
     let mut crls = answer.lists.iter().map(parse).collect::<Result<ByCa, Diagnostic>>()?;
     // This manager may not have copied a CRL yet that programs already need.
     let is_missing = |ca: &Sha256| answer.incomplete.iter().any(|one| one.missing && one.ca == ca.as_bytes());
@@ -131,6 +177,11 @@ async fn next(
         .map(|list| v1::RevocationListNumber { ca: list.ca, number: list.number })
         .collect();
     Ok(Some(crls))
+}
+
+fn parse(list: &v1::RevocationList) -> Result<(Sha256, Crl), Diagnostic> {
+    let ca = certus_wire::hash("ca", &list.ca).map_err(|error| error.explain())?;
+    Ok((ca, Crl::from_der(&list.der).map_err(|error| error.explain())?))
 }
 
 async fn fetch(

@@ -204,6 +204,10 @@ impl Calls {
 
 #[tonic::async_trait]
 impl v1::bootstrap_server::Bootstrap for Calls {
+    async fn give_way(&self, _: Request<v1::GiveWayRequest>) -> Result<Response<v1::GiveWayReply>, Status> {
+        Err(Status::unimplemented("no node calls it"))
+    }
+
     async fn info(&self, _: Request<v1::InfoRequest>) -> Result<Response<v1::InfoReply>, Status> {
         self.0.seen.lock().unwrap().infos += 1;
         let cluster = self.0.authority.cluster.to_string();
@@ -239,6 +243,13 @@ impl v1::bootstrap_server::Bootstrap for Calls {
 
 #[tonic::async_trait]
 impl v1::node_server::Node for Calls {
+    async fn return_journal(
+        &self,
+        _: Request<v1::ReturnJournalRequest>,
+    ) -> Result<Response<v1::ReturnJournalReply>, Status> {
+        Err(Status::unimplemented("this manager sends no journal"))
+    }
+
     async fn renew(&self, request: Request<v1::RenewRequest>) -> Result<Response<v1::Credentials>, Status> {
         let caller = caller(&request)?;
         self.0.seen.lock().unwrap().renewals.push(caller.clone());

@@ -10,6 +10,19 @@ type Facts = Vec<(&'static str, String)>;
 /// Returns the name of an event, and its facts.
 pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
     match event {
+        LifeCycleEvent::WithdrawalRecovered { entry, reporter } => (
+            "withdrawal_recovered",
+            vec![
+                ("withdrawal", entry.withdrawal.to_string()),
+                ("made", entry.at.to_string()),
+                ("returned by", reporter.to_string()),
+            ],
+        ),
+        LifeCycleEvent::WitnessRecorded { node, receipts } => {
+            ("journal_returned", [fact("node", node), vec![("receipts", receipts.to_string())]].concat())
+        }
+        LifeCycleEvent::RestoreApproved => ("restore_approved", Vec::new()),
+        LifeCycleEvent::DrillBegun => ("drill_begun", Vec::new()),
         LifeCycleEvent::IssuerEnded { issuer, distrusted } => (
             if *distrusted { "issuer_distrusted" } else { "issuer_retired" },
             vec![("issuer", issuer.to_string())],

@@ -15,7 +15,7 @@ use crate::api::{refuse, resolve_name};
 use crate::state::features::{adoption_of, use_feature};
 
 /// The features that blocks and incidents need, in the order of their use.
-const FEATURES: [Feature; 2] = [Feature::LifeCycle, Feature::Withdrawals];
+const FEATURES: [Feature; 3] = [Feature::LifeCycle, Feature::Withdrawals, Feature::Journal];
 
 impl Cluster {
     pub(super) fn blocks(&self, request: &v1::ListRequest) -> Result<v1::BlockList, Status> {

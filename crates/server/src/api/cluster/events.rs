@@ -12,7 +12,7 @@ use tonic::Status;
 use tracing::info;
 
 use super::{Cluster, unexpected_reply};
-use crate::api::{refuse, reports, resolve_name};
+use crate::api::{refuse, reports, resolve_name, restored};
 use crate::effects::to_wire;
 use crate::managers::remove::revoke_compromised::Reporter;
 use crate::state::features::{adoption_of, use_feature};
@@ -159,7 +159,14 @@ impl Cluster {
                 .to_owned(),
             remedy: None,
         });
-        to_wire(effects).into_iter().chain(behind).collect()
+        let held = (!effects.revoked.is_empty() && restored::holds_lists_back(&self.context)).then(|| v1::Effect {
+            subject: "verifier".to_owned(),
+            outcome: "list_held".to_owned(),
+            text: "other programs: get no new list from their workers while it lacks the revocations from before the restore".to_owned(),
+            remedy: Some("put those on record: certus approve --restored".to_owned()),
+            ..v1::Effect::default()
+        });
+        to_wire(effects).into_iter().chain(behind).chain(held).collect()
     }
 
     /// Returns the commands of an event. Most have one.
@@ -175,13 +182,14 @@ impl Cluster {
             return Ok([block].into_iter().chain(reports).map(Command::from).collect());
         }
         let command = self.command_of(request, by.clone())?;
-        let unrecorded = match &command {
-            Command::LifeCycle(LifeCycleCommand::Block { target: BlockTarget::Id(node), reason, .. }) => {
-                self.unrecorded_revocations(|cert| cert.node == node.to_string(), *reason, by).await?
-            }
-            _ => Vec::new(),
+        let Command::LifeCycle(LifeCycleCommand::Block { target: BlockTarget::Id(node), reason, .. }) =
+            command.clone()
+        else {
+            return Ok(vec![command]);
         };
-        Ok([vec![command], unrecorded].concat())
+        let mut seen = restored::everywhere(&self.context).await.map_err(|error| refuse(&error))?.certs;
+        seen.retain(|cert| cert.node == node.to_string());
+        Ok(self.with_unrecorded(vec![command], seen, reason, by).await)
     }
 
     fn command_of(&self, request: &v1::EventRequest, by: SpiffeId) -> Result<Command, Status> {
@@ -213,6 +221,8 @@ impl Cluster {
                 }
                 LifeCycleCommand::RevokeChain { chain: revoke.chain.clone(), reason, by }
             }
+            Kind::ApproveRestore(true) => LifeCycleCommand::ApproveRestore { by },
+            Kind::ApproveRestore(false) => return Err(unknown_kind()),
             Kind::ConfirmKept(kept) => {
                 let kept = certus_wire::kept_from_wire(kept).map_err(malformed)?;
                 LifeCycleCommand::ConfirmKept {

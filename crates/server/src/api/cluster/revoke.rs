@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use certus_ca::{Command, LifeCycleCommand, NodeRecord, Outcome, Reply, ServiceReply, Subject, Target};
+use certus_ca::{
+    BlockTarget, Command, LifeCycleCommand, NodeRecord, Outcome, Reply, ServiceReply, Subject, Target,
+};
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Feature, Grant, Reason, SpiffeId, error_code};
+use certus_pki::{Feature, Grant, Reason, Serial, SpiffeId, error_code};
 use certus_wire::{cert_id_to_wire, epoch_to_wire, v1};
 use futures_util::future::join_all;
 use tonic::Status;
@@ -126,40 +128,51 @@ impl Cluster {
                     || (cert.node.ends_with(&format!("/{name}")) && is_unknown(&cert.node))
             }
         };
-        let mut commands = self.unrecorded_revocations(is_meant, reason, by).await?;
-        if commands.is_empty() {
-            return Ok(vec![on_record?]);
-        }
-        // A node that was revoked before may have called with such a certificate since.
-        if let (Some(_), Ok(command)) = (node, on_record)
-            && state.preview(std::slice::from_ref(&command)).await.is_ok()
-        {
-            commands.insert(0, command);
-        }
-        Ok(commands)
-    }
-
-    /// Returns the commands that revoke the certificates of one node which managers have seen since a restore, and
-    /// which are not on record.
-    pub(super) async fn unrecorded_revocations(
-        &self,
-        is_meant: impl Fn(&v1::UnrecordedCert) -> bool,
-        reason: Reason,
-        by: &SpiffeId,
-    ) -> Result<Vec<Command>, Status> {
         let mut seen = restored::everywhere(&self.context).await.map_err(|error| refuse(&error))?.certs;
         seen.retain(is_meant);
-        let is_one_node = seen.iter().all(|cert| cert.node == seen[0].node);
-        let mut commands = Vec::new();
-        for cert in seen.into_iter().filter(|_| is_one_node) {
-            let command = LifeCycleCommand::RevokeChain { chain: cert.chain, reason, by: by.clone() }.into();
-            // Refused if its issuer is distrusted, so that nobody accepts it, or if managers lack the
-            // feature.
-            if self.context.state.preview(std::slice::from_ref(&command)).await.is_ok() {
-                commands.push(command);
+        let Some(first) = seen.first().filter(|first| seen.iter().all(|cert| cert.node == first.node)) else {
+            return Ok(vec![on_record?]);
+        };
+        let is_serial = name.parse::<Serial>().is_ok() && !first.node.ends_with(&format!("/{name}"));
+        let main = match (&node, &on_record, first.node.parse()) {
+            (Some(_), Ok(command), _) => Some(command.clone()),
+            // A rule would admit it again.
+            (None, _, Ok(node)) if !is_serial => Some(
+                LifeCycleCommand::Block {
+                    target: BlockTarget::Id(node),
+                    reason,
+                    message: String::new(),
+                    by: by.clone(),
+                }
+                .into(),
+            ),
+            _ => None,
+        };
+        // A node that was revoked before may have called with such a certificate since.
+        let mut commands = Vec::from_iter(main);
+        if state.preview(&commands).await.is_err() {
+            commands.clear();
+        }
+        let commands = self.with_unrecorded(commands, seen, reason, by).await;
+        if commands.is_empty() { Ok(vec![on_record?]) } else { Ok(commands) }
+    }
+
+    /// Adds the commands that revoke those of the `seen` certificates which `commands` do not: they are not on record.
+    pub(super) async fn with_unrecorded(
+        &self,
+        mut commands: Vec<Command>,
+        seen: Vec<v1::UnrecordedCert>,
+        reason: Reason,
+        by: &SpiffeId,
+    ) -> Vec<Command> {
+        for cert in seen {
+            commands.push(LifeCycleCommand::RevokeChain { chain: cert.chain, reason, by: by.clone() }.into());
+            // Also refused if its issuer is distrusted, so that nobody accepts it, or if managers lack the feature.
+            if self.context.state.preview(&commands).await.is_err() {
+                commands.pop();
             }
         }
-        Ok(commands)
+        commands
     }
 
     /// Returns the main command that revokes what `request` names.

@@ -91,6 +91,8 @@ impl Cluster {
             leaf_lifetime_secs: cluster.settings.leaf_lifetime.secs(),
             roots: roots.collect(),
             issuers: issuers.collect(),
+            restore: restored::state(context, |node| seen.connected.contains_key(node))
+                .map_err(|error| refuse(&error))?,
             gaps: enforcement::gaps(context, &seen.connected)?,
             connected: seen
                 .connected

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use certus_ca::{
     BeginGeneration, ClusterState, Command, Effects, IssueDecision, IssuerPurpose, IssuerState,
-    LifeCycleCommand, RenewRequest, Reply,
+    LifeCycleCommand, RenewRequest, Reply, ServiceHolder, journal,
 };
 use certus_hsm::TokenKey;
 use certus_pki::diagnostic::{Diagnostic, Explain};
@@ -36,6 +36,10 @@ pub(super) struct NewGeneration {
     pub(super) other_managers: Vec<SpiffeId>,
     pub(super) retiring: Vec<NodeId>,
     pub(super) effects: Effects,
+    pub(super) waiting: journal::Waiting,
+    pub(super) had_journal: bool,
+    pub(super) has_other_programs: bool,
+    pub(super) at: UnixTime,
 }
 
 pub(super) async fn begin(
@@ -48,9 +52,14 @@ pub(super) async fn begin(
     let state_error = BackupError::StateError;
     // Read the other managers first: `BeginGeneration` removes them.
     let other_managers = other_managers(state, by)?;
+    let had_journal = state.uses(Feature::Journal).map_err(state_error)?;
+    for feature in [Feature::LifeCycle, Feature::Withdrawals, Feature::Journal] {
+        enable(state, feature, by).await?;
+    }
     let restore =
         BeginGeneration { backup_made_at: Some(made_at), generation: options.generation, by: by.clone() };
-    let commands = [vec![restore.into()], distrust(state, &options.distrust, by)?].concat();
+    let mut commands = [vec![restore.into()], distrust(state, &options.distrust, by)?].concat();
+    commands.extend(options.is_drill.then(|| LifeCycleCommand::BeginDrill { by: by.clone() }.into()));
     let effects = state.preview(&commands).await.map_err(state_error)?;
     let Reply::Restored { epoch, tokens } = state.propose(&commands[0]).await.map_err(state_error)? else {
         return Err(state_error(StateError::Mismatched { request: "restore" }));
@@ -77,7 +86,14 @@ pub(super) async fn begin(
         snapshot.check(state.now()).map_err(|error| error.explain())
     });
     usable.map_err(|why| no_certificate(by, why))?;
+    let at = state.now();
+    let read = state.scan(|view| Ok((journal::waiting(view, at)?, certus_ca::live_service_certs(view, at)?)));
+    let (waiting, services) = read.map_err(state_error)?;
     Ok(NewGeneration {
+        waiting,
+        had_journal,
+        has_other_programs: services.iter().any(|cert| !matches!(cert.holder, ServiceHolder::Manager(_))),
+        at,
         epoch,
         tokens,
         key,
@@ -124,7 +140,7 @@ async fn bring_root_online(
         return Ok(false);
     }
     if key.location().is_some() {
-        use_tokens(state, by).await?;
+        enable(state, Feature::HardwareKeys, by).await?;
     }
     let seal = || {
         let data_key = SealingKey::generate().map_err(KeysError::Seal)?;
@@ -154,7 +170,7 @@ async fn abandon_lost_issuers(
         {
             return Err(without_token(why));
         }
-        use_tokens(state, by).await?;
+        enable(state, Feature::HardwareKeys, by).await?;
         let abandon =
             LifeCycleCommand::AbandonIssuer { issuer: issuer.key_hash, signs_lists: false, by: by.clone() };
         state.propose(&abandon.into()).await.map_err(BackupError::StateError)?;
@@ -163,18 +179,14 @@ async fn abandon_lost_issuers(
     Ok(())
 }
 
-/// Enables the feature without a poll: this is the only manager.
-async fn use_tokens(state: &ReplicatedState, by: &SpiffeId) -> Result<(), BackupError> {
+/// Enables a feature without a poll: no other manager remains.
+async fn enable(state: &ReplicatedState, feature: Feature, by: &SpiffeId) -> Result<(), BackupError> {
     let enable = async {
-        if !state.uses(Feature::HardwareKeys)? {
+        if !state.uses(feature)? {
             let members =
-                state.read(|view| certus_ca::manager(view, by))?.iter().map(|own| own.member).collect();
+                state.read(|view| certus_ca::managers(view))?.iter().map(|one| one.member).collect();
             state
-                .propose(&Command::UseFeature {
-                    feature: Feature::HardwareKeys.name().to_owned(),
-                    members,
-                    by: by.clone(),
-                })
+                .propose(&Command::UseFeature { feature: feature.name().to_owned(), members, by: by.clone() })
                 .await?;
         }
         Ok(())

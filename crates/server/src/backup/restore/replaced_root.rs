@@ -1,6 +1,6 @@
 //! Predicts how nodes treat a restored cluster whose root was replaced after the backup.
 
-use certus_pki::{Bundle, Epoch, Root};
+use certus_pki::{Bundle, Epoch, TrustedRoots, UnixTime};
 use serde::Serialize;
 
 use super::Restored;
@@ -20,24 +20,32 @@ impl Restored {
     /// backup, or if the bundle is too old to tell.
     pub fn root_replaced(&self, own: &Bundle) -> Option<RootReplaced> {
         let epoch = Epoch { generation: self.backup.generation, revision: self.backup.revision };
-        RootReplaced::find(own, epoch, &self.roots, self.new_issuer)
+        RootReplaced::find(own, epoch, &self.trusted, self.new_issuer, self.at)
     }
 }
 
 impl RootReplaced {
-    /// Nodes recognise the restored manager only if it has the issuer of the backup.
-    fn find(own: &Bundle, epoch: Epoch, roots: &[Root], has_new_issuer: bool) -> Option<RootReplaced> {
+    /// Nodes go back to a former root only for a manager that has the issuer of the backup.
+    fn find(
+        own: &Bundle,
+        epoch: Epoch,
+        trusted: &TrustedRoots,
+        has_new_issuer: bool,
+        now: UnixTime,
+    ) -> Option<RootReplaced> {
+        let roots = &trusted.roots;
         if own.epoch() <= epoch || roots.iter().all(|root| own.roots().contains(root)) {
             return None;
         }
-        let is_followed = own.trusted_roots().have_replaced(roots) && !has_new_issuer;
+        let is_followed = trusted.follow_from(own.roots(), now)
+            || (own.trusted_roots().have_replaced(roots) && !has_new_issuer);
         Some(if is_followed { RootReplaced::NodesFollow } else { RootReplaced::NodesRefuse })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use certus_pki::{CaPlan, Issuer, KeyType, Lifetime, PrivateKey, Serial, UnixTime, Validity};
+    use certus_pki::{CaPlan, Issuer, KeyType, Lifetime, PrivateKey, Root, Serial, Validity};
 
     use super::*;
 
@@ -55,8 +63,16 @@ mod tests {
         let at = |revision| Epoch { generation: 0, revision };
         let own = Bundle::new("prod".parse().unwrap(), at(9), roots(&new), [], []);
         let own = own.with_intermediates(vec![old.certificate().clone()]);
-        let find =
-            |revision, of, has_new_issuer| RootReplaced::find(&own, at(revision), &roots(of), has_new_issuer);
+        let find = |revision, of, has_new_issuer| {
+            let trusted = TrustedRoots { roots: roots(of), intermediates: Vec::new() };
+            RootReplaced::find(
+                &own,
+                at(revision),
+                &trusted,
+                has_new_issuer,
+                UnixTime::from_secs(1_800_000_000),
+            )
+        };
         assert_eq!(find(5, &new, false), None);
         assert_eq!(find(5, &old, false), Some(RootReplaced::NodesFollow));
         assert_eq!(find(5, &old, true), Some(RootReplaced::NodesRefuse));

@@ -94,7 +94,7 @@ async fn workers_and_clients_may_call_what_the_table_permits() {
             let expected = match requirement {
                 Requirement::Grant(needed) => grant < *needed,
                 Requirement::Manager | Requirement::ManagerRole => true,
-                Requirement::Nothing | Requirement::Member => false,
+                Requirement::Nothing | Requirement::Certificate | Requirement::Member => false,
             };
             assert_eq!(denied, expected, "{call} by {grant}: {refused:?}");
         }
@@ -167,6 +167,8 @@ fn effect(call: &str) -> Effect {
         | "Bootstrap/Login"
         | "Bootstrap/Admit"
         | "Bootstrap/ListProviders"
+        | "Bootstrap/GiveWay"
+        | "Node/ReturnJournal"
         | "Node/Renew"
         | "Node/Certify"
         | "Node/Watch" => Effect::Other,

@@ -5,6 +5,7 @@ use std::process::Command;
 
 use certus_wire::spiffe::X509svidRequest;
 use certus_wire::spiffe::spiffe_workload_api_client::SpiffeWorkloadApiClient;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use test_requirements::Bounded;
 use tonic::transport::Endpoint;
@@ -70,7 +71,8 @@ pub(super) struct Stage {
     account: String,
     held: Vec<Held>,
     dirs: usize,
-    _daemons: [Daemon; 2],
+    manager: Option<Daemon>,
+    gatekeeper: Option<Daemon>,
 }
 
 impl Stage {
@@ -103,7 +105,8 @@ impl Stage {
             account: "none".to_owned(),
             held: Vec::new(),
             dirs: 0,
-            _daemons: [manager, worker],
+            manager: Some(manager),
+            gatekeeper: Some(worker),
         };
         for line in [MACHINES, STAFF, WORKLOAD] {
             stage.command(line).unwrap_or_else(|| panic!("{}", stage.site.world.everything_said()));
@@ -119,6 +122,57 @@ impl Stage {
             .replace("ACCOUNT", &self.account);
         let said = self.site.run(&format!("{line} --json"));
         (said.code == 0).then(|| said.json())
+    }
+
+    pub(super) fn back_up(&self) {
+        self.site.world.write_secret("pass", "correct horse\n");
+        self.site.run("cluster backup night --force --data-dir m1 --passphrase-file pass").ok();
+    }
+
+    /// Loses the manager, restores the backup, and approves. The workers may return only after that.
+    pub(super) fn restore(&mut self, are_nodes_late: bool) {
+        // The commands without `--wait` have reached the gate.
+        let status = || self.command("cluster status").unwrap();
+        self.site.until("the gate has the last change", || {
+            let status = status();
+            let is_current = |node: &Value| {
+                node["node"] == "spiffe://prod/worker/gate" && node["revision"] == status["revision"]
+            };
+            status["connected"].as_array().unwrap().iter().any(is_current)
+        });
+        self.manager.take().unwrap().end_by(Signal::KILL);
+        if are_nodes_late
+            || self
+                .held
+                .iter()
+                .rfind(|held| held.names == Party::Vm.names())
+                .is_some_and(|vm| vm.is_withdrawn)
+        {
+            self.vm = None;
+        }
+        if are_nodes_late {
+            assert_eq!(self.gatekeeper.take().unwrap().end(), 0);
+        }
+        fs::remove_dir_all(self.site.world.path("m1")).unwrap();
+        self.site.run("cluster restore night --data-dir m1 --passphrase-file pass").ok();
+        self.manager =
+            Some(self.site.world.start("m1", &format!("manager start --public-listen {}", self.public)));
+        if are_nodes_late {
+            let said = self.site.run("approve --restored --yes").ok().stdout;
+            assert!(said.contains("no node has returned a journal"), "{said}");
+            self.gatekeeper = Some(self.site.world.start("gate", "worker start --config gate.yaml"));
+        }
+        self.site.until("the gate follows the restored manager", || {
+            let status = self.command("cluster status").unwrap();
+            let follows = |node: &Value| {
+                node["node"] == "spiffe://prod/worker/gate" && node["generation"] == status["generation"]
+            };
+            let is_vm_there = self.vm.is_none()
+                || status["unknown"] != 0
+                || status["connected"].as_array().unwrap().len() > 1;
+            status["connected"].as_array().unwrap().iter().any(follows) && is_vm_there
+        });
+        self.site.run("approve --restored --yes").ok();
     }
 
     /// Waits for a second in which nothing has happened yet, and returns it.

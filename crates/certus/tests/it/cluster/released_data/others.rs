@@ -87,6 +87,8 @@ pub(super) fn cluster_goes_on(mut world: World) {
     let _restored = others.start_manager("others/copy");
     rows_are_kept(&others);
     the_block_holds(&others, "job-2-again");
+    others.run("approve --restored --yes").ok();
+    others.site.daemon(&others.worker("job-4", &others.job("job-4"))).wait_for_log("watching the managers");
 }
 
 fn rows_are_kept(others: &Others) {

@@ -3,22 +3,22 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 
-use crate::decide::Write;
+use super::Write;
 use crate::store::{Row, StoreError, Table, View, count_below, first_writes, scan_below};
 
 /// A view with writes on top.
-pub(super) struct Overlay<'a> {
+pub(crate) struct Overlay<'a> {
     below: &'a dyn View,
     /// `None` for a deleted row.
     written: BTreeMap<(Table, Vec<u8>), Option<Vec<u8>>>,
 }
 
 impl<'a> Overlay<'a> {
-    pub(super) fn new(below: &'a dyn View) -> Overlay<'a> {
+    pub(crate) fn new(below: &'a dyn View) -> Overlay<'a> {
         Overlay { below, written: BTreeMap::new() }
     }
 
-    pub(super) fn write(&mut self, writes: Vec<Write>) {
+    pub(crate) fn write(&mut self, writes: Vec<Write>) {
         self.written.extend(writes.into_iter().map(|write| match write {
             Write::Put { table, key, value } => ((table, key), Some(value)),
             Write::Delete { table, key } => ((table, key), None),
@@ -26,7 +26,7 @@ impl<'a> Overlay<'a> {
     }
 
     /// Returns the rows of `table` that were written or deleted, and whose keys begin with `prefix`.
-    pub(super) fn written<'b>(
+    pub(crate) fn written<'b>(
         &'b self,
         table: Table,
         prefix: &'b [u8],

@@ -1,0 +1,288 @@
+//! Writes the journal of withdrawals. It compares the rows that give rights before and after a command, so no command
+//! has to name its own.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use certus_pki::{CertId, Epoch, NodeSubject, Role, Sha256, TokenId};
+
+use super::{ChangeSet, Overlay, Write};
+use crate::format::Document;
+use crate::limits::{JOURNAL_BYTES_MAX, JOURNAL_ENTRY_BYTES_MAX, JOURNAL_ENTRY_OVERHEAD};
+use crate::read::{self, AnyToken, Credential, journal};
+use crate::record::{
+    AdmissionRule, Allowance, Block, CertRecord, JournalEntry, JournalHead, JournalRow, NodeRecord,
+    NodeState, Remainder, RuleRecord, ServiceAccount, Withdrawal, WorkloadRule,
+};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{
+    META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_JOURNAL_HEAD, META_LIFE_CYCLE,
+    META_POLICY, META_ROLE_IN_SUBJECT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT, META_SERVICE_TOKEN,
+    META_SUSPENSION, META_TERMS, META_TOKEN_OPTIONS, META_WORKLOAD_RULE, decode, get, key,
+};
+
+/// The rows that together hold the rights of one subject.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Rights {
+    Block(Vec<u8>),
+    Grant(Vec<u8>),
+    AdmissionRule(Vec<u8>),
+    WorkloadRule(Vec<u8>),
+    Account(Vec<u8>),
+    Token([u8; 6]),
+    Settings,
+    AdoptedCa,
+    Root,
+}
+
+impl Rights {
+    /// Returns the rights that a row belongs to.
+    fn of(table: Table, row: &[u8]) -> Option<Rights> {
+        let token = || row.last_chunk().copied().map(Rights::Token);
+        let has = |prefix: &[u8]| row.starts_with(prefix);
+        match table {
+            Table::Nodes if has(&key::role(Role::Client)) => Some(Rights::Grant(row.to_vec())),
+            Table::Tokens => token(),
+            Table::Meta if has(META_SUSPENSION) => Rights::of(
+                table,
+                row.get(META_SUSPENSION.len()..row.len().checked_sub(1 + size_of::<u64>())?)?,
+            ),
+            Table::Meta if has(META_BLOCK) => Some(Rights::Block(row.to_vec())),
+            Table::Meta if has(META_ADMISSION_RULE) => Some(Rights::AdmissionRule(row.to_vec())),
+            Table::Meta if has(META_WORKLOAD_RULE) => Some(Rights::WorkloadRule(row.to_vec())),
+            Table::Meta if has(META_SERVICE_ACCOUNT) => Some(Rights::Account(row.to_vec())),
+            Table::Meta if has(META_SERVICE_TOKEN) || has(META_TERMS) || has(META_TOKEN_OPTIONS) => token(),
+            Table::Meta
+                if [META_CONSTANTS, META_LIFE_CYCLE, META_POLICY, META_ROLE_IN_SUBJECT].contains(&row) =>
+            {
+                Some(Rights::Settings)
+            }
+            Table::Meta if row == META_ADOPTED_CA => Some(Rights::AdoptedCa),
+            Table::Meta if row == META_ROOT_ROTATION => Some(Rights::Root),
+            _ => None,
+        }
+    }
+
+    /// Returns what the subject may do in `view`; `None` if it does not exist there.
+    fn read(&self, view: &dyn View) -> Result<Option<Withdrawal>, StoreError> {
+        Ok(match self {
+            Rights::Block(row) => get::<Block>(view, Table::Meta, row)?
+                .map(|block| Withdrawal::Block { target: block.target.clone(), block: Some(block) }),
+            Rights::Grant(row) => get::<NodeRecord>(view, Table::Nodes, row)?
+                .map(|record| Withdrawal::Grant { node: record.identity, grant: record.grant }),
+            Rights::AdmissionRule(row) => {
+                let Some(RuleRecord { rule, .. }) = get(view, Table::Meta, row)? else { return Ok(None) };
+                let left = remainder(
+                    view,
+                    Credential::Admission(AdmissionRule::id_of(&rule.name)),
+                    Some(content_of(&rule)),
+                )?;
+                Some(Withdrawal::AdmissionRule { name: rule.name, left: Some(left) })
+            }
+            Rights::WorkloadRule(row) => {
+                let Some(rule) = get::<WorkloadRule>(view, Table::Meta, row)? else { return Ok(None) };
+                let left = Some(remainder(view, Credential::Rule(rule.id()), None)?);
+                Some(Withdrawal::WorkloadRule { workload: rule.workload, nodes: rule.nodes, left })
+            }
+            Rights::Account(row) => {
+                let Some(account) = get::<ServiceAccount>(view, Table::Meta, row)? else { return Ok(None) };
+                let left = remainder(view, Credential::Account(account.id), Some(account.public_key.hash()))?;
+                Some(Withdrawal::Account {
+                    account: account.id,
+                    left: account.deactivated_at.is_none().then_some(left),
+                })
+            }
+            Rights::Token(id) => {
+                let Some(token) = AnyToken::read(view, &TokenId::from_bytes(*id))? else { return Ok(None) };
+                let (revoked_at, used) = match &token {
+                    AnyToken::Node(token) => (token.revoked_at, token.used),
+                    AnyToken::Service(token) => (token.revoked_at, token.used),
+                };
+                // The terms of a token that has admitted nobody concern nobody.
+                let is_revoked = revoked_at.is_some();
+                (is_revoked || used > 0).then_some(Withdrawal::Token {
+                    token: token.id(),
+                    is_revoked,
+                    gives: allowance(view, token)?,
+                })
+            }
+            Rights::Settings => {
+                let Some(cluster) = read::cluster(view)? else { return Ok(None) };
+                Some(Withdrawal::Settings {
+                    leaf_lifetime: cluster.settings.leaf_lifetime,
+                    operator_lifetime: cluster.lifetime_of(Role::Client),
+                    recover_within: read::policy(view)?.recover_within,
+                    has_role: read::node_subject(view)? != NodeSubject::Id,
+                })
+            }
+            Rights::AdoptedCa => read::adopted_ca(view)?
+                .map(|ca| Withdrawal::AdoptedCa { root: Some(Sha256::of(&ca.root_der)) }),
+            Rights::Root => read::signing_root(view)?.map(|root| Withdrawal::Root { signing: root.key_hash }),
+        })
+    }
+}
+
+/// Returns the hash by which an entry recognises an admission rule.
+pub(super) fn content_of(rule: &AdmissionRule) -> Sha256 {
+    let mut out = crate::format::Writer::default();
+    crate::format::Persist::write(rule, &mut out);
+    Sha256::of(&out.into_bytes())
+}
+
+pub(super) fn allowance(view: &dyn View, token: AnyToken) -> Result<Allowance, StoreError> {
+    let terms = read::terms(view, &token.id())?.unwrap_or_default();
+    Ok(match token {
+        AnyToken::Node(token) => Allowance { terms, names: token.sans, ranges: Vec::new() },
+        AnyToken::Service(token) => {
+            Allowance { terms, ranges: read::token_options(view, &token.token)?.ranges, names: token.names }
+        }
+    })
+}
+
+fn remainder(
+    view: &dyn View,
+    credential: Credential,
+    content: Option<Sha256>,
+) -> Result<Remainder, StoreError> {
+    let open = read::open_incidents(view, credential)?;
+    let all = if open.is_empty() { Vec::new() } else { read::incidents(view)? };
+    let incidents =
+        all.into_iter().filter(|one| open.contains(&one.number)).map(|one| (one.name, one.at)).collect();
+    Ok(Remainder { content, incidents })
+}
+
+/// Returns the entry for a subject whose rows were deleted; `None` if other entries say that.
+fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
+    match before {
+        Withdrawal::Block { target, .. } => Some(Withdrawal::Block { target, block: None }),
+        Withdrawal::AdmissionRule { name, .. } => Some(Withdrawal::AdmissionRule { name, left: None }),
+        Withdrawal::WorkloadRule { workload, nodes, .. } => {
+            Some(Withdrawal::WorkloadRule { workload, nodes, left: None })
+        }
+        Withdrawal::AdoptedCa { .. } => Some(Withdrawal::AdoptedCa { root: None }),
+        Withdrawal::Keys { .. }
+        | Withdrawal::Grant { .. }
+        | Withdrawal::Account { .. }
+        | Withdrawal::Token { .. }
+        | Withdrawal::Settings { .. }
+        | Withdrawal::Root { .. } => None,
+    }
+}
+
+/// Adds the withdrawals of the command to the journal, if the cluster keeps one.
+pub(super) fn note_withdrawals(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> {
+    let (view, generation) = (change_set.view, change_set.cluster.epoch.generation);
+    let Some(head) = journal::head(view)? else { return Ok(()) };
+    let mut found = BTreeMap::new();
+    let mut changed = BTreeSet::new();
+    for write in change_set.rows() {
+        let (Write::Put { table, key, .. } | Write::Delete { table, key }) = write;
+        changed.extend(Rights::of(*table, key));
+        found.extend(ended_keys(view, write)?.map(|keys| (keys.subject(), keys)));
+    }
+    let mut after = Overlay::new(view);
+    if !changed.is_empty() {
+        after.write(change_set.rows().to_vec());
+    }
+    for rights in changed {
+        let withdrawal = match (rights.read(view)?, rights.read(&after)?) {
+            (before, after) if before == after => None,
+            (Some(before), None) => after_deletion(before),
+            (None, Some(new)) => {
+                // What is new takes nothing away, but it may cancel an entry.
+                let counts =
+                    matches!(new, Withdrawal::Block { .. } | Withdrawal::Token { is_revoked: true, .. })
+                        || journal::row(view, &new.subject(), generation)?.is_some();
+                counts.then_some(new)
+            }
+            (_, after) => after,
+        };
+        found.extend(withdrawal.map(|one| (one.subject(), one)));
+    }
+    let (epoch, at) = (Epoch { generation, revision: change_set.next_revision() }, change_set.at);
+    append(
+        change_set,
+        head,
+        found.into_values().map(|withdrawal| JournalEntry { epoch, at, withdrawal }).collect(),
+        false,
+    )
+}
+
+/// Returns the entry for a node that `write` revokes or replaces, or whose newest certificate it revokes. Nodes by a rule
+/// have none: they come and go, and renew only with a token.
+fn ended_keys(view: &dyn View, write: &Write) -> Result<Option<Withdrawal>, StoreError> {
+    let ended = match write {
+        Write::Put { table: Table::Nodes, key, value } => {
+            let after: NodeRecord = decode(Table::Nodes, value)?;
+            let before = get::<NodeRecord>(view, Table::Nodes, key)?;
+            before
+                .filter(|before| after.state != NodeState::Active || after.admitted_at != before.admitted_at)
+        }
+        Write::Put { table: Table::ByKey, key: row, value } if row.starts_with(&[0; 32]) => {
+            let revoked: CertId = decode(Table::ByKey, value)?;
+            let Some(CertRecord { node, .. }) = read::cert(view, &revoked)? else { return Ok(None) };
+            read::node(view, &node)?.filter(|before| before.newest == revoked)
+        }
+        _ => None,
+    };
+    let Some(NodeRecord { identity: node, state: NodeState::Active, .. }) = ended else { return Ok(None) };
+    Ok((node.role != Role::Manager && read::admission(view, &node)?.is_none())
+        .then_some(Withdrawal::Keys { node }))
+}
+
+/// Begins the journal, when the feature comes into use.
+pub(super) fn begin(change_set: &mut ChangeSet<'_>) {
+    let head = JournalHead { bytes: 0, complete_from: change_set.cluster.epoch };
+    change_set.put(Table::Meta, META_JOURNAL_HEAD.to_vec(), &head);
+}
+
+/// Writes entries with different subjects, and deletes the oldest to make room. Each reaches the nodes with a revision.
+pub(super) fn append(
+    change_set: &mut ChangeSet<'_>,
+    mut head: JournalHead,
+    entries: Vec<JournalEntry>,
+    is_recovered: bool,
+) -> Result<(), StoreError> {
+    if entries.is_empty() {
+        return Ok(());
+    }
+    change_set.wake_watchers();
+    let (view, position) = (change_set.view, change_set.next_revision());
+    let size = |entry: &JournalEntry| entry.encode().len() as u64 + JOURNAL_ENTRY_OVERHEAD;
+    let row_of = |entry: &JournalEntry| key::journal(&entry.withdrawal.subject(), entry.epoch.generation);
+    let mut deleted = BTreeSet::new();
+    let mut delete = |change_set: &mut ChangeSet<'_>, head: &mut JournalHead, old: &JournalRow| {
+        let row = row_of(&old.entry);
+        let is_new = deleted.insert(row.clone());
+        if is_new {
+            head.bytes = head.bytes.saturating_sub(size(&old.entry));
+            change_set.delete(Table::Meta, key::journal_order(old.position, &row));
+            change_set.delete(Table::Meta, row);
+        }
+        is_new
+    };
+    let mut added = 0;
+    for entry in entries {
+        if let Some(old) = journal::row(view, &entry.withdrawal.subject(), entry.epoch.generation)? {
+            delete(change_set, &mut head, &old);
+        }
+        let (bytes, row) = (size(&entry), row_of(&entry));
+        if bytes > JOURNAL_ENTRY_BYTES_MAX || added + bytes > JOURNAL_BYTES_MAX {
+            head.complete_from = head.complete_from.max(entry.epoch);
+            continue;
+        }
+        added += bytes;
+        change_set.mark(Table::Meta, key::journal_order(position, &row));
+        change_set.put(Table::Meta, row, &JournalRow { entry, position, is_recovered });
+    }
+    if head.bytes + added > JOURNAL_BYTES_MAX {
+        journal::walk_after(view, 0, |old| {
+            if delete(change_set, &mut head, &old) {
+                head.complete_from = head.complete_from.max(old.entry.epoch);
+            }
+            head.bytes + added > JOURNAL_BYTES_MAX
+        })?;
+    }
+    head.bytes += added;
+    change_set.put(Table::Meta, META_JOURNAL_HEAD.to_vec(), &head);
+    Ok(())
+}

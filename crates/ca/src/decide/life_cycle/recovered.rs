@@ -1,0 +1,377 @@
+//! Repeats the withdrawals that a restore has lost. It lowers rights, and never raises one.
+//!
+//! A node may return an entry long after the restore. So each also revokes what its subject has got meanwhile.
+
+use certus_pki::alt_name::is_for;
+use certus_pki::{
+    Grant, Lifetime, NodeId, NodeSubject, Reason, Role, San, Sha256, SpiffeId, TokenId, UnixTime,
+};
+
+use super::{compromise, rules, terms};
+use crate::command::Settings;
+use crate::decide::service::workloads;
+use crate::decide::{ChangeSet, adopt, block, incident, journal, withdraw};
+use crate::plan::Abort;
+use crate::read::{self, AnyToken, Credential, Permit};
+use crate::record::meta::ClusterConstants;
+use crate::record::{
+    AccountId, AdmissionRule, Allowance, Block, BlockTarget, JournalEntry, NodeRecord, NodeState, Policy,
+    Remainder, RuleId, ServiceAccount, ServiceCert, ServiceHolder, ServiceToken, Terms, TokenName,
+    TokenRecord, Withdrawal,
+};
+use crate::refusal::Refusal;
+use crate::store::Table;
+use crate::tables::{META_CONSTANTS, META_POLICY, key};
+
+const REASON: Reason = Reason::PrivilegeWithdrawn;
+
+pub(super) fn withdrawal(
+    change_set: &mut ChangeSet<'_>,
+    entry: &JournalEntry,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    let view = change_set.view;
+    let (Some(head), true) = (read::journal::head(view)?, read::journal::lacks(view, entry)?) else {
+        return Err(Refusal::AlreadyExists { what: "this withdrawal".to_owned() }.into());
+    };
+    let mut later = read::journal::restores(view)?
+        .into_iter()
+        .filter(|restore| restore.generation > entry.epoch.generation);
+    let lost_at = later.next().map_or(entry.at, |restore| restore.at);
+    let mut needs_admin = false;
+    match &entry.withdrawal {
+        Withdrawal::Block { block: None, .. } => {}
+        Withdrawal::Block { block: Some(block), .. } => {
+            // Only `manager remove --compromised` makes the secrets that the thief lacks.
+            needs_admin = matches!(&block.target, BlockTarget::Id(id) if id.role == Role::Manager && block.reason == Reason::KeyCompromise);
+            set_block(change_set, block, lost_at)?;
+        }
+        Withdrawal::Keys { node } => end_keys(change_set, node, entry.at)?,
+        Withdrawal::Grant { node, grant } => lower_grant(change_set, node, *grant)?,
+        Withdrawal::AdmissionRule { name, left } => admission_rule(change_set, name, left.as_ref(), lost_at)?,
+        Withdrawal::WorkloadRule { workload, nodes, left } => {
+            workload_rule(change_set, workload, nodes, left.as_ref(), lost_at)?
+        }
+        Withdrawal::Account { account: id, left } => account(change_set, id, left.as_ref(), lost_at)?,
+        Withdrawal::Token { token: id, is_revoked, gives } => {
+            token(change_set, id, *is_revoked, gives, lost_at)?
+        }
+        Withdrawal::Settings { leaf_lifetime, operator_lifetime, recover_within, has_role } => {
+            settings(change_set, *leaf_lifetime, *operator_lifetime, *recover_within)?;
+            if *has_role && read::node_subject(view)? == NodeSubject::Id {
+                terms::set_node_subject(change_set, true, by)?;
+            }
+        }
+        Withdrawal::AdoptedCa { root } => {
+            if read::adopted_ca(view)?.is_some_and(|own| Some(Sha256::of(&own.root_der)) != *root) {
+                adopt::end_trust(change_set)?;
+            }
+        }
+        Withdrawal::Root { signing } => {
+            needs_admin = read::root(view, signing)?.is_none_or(|root| !root.active)
+        }
+    }
+    // An id may have passed to another key since, whose holder must not take itself for removed.
+    change_set.drop_directives();
+    let is_recovered = needs_admin || !change_set.rows().is_empty();
+    Ok(journal::append(change_set, head, vec![entry.clone()], is_recovered)?)
+}
+
+fn active(change_set: &ChangeSet<'_>, node: &SpiffeId) -> Result<Option<NodeRecord>, Abort> {
+    Ok(read::node(change_set.view, node)?.filter(|record| record.state == NodeState::Active))
+}
+
+fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -> Result<(), Abort> {
+    let view = change_set.view;
+    let mut block = block.clone();
+    if let Some(known) = read::block(view, &block.target)? {
+        block.subjects.retain(|subject| !known.subjects.contains(subject));
+        if block.subjects.is_empty() {
+            return Ok(());
+        }
+        block.subjects.extend(known.subjects);
+        block.is_person |= known.is_person;
+    }
+    if let BlockTarget::Id(id) = &block.target {
+        let token = active(change_set, id)?
+            .filter(|node| node.admitted_at > block.at)
+            .and_then(|node| node.admitted_by);
+        let token = token.map(|token| read::token(view, &token)).transpose()?.flatten();
+        // Only a removal ends a manager, and a token that replaces the id would have ended the block.
+        if read::manager(view, id)?.is_some() || token.is_some_and(|token| token.replace && token.names(id)) {
+            return Ok(());
+        }
+    }
+    for operator in read::covered_nodes(view, &block)?.iter().filter(|node| node.grant > Grant::Read) {
+        let mut has_acted = false;
+        read::each_change(view, |record| {
+            has_acted |= record.at >= lost_at && record.by.as_ref() == Some(&operator.identity)
+        })?;
+        // Whoever has used the restored managers after her removal is an intruder.
+        if has_acted {
+            compromise::contain_operator(change_set, operator, &block.by, lost_at)?;
+        }
+    }
+    block::enforce(change_set, &block).map(drop)
+}
+
+/// Revokes the certificates of a node that was admitted before `at`, also an expired one that could renew.
+fn end_keys(change_set: &mut ChangeSet<'_>, node: &SpiffeId, at: UnixTime) -> Result<(), Abort> {
+    let view = change_set.view;
+    let Some(record) = active(change_set, node)?.filter(|record| record.admitted_at < at) else {
+        return Ok(());
+    };
+    let mut certs = read::live_certs(view, node, change_set.at)?;
+    for id in record.previous.iter().chain([&record.newest]) {
+        certs.extend(
+            read::cert(view, id)?.filter(|cert| cert.revoked.is_none() && !cert.is_live(change_set.at)),
+        );
+    }
+    for cert in certs {
+        change_set.revoke(&cert, Reason::Superseded);
+    }
+    for cert in read::dependents(view, node, change_set.at)? {
+        withdraw::service_cert(change_set, cert, Reason::Superseded);
+    }
+    withdraw::tokens_above(change_set, node, Grant::None)
+}
+
+fn lower_grant(change_set: &mut ChangeSet<'_>, node: &SpiffeId, grant: Grant) -> Result<(), Abort> {
+    let Some(record) = active(change_set, node)?.filter(|record| record.grant > grant) else { return Ok(()) };
+    change_set.put(Table::Nodes, key::node(node), &NodeRecord { grant, ..record });
+    withdraw::tokens_above(change_set, node, grant)
+}
+
+/// Suspends a credential for each of its incidents that is not open on record. Returns false if there is none.
+fn suspend(
+    change_set: &mut ChangeSet<'_>,
+    credential: Credential,
+    left: &Remainder,
+    withdraw: impl Fn(&mut ChangeSet<'_>) -> Result<(), Abort>,
+) -> Result<bool, Abort> {
+    let open = read::open_incidents(change_set.view, credential)?;
+    let mut lost = incident::recover(change_set, &left.incidents)?;
+    lost.retain(|number| !open.contains(number));
+    for number in &lost {
+        change_set.incident = Some(*number);
+        withdraw(change_set)?;
+    }
+    Ok(!lost.is_empty())
+}
+
+/// A rule that was changed is removed: only an admin can say what it admits now.
+fn admission_rule(
+    change_set: &mut ChangeSet<'_>,
+    name: &NodeId,
+    left: Option<&Remainder>,
+    lost_at: UnixTime,
+) -> Result<(), Abort> {
+    let view = change_set.view;
+    // An admin who has set it since has said that.
+    let Some(record) = read::admission_rule(view, name)?.filter(|record| record.set_at <= lost_at) else {
+        return Ok(());
+    };
+    match left.filter(|left| left.content == Some(journal::content_of(&record.rule))) {
+        None => rules::delete(change_set, name)?,
+        Some(left) => {
+            let withdraw = |change_set: &mut ChangeSet<'_>| {
+                withdraw::admission_rules(change_set, |other| other.rule.name == *name)
+            };
+            if !suspend(change_set, Credential::Admission(AdmissionRule::id_of(name)), left, withdraw)? {
+                return Ok(());
+            }
+        }
+    }
+    let mut since = Vec::new();
+    for node in rules::nodes_of(change_set, name)? {
+        if read::cert(view, &node.newest)?.is_some_and(|newest| read::journal::signed_at(&newest) > lost_at) {
+            since.push(node);
+        }
+    }
+    withdraw::nodes_without_blame(change_set, &since)
+}
+
+fn workload_rule(
+    change_set: &mut ChangeSet<'_>,
+    workload: &NodeId,
+    nodes: &str,
+    left: Option<&Remainder>,
+    lost_at: UnixTime,
+) -> Result<(), Abort> {
+    let id = RuleId::of(workload, nodes);
+    let rules = read::workload_rules(change_set.view, Some(workload))?;
+    let Some(rule) = rules.into_iter().find(|rule| rule.id() == id && rule.allowed_at <= lost_at) else {
+        return Ok(());
+    };
+    let Some(left) = left else { return workloads::remove(change_set, workload, &[rule.nodes]) };
+    if suspend(change_set, Credential::Rule(id), left, |change_set| {
+        withdraw::rules(change_set, |other| other.id() == id)
+    })? {
+        revoke_since(
+            change_set,
+            lost_at,
+            |cert| matches!(&cert.holder, ServiceHolder::Workload { node, workload: own } if own == workload && rule.matches(&node.id)),
+        )?;
+    }
+    Ok(())
+}
+
+/// An account that has replaced its key is ended: only the former key is on record.
+fn account(
+    change_set: &mut ChangeSet<'_>,
+    id: &AccountId,
+    left: Option<&Remainder>,
+    lost_at: UnixTime,
+) -> Result<(), Abort> {
+    let credential = Credential::Account(*id);
+    let is_ended = read::permits(change_set.view, credential, change_set.at)? == Permit::Ended;
+    let Some(record) = read::service_account(change_set.view, id)?.filter(|_| !is_ended) else {
+        return Ok(());
+    };
+    match left.filter(|left| left.content == Some(record.public_key.hash())) {
+        None => {
+            let ended = ServiceAccount { deactivated_at: Some(change_set.at), ..record };
+            change_set.put(Table::Meta, key::service_account(id), &ended);
+        }
+        Some(left) => {
+            if !suspend(change_set, credential, left, |change_set| {
+                withdraw::accounts(change_set, |other| other.id == *id)
+            })? {
+                return Ok(());
+            }
+        }
+    }
+    revoke_since(
+        change_set,
+        lost_at,
+        |cert| matches!(&cert.holder, ServiceHolder::Account { account, .. } if account == id),
+    )
+}
+
+fn token(
+    change_set: &mut ChangeSet<'_>,
+    id: &TokenId,
+    is_revoked: bool,
+    gives: &Allowance,
+    lost_at: UnixTime,
+) -> Result<(), Abort> {
+    let Some(mut token) = AnyToken::read(change_set.view, id)? else { return Ok(()) };
+    let revoked_at = Some(change_set.at);
+    match &mut token {
+        AnyToken::Node(own) if is_revoked && own.revoked_at.is_none() => {
+            *own = TokenRecord { revoked_at, ..own.clone() };
+            change_set.put_token(own);
+        }
+        AnyToken::Service(own) if is_revoked && own.revoked_at.is_none() => {
+            *own = ServiceToken { revoked_at, ..own.clone() };
+            change_set.put_service_token(own);
+        }
+        AnyToken::Node(_) | AnyToken::Service(_) => {}
+    }
+    let is_for_services = matches!(token, AnyToken::Service(_));
+    let own = journal::allowance(change_set.view, token.clone())?;
+    let left = narrow(change_set, token, own, std::slice::from_ref(gives))?;
+    let permitted = TokenName::join(&left.names, &left.ranges);
+    if !is_for_services {
+        return Ok(());
+    }
+    revoke_since(change_set, lost_at, |cert| {
+        matches!(&cert.holder, ServiceHolder::Account { account, .. } if account.token == *id)
+            && (is_revoked || !cert.names.iter().all(|name| permitted.iter().any(|own| own.permits(name))))
+    })
+}
+
+/// Lowers what `token` gives, which is `own`, to each of `limits`. Returns what it gives then.
+pub(super) fn narrow(
+    change_set: &mut ChangeSet<'_>,
+    token: AnyToken,
+    own: Allowance,
+    limits: &[Allowance],
+) -> Result<Allowance, Abort> {
+    let role = match &token {
+        AnyToken::Node(token) => Some(token.role),
+        AnyToken::Service(_) => None,
+    };
+    let usual = change_set.cluster.lifetime_of(role.unwrap_or(Role::Worker));
+    let left = limits.iter().fold(own.clone(), |left, limit| common(&left, limit, usual, role.is_none()));
+    if left != own {
+        let ranges = role.is_none().then_some(&left.ranges[..]);
+        terms::write_terms(change_set, token, &left.terms, &left.names, ranges)?;
+    }
+    Ok(left)
+}
+
+/// Returns what both give. `usual` is the lifetime without terms.
+fn common(own: &Allowance, other: &Allowance, usual: Lifetime, is_for_services: bool) -> Allowance {
+    let permits = |by: &Allowance, name: &San| match is_for_services {
+        true => TokenName::join(&by.names, &by.ranges).iter().any(|permitted| permitted.permits(name)),
+        false => by.names.contains(name) || is_for(&by.names, name),
+    };
+    let mut names: Vec<San> = own.names.iter().filter(|name| permits(other, name)).cloned().collect();
+    if names.len() < own.names.len() || own.ranges != other.ranges {
+        let narrower = other.names.iter().filter(|name| permits(own, name) && !own.names.contains(name));
+        names.extend(
+            narrower.take(San::PER_CERTIFICATE_MAX.saturating_sub(names.len() + own.ranges.len())).cloned(),
+        );
+    }
+    let lifetimes = [own.terms.leaf_lifetime, other.terms.leaf_lifetime];
+    let leaf_lifetime = lifetimes.into_iter().min_by_key(|lifetime| lifetime.unwrap_or(usual)).flatten();
+    let forget_after = own.terms.forget_after.into_iter().chain(other.terms.forget_after).min();
+    let mut profiles =
+        if own.terms.profiles.is_empty() { &other.terms.profiles } else { &own.terms.profiles }.clone();
+    profiles.retain(|profile| other.terms.profiles.is_empty() || other.terms.profiles.contains(profile));
+    let mut ranges: Vec<_> =
+        own.ranges.iter().copied().filter(|range| other.ranges.contains(range)).collect();
+    // An empty list would permit every profile.
+    if profiles.is_empty() && !own.terms.profiles.is_empty() {
+        (profiles, names, ranges) = (own.terms.profiles.clone(), Vec::new(), Vec::new());
+    }
+    Allowance { terms: Terms { leaf_lifetime, forget_after, profiles }, names, ranges }
+}
+
+fn settings(
+    change_set: &mut ChangeSet<'_>,
+    leaves: Lifetime,
+    operators: Lifetime,
+    recover_within: Lifetime,
+) -> Result<(), Abort> {
+    let (before, longest) = (change_set.cluster.clone(), change_set.cluster.longest_lifetime());
+    if leaves < before.settings.leaf_lifetime {
+        let settings = Settings { leaf_lifetime: leaves, ..before.settings };
+        let constants = ClusterConstants { name: before.name, settings, founded_at: before.founded_at };
+        change_set.put(Table::Meta, META_CONSTANTS.to_vec(), &constants);
+        change_set.cluster.settings = settings;
+        change_set.change_life_cycle(|state| state.longest_lifetime = longest);
+    }
+    if operators < change_set.cluster.lifetime_of(Role::Client) {
+        change_set.change_life_cycle(|state| {
+            (state.operator_lifetime, state.longest_lifetime) = (Some(operators), longest)
+        });
+    }
+    let policy = read::policy(change_set.view)?;
+    if recover_within < policy.recover_within {
+        change_set.put(Table::Meta, META_POLICY.to_vec(), &Policy { recover_within, ..policy });
+    }
+    Ok(())
+}
+
+/// Revokes the matching certificates of services that were issued after `since`.
+fn revoke_since(
+    change_set: &mut ChangeSet<'_>,
+    since: UnixTime,
+    matches: impl Fn(&ServiceCert) -> bool,
+) -> Result<(), Abort> {
+    // Nothing of this kind was issued before the approval.
+    if read::journal::last_restore(change_set.view)?
+        .is_some_and(|restore| restore.is_pending && restore.at == since)
+    {
+        return Ok(());
+    }
+    for cert in read::live_service_certs(change_set.view, change_set.at)? {
+        if cert.issued_at >= since && matches(&cert) {
+            withdraw::service_cert(change_set, cert, REASON);
+        }
+    }
+    Ok(())
+}

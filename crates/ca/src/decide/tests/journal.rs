@@ -1,0 +1,250 @@
+//! The journal of withdrawals: its bound, what cancels an entry, the suspension, and the kinds that the two worlds of
+//! `tests/life_cycle/withdrawal/restore.rs` do not have.
+
+use certus_pki::{Grant, Lifetime, Reason, Role, Signer, error_code};
+
+use super::adopt::OldCa;
+use super::restored::{record, restore};
+use super::rules::{is_blocked, join, rule, set, world};
+use crate::limits::JOURNAL_BYTES_MAX;
+use crate::read::journal;
+use crate::store::MemStore;
+use crate::tests::{World, identity, key, manager, operator, settings, worker};
+use crate::{
+    AccountChange, AdmissionRule, BlockTarget, Command, CreateServiceToken, JournalEntry, LifeCycleCommand,
+    Outcome, Policy, Refusal, Reply, RuleRefusal, ServiceCommand, ServiceReply, Settings, Target, read,
+};
+
+fn run(world: &mut World, command: impl Into<Command>) -> Reply {
+    world.wait(Lifetime::from_secs(10));
+    world.apply(&command.into()).unwrap()
+}
+
+fn block(target: BlockTarget) -> LifeCycleCommand {
+    LifeCycleCommand::Block {
+        target,
+        reason: Reason::PrivilegeWithdrawn,
+        message: "x".repeat(500),
+        by: operator(),
+    }
+}
+
+fn approve(world: &mut World) {
+    run(world, LifeCycleCommand::ApproveRestore { by: operator() });
+}
+
+/// Restores `backup`, and returns the journal that nodes have.
+fn lose(world: &mut World, backup: &MemStore) -> Vec<JournalEntry> {
+    let kept = journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry).collect();
+    world.store = backup.clone();
+    restore(world);
+    kept
+}
+
+/// Returns the number of entries that the record lacked.
+fn give_back(world: &mut World, kept: &[JournalEntry]) -> usize {
+    let command = |entry: &JournalEntry| LifeCycleCommand::RecoverWithdrawal {
+        entry: Box::new(entry.clone()),
+        reporter: worker("web"),
+        by: manager("m1"),
+    };
+    kept.iter().filter(|entry| world.apply(&command(entry).into()).is_ok()).count()
+}
+
+#[test]
+fn nothing_admits_by_itself_until_an_admin_approves() {
+    let mut world = world();
+    let (running, expired) = (world.worker(1, "web-1"), world.worker(2, "web-2"));
+    world.wait(Lifetime::from_secs(settings().leaf_lifetime.secs() - 60));
+    let running = world.renew(&running.identity, running.cert, &key()).unwrap();
+    restore(&mut world);
+    let waits =
+        |refused: Option<Refusal>| matches!(refused, Some(Refusal::Rule(RuleRefusal::AwaitsApproval { .. })));
+    assert!(
+        waits(join(&mut world, "vms", "vm").err())
+            && waits(world.renew(&expired.identity, expired.cert, &key()).err())
+    );
+    world.renew(&running.node, running.cert, &key()).unwrap();
+    assert!(world.apply(&LifeCycleCommand::ApproveRestore { by: running.node }.into()).is_err());
+    approve(&mut world);
+    join(&mut world, "vms", "vm").unwrap();
+    world.renew(&expired.identity, expired.cert, &key()).unwrap();
+}
+
+#[test]
+fn what_was_given_back_is_not_withdrawn_again() {
+    let mut world = world();
+    let backup = world.store.clone();
+    let target = BlockTarget::Id(worker("vm"));
+    run(&mut world, block(target.clone()));
+    let of_a_sleeper: Vec<_> =
+        journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry).collect();
+    run(&mut world, LifeCycleCommand::Unblock { target, by: operator() });
+    run(
+        &mut world,
+        LifeCycleCommand::RemoveRule { name: "vms".parse().unwrap(), revoke: false, by: operator() },
+    );
+    set(&mut world, rule("vms", Role::Worker, Grant::None));
+    let kept = lose(&mut world, &backup);
+    assert_eq!([&kept, &kept, &of_a_sleeper].map(|entries| give_back(&mut world, entries)), [2, 0, 0]);
+    assert!(journal::after(&world.store, 0).unwrap().iter().all(|row| !row.is_recovered));
+    approve(&mut world);
+    join(&mut world, "vms", "vm").unwrap();
+}
+
+#[test]
+fn i10_a_change_after_the_restore_cancels_no_lost_withdrawal() {
+    let mut world = world();
+    let backup = world.store.clone();
+    run(&mut world, block(BlockTarget::Id(worker("vm"))));
+    set(
+        &mut world,
+        AdmissionRule {
+            claims: vec![("groups".into(), "few".into())],
+            ..rule("pods", Role::Worker, Grant::None)
+        },
+    );
+    let kept = lose(&mut world, &backup);
+    approve(&mut world);
+    world.admin(1, "ann");
+    run(&mut world, LifeCycleCommand::ReportOperator { node: identity(Role::Client, "ann"), by: operator() });
+    give_back(&mut world, &kept);
+    assert!(is_blocked(join(&mut world, "vms", "vm")));
+    assert_eq!(
+        read::admission_rule(&world.store, &"pods".parse().unwrap()).unwrap(),
+        None,
+        "its former text admits more"
+    );
+}
+
+#[test]
+fn i10_a_removed_admin_loses_what_she_has_made_since_the_restore() {
+    let mut world = world();
+    world.admin(1, "ann");
+    let (ann, add) = (identity(Role::Client, "ann"), |name| LifeCycleCommand::SetRule {
+        rule: rule(name, Role::Client, Grant::Admin),
+        replace: false,
+        by: identity(Role::Client, "ann"),
+    });
+    run(&mut world, add("earlier"));
+    let backup = world.store.clone();
+    run(
+        &mut world,
+        Command::Revoke {
+            target: Target::Node(ann.clone()),
+            reason: Reason::PrivilegeWithdrawn,
+            by: operator(),
+        },
+    );
+    let kept = lose(&mut world, &backup);
+    run(&mut world, LifeCycleCommand::ApproveRestore { by: ann.clone() });
+    run(&mut world, add("backdoor"));
+    let eve = join(&mut world, "backdoor", "eve").unwrap().node;
+    give_back(&mut world, &kept);
+    assert_eq!([ann, eve].map(|node| read::grant_of(&world.store, &node).unwrap()), [Grant::None; 2]);
+    assert!(join(&mut world, "backdoor", "eve").is_err());
+    join(&mut world, "earlier", "bob").unwrap();
+}
+
+#[test]
+fn i10_settings_an_adopted_ca_and_the_key_of_an_account_stay_withdrawn() {
+    let mut world = world();
+    let adoption = OldCa::new(None).adoption(&world, Vec::new());
+    run(&mut world, Command::AdoptCa(adoption));
+    let (token, names, ttl) =
+        (crate::tests::secret(9).into(), vec!["a.test".parse().unwrap()], Lifetime::from_days(1));
+    let create = CreateServiceToken { token, names, proven: true, ttl, uses: 1, by: operator() };
+    run(&mut world, Command::Service(ServiceCommand::CreateToken(create)));
+    let (public_key, by) = (key().public_key().clone(), manager("m1"));
+    let created = run(
+        &mut world,
+        Command::Service(ServiceCommand::CreateAccount {
+            token,
+            public_key,
+            contacts: Vec::new(),
+            by: by.clone(),
+        }),
+    );
+    let Reply::Service(ServiceReply::Account { account, .. }) = created else { panic!("{created:?}") };
+    let backup = world.store.clone();
+
+    let (day, hour) = (Lifetime::from_days(1), Lifetime::from_hours(1));
+    let shorter = Settings { leaf_lifetime: day, ..settings() };
+    run(
+        &mut world,
+        LifeCycleCommand::SetSettings {
+            settings: shorter,
+            operator_lifetime: Some(hour),
+            key_type: None,
+            by: operator(),
+        },
+    );
+    run(
+        &mut world,
+        Command::SetPolicy { policy: Policy { recover_within: hour, forget_after: None }, by: operator() },
+    );
+    run(&mut world, LifeCycleCommand::SetNodeSubject { has_role: true, by: operator() });
+    run(&mut world, Command::DistrustAdoptedCa { by: operator() });
+    run(
+        &mut world,
+        Command::Service(ServiceCommand::ChangeAccount {
+            account,
+            change: AccountChange::Key(key().public_key().clone()),
+            by,
+        }),
+    );
+    let limits = |world: &World| {
+        let (view, cluster) = (&world.store, read::cluster(&world.store).unwrap().unwrap());
+        let lifetimes = [Role::Worker, Role::Client].map(|role| cluster.lifetime_of(role));
+        (
+            lifetimes,
+            cluster.longest_lifetime(),
+            read::policy(view),
+            read::node_subject(view),
+            read::adopted_ca(view),
+        )
+    };
+    let before = limits(&world);
+    let kept = lose(&mut world, &backup);
+    assert_ne!(limits(&world), before);
+    give_back(&mut world, &kept);
+    approve(&mut world);
+    assert_eq!(limits(&world), before);
+    assert!(crate::open_service_account(&world.store, &account).unwrap().is_err());
+}
+
+#[test]
+fn without_a_receipt_a_short_certificate_is_not_recorded_and_a_revocation_says_what_it_may_miss() {
+    let mut world = world();
+    let web = world.worker(1, "web");
+    let backup = world.store.clone();
+    world.wait(Lifetime::from_minutes(30));
+    let chain = [join(&mut world, "vms", "vm").unwrap().der];
+    world.now = world.now.minus(Lifetime::from_minutes(30));
+    lose(&mut world, &backup);
+    assert_eq!(record(&mut world, &chain), Err(error_code::PERMISSION_DENIED));
+
+    let revoke =
+        Command::Revoke { target: Target::Node(web.identity), reason: Reason::KeyCompromise, by: operator() };
+    let effects = crate::preview(&world.store, world.now, &[revoke]).unwrap().unwrap();
+    assert!(
+        effects.effects.iter().any(|effect| effect.outcome == Outcome::Unrecorded && effect.names == ["web"]),
+        "{effects:?}"
+    );
+}
+
+#[test]
+fn i6_a_full_journal_drops_its_oldest_entries_and_says_so() {
+    let mut world = world();
+    let start = read::epoch(&world.store).unwrap();
+    for number in 0..1_200 {
+        run(&mut world, block(BlockTarget::Id(worker(&format!("vm-{number}")))));
+    }
+    let (head, rows) =
+        (journal::head(&world.store).unwrap().unwrap(), journal::after(&world.store, 0).unwrap());
+    assert!(
+        (JOURNAL_BYTES_MAX - 1_000..=JOURNAL_BYTES_MAX).contains(&head.bytes) && head.complete_from > start
+    );
+    assert_eq!(rows[0].entry.epoch.revision, head.complete_from.revision + 1);
+    assert_eq!(rows.len() as u64, read::epoch(&world.store).unwrap().revision - head.complete_from.revision);
+}

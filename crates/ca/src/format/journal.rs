@@ -1,0 +1,46 @@
+//! The persisted encoding of the feature `journal`. Nodes keep entries and receipts across upgrades. Tags are never reused.
+
+use super::{documents, persist_enum, persist_struct};
+use crate::record::{
+    Allowance, CertOrigin, JournalEntry, JournalHead, JournalRow, Receipt, Remainder, Restore, Withdrawal,
+    Witness,
+};
+
+persist_enum!(Withdrawal, "withdrawal" {
+    1 = Block { target, block };
+    2 = Keys { node };
+    3 = Grant { node, grant };
+    4 = AdmissionRule { name, left };
+    5 = WorkloadRule { workload, nodes, left };
+    6 = Account { account, left };
+    7 = Token { token, is_revoked, gives };
+    8 = Settings { leaf_lifetime, operator_lifetime, recover_within, has_role };
+    9 = AdoptedCa { root };
+    10 = Root { signing };
+});
+
+persist_enum!(CertOrigin, "origin of a certificate" {
+    1 = Token { admitted_at, token };
+    2 = Rule(admission);
+    3 = Program(names);
+    4 = Workload(workload);
+});
+
+persist_struct! {
+    Remainder { content, incidents }
+    Allowance { terms, names, ranges }
+    JournalEntry { epoch, at, withdrawal }
+    JournalRow { entry, position, is_recovered }
+    JournalHead { bytes, complete_from }
+    Receipt { node, cert, issued_at, not_after, origin }
+    Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses }
+    Witness { node, heard_at, is_complete }
+}
+
+documents! {
+    JournalEntry = 0x65;
+    JournalRow = 0x66;
+    JournalHead = 0x67;
+    Receipt = 0x68;
+    Restore = 0x69;
+}

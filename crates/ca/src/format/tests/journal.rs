@@ -1,0 +1,103 @@
+//! Golden bytes of the values of the feature `journal`.
+
+use certus_pki::{CertId, Epoch, Grant, Lifetime, Serial, Sha256, TokenId};
+
+use super::rotation::{audit, checked};
+use crate::command::{Command, LifeCycleCommand};
+use crate::record::{
+    AccountId, Admission, Allowance, BlockTarget, CertOrigin, Event, JournalEntry, JournalHead, JournalRow,
+    LifeCycleEvent, Receipt, Remainder, Restore, Terms, TokenSubject, Withdrawal, Witness,
+};
+use crate::refusal::{Refusal, RuleRefusal};
+use crate::tests::{START, id, manager, operator, worker};
+
+const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/golden/journal.hex");
+
+#[test]
+fn the_encodings_have_not_changed() {
+    let command = |name, command| checked(name, &Command::LifeCycle(command));
+    let event = |name, event| checked(name, &audit(Event::LifeCycle(event)));
+    let (epoch, hash, token) =
+        (Epoch { generation: 1, revision: 2 }, Sha256::of(b"a"), TokenId::from_bytes([3; 6]));
+    let entry = |withdrawal| JournalEntry { epoch, at: START, withdrawal };
+    // The subject is a part of the row's key.
+    let withdrawal =
+        |name, one: Withdrawal| format!("{name}-subject {}\n{}", one.subject(), checked(name, &entry(one)));
+    let (node, hour) = (|| worker("db-1"), Lifetime::from_hours(1));
+    let left = || Some(Remainder { content: Some(hash), incidents: vec![("client/ann".into(), START)] });
+    let names = || vec!["db.internal".parse().unwrap()];
+    let gives =
+        Allowance { terms: Terms::default(), names: names(), ranges: vec!["10.0.0.0/8".parse().unwrap()] };
+    let cert = CertId { issuer: hash, serial: Serial::from_random([4; 16]) };
+    let receipt =
+        |origin| Receipt { node: node(), cert, issued_at: START, not_after: START.plus(hour), origin };
+    let subject = TokenSubject { issuer: "https://login.example.org".into(), sub: "ann".into() };
+    let witness = Witness { node: node(), heard_at: START, is_complete: true };
+    let restore = Restore {
+        from: epoch,
+        generation: 3,
+        at: START.plus(hour),
+        data_at: START,
+        is_pending: true,
+        approved_revision: 4,
+        is_drill: false,
+        former: vec![(manager("m2"), "m2:7443".into())],
+        witnesses: vec![witness.clone()],
+    };
+    let (keys, by) = (|| Box::new(entry(Withdrawal::Keys { node: node() })), || manager("m1"));
+    let (recover_within, operator_lifetime) = (Lifetime::from_days(1), Lifetime::from_days(2));
+    let today = [
+        withdrawal("id", Withdrawal::Block { target: BlockTarget::Id(node()), block: None }),
+        withdrawal(
+            "subject",
+            Withdrawal::Block { target: BlockTarget::Subject(subject.clone()), block: None },
+        ),
+        withdrawal(
+            "address",
+            Withdrawal::Block { target: BlockTarget::address("ann@example.org"), block: None },
+        ),
+        withdrawal("keys", keys().withdrawal),
+        withdrawal("grant", Withdrawal::Grant { node: operator(), grant: Grant::Read }),
+        withdrawal("admission", Withdrawal::AdmissionRule { name: id("ci"), left: left() }),
+        withdrawal(
+            "workload",
+            Withdrawal::WorkloadRule { workload: id("db"), nodes: "db-*".into(), left: None },
+        ),
+        withdrawal("account", Withdrawal::Account { account: AccountId { token, number: 1 }, left: left() }),
+        withdrawal("token", Withdrawal::Token { token, is_revoked: true, gives }),
+        withdrawal(
+            "settings",
+            Withdrawal::Settings { leaf_lifetime: hour, operator_lifetime, recover_within, has_role: true },
+        ),
+        withdrawal("adopted", Withdrawal::AdoptedCa { root: None }),
+        withdrawal("root", Withdrawal::Root { signing: hash }),
+        checked("row", &JournalRow { entry: *keys(), position: 5, is_recovered: true }),
+        checked("head", &JournalHead { bytes: 6, complete_from: epoch }),
+        checked("restore", &restore),
+        checked("by-token", &receipt(CertOrigin::Token { admitted_at: START, token: None })),
+        checked(
+            "by-rule",
+            &receipt(CertOrigin::Rule(Admission { rule: Some(id("ci")), subject, is_released: false })),
+        ),
+        checked("program", &receipt(CertOrigin::Program(names()))),
+        command("recover", LifeCycleCommand::RecoverWithdrawal { entry: keys(), reporter: node(), by: by() }),
+        command(
+            "witness",
+            LifeCycleCommand::RecordWitness {
+                witness: Some(witness),
+                receipts: vec![receipt(CertOrigin::Workload(id("db")))],
+                by: by(),
+            },
+        ),
+        command("approve", LifeCycleCommand::ApproveRestore { by: operator() }),
+        command("drill", LifeCycleCommand::BeginDrill { by: by() }),
+        event("recovered", LifeCycleEvent::WithdrawalRecovered { entry: keys(), reporter: node() }),
+        event("witnessed", LifeCycleEvent::WitnessRecorded { node: Some(node()), receipts: 1 }),
+        event("approved", LifeCycleEvent::RestoreApproved),
+        event("drilled", LifeCycleEvent::DrillBegun),
+        checked("awaits", &Refusal::Rule(RuleRefusal::AwaitsApproval { since: START })),
+        checked("origin", &Refusal::Rule(RuleRefusal::OriginUnknown { node: node() })),
+    ]
+    .concat();
+    assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "journal.hex would now be:\n{today}");
+}

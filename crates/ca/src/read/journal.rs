@@ -1,0 +1,240 @@
+//! Reads the journal of withdrawals, the restores, and the receipts of workers. Decision 0034 has the reasons.
+
+use certus_pki::defaults::BACKDATE;
+use certus_pki::{CertId, Certificate, Epoch, NodeId, Role, Sha256, SpiffeId, UnixTime};
+
+use super::{admission, cert, epoch, node, restored_copy, revocation, service_cert, terms, token};
+use crate::record::{
+    AccountId, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow, NodeState, Receipt,
+    Restore, ServiceHolder, WorkloadRule,
+};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{
+    META_JOURNAL, META_JOURNAL_HEAD, META_JOURNAL_ORDER, META_RECEIPT, META_RESTORE, decode, get,
+    get_required, key, walk_meta,
+};
+
+pub(crate) fn head(view: &dyn View) -> Result<Option<JournalHead>, StoreError> {
+    get(view, Table::Meta, META_JOURNAL_HEAD)
+}
+
+/// Returns the epoch after which the journal has every withdrawal; `None` if the cluster keeps no journal yet.
+pub fn complete_from(view: &dyn View) -> Result<Option<Epoch>, StoreError> {
+    Ok(head(view)?.map(|head| head.complete_from))
+}
+
+/// Calls `each` for the entries that came on record after `revision`, oldest first, until it returns false.
+pub(crate) fn walk_after(
+    view: &dyn View,
+    revision: u64,
+    mut each: impl FnMut(JournalRow) -> bool,
+) -> Result<(), StoreError> {
+    walk_meta(view, META_JOURNAL_ORDER, &key::number(revision.saturating_add(1)), |(index, _)| {
+        let row = index.get(META_JOURNAL_ORDER.len() + size_of::<u64>()..).unwrap_or_default();
+        Ok(each(get_required(view, Table::Meta, &[META_JOURNAL, row].concat())?))
+    })
+}
+
+/// Returns the entries that came on record after `revision`, oldest first.
+pub fn after(view: &dyn View, revision: u64) -> Result<Vec<JournalRow>, StoreError> {
+    let mut rows = Vec::new();
+    walk_after(view, revision, |row| {
+        rows.push(row);
+        true
+    })?;
+    Ok(rows)
+}
+
+/// Returns the last entry of each generation for one subject.
+pub(crate) fn about(view: &dyn View, subject: &Sha256) -> Result<Vec<JournalEntry>, StoreError> {
+    let mut entries = Vec::new();
+    walk_meta(view, &[META_JOURNAL, subject.as_bytes()].concat(), &[], |(_, value)| {
+        entries.push(decode::<JournalRow>(Table::Meta, &value)?.entry);
+        Ok(true)
+    })?;
+    Ok(entries)
+}
+
+pub(crate) fn row(
+    view: &dyn View,
+    subject: &Sha256,
+    generation: u64,
+) -> Result<Option<JournalRow>, StoreError> {
+    get(view, Table::Meta, &key::journal(subject, generation))
+}
+
+/// Returns true if the record has lost the command of `entry`, and has no later word on its subject from then.
+pub fn lacks(view: &dyn View, entry: &JournalEntry) -> Result<bool, StoreError> {
+    let is_on_record = |end: &Epoch| end.generation == entry.epoch.generation && entry.epoch <= *end;
+    Ok(!ends_on_record(view, entry.epoch)?.iter().any(is_on_record)
+        && row(view, &entry.withdrawal.subject(), entry.epoch.generation)?
+            .is_none_or(|known| known.entry.epoch < entry.epoch))
+}
+
+/// Returns the last epoch on record of each generation, for a node that has come as far as `reached`.
+pub fn ends_on_record(view: &dyn View, reached: Epoch) -> Result<Vec<Epoch>, StoreError> {
+    let current = match restored_copy(view, reached)? {
+        Some(copy) => copy.known,
+        None => epoch(view)?,
+    };
+    Ok(restores(view)?.into_iter().map(|restore| restore.from).chain([current]).collect())
+}
+
+/// Returns the restores and recoveries that led to this state, oldest first.
+pub fn restores(view: &dyn View) -> Result<Vec<Restore>, StoreError> {
+    let mut all = Vec::new();
+    walk_meta(view, META_RESTORE, &[], |(_, value)| {
+        all.push(decode(Table::Meta, &value)?);
+        Ok(true)
+    })?;
+    Ok(all)
+}
+
+/// Returns the restore or recovery that began `generation`.
+pub fn restore_of(view: &dyn View, generation: u64) -> Result<Option<Restore>, StoreError> {
+    if generation == 0 { Ok(None) } else { get(view, Table::Meta, &key::restore(generation)) }
+}
+
+/// Returns the restore or recovery that began the current generation.
+pub fn last_restore(view: &dyn View) -> Result<Option<Restore>, StoreError> {
+    restore_of(view, epoch(view)?.generation)
+}
+
+/// Returns the receipt for a certificate that `worker` has got for itself or for others; `None` for any other.
+pub fn receipt_for(view: &dyn View, worker: &SpiffeId, id: &CertId) -> Result<Option<Receipt>, StoreError> {
+    let receipt = |issued_at, not_after, origin| Receipt {
+        node: worker.clone(),
+        cert: *id,
+        issued_at,
+        not_after,
+        origin,
+    };
+    if let Some(cert) = service_cert(view, id)?.filter(|cert| cert.holder.parent() == Some(worker)) {
+        let origin = match cert.holder {
+            ServiceHolder::Workload { workload, .. } => CertOrigin::Workload(workload),
+            _ => CertOrigin::Program(cert.names),
+        };
+        return Ok(Some(receipt(cert.issued_at, cert.not_after, origin)));
+    }
+    // An earlier certificate of the id may have another origin.
+    let record = node(view, worker)?.filter(|record| record.newest == *id);
+    let Some((record, cert)) = record.zip(cert(view, id)?) else { return Ok(None) };
+    let origin = match (admission(view, worker)?, record.admitted_by) {
+        (Some(admission), _) => CertOrigin::Rule(admission),
+        (None, Some(id)) => {
+            let terms = terms(view, &id)?.unwrap_or_default();
+            CertOrigin::Token {
+                admitted_at: record.admitted_at,
+                token: token(view, &id)?.map(|token| (token, terms)),
+            }
+        }
+        (None, None) => CertOrigin::Token { admitted_at: record.admitted_at, token: None },
+    };
+    Ok(Some(receipt(cert.issued_at, cert.not_after, origin)))
+}
+
+/// Returns true if only this receipt knows of a valid certificate.
+pub fn lacks_receipt(view: &dyn View, receipt: &Receipt, now: UnixTime) -> Result<bool, StoreError> {
+    Ok(is_unrecorded(view, receipt, now)? && recorded_receipt(view, &receipt.node, &receipt.cert)?.is_none())
+}
+
+fn is_unrecorded(view: &dyn View, receipt: &Receipt, now: UnixTime) -> Result<bool, StoreError> {
+    let id = &receipt.cert;
+    Ok(now <= receipt.not_after
+        && cert(view, id)?.is_none()
+        && service_cert(view, id)?.is_none()
+        && revocation(view, id)?.is_none())
+}
+
+pub(crate) fn recorded_receipt(
+    view: &dyn View,
+    worker: &SpiffeId,
+    id: &CertId,
+) -> Result<Option<Receipt>, StoreError> {
+    get(view, Table::Meta, &key::receipt(worker, id))
+}
+
+/// Returns the receipts of one worker or of all, for the valid certificates that are on no other record.
+pub(crate) fn receipts(
+    view: &dyn View,
+    worker: Option<&SpiffeId>,
+    now: UnixTime,
+) -> Result<Vec<Receipt>, StoreError> {
+    let mut all = Vec::new();
+    walk_meta(view, &worker.map_or_else(|| META_RECEIPT.to_vec(), key::receipts), &[], |(_, value)| {
+        let receipt: Receipt = decode(Table::Meta, &value)?;
+        if is_unrecorded(view, &receipt, now)? {
+            all.push(receipt);
+        }
+        Ok(true)
+    })?;
+    Ok(all)
+}
+
+/// Returns true if a worker has returned the receipt of a certificate that is on no other record.
+pub fn has_receipts(view: &dyn View, worker: &SpiffeId) -> Result<bool, StoreError> {
+    Ok(!receipts(view, Some(worker), UnixTime::default())?.is_empty())
+}
+
+/// Returns true if a receipt or the node's record says by which right it has the unrecorded certificate `id`.
+pub fn is_origin_known(view: &dyn View, holder: &SpiffeId, id: &CertId) -> Result<bool, StoreError> {
+    if recorded_receipt(view, holder, id)?.is_some() || admission(view, holder)?.is_some() {
+        return Ok(true);
+    }
+    let Some(record) = node(view, holder)?.filter(|record| record.state == NodeState::Active) else {
+        return Ok(false);
+    };
+    Ok(revocation(view, &record.newest)?.is_none())
+}
+
+/// Returns true if a worker has returned all that it has kept to the managers of `generation`.
+pub fn has_returned(view: &dyn View, worker: &SpiffeId, generation: u64) -> Result<bool, StoreError> {
+    Ok(view.get(Table::Meta, &key::returned(generation, worker))?.is_some())
+}
+
+/// Returns the workers from before `restore` that have returned nothing since, and whose certificates are not revoked.
+pub fn not_returned(view: &dyn View, restore: &Restore) -> Result<Vec<SpiffeId>, StoreError> {
+    let mut all = Vec::new();
+    for worker in super::active_of_role(view, Role::Worker)?
+        .into_iter()
+        .filter(|worker| worker.admitted_at <= restore.data_at)
+    {
+        if !has_returned(view, &worker.identity, restore.generation)?
+            && revocation(view, &worker.newest)?.is_none()
+        {
+            all.push(worker.identity);
+        }
+    }
+    Ok(all)
+}
+
+/// The credentials that only a restore suspends.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Waiting {
+    /// The admission rules.
+    pub admission_rules: Vec<NodeId>,
+    /// The rules for workloads.
+    pub workload_rules: Vec<WorkloadRule>,
+    /// The ACME accounts.
+    pub accounts: Vec<AccountId>,
+}
+
+/// Returns the credentials that give certificates once a restore is approved.
+pub fn waiting(view: &dyn View, now: UnixTime) -> Result<Waiting, StoreError> {
+    let rules = super::admission_rules(view)?.into_iter().filter(|record| record.suspended_at.is_none());
+    let mut waiting =
+        Waiting { admission_rules: rules.map(|record| record.rule.name).collect(), ..Waiting::default() };
+    waiting
+        .workload_rules
+        .extend(super::workload_rules(view, None)?.into_iter().filter(|rule| rule.suspended_at.is_none()));
+    for account in super::accounts(view)? {
+        let is_open = super::permits(view, Credential::Account(account.id), now)? == super::Permit::Open;
+        waiting.accounts.extend(is_open.then_some(account.id));
+    }
+    Ok(waiting)
+}
+
+/// Returns the time at which a certificate was signed. It may have come on record much later.
+pub(crate) fn signed_at(record: &CertRecord) -> UnixTime {
+    Certificate::from_der(&record.der).map_or(record.issued_at, |leaf| leaf.not_before.plus(BACKDATE))
+}

@@ -1,0 +1,292 @@
+//! The persisted records of the feature `journal`: what nodes keep for the managers, and the restores that need it.
+
+use std::fmt;
+
+use certus_pki::{CertId, Epoch, Grant, Lifetime, NodeId, San, Sha256, SpiffeId, TokenId, UnixTime};
+
+use super::{AccountId, Admission, Block, BlockTarget, IpRange, Terms, TokenRecord};
+
+/// The most that one subject may do after a command. A restored cluster lowers its own record to this, and never raises
+/// it. So a later entry that gives a right back only cancels the earlier one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Withdrawal {
+    /// A block was set or ended.
+    Block {
+        /// The party.
+        target: BlockTarget,
+        /// `None` if it has ended.
+        block: Option<Block>,
+    },
+    /// The keys that a node had until then renew no more. Its revocations end with its certificates, but an expired
+    /// certificate can renew.
+    Keys {
+        /// The node.
+        node: SpiffeId,
+    },
+    /// An operator's grant was changed.
+    Grant {
+        /// The operator.
+        node: SpiffeId,
+        /// The new grant.
+        grant: Grant,
+    },
+    /// An admission rule was removed, changed or suspended.
+    AdmissionRule {
+        /// The rule.
+        name: NodeId,
+        /// `None` if it was removed.
+        left: Option<Remainder>,
+    },
+    /// A rule for a workload was removed or suspended.
+    WorkloadRule {
+        /// The workload.
+        workload: NodeId,
+        /// The pattern of workers.
+        nodes: String,
+        /// `None` if it was removed.
+        left: Option<Remainder>,
+    },
+    /// An ACME account was ended or suspended, or has replaced its key.
+    Account {
+        /// The account.
+        account: AccountId,
+        /// `None` if it has ended.
+        left: Option<Remainder>,
+    },
+    /// A token of either kind was revoked, or gives less.
+    Token {
+        /// The token.
+        token: TokenId,
+        /// True if it was revoked, which ends the accounts of a token for services.
+        is_revoked: bool,
+        /// What it gives to its holders.
+        gives: Allowance,
+    },
+    /// The settings that limit every holder were changed.
+    Settings {
+        /// The lifetime of certificates.
+        leaf_lifetime: Lifetime,
+        /// That of operators' certificates.
+        operator_lifetime: Lifetime,
+        /// The time in which an expired worker may renew.
+        recover_within: Lifetime,
+        /// True if the subjects of nodes have their role.
+        has_role: bool,
+    },
+    /// An adopted CA was distrusted.
+    AdoptedCa {
+        /// The hash of the root that is adopted now, if one is.
+        root: Option<Sha256>,
+    },
+    /// The root was replaced. Nothing can repeat that, so an admin is told.
+    Root {
+        /// The key of the root that signs.
+        signing: Sha256,
+    },
+}
+
+impl Withdrawal {
+    /// Returns the id of the subject. Of the entries of one generation with one subject, only the last counts.
+    pub fn subject(&self) -> Sha256 {
+        let name = match self {
+            Withdrawal::Block { target, .. } => match target {
+                BlockTarget::Id(node) => format!("block {node}"),
+                BlockTarget::Subject(subject) => format!("block {}\0{}", subject.issuer, subject.sub),
+                BlockTarget::Address(address) => format!("block address {address}"),
+            },
+            Withdrawal::Keys { node } => format!("keys {node}"),
+            Withdrawal::Grant { node, .. } => format!("grant {node}"),
+            Withdrawal::AdmissionRule { name, .. } => format!("admission rule {name}"),
+            Withdrawal::WorkloadRule { workload, nodes, .. } => format!("workload {workload} {nodes}"),
+            Withdrawal::Account { account, .. } => format!("account {account}"),
+            Withdrawal::Token { token, .. } => format!("token {token}"),
+            Withdrawal::Settings { .. } => "settings".to_owned(),
+            Withdrawal::AdoptedCa { .. } => "adopted CA".to_owned(),
+            Withdrawal::Root { .. } => "root".to_owned(),
+        };
+        Sha256::of(name.as_bytes())
+    }
+}
+
+impl fmt::Display for Withdrawal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let state = |left: &Option<Remainder>, ended: &str, changed: &str| match left {
+            None => ended.to_owned(),
+            Some(left) if left.incidents.is_empty() => changed.to_owned(),
+            Some(left) => {
+                let names: Vec<&str> = left.incidents.iter().map(|(name, _)| name.as_str()).collect();
+                format!("was suspended after the compromise of {}", names.join(" and "))
+            }
+        };
+        match self {
+            Withdrawal::Block { target, block: Some(block) } => {
+                write!(f, "{target} was blocked ({})", block.reason)
+            }
+            Withdrawal::Block { target, block: None } => write!(f, "the block of {target} was ended"),
+            Withdrawal::Keys { node } => {
+                write!(f, "the keys of {}/{} were revoked or replaced", node.role, node.id)
+            }
+            Withdrawal::Grant { node, grant } => write!(f, "the grant of {} was changed to {grant}", node.id),
+            Withdrawal::AdmissionRule { name, left } => {
+                write!(f, "the admission rule {name} {}", state(left, "was removed", "was changed"))
+            }
+            Withdrawal::WorkloadRule { workload, nodes, left } => {
+                write!(
+                    f,
+                    "the workload {workload} on {nodes} {}",
+                    state(left, "was forbidden", "was allowed")
+                )
+            }
+            Withdrawal::Account { account, left } => {
+                write!(f, "the ACME account {account} {}", state(left, "was ended", "got a new key"))
+            }
+            Withdrawal::Token { token, is_revoked: true, .. } => write!(f, "the token {token} was revoked"),
+            Withdrawal::Token { token, .. } => {
+                write!(f, "the names or terms of the token {token} were changed")
+            }
+            Withdrawal::Settings { .. } => f.write_str("lifetimes or settings of the cluster were changed"),
+            Withdrawal::AdoptedCa { .. } => f.write_str("the adopted CA was distrusted"),
+            Withdrawal::Root { signing } => write!(f, "the root was replaced by {}", signing.short()),
+        }
+    }
+}
+
+/// A rule or an account that still exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Remainder {
+    /// The hash of an admission rule, or of an account's key.
+    pub content: Option<Sha256>,
+    /// The name and the time of each incident that suspends it.
+    pub incidents: Vec<(String, UnixTime)>,
+}
+
+/// What a token gives to the holders that it has admitted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Allowance {
+    /// Its terms.
+    pub terms: Terms,
+    /// Its names.
+    pub names: Vec<San>,
+    /// Its IP ranges.
+    pub ranges: Vec<IpRange>,
+}
+
+/// An entry of the journal, as nodes keep it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalEntry {
+    /// The epoch of the command.
+    pub epoch: Epoch,
+    /// Its time.
+    pub at: UnixTime,
+    /// The withdrawal.
+    pub withdrawal: Withdrawal,
+}
+
+/// An entry on record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JournalRow {
+    /// The entry.
+    pub entry: JournalEntry,
+    /// The revision at which it came on record.
+    pub position: u64,
+    /// True if a node has returned it, and it changed the record or needs an admin.
+    pub is_recovered: bool,
+}
+
+/// The size of the journal, and where it begins.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct JournalHead {
+    pub(crate) bytes: u64,
+    /// The journal has every withdrawal after this epoch.
+    pub(crate) complete_from: Epoch,
+}
+
+/// The managers' statement on a certificate, which the worker that got it keeps.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Receipt {
+    /// The worker.
+    pub node: SpiffeId,
+    /// The certificate.
+    pub cert: CertId,
+    /// The time at which it was issued.
+    pub issued_at: UnixTime,
+    /// Its expiry.
+    pub not_after: UnixTime,
+    /// The right by which it was issued.
+    pub origin: CertOrigin,
+}
+
+/// The right by which a worker has got a certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CertOrigin {
+    /// Its own, and a join token has admitted it.
+    Token {
+        /// The time of that join.
+        admitted_at: UnixTime,
+        /// The token and its terms; `None` if an approval after a restore has admitted it.
+        token: Option<(TokenRecord, Terms)>,
+    },
+    /// Its own, and a rule has admitted it.
+    Rule(Admission),
+    /// That of a program with these names.
+    Program(Vec<San>),
+    /// That of this workload.
+    Workload(NodeId),
+}
+
+impl CertOrigin {
+    /// Returns true if the certificate is the worker's own.
+    pub(crate) fn is_own(&self) -> bool {
+        matches!(self, CertOrigin::Token { .. } | CertOrigin::Rule(_))
+    }
+}
+
+/// A restore or a recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restore {
+    /// The last epoch that its data had.
+    pub from: Epoch,
+    /// The generation that it began.
+    pub generation: u64,
+    /// Its time.
+    pub at: UnixTime,
+    /// The time of the backup, or of the last change that a recovered manager had.
+    pub data_at: UnixTime,
+    /// True until an admin approves it. Meanwhile nothing admits by itself. A recovery does not wait.
+    pub is_pending: bool,
+    /// The revision of the last approval, or of the restore.
+    pub approved_revision: u64,
+    /// True for a drill, which serves no node of the real cluster and calls nobody.
+    pub is_drill: bool,
+    /// The managers of its data, each with its address.
+    pub former: Vec<(SpiffeId, String)>,
+    /// The nodes that know the most of the lost time, the best first.
+    pub witnesses: Vec<Witness>,
+}
+
+/// A node that has returned its journal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Witness {
+    /// The node.
+    pub node: SpiffeId,
+    /// The time at which it last heard from the lost managers.
+    pub heard_at: UnixTime,
+    /// False if its journal begins after the backup.
+    pub is_complete: bool,
+}
+
+impl Restore {
+    /// The number of witnesses on record.
+    const WITNESSES_MAX: usize = 5;
+
+    /// Returns the best witnesses, with `witness` among the candidates.
+    pub(crate) fn witnesses_with(&self, witness: &Witness) -> Vec<Witness> {
+        let mut all = self.witnesses.clone();
+        if all.iter().all(|known| known.node != witness.node) {
+            all.push(witness.clone());
+        }
+        all.sort_by_key(|one| std::cmp::Reverse((one.is_complete, one.heard_at)));
+        all.truncate(Restore::WITNESSES_MAX);
+        all
+    }
+}

@@ -1,0 +1,145 @@
+//! Shows the last restore: what nodes have returned, what is suspended, and what remains.
+
+use certus_client::view::restore::{former, knowledge, listed, unlisted};
+use certus_pki::{Diagnostic, escape};
+use certus_wire::v1;
+use serde::Serialize;
+
+use crate::output::format;
+
+/// A restore or a recovery in JSON.
+#[derive(Serialize)]
+pub(crate) struct RestoreData {
+    restored_at: String,
+    backup_made_at: String,
+    approved: bool,
+    drill: bool,
+    /// The time until which nodes know the withdrawals; `None` if no node has returned a journal.
+    known_until: Option<String>,
+    /// False if nodes know none, or not all since the backup.
+    known_since_backup: bool,
+    /// The lost withdrawals that came on record since the last approval.
+    withdrawals: Vec<WithdrawalData>,
+    /// The first workers that have returned no journal, until the approval.
+    not_returned: Vec<String>,
+    unlisted: Vec<UnlistedData>,
+    former_managers: Vec<FormerData>,
+}
+
+#[derive(Serialize)]
+struct WithdrawalData {
+    at: String,
+    text: String,
+    remedy: Option<String>,
+}
+
+#[derive(Serialize)]
+struct UnlistedData {
+    manager: String,
+    count: u64,
+    holders: Vec<String>,
+    until: String,
+}
+
+#[derive(Serialize)]
+struct FormerData {
+    node: String,
+    address: String,
+    gave_way: bool,
+}
+
+impl RestoreData {
+    pub(crate) fn of(state: &v1::RestoreState) -> RestoreData {
+        let best = state.witnesses.first();
+        let withdrawal = |one: &v1::RecoveredWithdrawal| WithdrawalData {
+            at: format::rfc3339(one.at),
+            text: one.text.clone(),
+            remedy: one.remedy.clone(),
+        };
+        let unlisted = |one: &v1::UnlistedRevocations| {
+            let v1::Names { count, names: holders } = one.holders.clone().unwrap_or_default();
+            UnlistedData { manager: one.manager.clone(), count, holders, until: format::rfc3339(one.until) }
+        };
+        let former = |one: &v1::FormerManager| FormerData {
+            node: one.node.clone(),
+            address: one.address.clone(),
+            gave_way: one.has_given_way,
+        };
+        RestoreData {
+            restored_at: format::rfc3339(state.at),
+            backup_made_at: format::rfc3339(state.data_at),
+            approved: !state.is_pending,
+            drill: state.is_drill,
+            known_until: best.map(|best| format::rfc3339(best.heard_at.max(state.data_at))),
+            known_since_backup: best.is_some_and(|best| best.is_complete),
+            withdrawals: state.first_recovered.iter().map(withdrawal).collect(),
+            not_returned: state
+                .away
+                .iter()
+                .chain(&state.without_journal)
+                .flat_map(|nodes| nodes.names.clone())
+                .collect(),
+            unlisted: state.unlisted.iter().map(unlisted).collect(),
+            former_managers: state.former.iter().map(former).collect(),
+        }
+    }
+}
+
+fn line(label: &str, text: impl std::fmt::Display) -> String {
+    format!("{label:<9} {text}")
+}
+
+/// Returns the lines on what the nodes know.
+pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
+    let mut lines = Vec::new();
+    if state.is_pending {
+        lines.push(line(
+            "restored",
+            format!("{}, from a backup of {}", format::at(state.at), format::at(state.data_at)),
+        ));
+        lines.push(line(if state.witnesses.is_empty() { "unknown" } else { "known" }, knowledge(state)));
+    }
+    let all = &state.first_recovered;
+    for (place, one) in all.iter().enumerate() {
+        lines.push(line("withdrawn", format!("{}   {}", format::at(one.at), escape::line(&one.text))));
+        let is_last_of_its_kind = all[place + 1..].iter().all(|later| later.remedy != one.remedy);
+        lines.extend(one.remedy.iter().filter(|_| is_last_of_its_kind).map(|remedy| line("  to do", remedy)));
+    }
+    let more = state.recovered.saturating_sub(all.len() as u64);
+    lines.extend((more > 0).then(|| line("withdrawn", format!("and {more} more: certus cluster audit"))));
+    lines
+}
+
+/// Returns the lines on what admits again, and on what remains.
+pub(super) fn left(state: &v1::RestoreState) -> Vec<String> {
+    let groups = [
+        ("resume", "admission rules: ", &state.admission_rules, ""),
+        ("resume", "workloads: ", &state.workload_rules, ""),
+        ("resume", "ACME accounts: ", &state.accounts, ""),
+        (
+            "older",
+            "",
+            &state.without_journal,
+            ": no journal, as in older versions. They report only revocations and issuers",
+        ),
+        (
+            "away",
+            "",
+            &state.away,
+            ": their withdrawals come on record when they are back. Then run this again",
+        ),
+    ];
+    let groups =
+        groups.into_iter().filter(|(_, _, names, _)| names.as_ref().is_some_and(|names| names.count > 0));
+    let mut lines: Vec<String> = groups
+        .map(|(label, before, names, after)| {
+            line(label, format!("{before}{}{after}", listed(names.as_ref())))
+        })
+        .collect();
+    let mut add = |label, why: Diagnostic| {
+        lines.extend([line(label, why.message), line("  to do", why.hint.unwrap_or_default())])
+    };
+    state.unlisted.iter().for_each(|one| add("unlisted", unlisted(one)));
+    state.former.iter().for_each(|one| add("former", former(one)));
+    lines
+}

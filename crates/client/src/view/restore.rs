@@ -1,0 +1,84 @@
+//! What a restore has left to do, in the words of `approve --restored`, the status, `doctor` and the webhook.
+
+use certus_pki::{Diagnostic, error_code, escape};
+use certus_wire::v1;
+
+use super::format::{at, count, named, short_node};
+
+/// Explains why an admin has to run `approve --restored`, if one has to.
+pub fn waits(restore: &v1::RestoreState) -> Option<Diagnostic> {
+    let message = match (restore.is_pending, restore.recovered) {
+        (true, _) => {
+            "the restore is not approved: admission rules, workloads and ACME accounts get no certificates"
+                .to_owned()
+        }
+        (false, 0) => return None,
+        (false, recovered) => format!(
+            "nodes have returned {} that the managers had lost, in force again",
+            count(recovered, "withdrawal")
+        ),
+    };
+    Some(Diagnostic::new(error_code::RESTORE_WAITS, message).hint("an admin runs: certus approve --restored"))
+}
+
+/// Explains revoked certificates that programs still accept.
+pub fn unlisted(one: &v1::UnlistedRevocations) -> Diagnostic {
+    let manager = short_node(&one.manager);
+    let message = format!(
+        "nginx and other programs that read revocation lists accept {} until {}: only the lost manager {manager} could list them",
+        listed(one.holders.as_ref()),
+        at(one.until).date()
+    );
+    Diagnostic::new(error_code::NOT_LISTED, message).hint(format!(
+        "to end that, with all else that {manager} has signed: certus approve --restored --distrust {manager}"
+    ))
+}
+
+/// Explains a manager from before the restore that has answered.
+pub fn former(one: &v1::FormerManager) -> Diagnostic {
+    let (id, address) = (short_node(&one.node), &one.address);
+    let message = match one.has_given_way {
+        true => format!("the lost manager {id} started again at {address}, and has given way"),
+        false => format!(
+            "the former manager {id} runs at {address} as a second cluster: its nodes learn of no revocation"
+        ),
+    };
+    Diagnostic::new(error_code::FORMER_MANAGER, message).hint(match one.has_given_way {
+        true => "keep it from starting again: systemctl disable certus-manager. Or let it join anew",
+        false => "stop it: systemctl disable --now certus-manager. If this restore is only a drill, stop this manager",
+    })
+}
+
+/// Says how much of the time after the backup the nodes know.
+pub fn knowledge(restore: &v1::RestoreState) -> String {
+    let Some(best) = restore.witnesses.first() else {
+        return "no node has returned a journal, so nothing says what was withdrawn after the backup. Repeat that yourself; \
+                your --audit-log has it"
+            .to_owned();
+    };
+    let nodes: Vec<String> = restore.witnesses.iter().map(|one| short_node(&one.node)).collect();
+    let until = at(best.heard_at.max(restore.data_at));
+    match best.is_complete {
+        true => format!(
+            "the withdrawals until {until}, from {}. If you withdrew something later, repeat that",
+            named(&nodes)
+        ),
+        false => format!(
+            "only a part of the withdrawals until {until}, from {}: their journals begin after the backup. Repeat the earlier ones \
+             yourself; your --audit-log has them",
+            named(&nodes)
+        ),
+    }
+}
+
+/// Returns the first of `names`, and the number of the others.
+pub fn listed(names: Option<&v1::Names>) -> String {
+    const NAMED_MAX: usize = 10;
+    let Some(names) = names else { return String::new() };
+    let first: Vec<String> =
+        names.names.iter().take(NAMED_MAX).map(|name| escape::line(&short_node(name)).to_string()).collect();
+    match names.count.saturating_sub(first.len() as u64) {
+        0 => first.join(", "),
+        more => format!("{} and {more} more", first.join(", ")),
+    }
+}

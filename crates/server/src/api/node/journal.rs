@@ -1,0 +1,190 @@
+//! Gives nodes the journal of withdrawals and their receipts, and takes back what a restore has lost.
+//!
+//! A seal shows that a manager has made an entry, and an entry can only take rights away. So it needs no approval.
+
+use std::collections::BTreeSet;
+
+use certus_ca::store::{StoreError, View};
+use certus_ca::{LifeCycleCommand, Refusal, Witness, journal};
+use certus_pki::{CertId, Diagnostic, Epoch, Explain, SpiffeId, UnixTime, error_code};
+use certus_wire::{epoch, epoch_to_wire, v1};
+use tracing::warn;
+
+use crate::context::ManagerContext;
+use crate::issuing::journal_seal::JournalSeal;
+use crate::state::replicated_state::StateError;
+
+fn seal(context: &ManagerContext) -> Result<&JournalSeal, Diagnostic> {
+    if let Some(seal) = context.journal_seal.get() {
+        return Ok(seal);
+    }
+    let seal = JournalSeal::of(&context.dir, &context.identity.cluster).map_err(|error| error.explain())?;
+    Ok(context.journal_seal.get_or_init(|| seal))
+}
+
+fn read<T>(
+    context: &ManagerContext,
+    read: impl FnOnce(&dyn View) -> Result<T, StoreError>,
+) -> Result<T, Diagnostic> {
+    context.state.read(|view| read(view)).map_err(|error| error.explain())
+}
+
+/// Returns true if a node has followed managers to an epoch that the record lacks.
+async fn is_wanted(context: &ManagerContext, kept: &v1::Journal) -> Result<bool, Diagnostic> {
+    let reached = epoch(kept.reached.as_ref());
+    let is_lost = || {
+        read(context, |view| {
+            let is_elsewhere = reached.generation != certus_ca::epoch(view)?.generation;
+            Ok(journal::complete_from(view)?.is_some()
+                && (is_elsewhere || certus_ca::restored_copy(view, reached)?.is_some()))
+        })
+    };
+    if !is_lost()? || kept.cluster != seal(context)?.id {
+        return Ok(false);
+    }
+    // This manager may only lag.
+    if context.state.catch_up().await { is_lost() } else { Err(StateError::Behind.explain()) }
+}
+
+/// Answers the call `Node/ReturnJournal`.
+pub(super) async fn take_back(
+    context: &ManagerContext,
+    node: SpiffeId,
+    request: v1::ReturnJournalRequest,
+) -> Result<v1::ReturnJournalReply, Diagnostic> {
+    let kept = request.journal.unwrap_or_default();
+    if !is_wanted(context, &kept).await? {
+        return Ok(v1::ReturnJournalReply::default());
+    }
+    let (seal, by, now) = (seal(context)?, context.identity.clone(), context.state.now());
+    for entry in kept.entries.iter().filter_map(|sealed| seal.open_entry(sealed)) {
+        // All nodes return the same entries at once.
+        let _one_at_a_time = context.recovering.lock().await;
+        if read(context, |view| journal::lacks(view, &entry))? {
+            let withdrawal = certus_pki::escape::line(&entry.withdrawal.to_string()).to_string();
+            warn!(%node, at = %entry.at, withdrawal, "a node has returned a withdrawal that the record had lost");
+            let command = LifeCycleCommand::RecoverWithdrawal {
+                entry: Box::new(entry),
+                reporter: node.clone(),
+                by: by.clone(),
+            };
+            match context.state.propose(&command.into()).await {
+                Ok(_) | Err(StateError::Refused(Refusal::AlreadyExists { .. })) => {}
+                Err(error) => return Err(error.explain()),
+            }
+        }
+    }
+    let (receipts, witness, ends, generation) = read(context, |view| {
+        let mut receipts = Vec::new();
+        for receipt in kept.receipts.iter().filter_map(|sealed| seal.open_receipt(sealed)) {
+            if receipt.node == node && journal::lacks_receipt(view, &receipt, now)? {
+                receipts.push(receipt);
+            }
+        }
+        let generation = certus_ca::epoch(view)?.generation;
+        let is_new = request.is_last && !journal::has_returned(view, &node, generation)?;
+        let witness = journal::last_restore(view)?.filter(|_| is_new).map(|restore| Witness {
+            node: node.clone(),
+            heard_at: UnixTime::from_secs(kept.heard_at).min(restore.at),
+            is_complete: epoch(kept.complete_from.as_ref()) <= restore.from,
+        });
+        Ok((receipts, witness, journal::ends_on_record(view, epoch(kept.reached.as_ref()))?, generation))
+    })?;
+    if witness.is_some() || !receipts.is_empty() {
+        let command = LifeCycleCommand::RecordWitness { witness, receipts, by };
+        context.state.propose(&command.into()).await.map_err(|error| error.explain())?;
+    }
+    Ok(v1::ReturnJournalReply {
+        is_wanted: true,
+        ends: ends.into_iter().map(epoch_to_wire).collect(),
+        reached: request.is_last.then(|| epoch_to_wire(Epoch { generation, revision: 0 })),
+    })
+}
+
+/// What one watch stream has sent of the journal.
+pub(super) struct Sent {
+    /// The node has the entries until this revision; `None` if it has none.
+    revision: Option<u64>,
+    receipts: BTreeSet<CertId>,
+}
+
+impl Sent {
+    /// Begins after what the node has. Refuses a node that must return its journal first: it would get a bundle that
+    /// lacks those withdrawals.
+    pub(super) async fn begin(
+        context: &ManagerContext,
+        kept: Option<&v1::Journal>,
+    ) -> Result<Sent, Diagnostic> {
+        let mut revision = None;
+        if let Some(kept) = kept {
+            let is_own = kept.cluster == seal(context)?.id;
+            let reached = epoch(kept.reached.as_ref());
+            let is_elsewhere = reached.generation != context.publisher.current().epoch().generation;
+            match is_wanted(context, kept).await {
+                Ok(true) => {
+                    let message =
+                        "the managers were restored, and need this node's journal of withdrawals first";
+                    return Err(Diagnostic::new(error_code::UNRECORDED_REVOCATIONS, message));
+                }
+                Err(why) if is_elsewhere => return Err(why),
+                // Without a majority, the node still gets what this manager has.
+                Ok(false) | Err(_) => {
+                    revision =
+                        Some(reached.revision).filter(|revision| is_own && !is_elsewhere && *revision > 0)
+                }
+            }
+        }
+        Ok(Sent { revision, receipts: BTreeSet::new() })
+    }
+
+    /// Returns the update with the entries that the node lacks, and the receipts for those of `certs` that it lacks.
+    pub(super) fn next(
+        &mut self,
+        context: &ManagerContext,
+        node: &SpiffeId,
+        certs: &[CertId],
+    ) -> Result<Option<v1::Journal>, Diagnostic> {
+        let found = read(context, |view| {
+            let Some(complete_from) = journal::complete_from(view)? else { return Ok(None) };
+            let mut receipts = Vec::new();
+            for cert in certs.iter().filter(|cert| !self.receipts.contains(cert)) {
+                receipts.extend(journal::receipt_for(view, node, cert)?);
+            }
+            Ok(Some((
+                complete_from,
+                certus_ca::epoch(view)?,
+                journal::after(view, self.revision.unwrap_or(0))?,
+                receipts,
+            )))
+        })?;
+        let Some((complete_from, mut reached, rows, receipts)) = found else { return Ok(None) };
+        if self.revision.is_some() && rows.is_empty() && receipts.is_empty() {
+            return Ok(None);
+        }
+        let seal = seal(context)?;
+        reached.revision = reached.revision.max(self.revision.unwrap_or(0));
+        let update = v1::Journal {
+            cluster: seal.id.clone(),
+            reached: Some(epoch_to_wire(reached)),
+            complete_from: Some(epoch_to_wire(complete_from)),
+            heard_at: context.state.now().secs(),
+            entries: rows
+                .iter()
+                .map(|row| seal.entry(&row.entry))
+                .collect::<Result<_, _>>()
+                .map_err(|error| error.explain())?,
+            receipts: receipts
+                .iter()
+                .map(|receipt| seal.receipt(receipt))
+                .collect::<Result<_, _>>()
+                .map_err(|error| error.explain())?,
+        };
+        self.revision = Some(reached.revision);
+        if !receipts.is_empty() {
+            let current: BTreeSet<&CertId> = certs.iter().collect();
+            self.receipts.retain(|cert| current.contains(cert));
+            self.receipts.extend(receipts.iter().map(|receipt| receipt.cert));
+        }
+        Ok(Some(update))
+    }
+}

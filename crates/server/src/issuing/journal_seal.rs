@@ -1,0 +1,116 @@
+//! Seals the withdrawals and receipts that nodes keep, so that a node can neither read nor forge one.
+
+use certus_ca::format::{decode_entry, decode_receipt, encode_entry, encode_receipt};
+use certus_ca::{CertOrigin, JournalEntry, Receipt};
+use certus_pki::{ClusterName, Sha256};
+use certus_wire::{epoch_to_wire, v1};
+
+use crate::keys::sealing::{Purpose, SealingKey};
+use crate::keys::{KeysError, ManagerDir};
+
+/// Plaintexts are padded to a multiple of this, so that a length does not tell one name from another.
+const PADDED_TO: usize = 64;
+/// The length of a slot, and of the cluster's id.
+const ID_BYTES: usize = 16;
+
+/// The cluster key, for this purpose.
+pub(crate) struct JournalSeal {
+    key: SealingKey,
+    cluster: ClusterName,
+    /// See `Journal.cluster` in the protocol.
+    pub(crate) id: Vec<u8>,
+}
+
+impl JournalSeal {
+    pub(crate) fn of(dir: &ManagerDir, cluster: &ClusterName) -> Result<JournalSeal, KeysError> {
+        JournalSeal::new(dir.cluster_key()?, cluster.clone())
+    }
+
+    fn new(key: SealingKey, cluster: ClusterName) -> Result<JournalSeal, KeysError> {
+        let mut seal = JournalSeal { key, cluster, id: Vec::new() };
+        seal.id = seal.slot(b"cluster")?;
+        Ok(seal)
+    }
+
+    pub(crate) fn entry(&self, entry: &JournalEntry) -> Result<v1::Sealed, KeysError> {
+        let subject =
+            [&entry.withdrawal.subject().as_bytes()[..], &entry.epoch.generation.to_be_bytes()].concat();
+        let epoch = Some(epoch_to_wire(entry.epoch));
+        Ok(v1::Sealed {
+            slot: self.slot(&subject)?,
+            epoch,
+            data: self.seal(encode_entry(entry))?,
+            ..v1::Sealed::default()
+        })
+    }
+
+    pub(crate) fn receipt(&self, receipt: &Receipt) -> Result<v1::Sealed, KeysError> {
+        Ok(v1::Sealed {
+            slot: receipt.cert.serial.as_bytes().to_vec(),
+            epoch: None,
+            data: self.seal(encode_receipt(receipt))?,
+            not_after: receipt.not_after.secs(),
+            is_own: matches!(receipt.origin, CertOrigin::Token { .. } | CertOrigin::Rule(_)),
+        })
+    }
+
+    /// Returns `None` unless a manager of this cluster has sealed an entry that this version knows.
+    pub(crate) fn open_entry(&self, sealed: &v1::Sealed) -> Option<JournalEntry> {
+        decode_entry(&self.open(&sealed.data)?).ok()
+    }
+
+    /// Does the same for a receipt.
+    pub(crate) fn open_receipt(&self, sealed: &v1::Sealed) -> Option<Receipt> {
+        decode_receipt(&self.open(&sealed.data)?).ok()
+    }
+
+    fn slot(&self, of: &[u8]) -> Result<Vec<u8>, KeysError> {
+        Ok(self.key.derived_secret("certus journal slot", of, &[]).map_err(KeysError::Seal)?[..ID_BYTES]
+            .to_vec())
+    }
+
+    /// Pads as ISO/IEC 7816-4 does.
+    fn seal(&self, mut plain: Vec<u8>) -> Result<Vec<u8>, KeysError> {
+        plain.push(0x80);
+        plain.resize(plain.len().next_multiple_of(PADDED_TO), 0);
+        self.key
+            .seal(Purpose::Journal, &self.cluster, &Sha256::from_bytes([0; 32]), &plain)
+            .map_err(KeysError::Seal)
+    }
+
+    fn open(&self, sealed: &[u8]) -> Option<Vec<u8>> {
+        let plain =
+            self.key.open(Purpose::Journal, &self.cluster, &Sha256::from_bytes([0; 32]), sealed).ok()?;
+        Some(plain[..plain.iter().rposition(|byte| *byte != 0)?].to_vec())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use certus_ca::{BlockTarget, Withdrawal};
+    use certus_pki::{Epoch, UnixTime};
+
+    use super::*;
+
+    #[test]
+    fn a_node_can_neither_read_nor_forge_an_entry() {
+        let [own, other] = [(); 2]
+            .map(|()| JournalSeal::new(SealingKey::generate().unwrap(), "prod".parse().unwrap()).unwrap());
+        let entry = |address: &str, generation| JournalEntry {
+            epoch: Epoch { generation, revision: 7 },
+            at: UnixTime::from_secs(1),
+            withdrawal: Withdrawal::Block { target: BlockTarget::address(address), block: None },
+        };
+        let ann = entry("ann@example.org", 0);
+        let mut sealed = own.entry(&ann).unwrap();
+        assert_eq!(own.open_entry(&sealed), Some(ann.clone()));
+        assert!(!sealed.data.windows(3).any(|part| part == b"ann"));
+        assert_eq!(sealed.data.len(), own.entry(&entry("annabel@example.org", 0)).unwrap().data.len());
+        assert_eq!(sealed.slot, own.entry(&ann).unwrap().slot);
+        assert_ne!(sealed.slot, own.entry(&entry("ann@example.org", 1)).unwrap().slot);
+        assert_ne!(sealed.slot, other.entry(&ann).unwrap().slot, "a guessed address cannot be checked");
+        assert_eq!((other.open_entry(&sealed), own.open_receipt(&sealed)), (None, None));
+        sealed.data[20] ^= 1;
+        assert_eq!(own.open_entry(&sealed), None);
+    }
+}
