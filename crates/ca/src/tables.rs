@@ -64,6 +64,8 @@ pub(crate) const META_FORMER_ROOT: &[u8] = b"former root/";
 pub(crate) const META_UNDONE_ROOT: &[u8] = b"undone root/";
 /// Followed by the id of a token for services that has IP ranges or a secret URL.
 pub(crate) const META_TOKEN_OPTIONS: &[u8] = b"token options/";
+/// Followed by the key of an issuer that has ended.
+pub(crate) const META_ISSUER_END: &[u8] = b"issuer end/";
 /// Followed by the id of a token that has terms.
 pub(crate) const META_TERMS: &[u8] = b"terms/";
 /// Followed by the id of a suspended ACME account.
@@ -406,7 +408,7 @@ pub(crate) mod key {
     }
 
     pub(crate) fn issuer_end(key_hash: &Sha256) -> Vec<u8> {
-        [&b"issuer end/"[..], key_hash.as_bytes()].concat()
+        [META_ISSUER_END, key_hash.as_bytes()].concat()
     }
 
     /// Returns the common prefix of an issuer's certificates. The serial follows.

@@ -1923,6 +1923,9 @@ pub struct Restored {
     /// Missing without a recent restore, and between managers.
     #[prost(message, optional, tag = "4")]
     pub restore: ::core::option::Option<RestoreState>,
+    /// True if the caller changes nothing until more workers have returned their journals.
+    #[prost(bool, tag = "5")]
+    pub is_held: bool,
 }
 /// The trust data that some nodes have retained.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2287,6 +2290,9 @@ pub struct RevocationListSet {
     /// Certificates for `ocsp_key`, one of each issuer of this manager.
     #[prost(bytes = "vec", repeated, tag = "3")]
     pub ocsp_certificates: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+    /// The manager's generation. A node that has not reached it cannot tell yet what a restore has lost.
+    #[prost(uint64, tag = "4")]
+    pub generation: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevocationList {
@@ -3227,6 +3233,9 @@ pub struct ReturnJournalRequest {
     pub journal: ::core::option::Option<Journal>,
     #[prost(bool, tag = "2")]
     pub is_last: bool,
+    /// The newest revocations of a worker that is not on record: it cannot watch, and report them there.
+    #[prost(message, optional, tag = "3")]
+    pub kept: ::core::option::Option<KeptTrust>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReturnJournalReply {
@@ -3280,6 +3289,22 @@ pub struct RestoreState {
     pub unlisted: ::prost::alloc::vec::Vec<UnlistedRevocations>,
     #[prost(message, repeated, tag = "15")]
     pub former: ::prost::alloc::vec::Vec<FormerManager>,
+    #[prost(message, repeated, tag = "16")]
+    pub roots: ::prost::alloc::vec::Vec<ReturnedRoot>,
+    /// The operators who have made changes with rights that were withdrawn, since the last approval.
+    #[prost(string, repeated, tag = "17")]
+    pub intruders: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// A root whose trust had ended after the backup, and that is trusted again.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReturnedRoot {
+    #[prost(bytes = "vec", tag = "1")]
+    pub key_hash: ::prost::alloc::vec::Vec<u8>,
+    #[prost(bool, tag = "2")]
+    pub is_stolen: bool,
+    /// False if a rotation away from it is unfinished.
+    #[prost(bool, tag = "3")]
+    pub is_signing: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Witness {
@@ -3302,12 +3327,12 @@ pub struct RecoveredWithdrawal {
     pub remedy: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Revoked certificates that no list can have, because the key of their issuer was lost with its manager.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnlistedRevocations {
     #[prost(string, tag = "1")]
     pub manager: ::prost::alloc::string::String,
-    #[prost(message, optional, tag = "2")]
-    pub issuer: ::core::option::Option<Issuer>,
+    #[prost(message, repeated, tag = "2")]
+    pub issuers: ::prost::alloc::vec::Vec<Issuer>,
     #[prost(message, optional, tag = "3")]
     pub holders: ::core::option::Option<Names>,
     /// The last expiry among them.
@@ -3348,6 +3373,9 @@ pub struct GiveWayReply {
     pub was_in_service: bool,
     #[prost(bool, tag = "4")]
     pub gives_way: bool,
+    /// The start of its process.
+    #[prost(int64, tag = "5")]
+    pub started_at: i64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

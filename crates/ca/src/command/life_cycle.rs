@@ -315,6 +315,8 @@ pub enum LifeCycleCommand {
         entry: Box<JournalEntry>,
         /// The node.
         reporter: SpiffeId,
+        /// A new one of [`LifeCycleState::salts`](crate::LifeCycleState::salts), if the entry is a manager's compromise.
+        salt: Sha256,
         /// That manager.
         by: SpiffeId,
     },
@@ -330,6 +332,13 @@ pub enum LifeCycleCommand {
     /// Ends the suspension after a restore.
     ApproveRestore {
         /// An admin.
+        by: SpiffeId,
+    },
+    /// Lets the operators of the last restore's backup wait for the nodes.
+    HoldOperators {
+        /// The operator who restores.
+        except: Option<SpiffeId>,
+        /// The restored manager.
         by: SpiffeId,
     },
     /// Makes the last restore a drill.
@@ -366,6 +375,7 @@ impl LifeCycleCommand {
             LifeCycleCommand::RecoverWithdrawal { .. }
             | LifeCycleCommand::RecordWitness { .. }
             | LifeCycleCommand::ApproveRestore { .. }
+            | LifeCycleCommand::HoldOperators { .. }
             | LifeCycleCommand::BeginDrill { .. } => Some(Feature::Journal),
             _ => Some(Feature::LifeCycle),
         }
@@ -411,6 +421,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::RecoverWithdrawal { by, .. }
             | LifeCycleCommand::RecordWitness { by, .. }
             | LifeCycleCommand::ApproveRestore { by }
+            | LifeCycleCommand::HoldOperators { by, .. }
             | LifeCycleCommand::BeginDrill { by }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }

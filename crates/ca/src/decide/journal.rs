@@ -10,14 +10,15 @@ use crate::format::Document;
 use crate::limits::{JOURNAL_BYTES_MAX, JOURNAL_ENTRY_BYTES_MAX, JOURNAL_ENTRY_OVERHEAD};
 use crate::read::{self, AnyToken, Credential, journal};
 use crate::record::{
-    AdmissionRule, Allowance, Block, CertRecord, JournalEntry, JournalHead, JournalRow, NodeRecord,
-    NodeState, Remainder, RuleRecord, ServiceAccount, Withdrawal, WorkloadRule,
+    AdmissionRule, Allowance, Block, CertRecord, IssuerEnd, JournalEntry, JournalHead, JournalRow,
+    NodeRecord, NodeState, Remainder, RuleRecord, ServiceAccount, Withdrawal, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
-    META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_JOURNAL_HEAD, META_LIFE_CYCLE,
-    META_POLICY, META_ROLE_IN_SUBJECT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT, META_SERVICE_TOKEN,
-    META_SUSPENSION, META_TERMS, META_TOKEN_OPTIONS, META_WORKLOAD_RULE, decode, get, key,
+    META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_ISSUER_END, META_JOURNAL_HEAD,
+    META_LIFE_CYCLE, META_POLICY, META_ROLE_IN_SUBJECT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT,
+    META_SERVICE_TOKEN, META_SUSPENSION, META_TERMS, META_TOKEN_OPTIONS, META_WORKLOAD_RULE, decode, get,
+    key,
 };
 
 /// The rows that together hold the rights of one subject.
@@ -32,6 +33,8 @@ enum Rights {
     Settings,
     AdoptedCa,
     Root,
+    RootEnded([u8; 32]),
+    Issuer([u8; 32]),
 }
 
 impl Rights {
@@ -42,6 +45,8 @@ impl Rights {
         match table {
             Table::Nodes if has(&key::role(Role::Client)) => Some(Rights::Grant(row.to_vec())),
             Table::Tokens => token(),
+            Table::Roots => row.last_chunk().copied().map(Rights::RootEnded),
+            Table::Meta if has(META_ISSUER_END) => row.last_chunk().copied().map(Rights::Issuer),
             Table::Meta if has(META_SUSPENSION) => Rights::of(
                 table,
                 row.get(META_SUSPENSION.len()..row.len().checked_sub(1 + size_of::<u64>())?)?,
@@ -116,6 +121,18 @@ impl Rights {
             }
             Rights::AdoptedCa => read::adopted_ca(view)?
                 .map(|ca| Withdrawal::AdoptedCa { root: Some(Sha256::of(&ca.root_der)) }),
+            Rights::RootEnded(root) => {
+                let root = Sha256::from_bytes(*root);
+                let is_stolen = view.get(Table::Meta, &key::former_root(&root))?.is_none();
+                read::root(view, &root)?
+                    .filter(|record| !record.active)
+                    .map(|_| Withdrawal::RootEnded { root, is_stolen })
+            }
+            Rights::Issuer(issuer) => {
+                let issuer = Sha256::from_bytes(*issuer);
+                let end = get::<IssuerEnd>(view, Table::Meta, &key::issuer_end(&issuer))?;
+                end.filter(|end| end.distrusted).map(|_| Withdrawal::Issuer { issuer })
+            }
             Rights::Root => read::signing_root(view)?.map(|root| Withdrawal::Root { signing: root.key_hash }),
         })
     }
@@ -164,6 +181,8 @@ fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
         | Withdrawal::Account { .. }
         | Withdrawal::Token { .. }
         | Withdrawal::Settings { .. }
+        | Withdrawal::RootEnded { .. }
+        | Withdrawal::Issuer { .. }
         | Withdrawal::Root { .. } => None,
     }
 }
@@ -189,9 +208,13 @@ pub(super) fn note_withdrawals(change_set: &mut ChangeSet<'_>) -> Result<(), Sto
             (Some(before), None) => after_deletion(before),
             (None, Some(new)) => {
                 // What is new takes nothing away, but it may cancel an entry.
-                let counts =
-                    matches!(new, Withdrawal::Block { .. } | Withdrawal::Token { is_revoked: true, .. })
-                        || journal::row(view, &new.subject(), generation)?.is_some();
+                let counts = matches!(
+                    new,
+                    Withdrawal::Block { .. }
+                        | Withdrawal::Token { is_revoked: true, .. }
+                        | Withdrawal::RootEnded { .. }
+                        | Withdrawal::Issuer { .. }
+                ) || journal::row(view, &new.subject(), generation)?.is_some();
                 counts.then_some(new)
             }
             (_, after) => after,

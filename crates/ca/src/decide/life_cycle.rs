@@ -78,11 +78,16 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::ConfirmKept { revocations, distrusted, .. } => {
             restored::confirm_kept(change_set, revocations, distrusted, by)?
         }
-        LifeCycleCommand::RecoverWithdrawal { entry, .. } => recovered::withdrawal(change_set, entry, by)?,
+        LifeCycleCommand::RecoverWithdrawal { entry, salt, .. } => {
+            recovered::withdrawal(change_set, entry, *salt, by)?
+        }
         LifeCycleCommand::RecordWitness { witness, receipts, .. } => {
             restored::record_witness(change_set, witness.as_ref(), receipts, by)?
         }
         LifeCycleCommand::ApproveRestore { .. } => restored::approve(change_set, by)?,
+        LifeCycleCommand::HoldOperators { except, .. } => {
+            restored::hold_operators(change_set, except.clone(), by)?
+        }
         LifeCycleCommand::BeginDrill { .. } => restored::begin_drill(change_set, by)?,
         LifeCycleCommand::RecordBackup { .. } => {
             change_set.require_manager(by)?;
@@ -204,6 +209,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
             receipts: receipts.len() as u64,
         },
         Command::ApproveRestore { .. } => LifeCycleEvent::RestoreApproved,
+        Command::HoldOperators { except, .. } => LifeCycleEvent::OperatorsHeld { except: except.clone() },
         Command::BeginDrill { .. } => LifeCycleEvent::DrillBegun,
         Command::RecordBackup { .. } => LifeCycleEvent::BackupMade,
         Command::RecordRefusal { call, why, .. } => LifeCycleEvent::CallRefused { call, why },

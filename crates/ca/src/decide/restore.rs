@@ -63,9 +63,12 @@ fn enter_generation(
             data_at,
             is_pending: backup_made_at.is_some() || before.as_ref().is_some_and(|before| before.is_pending),
             approved_revision: to.revision,
-            is_drill: backup_made_at.is_none() && before.is_some_and(|before| before.is_drill),
+            is_drill: backup_made_at.is_none() && before.as_ref().is_some_and(|before| before.is_drill),
             former: managers.map(|manager| (manager.node, manager.address)).collect(),
             witnesses: Vec::new(),
+            holds_operators: false,
+            restored_by: None,
+            intruders: Vec::new(),
         };
         change_set.put(Table::Meta, key::restore(generation), &restore);
     }

@@ -122,6 +122,13 @@ pub(super) fn finish(
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
     change_set.require_active(by)?;
+    end_former_root(change_set, signing)?;
+    change_set.audit(Some(by.clone()), Event::RootRotationFinished { root: *signing }, None);
+    Ok(Reply::RootsReplaced { signing: *signing, revision: change_set.next_revision(), tokens: 0 })
+}
+
+/// Ends the trust in the root that `signing` replaces.
+pub(super) fn end_former_root(change_set: &mut ChangeSet<'_>, signing: &Sha256) -> Result<(), Abort> {
     let (mut rotation, former) = unfinished_rotation(change_set, signing)?;
     let signing = rotation.signing;
     rotation.trusted = rotation.trusted.without_expired(change_set.at);
@@ -129,9 +136,7 @@ pub(super) fn finish(
     rotation.replaced = None;
     rotation.before = None;
     retire_by_plan(change_set, former);
-    put_rotation(change_set, &rotation)?;
-    change_set.audit(Some(by.clone()), Event::RootRotationFinished { root: signing }, None);
-    Ok(Reply::RootsReplaced { signing, revision: change_set.next_revision(), tokens: 0 })
+    put_rotation(change_set, &rotation)
 }
 
 /// Makes the rotation due. The leader finishes it once no certificate needs the former root.

@@ -17,6 +17,8 @@ persist_enum!(Withdrawal, "withdrawal" {
     8 = Settings { leaf_lifetime, operator_lifetime, recover_within, has_role };
     9 = AdoptedCa { root };
     10 = Root { signing };
+    11 = RootEnded { root, is_stolen };
+    12 = Issuer { issuer };
 });
 
 persist_enum!(CertOrigin, "origin of a certificate" {
@@ -33,7 +35,8 @@ persist_struct! {
     JournalRow { entry, position, is_recovered }
     JournalHead { bytes, complete_from }
     Receipt { node, cert, issued_at, not_after, origin }
-    Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses }
+    Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, holds_operators, restored_by,
+        intruders }
     Witness { node, heard_at, is_complete }
 }
 

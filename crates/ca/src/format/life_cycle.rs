@@ -46,10 +46,11 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     81 = Unblock { target, by };
     82 = RecordAddresses { subject, addresses, by };
     83 = ConfirmIncidents { kind, incidents, unchanged_since, by };
-    90 = RecoverWithdrawal { entry, reporter, by };
+    90 = RecoverWithdrawal { entry, reporter, salt, by };
     91 = RecordWitness { witness, receipts, by };
     92 = ApproveRestore { by };
     93 = BeginDrill { by };
+    94 = HoldOperators { except, by };
 });
 
 persist_enum!(LifeCycleEvent, "event of the life cycle" {
@@ -91,6 +92,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     91 = WitnessRecorded { node, receipts };
     92 = RestoreApproved;
     93 = DrillBegun;
+    94 = OperatorsHeld { except };
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });

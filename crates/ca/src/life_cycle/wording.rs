@@ -7,7 +7,7 @@ const RENEW_SERVICES: &str = "run each ACME client with its option to force a re
 const RESTART_PODS: &str =
     "restart these pods, so that they get new certificates: kubectl delete pod -n NAMESPACE NAME";
 const SIGN_AGAIN: &str =
-    "issue each again, and install it: certus cert sign --cluster, or certus cert issue --cluster";
+    "issue those by hand again, and install them: certus cert sign --cluster, or certus cert issue --cluster";
 const NEW_ROOT_FILE: &str =
     "give other programs the current roots: certus cluster bundle --output ca.crt --force";
 

@@ -5,8 +5,8 @@ use certus_pki::{CertId, Certificate, Epoch, NodeId, Role, Sha256, SpiffeId, Uni
 
 use super::{admission, cert, epoch, node, restored_copy, revocation, service_cert, terms, token};
 use crate::record::{
-    AccountId, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow, NodeState, Receipt,
-    Restore, ServiceHolder, WorkloadRule,
+    AccountId, BlockTarget, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow,
+    NodeState, Receipt, Restore, ServiceHolder, Withdrawal, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -176,6 +176,13 @@ pub fn has_receipts(view: &dyn View, worker: &SpiffeId) -> Result<bool, StoreErr
     Ok(!receipts(view, Some(worker), UnixTime::default())?.is_empty())
 }
 
+/// Returns true if a worker has joined after the backup, as its receipts show, and was not withdrawn.
+pub fn is_known_by_receipt(view: &dyn View, worker: &SpiffeId) -> Result<bool, StoreError> {
+    let is_withdrawn = super::block(view, &BlockTarget::Id(worker.clone()))?.is_some()
+        || !about(view, &Withdrawal::Keys { node: worker.clone() }.subject())?.is_empty();
+    Ok(node(view, worker)?.is_none() && !is_withdrawn && has_receipts(view, worker)?)
+}
+
 /// Returns true if a receipt or the node's record says by which right it has the unrecorded certificate `id`.
 pub fn is_origin_known(view: &dyn View, holder: &SpiffeId, id: &CertId) -> Result<bool, StoreError> {
     if recorded_receipt(view, holder, id)?.is_some() || admission(view, holder)?.is_some() {
@@ -206,6 +213,18 @@ pub fn not_returned(view: &dyn View, restore: &Restore) -> Result<Vec<SpiffeId>,
         }
     }
     Ok(all)
+}
+
+/// Returns the trusted roots that a lost command had ended, each with true if its key was stolen.
+pub fn returned_roots(view: &dyn View) -> Result<Vec<(Sha256, bool)>, StoreError> {
+    let mut returned = Vec::new();
+    for root in super::roots(view)?.into_iter().filter(|root| root.active).map(|root| root.key_hash) {
+        let ends = about(view, &Withdrawal::RootEnded { root, is_stolen: false }.subject())?;
+        let is_stolen =
+            ends.iter().any(|entry| entry.withdrawal == Withdrawal::RootEnded { root, is_stolen: true });
+        returned.extend((!ends.is_empty()).then_some((root, is_stolen)));
+    }
+    Ok(returned)
 }
 
 /// The credentials that only a restore suspends.

@@ -83,6 +83,18 @@ pub enum Withdrawal {
         /// The key of the root that signs.
         signing: Sha256,
     },
+    /// The trust in a root has ended.
+    RootEnded {
+        /// The root's key.
+        root: Sha256,
+        /// True if it was replaced as compromised.
+        is_stolen: bool,
+    },
+    /// An issuer was distrusted.
+    Issuer {
+        /// The issuer's key.
+        issuer: Sha256,
+    },
 }
 
 impl Withdrawal {
@@ -103,6 +115,8 @@ impl Withdrawal {
             Withdrawal::Settings { .. } => "settings".to_owned(),
             Withdrawal::AdoptedCa { .. } => "adopted CA".to_owned(),
             Withdrawal::Root { .. } => "root".to_owned(),
+            Withdrawal::RootEnded { root, .. } => format!("root {root}"),
+            Withdrawal::Issuer { issuer } => format!("issuer {issuer}"),
         };
         Sha256::of(name.as_bytes())
     }
@@ -146,6 +160,13 @@ impl fmt::Display for Withdrawal {
             }
             Withdrawal::Settings { .. } => f.write_str("lifetimes or settings of the cluster were changed"),
             Withdrawal::AdoptedCa { .. } => f.write_str("the adopted CA was distrusted"),
+            Withdrawal::RootEnded { root, is_stolen: true } => {
+                write!(f, "the root {} was reported as stolen", root.short())
+            }
+            Withdrawal::RootEnded { root, .. } => {
+                write!(f, "the trust in the root {} was ended", root.short())
+            }
+            Withdrawal::Issuer { issuer } => write!(f, "the issuer {} was distrusted", issuer.short()),
             Withdrawal::Root { signing } => write!(f, "the root was replaced by {}", signing.short()),
         }
     }
@@ -262,6 +283,12 @@ pub struct Restore {
     pub former: Vec<(SpiffeId, String)>,
     /// The nodes that know the most of the lost time, the best first.
     pub witnesses: Vec<Witness>,
+    /// True if the operators of the backup wait for the nodes: one of them may have been removed.
+    pub holds_operators: bool,
+    /// The operator who had the backup and its passphrase, and does not wait.
+    pub restored_by: Option<SpiffeId>,
+    /// The operators who have made changes with rights that were withdrawn, since the last approval.
+    pub intruders: Vec<SpiffeId>,
 }
 
 /// A node that has returned its journal.

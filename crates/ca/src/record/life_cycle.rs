@@ -143,6 +143,11 @@ pub enum LifeCycleEvent {
     RestoreApproved,
     /// A restore was made a drill.
     DrillBegun,
+    /// The operators of a restored backup wait for the nodes.
+    OperatorsHeld {
+        /// The operator who has restored it.
+        except: Option<SpiffeId>,
+    },
     /// A company's certificate for a root was recorded.
     RootSigned {
         /// The root.

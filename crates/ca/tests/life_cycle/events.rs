@@ -425,7 +425,7 @@ impl World {
         self.model.go_back(backup.record.clone(), &backup.keeper.name);
         self.begin_generation(Some(backup.made_at))?;
         self.renew(&backup.keeper.name)?;
-        // No node has reported yet: traffic goes on, and what was revoked stays out. The two worlds have the journal.
+        // No node has reported yet: traffic goes on, and what was revoked stays out.
         self.apply(LifeCycleCommand::ApproveRestore { by: self.keeper() })?;
         self.check()?;
         if !self.model.may_renew(ADMIN) {
@@ -543,7 +543,7 @@ impl World {
                 }
                 (Subject::Verifier, Outcome::RootOffline) => self.bring_root_online()?,
                 // The thief of this test neither changes terms nor steals a machine, and no worker keeps a verifier's files.
-                (_, Outcome::Changed | Outcome::StillOpen | Outcome::LosesWorker) => {}
+                (_, Outcome::Changed | Outcome::StillOpen | Outcome::LosesWorker | Outcome::Unrecorded) => {}
                 // Its nodes have no addresses, and its chains have room for all roots but an undone one.
                 (Subject::Holder(HolderKind::Manager), Outcome::Revoked) | (_, Outcome::LosesRoot) => {}
                 // `finish` tries this remedy.

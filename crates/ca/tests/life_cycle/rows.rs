@@ -185,6 +185,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
             }
             LifeCycleCommand::RecoverWithdrawal { .. } => Place::Absent("the property of two worlds has it"),
             LifeCycleCommand::RecordBackup { .. }
+            | LifeCycleCommand::HoldOperators { .. }
             | LifeCycleCommand::BeginDrill { .. }
             | LifeCycleCommand::SetNodeSubject { .. }
             | LifeCycleCommand::SetWebhook { .. }

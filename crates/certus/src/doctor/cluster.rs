@@ -19,7 +19,9 @@ const BEHIND_ENTRIES: u64 = 1_000;
 /// Findings of one kind that are shown.
 pub(super) const NAMED_MAX: usize = 20;
 /// The alarms of the check `renewals`. Without a webhook that works, nobody may learn of the others.
-const RENEWALS: [Kind; 19] = [
+const RENEWALS: [Kind; 21] = [
+    Kind::StolenRoot,
+    Kind::FormerRoot,
     Kind::FormerManager,
     Kind::RestoreWaits,
     Kind::RevocationsLost,

@@ -93,8 +93,9 @@ pub(crate) fn note_lists(context: &Context, behind: &[String], removed: &[String
 pub(crate) fn final_list(manager: &str) -> String {
     format!(
         "{manager} was removed or has lost a key, so the revocation list of its retiring issuer cannot grow: nginx and other programs \
-         that read such lists accept what was revoked since, until it expires. Nodes and OCSP know the revocation. If it was removed, this \
-         ends the issuer, and much else that --dry-run shows: certus manager remove {manager} --compromised"
+         that read such lists accept what was revoked since, until it expires. Nodes and OCSP know the revocation. If a restore \
+         has lost it, this ends the issuer: certus approve --restored --distrust {manager}. If it was removed and has not joined again, \
+         this does, with much else that --dry-run shows: certus manager remove {manager} --compromised"
     )
 }
 

@@ -83,7 +83,7 @@ impl RestorePlan {
     pub fn distrust(&mut self, digits: &str, unlisted: &[v1::UnlistedRevocations]) -> Result<(), Diagnostic> {
         let of_manager = unlisted.iter().filter(|one| one.manager.ends_with(&format!("/{digits}")));
         let kept = v1::KeptTrust {
-            distrusted: of_manager.filter_map(|one| one.issuer.clone()).collect(),
+            distrusted: of_manager.flat_map(|one| one.issuers.clone()).collect(),
             ..Default::default()
         };
         let issuers = kept_from_wire(&kept).map_err(|error| error.explain())?.distrusted;

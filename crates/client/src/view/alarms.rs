@@ -400,6 +400,10 @@ impl Found<'_> {
         self.of_cluster(Kind::RevocationsLost, lost, None);
         if let Some(state) = &status.restore {
             self.of_cluster(Kind::RestoreWaits, restore::waits(state), None);
+            for one in &state.roots {
+                let kind = if one.is_stolen { Kind::StolenRoot } else { Kind::FormerRoot };
+                self.add(kind, vec![format::short_hash(&one.key_hash)], true, restore::returned_root(one));
+            }
             for one in &state.unlisted {
                 self.add(Kind::NotListed, vec![short_node(&one.manager)], true, restore::unlisted(one));
             }

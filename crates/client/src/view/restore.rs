@@ -3,7 +3,7 @@
 use certus_pki::{Diagnostic, error_code, escape};
 use certus_wire::v1;
 
-use super::format::{at, count, named, short_node};
+use super::format::{at, count, named, short_hash, short_node};
 
 /// Explains why an admin has to run `approve --restored`, if one has to.
 pub fn waits(restore: &v1::RestoreState) -> Option<Diagnostic> {
@@ -25,13 +25,28 @@ pub fn waits(restore: &v1::RestoreState) -> Option<Diagnostic> {
 pub fn unlisted(one: &v1::UnlistedRevocations) -> Diagnostic {
     let manager = short_node(&one.manager);
     let message = format!(
-        "nginx and other programs that read revocation lists accept {} until {}: only the lost manager {manager} could list them",
+        "nginx and other programs that read revocation lists may accept {} until {}: only the lost manager {manager} could list them",
         listed(one.holders.as_ref()),
         at(one.until).date()
     );
     Diagnostic::new(error_code::NOT_LISTED, message).hint(format!(
-        "to end that, with all else that {manager} has signed: certus approve --restored --distrust {manager}"
+        "to end that, and every other certificate from {manager}: certus approve --restored --distrust {manager}"
     ))
+}
+
+/// Explains a root that the restore has brought back.
+pub fn returned_root(one: &v1::ReturnedRoot) -> Diagnostic {
+    let root = short_hash(&one.key_hash);
+    let (what, hint) = match (one.is_stolen, one.is_signing) {
+        (true, _) => ("reported as stolen", "replace it at once: certus cluster root rotate --compromised"),
+        (false, true) => ("ended", "replace it again: certus cluster root rotate, then --finish"),
+        (false, false) => ("ended", "end it again: certus cluster root rotate --finish"),
+    };
+    Diagnostic::new(
+        error_code::RESTORE_WAITS,
+        format!("the root {root} was {what} after the backup, and is trusted again"),
+    )
+    .hint(hint)
 }
 
 /// Explains a manager from before the restore that has answered.

@@ -139,6 +139,8 @@ fn place(kind: Kind) -> (&'static str, &'static str) {
         | Kind::OlderData
         | Kind::FormerManager
         | Kind::NotListed
+        | Kind::StolenRoot
+        | Kind::FormerRoot
         | Kind::TokenFails
         | Kind::ReviewFails
         | Kind::SignatureNeeded

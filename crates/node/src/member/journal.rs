@@ -76,11 +76,17 @@ impl Journal {
         self.save().await;
     }
 
-    /// Returns to the managers what they lack. Returns false if that is nothing.
-    pub(crate) async fn give_back(&mut self, api: &Api) -> Result<bool, ApiError> {
+    /// Returns to the managers what they lack. Returns false if that is nothing. `kept` is for managers that do not know
+    /// this node.
+    pub(crate) async fn give_back(
+        &mut self,
+        api: &Api,
+        kept: Option<v1::KeptTrust>,
+    ) -> Result<bool, ApiError> {
         let Some(head) = self.head() else { return Ok(false) };
         let send = async |journal: v1::Journal, is_last| {
-            let request = v1::ReturnJournalRequest { journal: Some(journal), is_last };
+            let kept = kept.clone().filter(|_| journal.entries.is_empty() && journal.receipts.is_empty());
+            let request = v1::ReturnJournalRequest { journal: Some(journal), is_last, kept };
             api.node(async |mut node| node.return_journal(request).await).await
         };
         let first = send(head.clone(), false).await?;

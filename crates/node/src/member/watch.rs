@@ -8,6 +8,7 @@ use certus_client::api::{Api, ApiError, WatchStream};
 use certus_client::skew::ClockCheck;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::renewal::backoff_secs;
+use certus_pki::{Bundle, KeptTrust, Revocation};
 use certus_pki::{CertId, Delta, Epoch, Feature, Features, UnixTime, defaults, error_code};
 use certus_runtime::clock::{duration, jitter, wait};
 use certus_tls::{Credentials, Holder};
@@ -99,7 +100,9 @@ pub(crate) async fn run(
         };
         // Restored managers ask for the journal, or do not know this node.
         if !attempts.received && !error.is_passing() && !error.says_revoked() {
-            match stop.run_until_cancelled(journal.give_back(&api)).await {
+            let is_unknown = error.explain().code == error_code::UNKNOWN_NODE;
+            let kept = is_unknown.then(|| newest_revocations(credentials.current().bundle()));
+            match stop.run_until_cancelled(journal.give_back(&api, kept)).await {
                 Some(Ok(true)) => continue,
                 Some(Err(error)) => tracing::debug!(why = %error.explain(), "the journal was not returned"),
                 Some(Ok(false)) | None => {}
@@ -124,6 +127,14 @@ pub(crate) async fn run(
         api.redial();
     }
     journal.save_all().await;
+}
+
+/// Returns the revocations that a backup is most likely to lack.
+fn newest_revocations(bundle: &Bundle) -> v1::KeptTrust {
+    let mut all: Vec<Revocation> = bundle.revocations().copied().collect();
+    all.sort_by_key(|revocation| std::cmp::Reverse(revocation.at));
+    all.truncate(KEPT_AT_ONCE);
+    kept_to_wire(&KeptTrust::default().with_revocations(all))
 }
 
 /// The state that one attempt to watch passes to the next.

@@ -20,9 +20,9 @@ use tonic::{Code, Status};
 use tower::{Layer, Service};
 use tracing::{info, warn};
 
-use super::Caller;
 use super::authorise::{self, CallerRights};
 use super::raft_sender::is_newer_than_state;
+use super::{Caller, restored};
 use crate::context::ManagerContext;
 use crate::issuing::unknown_certificates::{OnRecord, UnknownCertificates};
 use crate::state::replicated_state::StateError;
@@ -190,6 +190,13 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
                     && context.unknown_certificates.kept.has_revoked(view, &peer.peer.cert)?
                 {
                     return Ok(Err(reported_as_revoked(&identity)));
+                }
+                if let Some(authorise::Requirement::Grant(needed)) = authorise::requirement(call)
+                    && needed > Grant::Read
+                    && record.as_ref().is_some_and(|record| record.grant >= needed)
+                    && restored::holds(view, context, &identity)?
+                {
+                    return Ok(Err(restored::held()));
                 }
                 caller_rights(view, context, identity, &peer.peer, record)
             });

@@ -4,9 +4,10 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use certus_ca::store::{StoreError, View};
 use certus_ca::{BlockTarget, JournalEntry, Withdrawal, Witness, journal};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Feature, Reason, Role, SpiffeId};
+use certus_pki::{Feature, SpiffeId, error_code};
 use certus_wire::status::explanation_to_wire;
 use certus_wire::{cert_id_to_wire, names, v1};
 
@@ -39,7 +40,7 @@ pub(super) fn here(context: &ManagerContext) -> Result<v1::Restored, Diagnostic>
             certs,
             more,
             reports: context.unknown_certificates.kept.list(view, now)?,
-            restore: None,
+            ..v1::Restored::default()
         })
     });
     read.map_err(|error| error.explain())
@@ -91,6 +92,7 @@ pub(super) fn state(
             is_pending: restore.is_pending,
             is_drill: restore.is_drill,
             recovered: recovered.len() as u64,
+            intruders: restore.intruders.iter().map(ToString::to_string).collect(),
             first_recovered: recovered.iter().take(LISTED_MAX).map(|row| describe(&row.entry)).collect(),
             ..v1::RestoreState::default()
         };
@@ -103,6 +105,14 @@ pub(super) fn state(
                     is_complete,
                 });
             }
+        }
+        let signing = certus_ca::signing_root(view)?.map(|root| root.key_hash);
+        for (root, is_stolen) in journal::returned_roots(view)? {
+            state.roots.push(v1::ReturnedRoot {
+                key_hash: root.as_bytes().to_vec(),
+                is_stolen,
+                is_signing: signing == Some(root),
+            });
         }
         if restore.is_pending {
             let waiting = journal::waiting(view, now)?;
@@ -125,13 +135,37 @@ pub(super) fn state(
     }))
 }
 
+/// Returns true if `operator` must not change anything yet: a node may still say that she was removed after the backup.
+pub(super) fn holds(
+    view: &dyn View,
+    context: &ManagerContext,
+    operator: &SpiffeId,
+) -> Result<bool, StoreError> {
+    let restore = journal::restore_of(view, context.publisher.current().epoch().generation)?;
+    let Some(restore) = restore.filter(|restore| restore.is_pending && restore.holds_operators) else {
+        return Ok(false);
+    };
+    let is_from_backup =
+        certus_ca::node(view, operator)?.is_some_and(|record| record.admitted_at < restore.at);
+    let have_all_called =
+        !restore.witnesses.is_empty() && context.former_managers.started.elapsed() >= NODES_RETURN_WITHIN;
+    if !is_from_backup || have_all_called || restore.restored_by.as_ref() == Some(operator) {
+        return Ok(false);
+    }
+    Ok(journal::not_returned(view, &restore)?
+        .iter()
+        .any(|worker| context.presence.connected_since(worker).is_none()))
+}
+
+/// Returns the refusal for an operator whom a restore [`holds`].
+pub(super) fn held() -> Diagnostic {
+    let message = "the managers were restored, and operators from the backup change nothing until the workers have said who was removed since";
+    Diagnostic::new(error_code::RESTORE_WAITS, message)
+        .hint("start the workers, and try again in a minute. Without workers, on a manager's machine: certus cluster operators create --data-dir DIR")
+}
+
 fn describe(entry: &JournalEntry) -> v1::RecoveredWithdrawal {
     let remedy = match &entry.withdrawal {
-        Withdrawal::Block { target: BlockTarget::Id(node), block: Some(block) }
-            if node.role == Role::Manager && block.reason == Reason::KeyCompromise =>
-        {
-            Some(format!("run again: certus manager remove {} --compromised", node.id))
-        }
         Withdrawal::AdmissionRule { name, left: Some(left) } if left.incidents.is_empty() => {
             Some(format!("its former version is removed; add the current one: certus admit add {name} …"))
         }
@@ -141,12 +175,9 @@ fn describe(entry: &JournalEntry) -> v1::RecoveredWithdrawal {
             Some("the account is ended; give its client a new token: certus token create --service".to_owned())
         }
         Withdrawal::Account { left: Some(_), .. } => Some("after a check: certus acme confirm --unchanged-since TIME".to_owned()),
-        Withdrawal::Grant { node, .. } | Withdrawal::Keys { node } if node.role == Role::Client => {
-            Some(format!("check what was done in this name since the restore: certus cluster audit --node {}", node.id))
-        }
         Withdrawal::Root { .. } => Some(
-            "the former root signs again, and other programs that trust only the new one refuse the cluster. Give them: \
-             certus cluster bundle --output ca.crt --force. Then replace it again: certus cluster root rotate"
+            "that root is lost, and programs refuse the certificates below it: issue those by hand again, and run the ACME clients. \
+             Programs that trust only that root need: certus cluster bundle --output ca.crt --force"
                 .to_owned(),
         ),
         _ => None,

@@ -64,6 +64,8 @@ pub struct RestoreOptions {
     pub dry_run_in: Option<PathBuf>,
     /// True for a drill: the restored manager has no webhook, calls no other manager, and serves no node of the cluster.
     pub is_drill: bool,
+    /// The operator who restores. The others of the backup change nothing until nodes have returned their journals.
+    pub operator: Option<SpiffeId>,
 }
 
 impl RestoreOptions {
@@ -81,6 +83,7 @@ impl RestoreOptions {
             issuer_key: None,
             dry_run_in: None,
             is_drill: false,
+            operator: None,
         }
     }
 }
@@ -117,6 +120,8 @@ pub struct Restored {
     pub had_journal: bool,
     /// True if the backup has valid certificates of ACME clients, of programs, or by hand.
     pub has_other_programs: bool,
+    /// True if it listens at another address than the manager of the backup.
+    pub has_moved: bool,
     trusted: TrustedRoots,
     at: UnixTime,
 }
@@ -183,6 +188,7 @@ impl Restored {
             retiring: started.retiring,
             effects: started.effects,
             waiting: started.waiting,
+            has_moved: started.has_moved,
             had_journal: started.had_journal,
             has_other_programs: started.has_other_programs,
             trusted: started.bundle.trusted_roots().clone(),
@@ -211,9 +217,10 @@ async fn build(
     let state = open_state(dir, clock).await?;
     let started = begin(&state, dir, options, by, backup.made_at).await;
     let closed = state.replica.shutdown().await;
-    let started = started?;
+    let mut started = started?;
     closed.map_err(BackupError::Storage)?;
     if let Some(listen) = options.listen {
+        started.has_moved = dir.listen().ok() != Some(listen);
         dir.write_listen(listen).map_err(BackupError::Keys)?;
         // Move the public port to loopback too: a restore drill must not serve ACME clients with the
         // cluster's keys.

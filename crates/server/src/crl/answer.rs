@@ -1,6 +1,6 @@
 //! Serves CRLs over gRPC: to other managers, to nodes, and to `certus cluster crl`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -64,41 +64,41 @@ impl RevocationLists {
         lost: &[SpiffeId],
     ) -> Result<Vec<v1::UnlistedRevocations>, MaintenanceError> {
         let (catalogue, state) = (self.catalogue()?, &self.managers.state);
-        let mut all = Vec::new();
+        let mut all = BTreeMap::<&SpiffeId, (Vec<v1::Issuer>, Vec<String>, UnixTime)>::new();
         for ca in self.outdated(&catalogue) {
             let manager = ca.manager.as_ref().filter(|manager| lost.contains(manager));
             // Programs refuse every certificate of an issuer that has no list.
             let Some((manager, list)) = manager.zip(self.store.list(&ca.key_hash)) else { continue };
-            let (mut holders, mut until) = (Vec::new(), UnixTime::default());
-            for revoked in
-                certus_ca::unlisted(ca, &list.long).filter(|one| !self.is_of_manager(ca, one.serial))
-            {
+            let issuer = v1::Issuer {
+                key_hash: ca.key_hash.as_bytes().to_vec(),
+                not_after: ca.certificate.not_after.secs(),
+            };
+            for revoked in certus_ca::unlisted(ca, &list.long) {
                 let id = CertId { issuer: ca.key_hash, serial: revoked.serial };
                 let found =
                     state.read(|view| Ok((certus_ca::revocation(view, &id)?, holder_name(view, &id)?)));
                 let (revocation, holder) = found.map_err(MaintenanceError::State)?;
                 let revocation =
                     revocation.or_else(|| self.reported.borrow().iter().find(|one| one.cert == id).copied());
-                if let Some(revocation) = revocation.filter(|one| state.now() <= one.not_after) {
-                    holders.push(holder.unwrap_or_else(|| id.serial.to_string()));
-                    until = until.max(revocation.not_after);
+                let holder = holder.unwrap_or_else(|| id.serial.to_string());
+                // The restore itself revokes the lost managers, and nobody has their keys.
+                let is_lost = revoked.reason == Reason::CessationOfOperation
+                    && lost.iter().any(|one| one.to_string() == holder);
+                if let Some(revocation) = revocation.filter(|one| state.now() <= one.not_after && !is_lost) {
+                    let (issuers, holders, until) = all.entry(manager).or_default();
+                    issuers.extend((!issuers.contains(&issuer)).then(|| issuer.clone()));
+                    holders.push(holder);
+                    *until = revocation.not_after.max(*until);
                 }
             }
-            if !holders.is_empty() {
-                let issuer = v1::Issuer {
-                    key_hash: ca.key_hash.as_bytes().to_vec(),
-                    not_after: ca.certificate.not_after.secs(),
-                };
-                let holders = Some(certus_wire::names(holders));
-                all.push(v1::UnlistedRevocations {
-                    manager: manager.to_string(),
-                    issuer: Some(issuer),
-                    holders,
-                    until: until.secs(),
-                });
-            }
         }
-        Ok(all)
+        let all = all.into_iter().map(|(manager, (issuers, holders, until))| v1::UnlistedRevocations {
+            manager: manager.to_string(),
+            issuers,
+            holders: Some(certus_wire::names(holders)),
+            until: until.secs(),
+        });
+        Ok(all.collect())
     }
 
     fn is_of_manager(&self, ca: &ListingCa, serial: certus_pki::Serial) -> bool {
@@ -152,6 +152,7 @@ impl RevocationLists {
         });
         let key_to_certify = if is_manager { &request.ocsp_key[..] } else { &[] };
         Ok(v1::RevocationListSet {
+            generation: catalogue.cluster().epoch.generation,
             lists: lists.map(|list| self.to_wire(&list, is_manager)).collect(),
             incomplete: incomplete.collect(),
             ocsp_certificates: self.certify_requested(&catalogue, key_to_certify),

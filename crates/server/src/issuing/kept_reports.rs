@@ -61,7 +61,7 @@ impl KeptReports {
         Ok(false)
     }
 
-    /// Returns the reports of active nodes, without what is on record by now.
+    /// Returns the reports of active nodes and of workers from after the backup, without what is on record by now.
     pub(crate) fn list(&self, view: &dyn View, now: UnixTime) -> Result<Vec<v1::KeptReport>, StoreError> {
         let reports = self.0.lock().clone();
         let mut listed = Vec::new();
@@ -71,7 +71,10 @@ impl KeptReports {
             for node in reporters.iter().filter(|_| !kept.is_empty()) {
                 let is_active =
                     certus_ca::node(view, node)?.is_some_and(|node| node.state == NodeState::Active);
-                nodes.extend(is_active.then(|| node.to_string()));
+                nodes.extend(
+                    (is_active || certus_ca::journal::is_known_by_receipt(view, node)?)
+                        .then(|| node.to_string()),
+                );
             }
             if nodes.is_empty() {
                 continue;

@@ -4,6 +4,7 @@
 //! does not: that restore may be a drill. Stopping changes no file.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -54,6 +55,7 @@ impl FormerManagers {
 
     /// Calls the lost managers until this one stops.
     pub(crate) async fn watch(&self) {
+        let is_on_loopback = self.dir.listen().is_ok_and(|listen| listen.ip().is_loopback());
         let mut was_in_service = false;
         while let Ok(Some((restore, lost))) = self.lost() {
             let (clock, cluster) = (&self.managers.state.clock, &self.managers.own.cluster);
@@ -69,7 +71,13 @@ impl FormerManagers {
             let running = lost.iter().zip(asked).filter_map(|(one, reply)| Some((one, reply?)));
             let running: Vec<_> =
                 running.filter(|(_, reply)| reply.generation < restore.generation).collect();
-            was_in_service |= running.iter().any(|(_, reply)| reply.was_in_service);
+            // A drill is the copy of a manager that runs, or is on loopback beside managers that are not.
+            let own = self.managers.own.to_string();
+            let is_original =
+                |reply: &v1::GiveWayReply| reply.node == own && reply.started_at <= request.restored_at;
+            was_in_service |= running.iter().any(|((_, address), reply)| {
+                reply.was_in_service || is_original(reply) || (is_on_loopback && !is_loopback(address))
+            });
             request.proof = self.proof(&request).filter(|_| !was_in_service).unwrap_or_default();
             let now = self.managers.state.now().secs();
             let mut found = self.found.lock().clone();
@@ -144,10 +152,18 @@ impl FormerManagers {
             && !was_in_service
             && !request.proof.is_empty()
             && self.proof(request).is_some_and(is_proven);
+        let started_at =
+            self.managers.state.now().secs() - i64::try_from(self.started.elapsed().as_secs()).unwrap_or(0);
         if gives_way {
             self.gives_way.send_replace(Some(restored_at));
         }
-        Ok(v1::GiveWayReply { node: self.managers.own.to_string(), generation, was_in_service, gives_way })
+        Ok(v1::GiveWayReply {
+            node: self.managers.own.to_string(),
+            generation,
+            was_in_service,
+            gives_way,
+            started_at,
+        })
     }
 
     /// Waits until this manager gives way, and returns the explanation.
@@ -155,8 +171,8 @@ impl FormerManagers {
         let restored_at = self.gives_way.subscribe().wait_for(Option::is_some).await.ok().and_then(|at| *at);
         let message = "the cluster was restored or recovered without this manager: it stops, so that its nodes move there";
         Diagnostic::new(error_code::FORMER_MANAGER, message).fact("restored", restored_at.unwrap_or_default()).hint(
-            "keep it from starting again (systemctl disable certus-manager), or delete its data and let it join anew. If that \
-             restore was a mistake, stop the restored manager and start this one: its data are unchanged",
+            "if that was a drill or a mistake, stop the restored manager and start this one: its data are unchanged. If not, keep \
+             it from starting again (systemctl disable certus-manager), or let it join anew",
         )
     }
 }
@@ -174,6 +190,11 @@ pub(crate) fn recent_restores(
         restores.retain(|restore| is_waiting(restore) || now <= restore.at.plus(longest));
     }
     Ok(restores)
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:")
+        || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
 }
 
 /// Returns true if a manager was not lost at `restored_at`: it has had a majority ever since, or had recorded a later change

@@ -396,7 +396,6 @@ impl Presence {
     }
 
     /// Returns the time at which `node` connected.
-    #[cfg(test)]
     pub(crate) fn connected_since(&self, node: &SpiffeId) -> Option<UnixTime> {
         self.lock().connected.get(node).map(|connected| connected.since)
     }

@@ -71,47 +71,35 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
         let why = "only an operator can be reported, and only by another admin".to_owned();
         return Err(Refusal::NotPermitted { by: by.clone(), why }.into());
     }
-    contain_operator(change_set, &record, by, UnixTime::from_secs(i64::MIN))
-}
-
-/// Does that for an operator on record. The changes before `since` stay, and those of `reporter`.
-pub(super) fn contain_operator(
-    change_set: &mut ChangeSet<'_>,
-    record: &NodeRecord,
-    reporter: &SpiffeId,
-    since: UnixTime,
-) -> Result<(), Abort> {
-    let node = &record.identity;
+    let since = UnixTime::from_secs(i64::MIN);
     incident::open(change_set, node)?;
-    let traces = Traces::of(change_set.view, node, reporter, since)?;
-    let is_hers = |other: &NodeRecord| other.identity != *node && traces.nodes.contains(&other.identity);
-    let mut others = read::active_of_role(change_set.view, Role::Client)?;
-    others.extend(read::joining_managers(change_set.view)?);
-    others.retain(is_hers);
-    withdraw::nodes_without_blame(change_set, &others)?;
+    let traces = Traces::of(change_set.view, node, by, since)?;
+    traces.withdraw_nodes(change_set, node, &[Role::Client])?;
     if record.state == NodeState::Active {
-        withdraw::node(change_set, record, Reason::KeyCompromise)?;
+        withdraw::node(change_set, &record, Reason::KeyCompromise)?;
     } else {
-        rules::end_release(change_set, record)?;
+        rules::end_release(change_set, &record)?;
         if let Some(new) = withdrawal_rows::block_for_id(change_set, node, Reason::KeyCompromise)? {
             let message = read::block(change_set.view, &new.target)?.map(|known| known.message);
             block::enforce(change_set, &Block { message: message.unwrap_or_default(), ..new })?;
         }
     }
-    let ended = traces.ended_blocks.iter().filter(|ended| ended.target != BlockTarget::Id(node.clone()));
-    block::set_again(change_set, ended)?;
-    withdraw::tokens(change_set, |token| traces.tokens.contains(&token.id()))?;
-    withdraw::rules(change_set, |rule| {
-        (traces.nodes.contains(&rule.by) && since <= rule.allowed_at) || traces.confirmed_rules
-    })?;
-    withdraw::admission_rules(change_set, |rule| {
-        (traces.nodes.contains(&rule.by) && since <= rule.set_at) || traces.confirmed_admission
-    })?;
-    withdraw::accounts(change_set, |account| {
-        traces.tokens.contains(&account.id.token)
-            || traces.accounts.contains(&account.id)
-            || traces.confirmed_all
-    })
+    traces.withdraw_rights(change_set, node, since)
+}
+
+/// Withdraws what an operator has given to others since `since`, when her grant was only `left`. Spares `exempt`.
+pub(super) fn undo_gifts(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    left: Grant,
+    exempt: &SpiffeId,
+    since: UnixTime,
+) -> Result<(), Abort> {
+    incident::open(change_set, node)?;
+    let traces = Traces::of(change_set.view, node, exempt, since)?;
+    let roles: &[Role] = if left < Grant::Operate { &[Role::Client, Role::Worker] } else { &[Role::Client] };
+    traces.withdraw_nodes(change_set, node, roles)?;
+    traces.withdraw_rights(change_set, node, since)
 }
 
 /// The records that an operator created or changed, directly or through other operators. An operator cannot
@@ -134,6 +122,45 @@ struct Traces {
 }
 
 impl Traces {
+    /// Revokes the joining managers and the nodes with these roles, except `operator`.
+    fn withdraw_nodes(
+        &self,
+        change_set: &mut ChangeSet<'_>,
+        operator: &SpiffeId,
+        roles: &[Role],
+    ) -> Result<(), Abort> {
+        let mut others = Vec::new();
+        for role in roles {
+            others.extend(read::active_of_role(change_set.view, *role)?);
+        }
+        others.extend(read::joining_managers(change_set.view)?);
+        others.retain(|other| other.identity != *operator && self.nodes.contains(&other.identity));
+        withdraw::nodes_without_blame(change_set, &others)
+    }
+
+    /// Sets the ended blocks again, revokes the tokens, and suspends the rules and accounts.
+    fn withdraw_rights(
+        &self,
+        change_set: &mut ChangeSet<'_>,
+        node: &SpiffeId,
+        since: UnixTime,
+    ) -> Result<(), Abort> {
+        let ended = self.ended_blocks.iter().filter(|ended| ended.target != BlockTarget::Id(node.clone()));
+        block::set_again(change_set, ended)?;
+        withdraw::tokens(change_set, |token| self.tokens.contains(&token.id()))?;
+        withdraw::rules(change_set, |rule| {
+            (self.nodes.contains(&rule.by) && since <= rule.allowed_at) || self.confirmed_rules
+        })?;
+        withdraw::admission_rules(change_set, |rule| {
+            (self.nodes.contains(&rule.by) && since <= rule.set_at) || self.confirmed_admission
+        })?;
+        withdraw::accounts(change_set, |account| {
+            self.tokens.contains(&account.id.token)
+                || self.accounts.contains(&account.id)
+                || self.confirmed_all
+        })
+    }
+
     /// Collects the traces of `operator`. The reporter and the reporter's changes are exempt.
     fn of(
         view: &dyn View,

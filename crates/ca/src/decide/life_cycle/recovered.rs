@@ -7,16 +7,16 @@ use certus_pki::{
     Grant, Lifetime, NodeId, NodeSubject, Reason, Role, San, Sha256, SpiffeId, TokenId, UnixTime,
 };
 
-use super::{compromise, rules, terms};
+use super::{compromise, restored, rules, terms};
 use crate::command::Settings;
 use crate::decide::service::workloads;
-use crate::decide::{ChangeSet, adopt, block, incident, journal, withdraw};
+use crate::decide::{ChangeSet, adopt, block, incident, journal, root_rotation, withdraw};
 use crate::plan::Abort;
-use crate::read::{self, AnyToken, Credential, Permit};
+use crate::read::{self, AnyToken, Credential, IssuerState, Permit};
 use crate::record::meta::ClusterConstants;
 use crate::record::{
-    AccountId, AdmissionRule, Allowance, Block, BlockTarget, JournalEntry, NodeRecord, NodeState, Policy,
-    Remainder, RuleId, ServiceAccount, ServiceCert, ServiceHolder, ServiceToken, Terms, TokenName,
+    AccountId, AdmissionRule, Allowance, Block, BlockTarget, Event, JournalEntry, NodeRecord, NodeState,
+    Policy, Remainder, RuleId, ServiceAccount, ServiceCert, ServiceHolder, ServiceToken, Terms, TokenName,
     TokenRecord, Withdrawal,
 };
 use crate::refusal::Refusal;
@@ -28,6 +28,7 @@ const REASON: Reason = Reason::PrivilegeWithdrawn;
 pub(super) fn withdrawal(
     change_set: &mut ChangeSet<'_>,
     entry: &JournalEntry,
+    salt: Sha256,
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     change_set.require_manager(by)?;
@@ -43,12 +44,16 @@ pub(super) fn withdrawal(
     match &entry.withdrawal {
         Withdrawal::Block { block: None, .. } => {}
         Withdrawal::Block { block: Some(block), .. } => {
-            // Only `manager remove --compromised` makes the secrets that the thief lacks.
-            needs_admin = matches!(&block.target, BlockTarget::Id(id) if id.role == Role::Manager && block.reason == Reason::KeyCompromise);
+            // The thief of a manager can derive every secret of the salts so far.
+            if matches!(&block.target, BlockTarget::Id(id) if id.role == Role::Manager && block.reason == Reason::KeyCompromise)
+            {
+                change_set.change_life_cycle(|state| state.salts.push(salt));
+                withdraw::backups(change_set)?;
+            }
             set_block(change_set, block, lost_at)?;
         }
-        Withdrawal::Keys { node } => end_keys(change_set, node, entry.at)?,
-        Withdrawal::Grant { node, grant } => lower_grant(change_set, node, *grant)?,
+        Withdrawal::Keys { node } => end_keys(change_set, node, entry.at, lost_at)?,
+        Withdrawal::Grant { node, grant } => lower_grant(change_set, node, *grant, lost_at)?,
         Withdrawal::AdmissionRule { name, left } => admission_rule(change_set, name, left.as_ref(), lost_at)?,
         Withdrawal::WorkloadRule { workload, nodes, left } => {
             workload_rule(change_set, workload, nodes, left.as_ref(), lost_at)?
@@ -68,6 +73,18 @@ pub(super) fn withdrawal(
                 adopt::end_trust(change_set)?;
             }
         }
+        Withdrawal::Issuer { issuer } => {
+            // Only a removal ends the issuer of a present manager.
+            withdraw::issuers(change_set, |own| {
+                own.key_hash == *issuer && matches!(own.state, IssuerState::Retiring { .. })
+            })?;
+        }
+        Withdrawal::RootEnded { root, .. } => match read::root_rotation(view)? {
+            Some(rotation) if rotation.replaced == Some(*root) => {
+                root_rotation::end_former_root(change_set, &rotation.signing)?
+            }
+            _ => needs_admin = read::root(view, root)?.is_some_and(|root| root.active),
+        },
         Withdrawal::Root { signing } => {
             needs_admin = read::root(view, signing)?.is_none_or(|root| !root.active)
         }
@@ -103,25 +120,57 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
             return Ok(());
         }
     }
-    for operator in read::covered_nodes(view, &block)?.iter().filter(|node| node.grant > Grant::Read) {
-        let mut has_acted = false;
-        read::each_change(view, |record| {
-            has_acted |= record.at >= lost_at && record.by.as_ref() == Some(&operator.identity)
-        })?;
-        // Whoever has used the restored managers after her removal is an intruder.
-        if has_acted {
-            compromise::contain_operator(change_set, operator, &block.by, lost_at)?;
-        }
-    }
+    undo_changes(change_set, &read::covered_nodes(view, &block)?, Grant::None, lost_at)?;
     block::enforce(change_set, &block).map(drop)
 }
 
+/// Withdraws what these nodes have given to others since the restore, with more than the grant that was `left` to them.
+fn undo_changes(
+    change_set: &mut ChangeSet<'_>,
+    nodes: &[NodeRecord],
+    left: Grant,
+    lost_at: UnixTime,
+) -> Result<(), Abort> {
+    let Some(mut restore) = read::journal::last_restore(change_set.view)? else { return Ok(()) };
+    let mut intruders = Vec::new();
+    for operator in nodes.iter().filter(|node| node.grant > left.max(Grant::Read)).map(|node| &node.identity)
+    {
+        let mut has_acted = false;
+        read::each_change(change_set.view, |record| {
+            let is_own_renewal = matches!(record.event, Event::Renewed { .. });
+            has_acted |= record.at >= lost_at && record.by.as_ref() == Some(operator) && !is_own_renewal
+        })?;
+        if has_acted {
+            compromise::undo_gifts(
+                change_set,
+                operator,
+                left,
+                restore.restored_by.as_ref().unwrap_or(operator),
+                lost_at,
+            )?;
+            intruders.push(operator.clone());
+        }
+    }
+    if !intruders.is_empty() {
+        restore.intruders.retain(|known| !intruders.contains(known));
+        restore.intruders.extend(intruders);
+        restored::put_restore(change_set, &restore);
+    }
+    Ok(())
+}
+
 /// Revokes the certificates of a node that was admitted before `at`, also an expired one that could renew.
-fn end_keys(change_set: &mut ChangeSet<'_>, node: &SpiffeId, at: UnixTime) -> Result<(), Abort> {
+fn end_keys(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    at: UnixTime,
+    lost_at: UnixTime,
+) -> Result<(), Abort> {
     let view = change_set.view;
     let Some(record) = active(change_set, node)?.filter(|record| record.admitted_at < at) else {
         return Ok(());
     };
+    undo_changes(change_set, std::slice::from_ref(&record), Grant::None, lost_at)?;
     let mut certs = read::live_certs(view, node, change_set.at)?;
     for id in record.previous.iter().chain([&record.newest]) {
         certs.extend(
@@ -137,8 +186,14 @@ fn end_keys(change_set: &mut ChangeSet<'_>, node: &SpiffeId, at: UnixTime) -> Re
     withdraw::tokens_above(change_set, node, Grant::None)
 }
 
-fn lower_grant(change_set: &mut ChangeSet<'_>, node: &SpiffeId, grant: Grant) -> Result<(), Abort> {
+fn lower_grant(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    grant: Grant,
+    lost_at: UnixTime,
+) -> Result<(), Abort> {
     let Some(record) = active(change_set, node)?.filter(|record| record.grant > grant) else { return Ok(()) };
+    undo_changes(change_set, std::slice::from_ref(&record), grant, lost_at)?;
     change_set.put(Table::Nodes, key::node(node), &NodeRecord { grant, ..record });
     withdraw::tokens_above(change_set, node, grant)
 }
@@ -188,6 +243,9 @@ fn admission_rule(
         if read::cert(view, &node.newest)?.is_some_and(|newest| read::journal::signed_at(&newest) > lost_at) {
             since.push(node);
         }
+    }
+    if left.is_none() {
+        undo_changes(change_set, &since, Grant::None, lost_at)?;
     }
     withdraw::nodes_without_blame(change_set, &since)
 }

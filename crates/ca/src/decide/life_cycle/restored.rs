@@ -32,6 +32,20 @@ pub(super) fn record_chain(
     if identity == *by {
         return Err(Refusal::mismatch("certificate", "that of another node", by).into());
     }
+    let entries = read::journal::about(
+        change_set.view,
+        &Withdrawal::Grant { node: identity.clone(), grant }.subject(),
+    )?;
+    if let Some(Withdrawal::Grant { grant: lowered, .. }) = entries.last().map(|entry| &entry.withdrawal)
+        && *lowered < grant
+    {
+        return Err(Refusal::mismatch(
+            "grant",
+            format!("at most {lowered}: it was lowered after the backup"),
+            grant,
+        )
+        .into());
+    }
     if let Some(issuer) = new_issuer {
         let issuer = genesis::put_issuer(change_set, issuer);
         change_set.change(Change::IssuerAdded(issuer));
@@ -161,8 +175,25 @@ pub(super) fn approve(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(
         change_set.wake_watchers();
         put_restore(
             change_set,
-            &Restore { is_pending: false, approved_revision: change_set.next_revision(), ..restore },
+            &Restore {
+                is_pending: false,
+                approved_revision: change_set.next_revision(),
+                intruders: Vec::new(),
+                ..restore
+            },
         );
+    }
+    Ok(())
+}
+
+pub(super) fn hold_operators(
+    change_set: &mut ChangeSet<'_>,
+    restored_by: Option<SpiffeId>,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    if let Some(restore) = read::journal::last_restore(change_set.view)? {
+        put_restore(change_set, &Restore { holds_operators: true, restored_by, ..restore });
     }
     Ok(())
 }
@@ -176,7 +207,7 @@ pub(super) fn begin_drill(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Resu
     Ok(())
 }
 
-fn put_restore(change_set: &mut ChangeSet<'_>, restore: &Restore) {
+pub(super) fn put_restore(change_set: &mut ChangeSet<'_>, restore: &Restore) {
     change_set.put(Table::Meta, key::restore(restore.generation), restore);
 }
 

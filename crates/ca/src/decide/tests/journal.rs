@@ -46,6 +46,7 @@ fn give_back(world: &mut World, kept: &[JournalEntry]) -> usize {
     let command = |entry: &JournalEntry| LifeCycleCommand::RecoverWithdrawal {
         entry: Box::new(entry.clone()),
         reporter: worker("web"),
+        salt: crate::tests::secret(1),
         by: manager("m1"),
     };
     kept.iter().filter(|entry| world.apply(&command(entry).into()).is_ok()).count()

@@ -41,6 +41,9 @@ fn the_encodings_have_not_changed() {
         is_pending: true,
         approved_revision: 4,
         is_drill: false,
+        holds_operators: true,
+        restored_by: Some(operator()),
+        intruders: vec![operator()],
         former: vec![(manager("m2"), "m2:7443".into())],
         witnesses: vec![witness.clone()],
     };
@@ -71,6 +74,8 @@ fn the_encodings_have_not_changed() {
         ),
         withdrawal("adopted", Withdrawal::AdoptedCa { root: None }),
         withdrawal("root", Withdrawal::Root { signing: hash }),
+        withdrawal("root-ended", Withdrawal::RootEnded { root: hash, is_stolen: true }),
+        withdrawal("issuer", Withdrawal::Issuer { issuer: hash }),
         checked("row", &JournalRow { entry: *keys(), position: 5, is_recovered: true }),
         checked("head", &JournalHead { bytes: 6, complete_from: epoch }),
         checked("restore", &restore),
@@ -80,7 +85,10 @@ fn the_encodings_have_not_changed() {
             &receipt(CertOrigin::Rule(Admission { rule: Some(id("ci")), subject, is_released: false })),
         ),
         checked("program", &receipt(CertOrigin::Program(names()))),
-        command("recover", LifeCycleCommand::RecoverWithdrawal { entry: keys(), reporter: node(), by: by() }),
+        command(
+            "recover",
+            LifeCycleCommand::RecoverWithdrawal { entry: keys(), reporter: node(), salt: hash, by: by() },
+        ),
         command(
             "witness",
             LifeCycleCommand::RecordWitness {
@@ -91,6 +99,8 @@ fn the_encodings_have_not_changed() {
         ),
         command("approve", LifeCycleCommand::ApproveRestore { by: operator() }),
         command("drill", LifeCycleCommand::BeginDrill { by: by() }),
+        command("hold", LifeCycleCommand::HoldOperators { except: Some(operator()), by: by() }),
+        event("held", LifeCycleEvent::OperatorsHeld { except: Some(operator()) }),
         event("recovered", LifeCycleEvent::WithdrawalRecovered { entry: keys(), reporter: node() }),
         event("witnessed", LifeCycleEvent::WitnessRecorded { node: Some(node()), receipts: 1 }),
         event("approved", LifeCycleEvent::RestoreApproved),

@@ -339,7 +339,12 @@ impl Nodes {
         entries.sort_by_key(|entry| entry.epoch);
         for entry in entries {
             let (entry, reporter, by) = (Box::new(entry.clone()), reporter.clone(), by.clone());
-            cluster.apply(LifeCycleCommand::RecoverWithdrawal { entry, reporter, by });
+            cluster.apply(LifeCycleCommand::RecoverWithdrawal {
+                entry,
+                reporter,
+                salt: Sha256::of(b"salt"),
+                by,
+            });
         }
         let receipts = self.receipts.values().cloned().collect();
         cluster.apply(LifeCycleCommand::RecordWitness { witness: None, receipts, by }).unwrap();

@@ -105,12 +105,13 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     Ok(Exit::Done)
 }
 
-/// Returns true while no node has said what it knows, and one that runs may not have noticed the new manager yet.
+/// Returns true while no node has said what it knows or the caller is held, and one that runs may not have noticed the new manager yet.
 fn expects_nodes(restored: &v1::Restored) -> bool {
     restored.restore.as_ref().is_some_and(|state| {
         let has = |names: &Option<v1::Names>| names.as_ref().is_some_and(|names| names.count > 0);
         let admits = has(&state.admission_rules) || has(&state.workload_rules) || has(&state.accounts);
-        admits && has(&state.away) && state.witnesses.is_empty() && state.expected_secs > 0 && !state.is_drill
+        let is_unknown = admits && has(&state.away) && state.witnesses.is_empty();
+        (is_unknown || restored.is_held) && state.expected_secs > 0 && !state.is_drill
     })
 }
 
@@ -169,7 +170,9 @@ fn confirm(context: &Context, approve: &Approve, lines: &str) -> Result<(), Diag
 fn plan_lines(plan: &RestorePlan) -> Vec<String> {
     let mut lines = Vec::new();
     for (cert, ReportedRevocation { revocation, holder, reporters }) in &plan.revocations {
-        let holder = holder.as_deref().map_or_else(|| "not on record".to_owned(), format::short_node);
+        let holder = holder
+            .as_deref()
+            .map_or_else(|| "(a certificate from after the backup)".to_owned(), format::short_node);
         lines.push(format!(
             "revoke    {holder}   {}   {}   {}",
             cert.serial,
@@ -200,7 +203,7 @@ fn plan_lines(plan: &RestorePlan) -> Vec<String> {
     for issuer in plan.accepted.keys() {
         let digits = issuer.key_hash.to_string();
         lines.push(format!(
-                "accepted  issuer {} is newer than the backup; if its manager was stolen: certus approve --restored \
+                "accepted  issuer {} is newer than the backup: nodes accept it, and programs that read lists refuse it. If its manager was stolen: certus approve --restored \
                  --distrust {}",
                 issuer.key_hash.short(),
                 &digits[..16]

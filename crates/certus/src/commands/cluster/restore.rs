@@ -89,6 +89,9 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
             });
         options.root_key = Some(Arc::new(key?));
     }
+    // An operator's machine may know more than the backup. Without an identity there, nothing is known.
+    let own = context.home().ok().and_then(|home| home.identity().ok().flatten());
+    options.operator = own.as_ref().map(|own| own.identity.clone());
     let begin = Instant::now();
     let restored = backup::restore(&options, system_clock(), progress).await;
     context.terminal.progress("");
@@ -100,8 +103,6 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         return Ok(Exit::Done);
     }
     let took = begin.elapsed();
-    // An operator's machine may know more than the backup. Without an identity there, nothing is known.
-    let own = context.home().ok().and_then(|home| home.identity().ok().flatten());
     let own = own.filter(|own| own.identity.cluster == restored.manager.cluster);
     let report = Report {
         dry_run: args.dry_run,
@@ -170,13 +171,29 @@ fn drill_steps(data_dir: &Path) -> Vec<String> {
 fn steps(report: &Report, restored: &Restored) -> Vec<String> {
     let dir = in_shell(report.data_dir.as_ref());
     let mut steps = vec![format!("certus manager start --data-dir {dir}")];
+    if let Some(listen) = restored.listen.filter(|_| restored.has_moved) {
+        let address =
+            if listen.ip().is_unspecified() { format!("HOST:{}", listen.port()) } else { listen.to_string() };
+        steps.push(format!("start the workers with --manager {address}, unless they know that address"));
+        steps.extend(
+            (report.own_certificate == Some(true))
+                .then(|| format!("certus login certus://{address}   you keep your identity")),
+        );
+    }
     let why = match report.own_certificate {
         _ if report.root_replaced == Some(RootReplaced::NodesRefuse) => Some("for your own identity"),
         Some(true) => None,
         Some(false) => Some("your certificate is newer than the backup"),
-        None => Some("only if no admin has a certificate that is older than the backup"),
+        None => Some("only if no admin has a certificate that is older than the backup, or no worker runs"),
     };
     steps.extend(why.map(|why| format!("certus cluster operators create --data-dir {dir}   {why}")));
+    if report.root_replaced == Some(RootReplaced::NodesRefuse) {
+        steps.push(
+            "certus cluster root rotate --compromised   before any node joins, if the root's key was stolen"
+                .to_owned(),
+        );
+        steps.push("certus token create --id ID --replace   for each node that stays away. It reaches only those that have joined again".to_owned());
+    }
     steps.push("certus approve --restored   shows what nodes know, and ends the suspension".to_owned());
     if report.root_replaced.is_some() {
         steps.push("certus cluster bundle --output ca.crt --force   for other programs: with only the later root they refuse the cluster".to_owned());
@@ -212,7 +229,7 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
         what(&restored.backup),
         format!("now       generation {}, revision {}", report.generation, report.revision),
         format!("manager   {}", report.manager),
-        format!("tokens    {} invalidated", thousands(report.tokens_voided)),
+        format!("tokens    {} invalidated: they admit nobody new", thousands(report.tokens_voided)),
     ];
     if report.new_issuer {
         lines.push("issuer    replaced, because that of the backup would have expired soon".to_owned());
@@ -261,7 +278,9 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
             suspended.join(", ")
         ));
     }
-    if !restored.had_journal {
+    if restored.had_journal {
+        lines.push("operators the others of the backup change nothing until the workers have said who was removed since".to_owned());
+    } else {
         lines.push(
             "older     nodes kept only revocations when this backup was made. Repeat the later blocks, and what you took from \
              rules, workloads, grants, tokens and accounts"
@@ -272,9 +291,15 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
         lines.push("ACME      a client that registered after the backup needs a new token: certus token create --service".to_owned());
     }
     if restored.has_other_programs {
-        lines.push("programs  certificates by ACME or by hand from after the backup stay valid, and are not listed: certus cert revoke FILE ends one".to_owned());
+        lines.push("programs  certificates by ACME or by hand from after the backup are not on record, and stay valid unless their issuer is newer too: certus cert revoke FILE ends one".to_owned());
     }
-    lines.join("\n") + &effects::lines(&report.effects)
+    let affected: Vec<EffectReport> = report
+        .effects
+        .iter()
+        .filter(|effect| effect.outcome != "unchanged" && effect.subject != "manager_port")
+        .cloned()
+        .collect();
+    lines.join("\n") + &effects::lines(&affected)
 }
 
 fn replaced_root_text(replaced: RootReplaced) -> &'static str {

@@ -329,7 +329,10 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         if state.is_drill {
             line("drill", "this manager has no webhook, and serves no node of the real cluster".to_owned());
         }
-        let alerts = restore::waits(state).into_iter().chain(state.unlisted.iter().map(restore::unlisted));
+        let alerts = restore::waits(state)
+            .into_iter()
+            .chain(state.roots.iter().map(restore::returned_root))
+            .chain(state.unlisted.iter().map(restore::unlisted));
         for (label, why) in alerts
             .map(|why| ("alert", why))
             .chain(state.former.iter().map(|one| ("former", restore::former(one))))

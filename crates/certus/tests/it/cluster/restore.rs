@@ -6,6 +6,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 use test_requirements::has_program;
 
+use crate::support::approvals::login_url;
 use crate::support::harness::{Daemon, Said, World, is_reached, port, service, until};
 
 const PASSPHRASE: [&str; 2] = ["--passphrase-file", "pass"];
@@ -341,9 +342,11 @@ fn i10_a_revocation_that_no_list_can_have_is_named_with_a_command_that_ends_it()
         let said = world.line(line);
         assert!((said.stdout + &said.stderr).contains(remedy), "{line}");
     }
-    assert!(!is_listed(&world, "bob.crt"));
+    let verify =
+        "openssl verify -crl_check_all -trusted tls/ca.crt -CRLfile tls/crl.pem -untrusted bob.crt bob.crt";
+    until("the lists accept bob", || world.shell(verify).code == 0, || db.log());
     world.line(&format!("{remedy} --yes")).ok();
-    until("the root lists the issuer", || is_listed(&world, "bob.crt"), || db.log());
+    until("the lists refuse bob", || world.shell(verify).code != 0, || db.log());
     assert!(!world.line("cluster status").stdout.contains(remedy));
 }
 
@@ -426,4 +429,97 @@ fn a_drill_has_no_webhook_and_serves_no_node() {
     let web = world.daemon(&["worker", "start", "--data-dir", "web", "--id", "web", "--manager", &address]);
     web.wait_for_log("restore drill");
     assert_eq!(status()["connected"], serde_json::json!([]));
+}
+
+#[test]
+fn i10_a_distrusted_issuer_and_an_ended_root_stay_out_or_are_named() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let first = world.manager();
+    let (_second, at_second) = join(&world, "m2");
+    let db = deliverer(&world);
+    world.line("cluster root rotate").ok();
+    let issue =
+        || world.line(&format!("--manager {at_second} cert issue --cluster --role client thief --force"));
+    until("m2 signs", || issue().code == 0, || issue().stderr);
+    world.line("cluster crl --output all.crl").ok();
+    backup(&world);
+    let accepts = || {
+        world.shell("openssl verify -crl_check_all -trusted tls/ca.crt -CRLfile tls/crl.pem -untrusted thief.crt thief.crt").code == 0
+    };
+    until("the lists accept it", accepts, || db.log());
+    world.line("manager remove m2 --compromised --yes").ok();
+    world.line("cluster root rotate --finish --force --yes").ok();
+    let roots = || fs::read_to_string(world.path("tls/ca.crt")).unwrap().matches("BEGIN").count();
+    until("the programs have both changes", || !accepts() && roots() == 1, || db.log());
+    let manager = lose(&world, first, &[]);
+    let is_back = || {
+        assert!(!accepts() && roots() == 1, "{}", db.log());
+        let status = world.line("cluster status").stdout;
+        state(&world, "db") == "ok" && !status.contains("retiring") && world.line("cluster crl").code == 0
+    };
+    until("the manager has both on record", is_back, || manager.log());
+
+    world.line("approve --restored --yes").ok();
+    world.line("cluster root rotate").ok();
+    world.line("cluster root rotate --finish --force --yes").ok();
+    let _manager = lose(&world, manager, &[]);
+    world.line("cluster operators create --data-dir m1").ok();
+    let is_named =
+        || world.line("cluster status").stdout.contains("was ended after the backup, and is trusted again");
+    until("the status names the root", is_named, || db.log());
+}
+
+/// Lets an admin log in with the home `id`. `options` are for the creation of her token.
+fn admin(world: &World, id: &str, options: &[&str]) {
+    token_for(world, "op.token", &[&["--role", "client", "--grant", "admin", "--id", id], options].concat());
+    world.line(&format!("login {} --token-file op.token --home {id}", login_url(world))).ok();
+}
+
+#[test]
+fn i10_operators_of_the_backup_wait_for_the_workers_and_their_gifts_are_withdrawn() {
+    let world = World::new();
+    let manager = world.manager();
+    let web = worker(&world, "web", &world.manager_address(), "");
+    for id in ["ann", "bob"] {
+        admin(&world, id, &[]);
+    }
+    backup(&world);
+    world.line("cluster operators grant ann read").ok();
+    world.line("cluster operators remove bob").ok();
+    world.line("block add worker/nobody --wait").ok();
+    web.end_by(Signal::TERM);
+    let manager = lose(&world, manager, &[]);
+    world.line("node list --home bob").ok();
+    for command in ["token create", "node remove web --yes"] {
+        world.line(&format!("{command} --home bob")).failed(1, "CT-4143");
+    }
+
+    world.line("approve --restored --yes").ok();
+    admin(&world, "ann2", &["--home", "ann"]);
+    let _web = world.daemon(&["worker", "start", "--data-dir", "web", "--config", "web.yaml"]);
+    let misused =
+        || world.line("approve --restored --dry-run --json").ok().json()["restore"]["misused_by"].to_string();
+    until("the approval names her", || misused().contains("client/ann"), || manager.log());
+    until("bob is out", || world.line("node list --home bob").code != 0, || manager.log());
+    assert!(!misused().contains("bob"));
+    for id in ["ann", "ann2"] {
+        assert_ne!(world.line(&format!("token create --home {id}")).code, 0, "{id}");
+    }
+}
+
+#[test]
+fn i10_a_worker_from_after_the_backup_reports_its_revocations_before_it_is_recorded() {
+    let world = World::new();
+    let manager = world.manager();
+    world.line("cert issue --cluster --role client thief").ok();
+    backup(&world);
+    let _web = worker(&world, "web", &world.manager_address(), "");
+    world.line("cert revoke thief.crt --wait").ok();
+    let _manager = lose(&world, manager, &[]);
+    waiting(&world, &[("recorded", 1), ("revocations", 1)]);
+    world.line("approve --restored --yes").ok();
+    waiting(&world, &[("recorded", 0), ("revocations", 0)]);
 }

@@ -240,6 +240,7 @@ fn recover_and_restore(kubernetes: &Kubernetes) {
     for heading in ["Most volumes are lost", "All volumes are lost"] {
         kubernetes.follow(heading, 0);
         kubernetes.is_whole();
+        kubernetes.shell("certus approve --restored --yes");
     }
 }
 

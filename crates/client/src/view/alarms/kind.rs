@@ -73,6 +73,7 @@ kinds! {
     RevocationsLost, "revocations_lost", Critical, 0, "revocations lost in a restore";
     FormerManager, "former_manager", Critical, 0, "former manager runs";
     RestoreWaits, "restore_waits", Critical, 0, "restore waits for approval";
+    StolenRoot, "stolen_root_trusted", Critical, 0, "stolen root trusted again";
     Expired, "node_expired", Critical, 0, "certificate expired";
     Refused, "node_refused", Critical, 10, "node refused";
     Overdue, "renewal_overdue", Critical, 5, "renewal overdue";
@@ -80,6 +81,7 @@ kinds! {
     ManagerAway, "manager_away", Warning, 20, "manager away";
     ConnectionKept, "connection_kept", Warning, 10, "revoked peer still connected";
     NotListed, "revocation_not_listed", Warning, 0, "revocation in no list";
+    FormerRoot, "former_root_trusted", Warning, 0, "former root trusted again";
     TrustUnsaved, "trust_unsaved", Warning, 10, "revocation not stored";
     CertificateUnsaved, "certificate_unsaved", Warning, 10, "certificate not stored";
     ReviewFails, "token_review_fails", Warning, 10, "TokenReview fails";

@@ -65,10 +65,15 @@ async fn run(
         match next(api, &mut have, &held).await {
             Ok(newest) => {
                 failures = 0;
-                let crls = newest.map(|newest| {
+                let crls = newest.map(|(newest, generation)| {
                     let conflict;
-                    (held, conflict) =
-                        without_loss(newest, &held, credentials.current().bundle(), credentials.now());
+                    (held, conflict) = without_loss(
+                        newest,
+                        generation,
+                        &held,
+                        credentials.current().bundle(),
+                        credentials.now(),
+                    );
                     let cas = held.iter().filter_map(|(_, crl)| crl.authority_key_id.clone()).collect();
                     reporter.set(
                         InForce { lists: conflict.is_some().then_some(cas), ..InForce::default() },
@@ -122,16 +127,18 @@ type ByCa = Vec<(Sha256, Crl)>;
 /// list is right, and the second value says so.
 fn without_loss(
     newest: ByCa,
+    generation: u64,
     held: &[(Sha256, Crl)],
     bundle: &Bundle,
     now: UnixTime,
 ) -> (ByCa, Option<Diagnostic>) {
     let mut missing = 0;
+    let may_lack_issuers = bundle.epoch().generation < generation || !bundle.kept().distrusted.is_empty();
     let choose = |(ca, new): (Sha256, Crl)| {
         let Some((_, former)) = held.iter().find(|(own, _)| *own == ca) else { return (ca, new) };
         // A root lists issuers, which a bundle knows only by their keys.
-        let has_lost_issuer =
-            !bundle.kept().distrusted.is_empty() && bundle.roots().iter().any(|root| root.key_hash() == ca);
+        let has_lost_issuer = (may_lack_issuers || new.this_update < former.this_update)
+            && bundle.roots().iter().any(|root| root.key_hash() == ca);
         let is_enforced = |serial| {
             has_lost_issuer
                 || bundle
@@ -152,12 +159,12 @@ fn without_loss(
     (lists, conflict)
 }
 
-/// Waits for a newer CRL than those in `have`, and returns all of them; `None` if there is none within [`WAIT`].
+/// Waits for a newer CRL than those in `have`, and returns all of them with their generation; `None` if there is none within [`WAIT`].
 async fn next(
     api: &Api,
     have: &mut Vec<v1::RevocationListNumber>,
     held: &[(Sha256, Crl)],
-) -> Result<Option<ByCa>, Diagnostic> {
+) -> Result<Option<(ByCa, u64)>, Diagnostic> {
     if !have.is_empty() && fetch(api, have.clone(), WAIT).await?.lists.is_empty() {
         return Ok(None);
     }
@@ -176,7 +183,7 @@ async fn next(
         .into_iter()
         .map(|list| v1::RevocationListNumber { ca: list.ca, number: list.number })
         .collect();
-    Ok(Some(crls))
+    Ok(Some((crls, answer.generation)))
 }
 
 fn parse(list: &v1::RevocationList) -> Result<(Sha256, Crl), Diagnostic> {

@@ -22,6 +22,9 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             ("journal_returned", [fact("node", node), vec![("receipts", receipts.to_string())]].concat())
         }
         LifeCycleEvent::RestoreApproved => ("restore_approved", Vec::new()),
+        LifeCycleEvent::OperatorsHeld { except } => {
+            ("operators_held", except.iter().map(|one| ("except", one.to_string())).collect())
+        }
         LifeCycleEvent::DrillBegun => ("drill_begun", Vec::new()),
         LifeCycleEvent::IssuerEnded { issuer, distrusted } => (
             if *distrusted { "issuer_distrusted" } else { "issuer_retired" },

@@ -6,12 +6,13 @@ use std::collections::BTreeSet;
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{LifeCycleCommand, Refusal, Witness, journal};
-use certus_pki::{CertId, Diagnostic, Epoch, Explain, SpiffeId, UnixTime, error_code};
+use certus_pki::{CertId, Diagnostic, Epoch, Explain, Sha256, SpiffeId, UnixTime, error_code};
 use certus_wire::{epoch, epoch_to_wire, v1};
 use tracing::warn;
 
 use crate::context::ManagerContext;
 use crate::issuing::journal_seal::JournalSeal;
+use crate::keys::sealing::SealingKey;
 use crate::state::replicated_state::StateError;
 
 fn seal(context: &ManagerContext) -> Result<&JournalSeal, Diagnostic> {
@@ -52,6 +53,11 @@ pub(super) async fn take_back(
     node: SpiffeId,
     request: v1::ReturnJournalRequest,
 ) -> Result<v1::ReturnJournalReply, Diagnostic> {
+    if let Some(revoked) = &request.kept
+        && read(context, |view| journal::is_known_by_receipt(view, &node))?
+    {
+        super::note_kept(context, &node, revoked);
+    }
     let kept = request.journal.unwrap_or_default();
     if !is_wanted(context, &kept).await? {
         return Ok(v1::ReturnJournalReply::default());
@@ -63,7 +69,9 @@ pub(super) async fn take_back(
         if read(context, |view| journal::lacks(view, &entry))? {
             let withdrawal = certus_pki::escape::line(&entry.withdrawal.to_string()).to_string();
             warn!(%node, at = %entry.at, withdrawal, "a node has returned a withdrawal that the record had lost");
+            let salt = Sha256::of(SealingKey::generate().map_err(|error| error.explain())?.reveal());
             let command = LifeCycleCommand::RecoverWithdrawal {
+                salt,
                 entry: Box::new(entry),
                 reporter: node.clone(),
                 by: by.clone(),

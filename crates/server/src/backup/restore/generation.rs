@@ -37,6 +37,7 @@ pub(super) struct NewGeneration {
     pub(super) retiring: Vec<NodeId>,
     pub(super) effects: Effects,
     pub(super) waiting: journal::Waiting,
+    pub(super) has_moved: bool,
     pub(super) had_journal: bool,
     pub(super) has_other_programs: bool,
     pub(super) at: UnixTime,
@@ -60,6 +61,10 @@ pub(super) async fn begin(
         BeginGeneration { backup_made_at: Some(made_at), generation: options.generation, by: by.clone() };
     let mut commands = [vec![restore.into()], distrust(state, &options.distrust, by)?].concat();
     commands.extend(options.is_drill.then(|| LifeCycleCommand::BeginDrill { by: by.clone() }.into()));
+    if had_journal && !options.is_drill {
+        let except = options.operator.clone().filter(|operator| operator.cluster == by.cluster);
+        commands.push(LifeCycleCommand::HoldOperators { except, by: by.clone() }.into());
+    }
     let effects = state.preview(&commands).await.map_err(state_error)?;
     let Reply::Restored { epoch, tokens } = state.propose(&commands[0]).await.map_err(state_error)? else {
         return Err(state_error(StateError::Mismatched { request: "restore" }));
@@ -91,6 +96,7 @@ pub(super) async fn begin(
     let (waiting, services) = read.map_err(state_error)?;
     Ok(NewGeneration {
         waiting,
+        has_moved: false,
         had_journal,
         has_other_programs: services.iter().any(|cert| !matches!(cert.holder, ServiceHolder::Manager(_))),
         at,

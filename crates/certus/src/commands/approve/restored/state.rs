@@ -1,6 +1,6 @@
 //! Shows the last restore: what nodes have returned, what is suspended, and what remains.
 
-use certus_client::view::restore::{former, knowledge, listed, unlisted};
+use certus_client::view::restore::{former, knowledge, listed, returned_root, unlisted};
 use certus_pki::{Diagnostic, escape};
 use certus_wire::v1;
 use serde::Serialize;
@@ -24,6 +24,10 @@ pub(crate) struct RestoreData {
     not_returned: Vec<String>,
     unlisted: Vec<UnlistedData>,
     former_managers: Vec<FormerData>,
+    /// The roots that had ended after the backup, and are trusted again.
+    returned_roots: Vec<RootData>,
+    /// The operators who have made changes with rights that were withdrawn.
+    misused_by: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -46,6 +50,12 @@ struct FormerData {
     node: String,
     address: String,
     gave_way: bool,
+}
+
+#[derive(Serialize)]
+struct RootData {
+    key_hash: String,
+    stolen: bool,
 }
 
 impl RestoreData {
@@ -80,6 +90,12 @@ impl RestoreData {
                 .flat_map(|nodes| nodes.names.clone())
                 .collect(),
             unlisted: state.unlisted.iter().map(unlisted).collect(),
+            returned_roots: state
+                .roots
+                .iter()
+                .map(|one| RootData { key_hash: super::hex(&one.key_hash), stolen: one.is_stolen })
+                .collect(),
+            misused_by: state.intruders.clone(),
             former_managers: state.former.iter().map(former).collect(),
         }
     }
@@ -107,6 +123,17 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
     }
     let more = state.recovered.saturating_sub(all.len() as u64);
     lines.extend((more > 0).then(|| line("withdrawn", format!("and {more} more: certus cluster audit"))));
+    for id in state.intruders.iter().map(|one| format::short_node(one)) {
+        let undone = "operators, tokens and rules from then are revoked or suspended";
+        lines.push(line(
+            "misused",
+            format!("{id} has made changes since the restore with rights that were withdrawn: {undone}"),
+        ));
+        lines.push(line(
+            "  to do",
+            format!("check the settings, names and blocks in: certus cluster audit --node {id}"),
+        ));
+    }
     lines
 }
 
@@ -139,6 +166,7 @@ pub(super) fn left(state: &v1::RestoreState) -> Vec<String> {
     let mut add = |label, why: Diagnostic| {
         lines.extend([line(label, why.message), line("  to do", why.hint.unwrap_or_default())])
     };
+    state.roots.iter().for_each(|one| add("root", returned_root(one)));
     state.unlisted.iter().for_each(|one| add("unlisted", unlisted(one)));
     state.former.iter().for_each(|one| add("former", former(one)));
     lines
