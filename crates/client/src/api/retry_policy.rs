@@ -24,11 +24,15 @@ const TABLE: &[(&str, Repeat)] = &[
     // As with `Join`.
     ("/certus.v1.Bootstrap/Admit", Repeat::Freely),
     ("/certus.v1.Bootstrap/ListProviders", Repeat::Freely),
+    // It is for one manager, and no other can answer for it.
+    ("/certus.v1.Bootstrap/GiveWay", Repeat::Never),
     // The same key gives the same certificate.
     ("/certus.v1.Node/Renew", Repeat::Freely),
     ("/certus.v1.Node/Watch", Repeat::Stream),
     // The same key gives the same certificate.
     ("/certus.v1.Node/Certify", Repeat::Freely),
+    // What is on record already is skipped.
+    ("/certus.v1.Node/ReturnJournal", Repeat::Freely),
     ("/certus.v1.Cluster/Status", Repeat::Freely),
     ("/certus.v1.Cluster/Bundle", Repeat::Freely),
     // A token whose answer was lost is useless and expires by itself.

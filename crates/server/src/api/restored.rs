@@ -7,7 +7,7 @@ use std::time::Duration;
 use certus_ca::store::{StoreError, View};
 use certus_ca::{BlockTarget, JournalEntry, Withdrawal, Witness, journal};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Feature, SpiffeId, error_code};
+use certus_pki::{Feature, Reason, Role, SpiffeId, error_code};
 use certus_wire::status::explanation_to_wire;
 use certus_wire::{cert_id_to_wire, names, v1};
 
@@ -147,11 +147,13 @@ pub(super) fn holds(
     };
     let is_from_backup =
         certus_ca::node(view, operator)?.is_some_and(|record| record.admitted_at < restore.at);
-    let have_all_called =
-        !restore.witnesses.is_empty() && context.former_managers.started.elapsed() >= NODES_RETURN_WITHIN;
-    if !is_from_backup || have_all_called || restore.restored_by.as_ref() == Some(operator) {
+    if !is_from_backup || restore.restored_by.as_ref() == Some(operator) {
         return Ok(false);
     }
+    if restore.witnesses.is_empty() {
+        return Ok(true);
+    }
+    // A worker of an older version connects without a journal.
     Ok(journal::not_returned(view, &restore)?
         .iter()
         .any(|worker| context.presence.connected_since(worker).is_none()))
@@ -159,9 +161,9 @@ pub(super) fn holds(
 
 /// Returns the refusal for an operator whom a restore [`holds`].
 pub(super) fn held() -> Diagnostic {
-    let message = "the managers were restored, and operators from the backup change nothing until the workers have said who was removed since";
+    let message = "the managers were restored: operators from the backup change nothing until all workers have said who was removed since, or the restore is approved";
     Diagnostic::new(error_code::RESTORE_WAITS, message)
-        .hint("start the workers, and try again in a minute. Without workers, on a manager's machine: certus cluster operators create --data-dir DIR")
+        .hint("whoever ran the restore approves it: certus approve --restored. For a new admin, on a manager's machine: certus cluster operators create --data-dir DIR")
 }
 
 fn describe(entry: &JournalEntry) -> v1::RecoveredWithdrawal {
@@ -175,6 +177,9 @@ fn describe(entry: &JournalEntry) -> v1::RecoveredWithdrawal {
             Some("the account is ended; give its client a new token: certus token create --service".to_owned())
         }
         Withdrawal::Account { left: Some(_), .. } => Some("after a check: certus acme confirm --unchanged-since TIME".to_owned()),
+        Withdrawal::Block { target: BlockTarget::Id(node), block: Some(block) } if node.role == Role::Manager && block.reason == Reason::KeyCompromise => {
+            Some("it had the root's key, unless that is offline: certus cluster root rotate --compromised".to_owned())
+        }
         Withdrawal::Root { .. } => Some(
             "that root is lost, and programs refuse the certificates below it: issue those by hand again, and run the ACME clients. \
              Programs that trust only that root need: certus cluster bundle --output ca.crt --force"

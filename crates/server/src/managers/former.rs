@@ -109,7 +109,7 @@ impl FormerManagers {
     }
 
     /// Returns the last restore with the managers that all recent ones have left behind; `None` if nobody is to be called.
-    fn lost(&self) -> Result<Option<(Restore, Vec<(SpiffeId, String)>)>, StateError> {
+    fn lost(&self) -> Result<Option<(Restore, Vec<Lost>)>, StateError> {
         let state = &self.managers.state;
         let present = self.managers.present()?;
         state.read(|view| {
@@ -191,6 +191,9 @@ pub(crate) fn recent_restores(
     }
     Ok(restores)
 }
+
+/// A lost manager and its address.
+type Lost = (SpiffeId, String);
 
 fn is_loopback(address: &str) -> bool {
     address.starts_with("localhost:")

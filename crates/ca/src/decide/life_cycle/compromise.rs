@@ -222,6 +222,14 @@ impl Traces {
                 Event::GrantChanged { node, .. } if node != *reporter => {
                     traces.nodes.insert(node);
                 }
+                Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. }) => {
+                    traces.nodes.extend(
+                        subject
+                            .parse::<SpiffeId>()
+                            .ok()
+                            .filter(|node| node.role == Role::Client && node != reporter),
+                    );
+                }
                 Event::TokenCreated { token, .. }
                 | Event::Service(
                     ServiceEvent::TokenCreated { token, .. } | ServiceEvent::TokenCreatedWith { token, .. },

@@ -72,6 +72,11 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     }
     context.terminal.progress("");
     let more = restored.more;
+    let is_unknown =
+        restored.restore.as_ref().is_some_and(|state| state.is_pending && state.witnesses.is_empty());
+    if approve.name.is_some() && is_unknown {
+        context.terminal.note("no worker has returned its journal yet: check yourself that this holder was not removed or lowered");
+    }
     let mut state = restored.restore.filter(|_| approve.name.is_none());
     let mut plan = RestorePlan::of_reports(&restored.reports)?;
     for issuer in &approve.distrust {
@@ -93,6 +98,7 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     }
     context.terminal.report(&plan_report(&plan, state.as_ref(), approve.dry_run), || {
         let last = match (is_empty, approve.dry_run) {
+            (true, _) if !plan.skipped.is_empty() => "nothing else waits for this command",
             (true, _) => "nothing waits for this command",
             (false, true) => "dry run   nothing was changed",
             (false, false) => "approved  this is on record now",

@@ -1,7 +1,9 @@
 //! `certus cluster operators create`: creates a new operator identity through the manager on this machine.
 
+use std::path::Path;
+
 use certus_client::api::join;
-use certus_client::files::{NewCredentials, admin_socket};
+use certus_client::files::{NewCredentials, admin_socket, in_shell};
 use certus_client::home::{self, KnownCluster};
 use certus_node::admin;
 use certus_pki::{Diagnostic, Explain, JoinToken, KeyType, PrivateKey, Role, error_code};
@@ -10,6 +12,7 @@ use serde::Serialize;
 
 use crate::args::Operator;
 use crate::commands::cluster::init::dialable;
+use crate::commands::cluster::restore::DRILL_MARK;
 use crate::context::Context;
 use crate::local;
 use crate::output::terminal::Exit;
@@ -26,6 +29,17 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     let home = context.home()?;
     let data_dir = context.data_dir(args.data_dir, "manager")?;
     local::manager::require(&data_dir)?;
+    let is_inside = |dir: &Path| Some(dir.canonicalize().ok()?.starts_with(data_dir.canonicalize().ok()?));
+    if data_dir.join(DRILL_MARK).exists()
+        && is_inside(home.dir()) != Some(true)
+        && !matches!(home.identity(), Ok(None))
+    {
+        return Err(Diagnostic::new(
+            error_code::USAGE,
+            "this manager is a drill: with its identity, your commands would not reach the real cluster",
+        )
+        .hint(format!("add --home {}", in_shell(&data_dir.join("home")))));
+    }
     let address = certus_server::listen_address(&data_dir).ok_or_else(|| {
         Diagnostic::new(error_code::NO_MANAGER_DATA, "the manager has not been started yet")
             .compared("the data directory of a manager of this machine", data_dir.display())
@@ -59,7 +73,7 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
 }
 
 /// Returns a token from the manager's admin socket, which only the manager's user can open.
-async fn token(data_dir: &std::path::Path, id: &certus_pki::NodeId) -> Result<JoinToken, Diagnostic> {
+async fn token(data_dir: &Path, id: &certus_pki::NodeId) -> Result<JoinToken, Diagnostic> {
     let socket = admin_socket(data_dir);
     let (status, answer) =
         admin::post(&socket, &format!("/operator/{id}"), String::new()).await.map_err(|error| {

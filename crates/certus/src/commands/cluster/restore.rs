@@ -55,6 +55,8 @@ struct Report {
     own_certificate: Option<bool>,
 }
 
+/// The empty file in the data directory of a drill.
+pub(super) const DRILL_MARK: &str = "drill";
 /// The address of a drill: no manager has this port by default.
 const DRILL_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 17443);
 
@@ -136,6 +138,10 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     if args.dry_run {
         return Ok(Exit::Done);
     }
+    if args.drill {
+        let mark = data_dir.join(DRILL_MARK);
+        std::fs::write(&mark, "").map_err(|error| crate::files::cannot_write(&mark, &error))?;
+    }
     let steps = if args.drill { drill_steps(&data_dir) } else { steps(&report, &restored) };
     let labels = std::iter::once("next").chain(std::iter::repeat("then"));
     context
@@ -184,7 +190,10 @@ fn steps(report: &Report, restored: &Restored) -> Vec<String> {
         _ if report.root_replaced == Some(RootReplaced::NodesRefuse) => Some("for your own identity"),
         Some(true) => None,
         Some(false) => Some("your certificate is newer than the backup"),
-        None => Some("only if no admin has a certificate that is older than the backup, or no worker runs"),
+        None if restored.had_journal => {
+            Some("unless an admin has a certificate from before the backup, and all workers come back")
+        }
+        None => Some("only if no admin has a certificate that is older than the backup"),
     };
     steps.extend(why.map(|why| format!("certus cluster operators create --data-dir {dir}   {why}")));
     if report.root_replaced == Some(RootReplaced::NodesRefuse) {
@@ -241,7 +250,7 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
     lines.extend(report.root_replaced.map(|replaced| format!("root      {}", replaced_root_text(replaced))));
     if let Some(root) = restored.roots.first().filter(|_| report.own_certificate.is_none() && !report.drill) {
         lines.push(format!(
-            "root      {}. If it was replaced as compromised after the backup, nodes refuse this manager: use a newer backup",
+            "root      {}. If it was replaced as compromised after the backup, nodes refuse this manager: use a newer backup, or run certus cluster root rotate --compromised",
             root.key_hash().short()
         ));
     }
@@ -279,11 +288,11 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
         ));
     }
     if restored.had_journal {
-        lines.push("operators the others of the backup change nothing until the workers have said who was removed since".to_owned());
+        lines.push("operators the others of the backup only read, until the approval or until all workers have said who was removed since".to_owned());
     } else {
         lines.push(
             "older     nodes kept only revocations when this backup was made. Repeat the later blocks, and what you took from \
-             rules, workloads, grants, tokens and accounts"
+             rules, workloads, grants, tokens and accounts. If you replaced the root, the former one is trusted again: replace it again"
                 .to_owned(),
         );
     }
@@ -309,7 +318,7 @@ fn replaced_root_text(replaced: RootReplaced) -> &'static str {
              run `certus cluster root rotate`"
         }
         RootReplaced::NodesRefuse => {
-            "older than the cluster's last one, and nodes refuse it: let each node join again with a new token"
+            "older than the cluster's last one, and nodes refuse it. Replace it again, and let each node that stays away join again"
         }
     }
 }

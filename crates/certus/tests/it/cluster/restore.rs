@@ -420,6 +420,7 @@ fn a_drill_has_no_webhook_and_serves_no_node() {
     let address = format!("127.0.0.1:{}", port());
     restore(&world, &["--drill", "--data-dir", "drill", "--listen", &address]).ok();
     let _drill = world.start("drill", "--home drill/home manager start");
+    world.line("cluster operators create --data-dir drill").failed(2, "CT-5101");
     world.line("--home drill/home cluster operators create --data-dir drill").ok();
     let status = || world.line("--home drill/home cluster status --json").ok().json();
     assert!(status()["webhook"].is_null() && status()["restore"]["drill"] == true, "{:#}", status());
@@ -483,15 +484,20 @@ fn i10_operators_of_the_backup_wait_for_the_workers_and_their_gifts_are_withdraw
     let world = World::new();
     let manager = world.manager();
     let web = worker(&world, "web", &world.manager_address(), "");
+    let stale = worker(&world, "stale", &world.manager_address(), "");
     for id in ["ann", "bob"] {
         admin(&world, id, &[]);
     }
     backup(&world);
+    stale.end_by(Signal::TERM);
+    admin(&world, "new", &[]);
     world.line("cluster operators grant ann read").ok();
     world.line("cluster operators remove bob").ok();
     world.line("block add worker/nobody --wait").ok();
     web.end_by(Signal::TERM);
     let manager = lose(&world, manager, &[]);
+    let _stale = world.daemon(&["worker", "start", "--data-dir", "stale", "--config", "stale.yaml"]);
+    until("the stale worker is back", || state(&world, "stale") == "ok", || manager.log());
     world.line("node list --home bob").ok();
     for command in ["token create", "node remove web --yes"] {
         world.line(&format!("{command} --home bob")).failed(1, "CT-4143");
@@ -499,13 +505,16 @@ fn i10_operators_of_the_backup_wait_for_the_workers_and_their_gifts_are_withdraw
 
     world.line("approve --restored --yes").ok();
     admin(&world, "ann2", &["--home", "ann"]);
+    let said = world.line("node list --home new").stderr;
+    let key = &said.split("--key ").nth(1).unwrap()[..8];
+    world.line(&format!("approve --restored new --grant admin --key {key} --yes --home ann")).ok();
     let _web = world.daemon(&["worker", "start", "--data-dir", "web", "--config", "web.yaml"]);
     let misused =
         || world.line("approve --restored --dry-run --json").ok().json()["restore"]["misused_by"].to_string();
     until("the approval names her", || misused().contains("client/ann"), || manager.log());
     until("bob is out", || world.line("node list --home bob").code != 0, || manager.log());
     assert!(!misused().contains("bob"));
-    for id in ["ann", "ann2"] {
+    for id in ["ann", "ann2", "new"] {
         assert_ne!(world.line(&format!("token create --home {id}")).code, 0, "{id}");
     }
 }

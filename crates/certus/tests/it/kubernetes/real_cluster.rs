@@ -240,7 +240,15 @@ fn recover_and_restore(kubernetes: &Kubernetes) {
     for heading in ["Most volumes are lost", "All volumes are lost"] {
         kubernetes.follow(heading, 0);
         kubernetes.is_whole();
-        kubernetes.shell("certus approve --restored --yes");
+        kubernetes.shell(
+            r#"certus approve --restored --yes && exit
+               token() { kubectl -n certus get secret certus-operator -o jsonpath='{.data.token}' | base64 -d; }
+               former=$(token)
+               kubectl -n certus patch secret certus-join -p '{"stringData":{"request.operator":""}}'
+               for _ in $(seq 60); do test "$(token)" = "$former" || break; sleep 1; done
+               token | certus login certus://127.0.0.1:7443 --token-file - --force
+               certus approve --restored --yes"#,
+        );
     }
 }
 

@@ -147,7 +147,7 @@ pub(super) fn left(state: &v1::RestoreState) -> Vec<String> {
             "older",
             "",
             &state.without_journal,
-            ": no journal, as in older versions. They report only revocations and issuers",
+            ": no journal, because they or their managers were of an older version. They report only revocations and issuers",
         ),
         (
             "away",
