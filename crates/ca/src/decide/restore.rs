@@ -56,19 +56,25 @@ fn enter_generation(
         let managers =
             read::managers(change_set.view)?.into_iter().filter(|manager| manager.removed_at.is_none());
         let before = read::journal::restore_of(change_set.view, from.generation)?;
-        let restore = Restore {
-            from,
-            generation,
-            at: change_set.at,
-            data_at,
-            is_pending: backup_made_at.is_some() || before.as_ref().is_some_and(|before| before.is_pending),
-            approved_revision: to.revision,
-            is_drill: backup_made_at.is_none() && before.as_ref().is_some_and(|before| before.is_drill),
-            former: managers.map(|manager| (manager.node, manager.address)).collect(),
-            witnesses: Vec::new(),
-            holds_operators: false,
-            restored_by: None,
-            intruders: Vec::new(),
+        let former = managers.map(|manager| (manager.node, manager.address)).collect();
+        let at = change_set.at;
+        let restore = match before.filter(|_| backup_made_at.is_none()) {
+            // A recovery does not answer what the restore before it has asked.
+            Some(before) if before.is_pending => Restore { from, generation, at, former, ..before },
+            before => Restore {
+                from,
+                generation,
+                at,
+                data_at,
+                is_pending: backup_made_at.is_some(),
+                approved_revision: to.revision,
+                is_drill: before.is_some_and(|before| before.is_drill),
+                former,
+                witnesses: Vec::new(),
+                holds_operators: false,
+                restored_by: None,
+                intruders: Vec::new(),
+            },
         };
         change_set.put(Table::Meta, key::restore(generation), &restore);
     }

@@ -100,6 +100,20 @@ pub fn last_restore(view: &dyn View) -> Result<Option<Restore>, StoreError> {
     restore_of(view, epoch(view)?.generation)
 }
 
+/// Returns true if a journal that goes from `complete_from` to `reached` has no gap since the data of `restore`. One from a
+/// later generation may lack the end of the lost one.
+pub fn covers(
+    view: &dyn View,
+    restore: &Restore,
+    complete_from: Epoch,
+    reached: Epoch,
+) -> Result<bool, StoreError> {
+    // A recovery before the approval has taken over the time of the backup.
+    let first = restores(view)?.into_iter().find(|one| one.data_at == restore.data_at && one.is_pending);
+    let from = first.map_or(restore.from, |first| first.from);
+    Ok(complete_from <= from && reached.generation <= from.generation)
+}
+
 /// Returns the receipt for a certificate that `worker` has got for itself or for others; `None` for any other.
 pub fn receipt_for(view: &dyn View, worker: &SpiffeId, id: &CertId) -> Result<Option<Receipt>, StoreError> {
     let receipt = |issued_at, not_after, origin| Receipt {

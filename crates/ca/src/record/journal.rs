@@ -298,7 +298,7 @@ pub struct Witness {
     pub node: SpiffeId,
     /// The time at which it last heard from the lost managers.
     pub heard_at: UnixTime,
-    /// False if its journal begins after the backup.
+    /// False if its journal may have a gap since the backup.
     pub is_complete: bool,
 }
 

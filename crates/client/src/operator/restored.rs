@@ -154,8 +154,12 @@ impl RestorePlan {
     }
 
     /// Carries out the plan; operators get `grant`. Revokes and distrusts first: no certificate below a distrusted
-    /// issuer may be recorded. Ends the suspension last.
-    pub async fn carry_out(&self, managers: &ManagerClient, grant: Grant) -> Result<(), Diagnostic> {
+    /// issuer may be recorded. Ends the suspension last, and returns the state of the restore before that.
+    pub async fn carry_out(
+        &self,
+        managers: &ManagerClient,
+        grant: Grant,
+    ) -> Result<Option<v1::RestoreState>, Diagnostic> {
         let revocations: Vec<Revocation> =
             self.revocations.values().map(|reported| reported.revocation).collect();
         let distrusted: Vec<IssuerRef> = self.distrusted.keys().copied().collect();
@@ -174,10 +178,15 @@ impl RestorePlan {
                 .await
                 .map_err(|why| why.fact("node", &cert.node))?;
         }
-        if self.approves {
+        let state = managers.restored().await?.restore;
+        if self.approves
+            || state.as_ref().is_some_and(|state| {
+                !state.is_pending && !state.intruders.is_empty() && !self.revocations.is_empty()
+            })
+        {
             managers.carry_out(Kind::ApproveRestore(true)).await?;
         }
-        Ok(())
+        Ok(state)
     }
 
     /// Returns the reason why a certificate must not be recorded, even if the operator selects it.

@@ -79,8 +79,8 @@ pub fn knowledge(restore: &v1::RestoreState) -> String {
             named(&nodes)
         ),
         false => format!(
-            "only a part of the withdrawals until {until}, from {}: their journals begin after the backup. Repeat the earlier ones \
-             yourself; your --audit-log has them",
+            "only a part of the withdrawals until {until}, from {}: their journals begin after the backup, or cross another restore. \
+             Repeat all since the backup yourself; your --audit-log has them",
             named(&nodes)
         ),
     }

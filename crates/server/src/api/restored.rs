@@ -150,7 +150,8 @@ pub(super) fn holds(
     if !is_from_backup || restore.restored_by.as_ref() == Some(operator) {
         return Ok(false);
     }
-    if restore.witnesses.is_empty() {
+    // Even all workers of the backup may know less than one that has joined later.
+    if restore.restored_by.is_some() || !restore.witnesses.iter().any(|witness| witness.is_complete) {
         return Ok(true);
     }
     // A worker of an older version connects without a journal.
@@ -161,7 +162,7 @@ pub(super) fn holds(
 
 /// Returns the refusal for an operator whom a restore [`holds`].
 pub(super) fn held() -> Diagnostic {
-    let message = "the managers were restored: operators from the backup change nothing until all workers have said who was removed since, or the restore is approved";
+    let message = "the managers were restored: operators from the backup may have been removed since, and change nothing until the restore is approved";
     Diagnostic::new(error_code::RESTORE_WAITS, message)
         .hint("whoever ran the restore approves it: certus approve --restored. For a new admin, on a manager's machine: certus cluster operators create --data-dir DIR")
 }

@@ -169,8 +169,8 @@ impl FormerManagers {
     /// Waits until this manager gives way, and returns the explanation.
     pub(crate) async fn given_way(&self) -> Diagnostic {
         let restored_at = self.gives_way.subscribe().wait_for(Option::is_some).await.ok().and_then(|at| *at);
-        let message = "the cluster was restored or recovered without this manager: it stops, so that its nodes move there";
-        Diagnostic::new(error_code::FORMER_MANAGER, message).fact("restored", restored_at.unwrap_or_default()).hint(
+        let message = "a restore or recovery has removed this manager from the cluster: it stops, so that its nodes move there";
+        Diagnostic::new(error_code::REVOKED, message).fact("restored", restored_at.unwrap_or_default()).hint(
             "if that was a drill or a mistake, stop the restored manager and start this one: its data are unchanged. If not, keep \
              it from starting again (systemctl disable certus-manager), or let it join anew",
         )

@@ -73,7 +73,7 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
     }
     let since = UnixTime::from_secs(i64::MIN);
     incident::open(change_set, node)?;
-    let traces = Traces::of(change_set.view, node, by, since)?;
+    let traces = Traces::of(change_set.view, node, by, since, false)?;
     traces.withdraw_nodes(change_set, node, &[Role::Client])?;
     if record.state == NodeState::Active {
         withdraw::node(change_set, &record, Reason::KeyCompromise)?;
@@ -96,7 +96,7 @@ pub(super) fn undo_gifts(
     since: UnixTime,
 ) -> Result<(), Abort> {
     incident::open(change_set, node)?;
-    let traces = Traces::of(change_set.view, node, exempt, since)?;
+    let traces = Traces::of(change_set.view, node, exempt, since, left < Grant::Operate)?;
     let roles: &[Role] = if left < Grant::Operate { &[Role::Client, Role::Worker] } else { &[Role::Client] };
     traces.withdraw_nodes(change_set, node, roles)?;
     traces.withdraw_rights(change_set, node, since)
@@ -161,12 +161,14 @@ impl Traces {
         })
     }
 
-    /// Collects the traces of `operator`. The reporter and the reporter's changes are exempt.
+    /// Collects the traces of `operator`. The reporter and the reporter's changes are exempt. `with_workers` counts the
+    /// ended blocks of workers too.
     fn of(
         view: &dyn View,
         operator: &SpiffeId,
         reporter: &SpiffeId,
         since: UnixTime,
+        with_workers: bool,
     ) -> Result<Traces, StoreError> {
         let mut traces = Traces { nodes: BTreeSet::from([operator.clone()]), ..Traces::default() };
         let mut addresses = BTreeSet::new();
@@ -210,7 +212,10 @@ impl Traces {
                     traces.admission_rules.extend(is_theirs.then_some(rule.name));
                 }
                 Event::LifeCycle(LifeCycleEvent::BlockEnded { block }) => {
+                    let is_worker = matches!(&block.target, BlockTarget::Id(id) if id.role == Role::Worker);
+                    let own = (with_workers && is_theirs && is_worker).then(|| block.clone());
                     block::note_end(&mut traces.ended_blocks, block, is_theirs);
+                    traces.ended_blocks.extend(own);
                 }
                 _ if !is_theirs => {}
                 Event::LifeCycle(LifeCycleEvent::IncidentsConfirmed { kind, .. }) => match kind {

@@ -125,7 +125,7 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
 }
 
 /// Withdraws what these nodes have given to others since the restore, with more than the grant that was `left` to them.
-fn undo_changes(
+pub(super) fn undo_changes(
     change_set: &mut ChangeSet<'_>,
     nodes: &[NodeRecord],
     left: Grant,

@@ -257,14 +257,14 @@ pub(super) fn confirm_kept(
         change_set.put(Table::Meta, key::unrecorded_distrusted(&issuer.key_hash), issuer);
         change_set.change(Change::IssuerRemoved(issuer.key_hash));
     }
-    let mut revoked = BTreeSet::new();
+    let (mut revoked, mut operators) = (BTreeSet::new(), Vec::new());
     for revocation in kept.revocations {
         let Revocation { cert, reason, .. } = revocation;
         if let Some(record) = read::cert(change_set.view, &cert)? {
             for record in with_renewals(change_set, record, &revocation)? {
                 if revoked.insert(record.cert) {
                     change_set.revoke(&record, reason);
-                    withdraw_operator(change_set, &record, reason, by)?;
+                    operators.extend(withdraw_operator(change_set, &record, reason, by)?);
                     if read::node(change_set.view, &record.node)?
                         .is_some_and(|node| node.newest == record.cert)
                     {
@@ -290,28 +290,28 @@ pub(super) fn confirm_kept(
             change_set.put_revocation(Revocation { at: change_set.at, ..revocation });
         }
     }
-    Ok(())
+    match read::journal::last_restore(change_set.view)? {
+        Some(restore) => super::recovered::undo_changes(change_set, &operators, Grant::None, restore.at),
+        None => Ok(()),
+    }
 }
 
-/// Withdraws an operator whose newest certificate is revoked. The operator may have used the restored managers
-/// meanwhile.
+/// Withdraws an operator whose newest certificate is revoked. Returns her record if what she has done with the restored
+/// managers is still to be undone.
 fn withdraw_operator(
     change_set: &mut ChangeSet<'_>,
     revoked: &CertRecord,
     reason: Reason,
     by: &SpiffeId,
-) -> Result<(), Abort> {
+) -> Result<Option<NodeRecord>, Abort> {
     let node = &revoked.node;
-    if node.role != Role::Client
-        || node == by
-        || read::node(change_set.view, node)?.is_none_or(|node| node.newest != revoked.cert)
-    {
-        return Ok(());
+    let record = read::node(change_set.view, node)?.filter(|record| record.newest == revoked.cert);
+    let Some(record) = record.filter(|_| node.role == Role::Client && node != by) else { return Ok(None) };
+    if reason == Reason::KeyCompromise {
+        return super::compromise::operator(change_set, node, by).map(|()| None);
     }
-    match reason {
-        Reason::KeyCompromise => super::compromise::operator(change_set, node, by),
-        _ => withdraw::tokens_above(change_set, node, Grant::None),
-    }
+    withdraw::tokens_above(change_set, node, Grant::None)?;
+    Ok(Some(record))
 }
 
 /// Returns a revoked certificate, and those that its holder has got for it from the restored managers.

@@ -1,7 +1,7 @@
 //! The journal of withdrawals: its bound, what cancels an entry, the suspension, and the kinds that the two worlds of
 //! `tests/life_cycle/withdrawal/restore.rs` do not have.
 
-use certus_pki::{Grant, Lifetime, Reason, Role, Signer, error_code};
+use certus_pki::{Grant, Lifetime, Reason, Revocation, Role, Signer, error_code};
 
 use super::adopt::OldCa;
 use super::restored::{record, restore};
@@ -11,8 +11,9 @@ use crate::read::journal;
 use crate::store::MemStore;
 use crate::tests::{World, identity, key, manager, operator, settings, worker};
 use crate::{
-    AccountChange, AdmissionRule, BlockTarget, Command, CreateServiceToken, JournalEntry, LifeCycleCommand,
-    Outcome, Policy, Refusal, Reply, RuleRefusal, ServiceCommand, ServiceReply, Settings, Target, read,
+    AccountChange, AdmissionRule, BeginGeneration, BlockTarget, Command, CreateServiceToken, CreateToken,
+    JoinRequest, JournalEntry, LifeCycleCommand, NodeState, Outcome, Policy, Refusal, Reply, RuleRefusal,
+    ServiceCommand, ServiceReply, Settings, Target, read,
 };
 
 fn run(world: &mut World, command: impl Into<Command>) -> Reply {
@@ -248,4 +249,54 @@ fn i6_a_full_journal_drops_its_oldest_entries_and_says_so() {
     );
     assert_eq!(rows[0].entry.epoch.revision, head.complete_from.revision + 1);
     assert_eq!(rows.len() as u64, read::epoch(&world.store).unwrap().revision - head.complete_from.revision);
+}
+
+#[test]
+fn i10_a_confirmed_revocation_withdraws_what_the_operator_has_made_since_the_restore() {
+    let mut world = world();
+    world.admin(1, "ann");
+    let ann = identity(Role::Client, "ann");
+    let cert = read::latest_cert(&world.store, &ann).unwrap().unwrap();
+    let revocation = Revocation {
+        cert: cert.cert,
+        at: world.now,
+        reason: Reason::PrivilegeWithdrawn,
+        not_after: cert.not_after,
+    };
+    restore(&mut world);
+    world
+        .create(CreateToken { role: Role::Client, grant: Grant::Admin, by: ann.clone(), ..world.token(2) })
+        .unwrap();
+    let successor = JoinRequest { role: Role::Client, ..world.request(2, "ann2", &key()) };
+    let join = world.admit(&successor).unwrap();
+    world.apply(&join).unwrap();
+    run(
+        &mut world,
+        LifeCycleCommand::ConfirmKept {
+            revocations: vec![revocation],
+            distrusted: Vec::new(),
+            by: operator(),
+        },
+    );
+    let successor = read::node(&world.store, &identity(Role::Client, "ann2")).unwrap().unwrap();
+    assert_ne!(successor.state, NodeState::Active);
+    assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().intruders, [ann]);
+}
+
+#[test]
+fn i10_a_recovery_before_the_approval_keeps_the_hold_and_the_time_of_the_backup() {
+    let mut world = world();
+    restore(&mut world);
+    run(&mut world, LifeCycleCommand::HoldOperators { except: Some(operator()), by: manager("m1") });
+    let first = journal::last_restore(&world.store).unwrap().unwrap();
+    run(&mut world, BeginGeneration { backup_made_at: None, generation: None, by: manager("m1") });
+    let last = journal::last_restore(&world.store).unwrap().unwrap();
+    assert!(last.generation > first.generation && last.is_pending && last.holds_operators);
+    assert_eq!((last.data_at, &last.restored_by), (first.data_at, &first.restored_by));
+    let covers =
+        |complete_from, reached| journal::covers(&world.store, &last, complete_from, reached).unwrap();
+    assert_eq!(
+        [covers(first.from, first.from), covers(first.from, last.from), covers(last.from, last.from)],
+        [true, false, false]
+    );
 }

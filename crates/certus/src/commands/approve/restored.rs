@@ -90,8 +90,9 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     let is_empty = plan.is_empty();
     if !is_empty && !approve.dry_run {
         confirm(context, approve, &all_lines(&plan, state.as_ref()))?;
-        plan.carry_out(&managers, grant).await?;
+        let recorded = plan.carry_out(&managers, grant).await?;
         if let Some(state) = &mut state {
+            state.intruders = recorded.unwrap_or_default().intruders;
             state.unlisted =
                 managers.restored().await?.restore.map(|after| after.unlisted).unwrap_or_default();
         }

@@ -288,7 +288,15 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
         ));
     }
     if restored.had_journal {
-        lines.push("operators the others of the backup only read, until the approval or until all workers have said who was removed since".to_owned());
+        let held = match report.own_certificate {
+            Some(_) => {
+                "the others of the backup only read until the approval: they may have been removed since"
+            }
+            None => {
+                "those of the backup only read, until the approval or until its workers have said who was removed since"
+            }
+        };
+        lines.push(format!("operators {held}"));
     } else {
         lines.push(
             "older     nodes kept only revocations when this backup was made. Repeat the later blocks, and what you took from \

@@ -401,7 +401,7 @@ fn lost_managers_that_come_back_give_way_and_running_ones_do_not() {
     }
     let restored = lose(&world, first, &[]);
     for lost in ["m2", "m3"].map(|id| world.daemon(&["manager", "start", "--data-dir", id])) {
-        lost.wait_for_log("CT-4142");
+        lost.wait_for_log("CT-1105");
         assert_eq!(lost.ended(), 1);
     }
     until("the status names them", || have("", 2, true), || restored.log());
@@ -485,6 +485,7 @@ fn i10_operators_of_the_backup_wait_for_the_workers_and_their_gifts_are_withdraw
     let manager = world.manager();
     let web = worker(&world, "web", &world.manager_address(), "");
     let stale = worker(&world, "stale", &world.manager_address(), "");
+    world.line("block add worker/thief").ok();
     for id in ["ann", "bob"] {
         admin(&world, id, &[]);
     }
@@ -505,6 +506,7 @@ fn i10_operators_of_the_backup_wait_for_the_workers_and_their_gifts_are_withdraw
 
     world.line("approve --restored --yes").ok();
     admin(&world, "ann2", &["--home", "ann"]);
+    world.line("block remove worker/thief --home ann").ok();
     let said = world.line("node list --home new").stderr;
     let key = &said.split("--key ").nth(1).unwrap()[..8];
     world.line(&format!("approve --restored new --grant admin --key {key} --yes --home ann")).ok();
@@ -514,6 +516,7 @@ fn i10_operators_of_the_backup_wait_for_the_workers_and_their_gifts_are_withdraw
     until("the approval names her", || misused().contains("client/ann"), || manager.log());
     until("bob is out", || world.line("node list --home bob").code != 0, || manager.log());
     assert!(!misused().contains("bob"));
+    assert!(world.line("block list").ok().stdout.contains("worker/thief"));
     for id in ["ann", "ann2", "new"] {
         assert_ne!(world.line(&format!("token create --home {id}")).code, 0, "{id}");
     }

@@ -91,11 +91,15 @@ pub(super) async fn take_back(
         }
         let generation = certus_ca::epoch(view)?.generation;
         let is_new = request.is_last && !journal::has_returned(view, &node, generation)?;
-        let witness = journal::last_restore(view)?.filter(|_| is_new).map(|restore| Witness {
-            node: node.clone(),
-            heard_at: UnixTime::from_secs(kept.heard_at).min(restore.at),
-            is_complete: epoch(kept.complete_from.as_ref()) <= restore.from,
-        });
+        let mut witness = None;
+        if let Some(restore) = journal::last_restore(view)?.filter(|_| is_new) {
+            let (complete_from, reached) = (epoch(kept.complete_from.as_ref()), epoch(kept.reached.as_ref()));
+            witness = Some(Witness {
+                node: node.clone(),
+                heard_at: UnixTime::from_secs(kept.heard_at).min(restore.at),
+                is_complete: journal::covers(view, &restore, complete_from, reached)?,
+            });
+        }
         Ok((receipts, witness, journal::ends_on_record(view, epoch(kept.reached.as_ref()))?, generation))
     })?;
     if witness.is_some() || !receipts.is_empty() {

@@ -131,7 +131,7 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
         ));
         lines.push(line(
             "  to do",
-            format!("check the settings, names and blocks in: certus cluster audit --node {id}"),
+            format!("certus block list names who is out; check the other changes in: certus cluster audit --node {id}"),
         ));
     }
     lines
