@@ -40,6 +40,11 @@ pub struct Operator {
 }
 
 impl Operator {
+    /// The identity in its certificate.
+    pub fn identity(&self) -> Option<certus_pki::SpiffeId> {
+        certus_pki::Certificate::from_der(self.chain.first()?).ok()?.identity().ok()
+    }
+
     /// Creates a client with these credentials.
     pub fn new(key: &PrivateKey, chain: Vec<Vec<u8>>, bundle: Bundle, address: SocketAddr) -> Operator {
         Operator::with_clock(key, chain, bundle, address, system_clock())

@@ -6,8 +6,7 @@ use crate::read::HolderKind;
 const RENEW_SERVICES: &str = "run each ACME client with its option to force a renewal, unless it reads ARI";
 const RESTART_PODS: &str =
     "restart these pods, so that they get new certificates: kubectl delete pod -n NAMESPACE NAME";
-const SIGN_AGAIN: &str =
-    "issue those by hand again, and install them: certus cert sign --cluster, or certus cert issue --cluster";
+const SIGN_AGAIN: &str = "for certificates by hand, issue each again, and install it: certus cert sign --cluster, or certus cert issue --cluster";
 const NEW_ROOT_FILE: &str =
     "give other programs the current roots: certus cluster bundle --output ca.crt --force";
 

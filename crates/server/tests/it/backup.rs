@@ -33,7 +33,7 @@ pub(crate) async fn restored(
     place: &str,
 ) -> (certus_server::backup::Restored, Manager) {
     let mut options = RestoreOptions::new(file.to_owned(), passphrase(), cluster.data_dir(place));
-    options.listen = Some(cluster.address());
+    (options.listen, options.operator) = (Some(cluster.address()), cluster.operator().identity());
     let done = restore(&options, system_clock(), |_| ()).await;
     let done = done.unwrap_or_else(|error| panic!("{}", error.explain()));
     let manager = Manager::start(ManagerOptions::new(cluster.data_dir(place))).await;
@@ -131,7 +131,10 @@ async fn i10_a_manager_distrusted_after_the_backup_is_not_trusted_after_the_rest
     })
     .await;
     assert_eq!(issuers(node.credentials().current().bundle()).0, 0, "the node remembers");
-    eventually("the node reports it", async || status(&cluster).await.kept > 0).await;
+    eventually("its journal tells the manager", async || {
+        issuers(manager.credentials().current().bundle()) == (0, 1)
+    })
+    .await;
     manager.shutdown().await.unwrap();
 
     let mut options = RestoreOptions::new(file, passphrase(), cluster.data_dir("distrusting"));
@@ -163,7 +166,7 @@ async fn changes_after_the_backup_are_reported_refused_and_revocable() {
         options
     };
     let mut restoring = RestoreOptions::new(file, passphrase(), cluster.data_dir("m2"));
-    restoring.listen = Some(cluster.address());
+    (restoring.listen, restoring.operator) = (Some(cluster.address()), cluster.operator().identity());
     let done = restore(&restoring, options().clock, |_| ()).await.unwrap();
     assert!(done.tokens_voided >= 3, "{done:?}");
     let manager = Manager::start(options()).await.ok().unwrap();
