@@ -277,6 +277,14 @@ impl Stage {
     fn remove_first(&mut self, options: &[&str]) -> Value {
         let id = self.group.places[0].id.clone();
         let other = self.group.places[1].address.clone();
+        // A manager that has just joined is about to renew with its own issuer, which changes the effects.
+        let plan =
+            || self.group.world.line(&format!("--manager {other} manager remove {id} --dry-run")).stdout;
+        until(
+            "the other managers have certificates of their own",
+            || !plan().contains("managers: renew"),
+            plan,
+        );
         let effects =
             self.reported(&[&["--manager", &other, "manager", "remove", &id, "--yes"], options].concat());
         self.group.places.remove(0);
