@@ -52,6 +52,13 @@ impl Bootstrap for Works {
         Err(Status::unimplemented("not part of this benchmark"))
     }
 
+    async fn return_journal(
+        &self,
+        _: Request<certus_wire::v1::ReturnJournalRequest>,
+    ) -> Result<Response<certus_wire::v1::ReturnJournalReply>, Status> {
+        Err(Status::unimplemented("not part of this benchmark"))
+    }
+
     async fn join(&self, _: Request<JoinRequest>) -> Result<Response<Credentials>, Status> {
         Err(Status::unimplemented("not part of this benchmark"))
     }

@@ -12,6 +12,7 @@ mod error;
 mod failover;
 pub mod former;
 mod join;
+mod journal;
 pub mod manager_channel;
 mod providers;
 mod retry_policy;
@@ -47,6 +48,7 @@ pub use failover::Failover;
 pub use former::{ask_to_give_way, is_manager_of};
 pub use join::{JoinError, Joined, is_manager_at, join, join_any, join_as_pod};
 pub use join::{JoinFirstError, JoinParameters, KeySource, join_first, successor_root};
+pub use journal::return_journal;
 pub use manager_channel::{ExpectedManager, channel_to_any_manager, manager_channel, never_sent};
 pub use providers::greet;
 

@@ -225,6 +225,7 @@ impl Node {
             tasks: tasks.clone(),
             schedule: Schedule::of(&stored.leaf, jitter()),
             disk: Disk::with_stored(&stored.leaf),
+            journal: [journal.clone(), receipts.clone()],
             renewing: false,
             waiters: Vec::new(),
             approval: None,

@@ -107,6 +107,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Bootstrap/Admit",
     "/certus.v1.Bootstrap/ListProviders",
     "/certus.v1.Bootstrap/GiveWay",
+    "/certus.v1.Bootstrap/ReturnJournal",
     "/certus.v1.Node/Renew",
     "/certus.v1.Node/Watch",
     "/certus.v1.Node/Certify",

@@ -1923,9 +1923,6 @@ pub struct Restored {
     /// Missing without a recent restore, and between managers.
     #[prost(message, optional, tag = "4")]
     pub restore: ::core::option::Option<RestoreState>,
-    /// True if the caller changes nothing until more workers have returned their journals.
-    #[prost(bool, tag = "5")]
-    pub is_held: bool,
 }
 /// The trust data that some nodes have retained.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3225,6 +3222,9 @@ pub struct Sealed {
     pub not_after: i64,
     #[prost(bool, tag = "5")]
     pub is_own: bool,
+    /// Of an entry: a MAC of its data and of the node that got it. A manager that was removed as compromised cannot make one.
+    #[prost(bytes = "vec", tag = "6")]
+    pub tag: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReturnJournalRequest {
@@ -3236,6 +3236,9 @@ pub struct ReturnJournalRequest {
     /// The newest revocations of a worker that is not on record: it cannot watch, and report them there.
     #[prost(message, optional, tag = "3")]
     pub kept: ::core::option::Option<KeptTrust>,
+    /// The worker's identity, if it presents no certificate.
+    #[prost(string, tag = "4")]
+    pub node: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReturnJournalReply {
@@ -3293,7 +3296,13 @@ pub struct RestoreState {
     pub roots: ::prost::alloc::vec::Vec<ReturnedRoot>,
     /// The operators who have made changes with rights that were withdrawn, since the last approval.
     #[prost(string, repeated, tag = "17")]
-    pub intruders: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    pub misused_by: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The operators who only read until the approval, each as "ID (GRANT)".
+    #[prost(message, optional, tag = "18")]
+    pub held_operators: ::core::option::Option<Names>,
+    /// The present managers that have joined by rights that were withdrawn.
+    #[prost(string, repeated, tag = "19")]
+    pub suspect_managers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A root whose trust had ended after the backup, and that is trusted again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3471,6 +3480,13 @@ pub mod bootstrap_client {
         ) -> rpc::Reply<'_, super::GiveWayReply> {
             self.0.unary("/certus.v1.Bootstrap/GiveWay", request.into_request())
         }
+        /// Like Node/ReturnJournal, from a worker whose certificate is refused. Only entries with a valid tag count.
+        pub fn return_journal(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReturnJournalRequest>,
+        ) -> rpc::Reply<'_, super::ReturnJournalReply> {
+            self.0.unary("/certus.v1.Bootstrap/ReturnJournal", request.into_request())
+        }
     }
 }
 pub mod bootstrap_server {
@@ -3512,6 +3528,11 @@ pub mod bootstrap_server {
             &self,
             request: tonic::Request<super::GiveWayRequest>,
         ) -> Result<tonic::Response<super::GiveWayReply>, tonic::Status>;
+        /// Like Node/ReturnJournal, from a worker whose certificate is refused. Only entries with a valid tag count.
+        async fn return_journal(
+            &self,
+            request: tonic::Request<super::ReturnJournalRequest>,
+        ) -> Result<tonic::Response<super::ReturnJournalReply>, tonic::Status>;
     }
     #[derive(Clone)]
     pub struct BootstrapServer {
@@ -3568,6 +3589,12 @@ pub mod bootstrap_server {
                 }
                 "/certus.v1.Bootstrap/GiveWay" => {
                     call.unary(service, |service, request| service.give_way(request))
+                }
+                "/certus.v1.Bootstrap/ReturnJournal" => {
+                    call.unary(
+                        service,
+                        |service, request| service.return_journal(request),
+                    )
                 }
                 _ => call.unimplemented(),
             }

@@ -1,7 +1,9 @@
 //! Decides on the commands of the feature `life-cycle`.
 
+mod allowance;
 mod company;
 mod compromise;
+pub(super) mod misuse;
 mod recovered;
 mod restored;
 pub(super) mod rules;

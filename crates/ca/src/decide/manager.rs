@@ -147,6 +147,7 @@ pub(super) fn remove(
         }
         put(change_set, &ManagerRecord { removed_at: Some(change_set.at), ..manager.clone() });
     }
+    super::life_cycle::misuse::forget_manager(change_set, node)?;
     let event = Event::ManagerRemoved { node: node.clone(), compromised };
     change_set.audit(Some(by.clone()), event, None);
     let member = manager.map(|manager| manager.member);

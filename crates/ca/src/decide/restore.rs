@@ -73,7 +73,7 @@ fn enter_generation(
                 witnesses: Vec::new(),
                 holds_operators: false,
                 restored_by: None,
-                intruders: Vec::new(),
+                misused_by: Vec::new(),
             },
         };
         change_set.put(Table::Meta, key::restore(generation), &restore);

@@ -2,18 +2,20 @@
 //!
 //! Every event is made of these steps, so each kind of holder and credential is handled in one place.
 
+mod issuers;
+
 use certus_pki::alt_name::is_for;
 use certus_pki::{
-    CertId, Certificate, Change, Directive, Feature, Grant, Reason, Revocation, Role, San, Sha256, SpiffeId,
+    CertId, Change, Directive, Feature, Grant, Reason, Revocation, Role, San, Sha256, SpiffeId,
 };
 
+pub(super) use self::issuers::{issuer, issuers, remember_issuer_cert};
 use super::{ChangeSet, withdrawal_rows};
 use crate::plan::Abort;
-use crate::read::{self, AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerView, Permit};
+use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};
 use crate::record::{
-    Admission, AdmissionRule, Block, BlockTarget, CertOrigin, IssuerCert, IssuerEnd, IssuerRecord,
-    NodeRecord, NodeState, Receipt, RuleRecord, ServiceAccount, ServiceCert, ServiceIssuer, ServiceToken,
-    Since, TokenRecord, WorkloadRule,
+    Admission, AdmissionRule, Block, BlockTarget, CertOrigin, NodeRecord, NodeState, Receipt, RuleRecord,
+    ServiceAccount, ServiceCert, ServiceToken, Since, TokenRecord, WorkloadRule,
 };
 use crate::store::Table;
 use crate::tables::key;
@@ -384,69 +386,6 @@ pub(super) fn rules(
         change_set.put(Table::Meta, key::workload_rule(&rule.id()), &WorkloadRule { suspended_at, ..rule });
     }
     Ok(())
-}
-
-/// Distrusts the issuers of both purposes that match and that were not ended yet. Returns their keys.
-pub(super) fn issuers(
-    change_set: &mut ChangeSet<'_>,
-    matches: impl Fn(&IssuerView) -> bool,
-) -> Result<Vec<Sha256>, Abort> {
-    let mut distrusted = Vec::new();
-    for one in read::all_issuers(change_set.view, change_set.at)? {
-        if one.ended_at.is_none() && matches(&one) {
-            issuer(change_set, &one, true)?;
-            distrusted.push(one.key_hash);
-        }
-    }
-    Ok(distrusted)
-}
-
-/// Ends the trust in an issuer.
-pub(super) fn issuer(
-    change_set: &mut ChangeSet<'_>,
-    issuer: &IssuerView,
-    distrusted: bool,
-) -> Result<(), Abort> {
-    let key_hash = issuer.key_hash;
-    match issuer.purpose {
-        IssuerPurpose::Nodes => {
-            if let Some(record) = read::issuer(change_set.view, &key_hash)? {
-                change_set.change(Change::IssuerRemoved(key_hash));
-                change_set.put(
-                    Table::Issuers,
-                    key_hash.as_bytes().to_vec(),
-                    &IssuerRecord { active: false, ..record },
-                );
-            }
-        }
-        IssuerPurpose::Services => {
-            if let Some(record) = read::service_issuer(change_set.view, key_hash.key_id())? {
-                change_set.put(
-                    Table::Meta,
-                    key::service_issuer(&key_hash),
-                    &ServiceIssuer { active: false, ..record },
-                );
-                // A new revision makes the managers sign new CRLs. Nodes do not know this issuer, and ignore the
-                // change.
-                change_set.change(Change::IssuerRemoved(key_hash));
-            }
-        }
-    }
-    change_set.put(Table::Meta, key::issuer_end(&key_hash), &IssuerEnd { at: change_set.at, distrusted });
-    Ok(())
-}
-
-/// Records a certificate of an issuer, so that the root's CRL can list it when the issuer ends.
-pub(super) fn remember_issuer_cert(change_set: &mut ChangeSet<'_>, certificate: &Certificate) {
-    if change_set.has_life_cycle() {
-        let row = [&key::issuer_certs(&certificate.key_hash())[..], certificate.serial.as_bytes()].concat();
-        let root_id = certificate.authority_key_id.clone().unwrap_or_default();
-        change_set.put(
-            Table::Meta,
-            row,
-            &IssuerCert { root_id, serial: certificate.serial, not_after: certificate.not_after },
-        );
-    }
 }
 
 /// Notes that no backup so far can be used: it has keys that a thief has too.

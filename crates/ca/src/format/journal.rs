@@ -36,7 +36,7 @@ persist_struct! {
     JournalHead { bytes, complete_from }
     Receipt { node, cert, issued_at, not_after, origin }
     Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, holds_operators, restored_by,
-        intruders }
+        misused_by }
     Witness { node, heard_at, is_complete }
 }
 

@@ -55,7 +55,13 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
         let standing = standings.of(&holder)?;
         // No list can take its revocation, and only a person can replace it.
         let is_stranded = standing.issuer_retires && matches!(cert.holder, ServiceHolder::Manual { .. });
-        if cert.due_at() < now || standing.acceptance == Acceptance::Untrusted || is_stranded {
+        let warns_at = match cert.holder {
+            ServiceHolder::Manual { .. } => {
+                certus_pki::renewal::warning_by_hand_at(cert.issued_at, cert.not_after)
+            }
+            _ => cert.due_at(),
+        };
+        if warns_at < now || standing.acceptance == Acceptance::Untrusted || is_stranded {
             match cert.holder {
                 ServiceHolder::Manual { .. } => found.due_by_hand.push(cert),
                 _ => found.overdue_services.push(holder),

@@ -6,7 +6,7 @@ use certus_pki::{CertId, Certificate, Epoch, NodeId, Role, Sha256, SpiffeId, Uni
 use super::{admission, cert, epoch, node, restored_copy, revocation, service_cert, terms, token};
 use crate::record::{
     AccountId, BlockTarget, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow,
-    NodeState, Receipt, Restore, ServiceHolder, Withdrawal, WorkloadRule,
+    NodeRecord, NodeState, Receipt, Restore, ServiceHolder, Withdrawal, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -227,6 +227,18 @@ pub fn not_returned(view: &dyn View, restore: &Restore) -> Result<Vec<SpiffeId>,
         }
     }
     Ok(all)
+}
+
+/// Returns the operators that `restore` [holds](Restore::holds), the highest grant first.
+pub fn held_operators(view: &dyn View, restore: &Restore) -> Result<Vec<NodeRecord>, StoreError> {
+    let mut held = Vec::new();
+    for operator in super::active_of_role(view, Role::Client)? {
+        if restore.holds(&operator) && revocation(view, &operator.newest)?.is_none() {
+            held.push(operator);
+        }
+    }
+    held.sort_by_key(|operator| std::cmp::Reverse(operator.grant));
+    Ok(held)
 }
 
 /// Returns the trusted roots that a lost command had ended, each with true if its key was stolen.

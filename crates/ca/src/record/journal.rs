@@ -4,7 +4,7 @@ use std::fmt;
 
 use certus_pki::{CertId, Epoch, Grant, Lifetime, NodeId, San, Sha256, SpiffeId, TokenId, UnixTime};
 
-use super::{AccountId, Admission, Block, BlockTarget, IpRange, Terms, TokenRecord};
+use super::{AccountId, Admission, Block, BlockTarget, IpRange, NodeRecord, Terms, TokenRecord};
 
 /// The most that one subject may do after a command. A restored cluster lowers its own record to this, and never raises
 /// it. So a later entry that gives a right back only cancels the earlier one.
@@ -283,12 +283,13 @@ pub struct Restore {
     pub former: Vec<(SpiffeId, String)>,
     /// The nodes that know the most of the lost time, the best first.
     pub witnesses: Vec<Witness>,
-    /// True if the operators of the backup wait for the nodes: one of them may have been removed.
+    /// True if the operators of the backup wait for the approval: one of them may have been removed.
     pub holds_operators: bool,
     /// The operator who had the backup and its passphrase, and does not wait.
     pub restored_by: Option<SpiffeId>,
-    /// The operators who have made changes with rights that were withdrawn, since the last approval.
-    pub intruders: Vec<SpiffeId>,
+    /// The operators who have made changes with rights that were withdrawn, since the last approval, and the present managers
+    /// that have joined by those rights.
+    pub misused_by: Vec<SpiffeId>,
 }
 
 /// A node that has returned its journal.
@@ -305,6 +306,16 @@ pub struct Witness {
 impl Restore {
     /// The number of witnesses on record.
     const WITNESSES_MAX: usize = 5;
+
+    /// Returns true if `node` only reads until the approval. Even all workers of the backup may know less than a later one, so no
+    /// report ends that.
+    pub fn holds(&self, node: &NodeRecord) -> bool {
+        self.is_pending
+            && self.holds_operators
+            && node.grant > Grant::Read
+            && node.admitted_at < self.at
+            && self.restored_by.as_ref() != Some(&node.identity)
+    }
 
     /// Returns the best witnesses, with `witness` among the candidates.
     pub(crate) fn witnesses_with(&self, witness: &Witness) -> Vec<Witness> {

@@ -26,6 +26,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Bootstrap/ListProviders", Repeat::Freely),
     // It is for one manager, and no other can answer for it.
     ("/certus.v1.Bootstrap/GiveWay", Repeat::Never),
+    ("/certus.v1.Bootstrap/ReturnJournal", Repeat::Freely),
     // The same key gives the same certificate.
     ("/certus.v1.Node/Renew", Repeat::Freely),
     ("/certus.v1.Node/Watch", Repeat::Stream),

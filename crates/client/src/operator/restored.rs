@@ -181,7 +181,7 @@ impl RestorePlan {
         let state = managers.restored().await?.restore;
         if self.approves
             || state.as_ref().is_some_and(|state| {
-                !state.is_pending && !state.intruders.is_empty() && !self.revocations.is_empty()
+                !state.is_pending && !state.misused_by.is_empty() && !self.revocations.is_empty()
             })
         {
             managers.carry_out(Kind::ApproveRestore(true)).await?;

@@ -399,7 +399,8 @@ impl Found<'_> {
         });
         self.of_cluster(Kind::RevocationsLost, lost, None);
         if let Some(state) = &status.restore {
-            self.of_cluster(Kind::RestoreWaits, restore::waits(state), None);
+            let suspect = state.suspect_managers.first().map(|node| restore::suspect_manager(node));
+            self.of_cluster(Kind::RestoreWaits, suspect.or_else(|| restore::waits(state)), None);
             for one in &state.roots {
                 let kind = if one.is_stolen { Kind::StolenRoot } else { Kind::FormerRoot };
                 self.add(kind, vec![format::short_hash(&one.key_hash)], true, restore::returned_root(one));

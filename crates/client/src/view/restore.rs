@@ -9,8 +9,13 @@ use super::format::{at, count, named, short_hash, short_node};
 pub fn waits(restore: &v1::RestoreState) -> Option<Diagnostic> {
     let message = match (restore.is_pending, restore.recovered) {
         (true, _) => {
-            "the restore is not approved: admission rules, workloads and ACME accounts get no certificates"
-                .to_owned()
+            let held = restore.held_operators.as_ref().filter(|held| held.count > 0);
+            let held = held.map_or_else(String::new, |held| {
+                format!(", and {} can only read", count(held.count, "operator"))
+            });
+            format!(
+                "the restore is not approved: admission rules, workloads and ACME accounts get no certificates{held}"
+            )
         }
         (false, 0) => return None,
         (false, recovered) => format!(
@@ -19,6 +24,15 @@ pub fn waits(restore: &v1::RestoreState) -> Option<Diagnostic> {
         ),
     };
     Some(Diagnostic::new(error_code::RESTORE_WAITS, message).hint("an admin runs: certus approve --restored"))
+}
+
+/// Explains a manager that has joined by the token of an operator whose rights were withdrawn.
+pub fn suspect_manager(node: &str) -> Diagnostic {
+    let id = short_node(node);
+    let message = format!(
+        "the manager {id} has joined by a right that was withdrawn before the restore, and has the cluster's keys"
+    );
+    Diagnostic::new(error_code::RESTORE_WAITS, message).hint(format!("unless you know its machine: certus manager remove {id} --compromised. Otherwise remove it, and let it join anew"))
 }
 
 /// Explains revoked certificates that programs still accept.

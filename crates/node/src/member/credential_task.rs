@@ -24,6 +24,8 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::member::events::{CredentialEvent, Enforced, WatchEvent};
+use crate::member::journal::Journal;
+use crate::member::kept_file::KeptFile;
 use crate::member::readmission::{self, CertificateRefusals};
 use crate::member::recovery::Recovery;
 use crate::member::renew::{self, RenewError, Renewed, removed_diagnostic};
@@ -81,6 +83,8 @@ pub(crate) struct CredentialTask {
     pub(crate) tasks: TaskTracker,
     pub(crate) schedule: Schedule,
     pub(crate) disk: Disk,
+    /// The files of the journal and of the receipts, which the watch task writes.
+    pub(crate) journal: [KeptFile; 2],
     pub(crate) renewing: bool,
     pub(crate) waiters: Vec<oneshot::Sender<Result<(), RenewError>>>,
     /// The request that waits for an operator's approval.
@@ -343,7 +347,7 @@ impl CredentialTask {
 
     async fn handle_watch_end(&mut self, error: &ApiError, pause: Duration, was_open: bool) {
         if error.says_revoked() || self.is_removed() {
-            return self.set_removed().await;
+            return self.handle_revoked().await;
         }
         if was_open && error.is_passing() {
             // The next attempt tells whether the managers are gone, or whether this node was revoked.
@@ -384,6 +388,18 @@ impl CredentialTask {
             }
             Directive::Removed => self.set_removed().await,
         }
+    }
+
+    /// Handles a manager's answer that the node is revoked. That manager may be a restored one, and this is the node's last call.
+    async fn handle_revoked(&mut self) {
+        if !self.is_removed() {
+            let mut journal = Journal::load(self.journal.clone()).await;
+            let credentials = self.publisher.credentials();
+            self.stop
+                .run_until_cancelled(journal.give_back_without_certificate(&self.api, &credentials))
+                .await;
+        }
+        self.set_removed().await;
     }
 
     /// Handles the node's removal from the cluster. The removal is stored, so that a restart uses a new
@@ -438,7 +454,7 @@ impl CredentialTask {
             }
             Err(RenewError::Api(error)) if error.says_revoked() => {
                 self.metrics.renewal_failed();
-                self.set_removed().await;
+                self.handle_revoked().await;
             }
             Err(error) => {
                 self.metrics.renewal_failed();

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use certus_client::api::ApiError;
-use certus_pki::{Bundle, CertId, Delta, Epoch, Sha256};
+use certus_pki::{Bundle, CertId, Delta, Epoch, Sha256, UnixTime};
 use certus_tls::Holder;
+use certus_wire::{Malformed, bundle_from_wire, v1};
 use tokio::sync::oneshot;
 
 use crate::member::renew::{RenewError, Renewed};
@@ -71,4 +72,38 @@ pub(crate) struct Enforced {
     pub(crate) identity: u64,
     /// Set while the stream must be closed, because a pod joins again.
     pub(crate) is_paused: bool,
+}
+
+/// Returns the event for a manager's update.
+pub(super) fn parse_update(update: &v1::WatchUpdate) -> Result<WatchEvent, ApiError> {
+    use v1::watch_update::Kind;
+    match &update.kind {
+        Some(Kind::Bundle(bundle)) => {
+            let bundle = bundle_from_wire(bundle).map_err(|malformed| ApiError::bad_answer(&malformed))?;
+            Ok(WatchEvent::Bundle(Box::new(bundle)))
+        }
+        Some(Kind::Delta(delta)) => {
+            let delta = Delta::try_from(delta).map_err(|malformed| ApiError::bad_answer(&malformed))?;
+            Ok(WatchEvent::Delta(delta))
+        }
+        Some(Kind::Managers(managers)) => Ok(WatchEvent::Managers(managers.addresses.clone())),
+        Some(Kind::Holders(found)) => {
+            let holders = found.holders.iter().map(parse_holder).collect::<Result<_, _>>();
+            holders.map(WatchEvent::Holders).map_err(|malformed| ApiError::bad_answer(&malformed))
+        }
+        // `None` is an update that only newer managers know. It counts as a heartbeat.
+        Some(Kind::Heartbeat(_) | Kind::Renew(_) | Kind::Journal(_)) | None => Ok(WatchEvent::Heartbeat),
+    }
+}
+
+fn parse_holder(found: &v1::Holder) -> Result<(CertId, Holder), Malformed> {
+    let cert = certus_wire::cert_id(found.cert.as_ref())?;
+    let holder = match found.revoked_at {
+        Some(at) => {
+            Holder::Revoked { at: UnixTime::from_secs(at), reason: certus_wire::reason(found.reason)? }
+        }
+        None if found.chain.is_empty() => Holder::Unknown,
+        None => Holder::Has(found.chain.clone()),
+    };
+    Ok((cert, holder))
 }

@@ -4,9 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use certus_client::api::{Api, ApiError};
-use certus_pki::Epoch;
+use certus_client::api::{Api, ApiError, JoinError, return_journal};
 use certus_pki::defaults::REQUEST_BYTES_MAX;
+use certus_pki::{Epoch, Explain};
+use certus_tls::Credentials;
 use certus_wire::{epoch, epoch_to_wire, v1};
 use prost::Message;
 
@@ -24,12 +25,14 @@ pub(crate) struct Journal {
     /// With nothing else.
     receipts: v1::Journal,
     files: [KeptFile; 2],
+    /// True if the managers have got the entries without a certificate, and have sent nothing since.
+    is_returned: bool,
 }
 
 impl Journal {
     /// Reads the files of the journal and of the receipts.
     pub(crate) async fn load(files: [KeptFile; 2]) -> Journal {
-        Journal { journal: files[0].load().await, receipts: files[1].load().await, files }
+        Journal { journal: files[0].load().await, receipts: files[1].load().await, files, is_returned: false }
     }
 
     /// Returns the journal without its entries; `None` if no manager has sent one.
@@ -53,6 +56,7 @@ impl Journal {
 
     /// Adds an update of a manager.
     pub(crate) fn add(&mut self, mut update: v1::Journal) {
+        self.is_returned = false;
         if update.cluster != self.journal.cluster {
             self.journal = v1::Journal { cluster: update.cluster.clone(), ..v1::Journal::default() };
             self.receipts.receipts.clear();
@@ -86,19 +90,15 @@ impl Journal {
         let Some(head) = self.head() else { return Ok(false) };
         let send = async |journal: v1::Journal, is_last| {
             let kept = kept.clone().filter(|_| journal.entries.is_empty() && journal.receipts.is_empty());
-            let request = v1::ReturnJournalRequest { journal: Some(journal), is_last, kept };
+            let request =
+                v1::ReturnJournalRequest { journal: Some(journal), is_last, kept, node: String::new() };
             api.node(async |mut node| node.return_journal(request).await).await
         };
         let first = send(head.clone(), false).await?;
         if !first.is_wanted {
             return Ok(false);
         }
-        let ends: Vec<Epoch> = first.ends.iter().map(|end| epoch(Some(end))).collect();
-        let is_lost = |entry: &&v1::Sealed| {
-            let own = epoch(entry.epoch.as_ref());
-            !ends.iter().any(|end| end.generation == own.generation && own <= *end)
-        };
-        for entries in batches(self.journal.entries.iter().filter(is_lost)) {
+        for entries in self.lost(&first) {
             send(v1::Journal { entries, ..head.clone() }, false).await?;
         }
         for receipts in batches(self.receipts.receipts.iter()) {
@@ -109,6 +109,43 @@ impl Journal {
         self.save_all().await;
         tracing::info!("the managers were restored, and have this node's journal of withdrawals now");
         Ok(true)
+    }
+
+    /// Returns the lost entries to managers that refuse the node's certificate. The operator who revoked it may be one that the
+    /// journal removes.
+    pub(crate) async fn give_back_without_certificate(&mut self, api: &Api, credentials: &Credentials) {
+        let node = credentials.current().identity().and_then(|own| own.id().map(ToString::to_string));
+        let (Some(head), Some(node), false) = (self.head(), node, self.is_returned) else { return };
+        let addresses = api.addresses();
+        let send = |journal| {
+            let request =
+                v1::ReturnJournalRequest { journal: Some(journal), node: node.clone(), ..Default::default() };
+            return_journal(&addresses, credentials, request)
+        };
+        let send_all = async {
+            let first = send(head.clone()).await?;
+            for entries in self.lost(&first).into_iter().filter(|_| first.is_wanted) {
+                send(v1::Journal { entries, ..head.clone() }).await?;
+            }
+            Ok::<_, JoinError>(first.is_wanted)
+        };
+        match send_all.await {
+            Ok(true) => {
+                self.is_returned = true;
+                tracing::info!("the managers were restored, and have this node's journal of withdrawals now");
+            }
+            Ok(false) => {}
+            Err(error) => tracing::debug!(why = %error.explain(), "the journal was not returned"),
+        }
+    }
+
+    /// Returns the entries after the ends in `reply`, in batches.
+    fn lost(&self, reply: &v1::ReturnJournalReply) -> Vec<Vec<v1::Sealed>> {
+        let ends: Vec<Epoch> = reply.ends.iter().map(|end| epoch(Some(end))).collect();
+        batches(self.journal.entries.iter().filter(|entry| {
+            let own = epoch(entry.epoch.as_ref());
+            !ends.iter().any(|end| end.generation == own.generation && own <= *end)
+        }))
     }
 }
 

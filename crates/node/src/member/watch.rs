@@ -9,20 +9,17 @@ use certus_client::skew::ClockCheck;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::renewal::backoff_secs;
 use certus_pki::{Bundle, KeptTrust, Revocation};
-use certus_pki::{CertId, Delta, Epoch, Feature, Features, UnixTime, defaults, error_code};
+use certus_pki::{Epoch, Feature, Features, UnixTime, defaults, error_code};
 use certus_runtime::clock::{duration, jitter, wait};
-use certus_tls::{Credentials, Holder};
-use certus_wire::{
-    HOLDERS_AT_ONCE, KEPT_AT_ONCE, Malformed, bundle_from_wire, cert_id_to_wire, epoch_to_wire, kept_to_wire,
-    v1,
-};
+use certus_tls::Credentials;
+use certus_wire::{HOLDERS_AT_ONCE, KEPT_AT_ONCE, cert_id_to_wire, epoch_to_wire, kept_to_wire, v1};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 
 use crate::member::credential_task::State;
 use crate::member::dependents::Dependents;
-use crate::member::events::{CredentialEvent, Enforced, WatchEvent};
+use crate::member::events::{CredentialEvent, Enforced, WatchEvent, parse_update};
 use crate::member::gaps;
 use crate::member::journal::Journal;
 use crate::member::kept_file::KeptFile;
@@ -104,7 +101,10 @@ pub(crate) async fn run(
             let kept = is_unknown.then(|| newest_revocations(credentials.current().bundle()));
             match stop.run_until_cancelled(journal.give_back(&api, kept)).await {
                 Some(Ok(true)) => continue,
-                Some(Err(error)) => tracing::debug!(why = %error.explain(), "the journal was not returned"),
+                Some(Err(error)) => {
+                    tracing::debug!(why = %error.explain(), "the journal was not returned");
+                    stop.run_until_cancelled(journal.give_back_without_certificate(&api, &credentials)).await;
+                }
                 Some(Ok(false)) | None => {}
             }
         }
@@ -351,39 +351,6 @@ async fn watch_once(
 /// Returns `current` if it differs from `reported`, which it replaces.
 fn changed<T: Clone + PartialEq>(reported: &mut T, current: T) -> Option<T> {
     (std::mem::replace(reported, current) != *reported).then(|| reported.clone())
-}
-
-fn parse_update(update: &v1::WatchUpdate) -> Result<WatchEvent, ApiError> {
-    use v1::watch_update::Kind;
-    match &update.kind {
-        Some(Kind::Bundle(bundle)) => {
-            let bundle = bundle_from_wire(bundle).map_err(|malformed| ApiError::bad_answer(&malformed))?;
-            Ok(WatchEvent::Bundle(Box::new(bundle)))
-        }
-        Some(Kind::Delta(delta)) => {
-            let delta = Delta::try_from(delta).map_err(|malformed| ApiError::bad_answer(&malformed))?;
-            Ok(WatchEvent::Delta(delta))
-        }
-        Some(Kind::Managers(managers)) => Ok(WatchEvent::Managers(managers.addresses.clone())),
-        Some(Kind::Holders(found)) => {
-            let holders = found.holders.iter().map(parse_holder).collect::<Result<_, _>>();
-            holders.map(WatchEvent::Holders).map_err(|malformed| ApiError::bad_answer(&malformed))
-        }
-        // `None` is an update that only newer managers know. It counts as a heartbeat.
-        Some(Kind::Heartbeat(_) | Kind::Renew(_) | Kind::Journal(_)) | None => Ok(WatchEvent::Heartbeat),
-    }
-}
-
-fn parse_holder(found: &v1::Holder) -> Result<(CertId, Holder), Malformed> {
-    let cert = certus_wire::cert_id(found.cert.as_ref())?;
-    let holder = match found.revoked_at {
-        Some(at) => {
-            Holder::Revoked { at: UnixTime::from_secs(at), reason: certus_wire::reason(found.reason)? }
-        }
-        None if found.chain.is_empty() => Holder::Unknown,
-        None => Holder::Has(found.chain.clone()),
-    };
-    Ok((cert, holder))
 }
 
 /// Marks the manager as failed, so that the next stream goes to another. Returns the error to report.

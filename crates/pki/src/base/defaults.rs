@@ -127,6 +127,8 @@ pub const ACCOUNT_RECORDS_MAX: u32 = 10_000;
 pub const MANUAL_LIFETIME_MAX: Lifetime = Lifetime::from_days(366);
 /// How long before its expiry the status warns of a certificate that is renewed by hand.
 pub const MANUAL_WARNING: Lifetime = Lifetime::from_days(30);
+/// The least of that time, for a certificate with a short lifetime.
+pub const MANUAL_WARNING_MIN: Lifetime = Lifetime::from_days(7);
 /// The longest lifetime of a workload's certificate, and the default.
 pub const WORKLOAD_LIFETIME: Lifetime = Lifetime::from_hours(24);
 /// The shortest `lifetime` of a workload: each renewal is an entry in the managers' log.
@@ -308,6 +310,7 @@ table! {
     "service certificate lifetime", "that of nodes", "`--leaf-lifetime` of `cluster init`, `cluster set`, `token create`", "the profile `short` has six days";
     "longest lifetime of a certificate of `cert sign --cluster`", MANUAL_LIFETIME_MAX, "fixed", "the issuer for services is replaced a year before it expires";
     "warning before such a certificate expires", MANUAL_WARNING, "fixed", "a person has to install the next one";
+    "the same, at least, for a short lifetime", MANUAL_WARNING_MIN, "fixed", "a shorter warning can fall on days off";
     "workload certificate lifetime", WORKLOAD_LIFETIME, "`lifetime` of a workload", "most SPIFFE libraries read no revocation list";
     "entries in `certificates`, and in `workloads`", PROGRAMS_MAX, "fixed", "a worker reports all of them in one message";
     "ACME order can be finished for", ORDER_LIFETIME, "fixed", "a person may have to set a DNS record";

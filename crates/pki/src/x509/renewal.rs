@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::base::backoff::Backoff;
 use crate::base::defaults::{
-    BACKOFF_FIRST, BACKOFF_MAX, MANUAL_WARNING, RENEW_AT_PERMILLE, RENEW_JITTER_PERMILLE,
+    BACKOFF_FIRST, BACKOFF_MAX, MANUAL_WARNING, MANUAL_WARNING_MIN, RENEW_AT_PERMILLE, RENEW_JITTER_PERMILLE,
 };
 use crate::base::time::{Lifetime, UnixTime};
 use crate::x509::cert::Certificate;
@@ -43,6 +43,12 @@ pub fn overdue_at(issued_at: UnixTime, not_after: UnixTime) -> UnixTime {
 pub fn due_by_hand_at(issued_at: UnixTime, not_after: UnixTime) -> UnixTime {
     let last_third = UnixTime::from_secs(not_after.secs() - not_after.secs_since(issued_at).max(0) / 3);
     not_after.minus(MANUAL_WARNING).max(last_third)
+}
+
+/// Returns the time from which the status warns of such a certificate: when it is due, and at least [`MANUAL_WARNING_MIN`]
+/// before its expiry.
+pub fn warning_by_hand_at(issued_at: UnixTime, not_after: UnixTime) -> UnixTime {
+    due_by_hand_at(issued_at, not_after).min(not_after.minus(MANUAL_WARNING_MIN))
 }
 
 /// Returns the wait in seconds after `failures` consecutive failures.

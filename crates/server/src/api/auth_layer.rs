@@ -193,8 +193,8 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
                 }
                 if let Some(authorise::Requirement::Grant(needed)) = authorise::requirement(call)
                     && needed > Grant::Read
-                    && record.as_ref().is_some_and(|record| record.grant >= needed)
-                    && restored::holds(view, context, &identity)?
+                    && let Some(record) = record.as_ref().filter(|record| record.grant >= needed)
+                    && restored::holds(view, context, record)?
                 {
                     return Ok(Err(restored::held()));
                 }

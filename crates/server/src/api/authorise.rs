@@ -31,6 +31,8 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Bootstrap/ListProviders", Requirement::Nothing),
     // The request has a proof of the cluster key: the caller's certificate is newer than the record here.
     ("/certus.v1.Bootstrap/GiveWay", Requirement::Nothing),
+    // Only entries with a manager's tag count, and only after a restore.
+    ("/certus.v1.Bootstrap/ReturnJournal", Requirement::Nothing),
     ("/certus.v1.Node/Renew", Requirement::Member),
     ("/certus.v1.Node/Watch", Requirement::Member),
     // The rules admit only workers, for their own names and for allowed workloads.
@@ -167,7 +169,10 @@ pub fn decide(call: &str, caller: Option<&CallerRights>) -> Result<(), Diagnosti
         (Requirement::Grant(needed), Some(has)) if has < needed => {
             let hint = match caller.identity.role {
                 Role::Client => {
-                    format!("ask an admin: certus cluster operators grant {} {needed}", caller.identity.id)
+                    format!(
+                        "ask an admin: certus cluster operators grant {} {needed}. If no admin is left: certus cluster operators create, on a manager's machine",
+                        caller.identity.id
+                    )
                 }
                 Role::Worker | Role::Manager => "run the command as an operator: certus login".to_owned(),
             };

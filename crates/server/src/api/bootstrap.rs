@@ -9,6 +9,7 @@ use tonic::{Request, Response, Status};
 use tracing::info;
 use zeroize::{Zeroize, Zeroizing};
 
+use super::node::journal;
 use super::{Caller, refuse};
 use crate::admit::by_join_token::join_by_token;
 use crate::admit::{Application, admit};
@@ -88,6 +89,14 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         request: Request<v1::GiveWayRequest>,
     ) -> Result<Response<v1::GiveWayReply>, Status> {
         let reply = self.context.former_managers.answer(request.get_ref(), &self.context.contact);
+        reply.map(Response::new).map_err(|error| refuse(&error))
+    }
+
+    async fn return_journal(
+        &self,
+        request: Request<v1::ReturnJournalRequest>,
+    ) -> Result<Response<v1::ReturnJournalReply>, Status> {
+        let reply = journal::take_back_from_refused(&self.context, request.into_inner()).await;
         reply.map(Response::new).map_err(|error| refuse(&error))
     }
 

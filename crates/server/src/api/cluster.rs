@@ -292,19 +292,14 @@ impl v1::cluster_server::Cluster for Cluster {
         reply.map(Response::new).map_err(|error| refuse(&error))
     }
 
-    async fn list_restored(&self, request: Request<v1::RestoredRequest>) -> Answer<v1::Restored> {
+    async fn list_restored(&self, _request: Request<v1::RestoredRequest>) -> Answer<v1::Restored> {
         let context = &self.context;
         context.state.catch_up().await;
         let (all, connected) =
             tokio::join!(restored::everywhere(context), context.view.connected_everywhere());
         let restore =
             restored::state(context, |node| connected.contains_key(node)).map_err(|error| refuse(&error))?;
-        let caller = caller_of(&request)?;
-        let is_held = context
-            .state
-            .read(|view| restored::holds(view, context, &caller))
-            .map_err(|error| refuse(&error))?;
-        Ok(Response::new(v1::Restored { restore, is_held, ..all.map_err(|error| refuse(&error))? }))
+        Ok(Response::new(v1::Restored { restore, ..all.map_err(|error| refuse(&error))? }))
     }
 
     async fn list_waiting(&self, _request: Request<v1::ListWaitingRequest>) -> Answer<v1::WaitingList> {

@@ -1,6 +1,6 @@
 //! The `Node` service: renewal, certificates for other programs, and the watch for changes.
 
-mod journal;
+pub(super) mod journal;
 
 use std::pin::Pin;
 use std::sync::Arc;

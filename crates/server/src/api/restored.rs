@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{BlockTarget, JournalEntry, Withdrawal, Witness, journal};
+use certus_ca::{BlockTarget, JournalEntry, NodeRecord, Withdrawal, Witness, journal};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Feature, Reason, Role, SpiffeId, error_code};
 use certus_wire::status::explanation_to_wire;
@@ -86,14 +86,19 @@ pub(super) fn state(
         recovered.retain(
             |row| !matches!(&row.entry.withdrawal, Withdrawal::Keys { node } if blocked.contains(node)),
         );
+        let misusers = |role| {
+            restore.misused_by.iter().filter(move |node| node.role == role).map(ToString::to_string).collect()
+        };
+        let first_recovered = recovered.iter().take(LISTED_MAX).map(|row| describe(view, &row.entry));
         let mut state = v1::RestoreState {
             at: restore.at.secs(),
             data_at: restore.data_at.secs(),
             is_pending: restore.is_pending,
             is_drill: restore.is_drill,
             recovered: recovered.len() as u64,
-            intruders: restore.intruders.iter().map(ToString::to_string).collect(),
-            first_recovered: recovered.iter().take(LISTED_MAX).map(|row| describe(&row.entry)).collect(),
+            misused_by: misusers(Role::Client),
+            suspect_managers: misusers(Role::Manager),
+            first_recovered: first_recovered.collect::<Result<_, _>>()?,
             ..v1::RestoreState::default()
         };
         for Witness { node, heard_at, is_complete } in restore.witnesses.iter().cloned() {
@@ -119,6 +124,9 @@ pub(super) fn state(
             state.admission_rules = Some(names(waiting.admission_rules));
             state.workload_rules = Some(names(waiting.workload_rules));
             state.accounts = Some(names(waiting.accounts));
+            let held = journal::held_operators(view, &restore)?;
+            state.held_operators =
+                Some(names(held.iter().map(|one| format!("{} ({})", one.identity.id, one.grant))));
             let (connected, away): (Vec<_>, Vec<_>) =
                 journal::not_returned(view, &restore)?.into_iter().partition(&is_connected);
             (state.without_journal, state.away) = (Some(names(connected)), Some(names(away)));
@@ -139,36 +147,27 @@ pub(super) fn state(
 pub(super) fn holds(
     view: &dyn View,
     context: &ManagerContext,
-    operator: &SpiffeId,
+    operator: &NodeRecord,
 ) -> Result<bool, StoreError> {
     let restore = journal::restore_of(view, context.publisher.current().epoch().generation)?;
-    let Some(restore) = restore.filter(|restore| restore.is_pending && restore.holds_operators) else {
-        return Ok(false);
-    };
-    let is_from_backup =
-        certus_ca::node(view, operator)?.is_some_and(|record| record.admitted_at < restore.at);
-    if !is_from_backup || restore.restored_by.as_ref() == Some(operator) {
-        return Ok(false);
-    }
-    // Even all workers of the backup may know less than one that has joined later.
-    if restore.restored_by.is_some() || !restore.witnesses.iter().any(|witness| witness.is_complete) {
-        return Ok(true);
-    }
-    // A worker of an older version connects without a journal.
-    Ok(journal::not_returned(view, &restore)?
-        .iter()
-        .any(|worker| context.presence.connected_since(worker).is_none()))
+    Ok(restore.is_some_and(|restore| restore.holds(operator)))
 }
 
 /// Returns the refusal for an operator whom a restore [`holds`].
 pub(super) fn held() -> Diagnostic {
     let message = "the managers were restored: operators from the backup may have been removed since, and change nothing until the restore is approved";
     Diagnostic::new(error_code::RESTORE_WAITS, message)
-        .hint("whoever ran the restore approves it: certus approve --restored. For a new admin, on a manager's machine: certus cluster operators create --data-dir DIR")
+        .hint("the operator who ran the restore, or a new admin, runs: certus approve --restored. For a new admin: certus cluster operators create --data-dir DIR on a manager's machine, or request an operator's token in Kubernetes")
 }
 
-fn describe(entry: &JournalEntry) -> v1::RecoveredWithdrawal {
+fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdrawal, StoreError> {
     let remedy = match &entry.withdrawal {
+        Withdrawal::Grant { node, grant } if certus_ca::node(view, node)?.is_some_and(|own| own.grant < *grant) => {
+            Some(format!("a worker that knew less has lowered it; if that is wrong: certus cluster operators grant {} {grant}", node.id))
+        }
+        Withdrawal::Block { target, block: None } if certus_ca::block(view, target)?.is_some() => {
+            Some("a worker that knew less has set it again; if that is wrong: certus block list, then certus block remove".to_owned())
+        }
         Withdrawal::AdmissionRule { name, left: Some(left) } if left.incidents.is_empty() => {
             Some(format!("its former version is removed; add the current one: certus admit add {name} …"))
         }
@@ -188,7 +187,7 @@ fn describe(entry: &JournalEntry) -> v1::RecoveredWithdrawal {
         ),
         _ => None,
     };
-    v1::RecoveredWithdrawal { at: entry.at.secs(), text: entry.withdrawal.to_string(), remedy }
+    Ok(v1::RecoveredWithdrawal { at: entry.at.secs(), text: entry.withdrawal.to_string(), remedy })
 }
 
 /// Returns true if nodes report revocations that this manager's lists lack. Until the approval, the lists have them.

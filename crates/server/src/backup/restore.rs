@@ -12,7 +12,7 @@ use std::io::Write;
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use certus_ca::Effects;
 use certus_ca::journal::Waiting;
@@ -20,7 +20,7 @@ use certus_ca::store::Store;
 use certus_client::files::{NewCredentials, NodeDir};
 use certus_hsm::{CaKey, KeyPlace};
 use certus_os::files::replace::sync_dir;
-use certus_pki::{Epoch, NodeId, Passphrase, Role, Root, SpiffeId, TrustedRoots, UnixTime};
+use certus_pki::{Epoch, Lifetime, NodeId, Passphrase, Role, Root, SpiffeId, TrustedRoots, UnixTime};
 use certus_raft::limits::Cadence;
 use certus_raft::storage::{Durability, Storage, StorageError, blocking};
 use certus_raft::{FIRST_MEMBER, NoPeers, Replica, SnapshotEnd, SnapshotRows, init_single_voter};
@@ -120,6 +120,8 @@ pub struct Restored {
     pub had_journal: bool,
     /// True if the backup has valid certificates of ACME clients, of programs, or by hand.
     pub has_other_programs: bool,
+    /// The record of [`RestoreOptions::operator`].
+    pub operator: Option<certus_ca::NodeRecord>,
     /// True if it listens at another address than the manager of the backup.
     pub has_moved: bool,
     trusted: TrustedRoots,
@@ -188,6 +190,7 @@ impl Restored {
             retiring: started.retiring,
             effects: started.effects,
             waiting: started.waiting,
+            operator: started.operator,
             has_moved: started.has_moved,
             had_journal: started.had_journal,
             has_other_programs: started.has_other_programs,
@@ -416,11 +419,21 @@ impl Sink for RestoreSink<'_> {
     }
 }
 
+/// Opens the state with a clock that is after its last change: times tell the records of the backup from later ones.
 async fn open_state(manager_dir: &ManagerDir, clock: Clock) -> Result<ReplicatedState, BackupError> {
     let storage = Storage::open_existing(&manager_dir.store()).map_err(BackupError::Storage)?;
     let own = manager_dir.member().map_err(BackupError::Keys)?.unwrap_or(FIRST_MEMBER);
+    let earliest = Arc::new(OnceLock::<UnixTime>::new());
+    let clock: Clock = {
+        let earliest = earliest.clone();
+        Arc::new(move || earliest.get().copied().unwrap_or_default().max(clock()))
+    };
     let seconds = clock.clone();
     let seconds = Arc::new(move || seconds().secs());
     let replica = Replica::<CaMachine>::join_group(storage, seconds, Cadence::default(), own, NoPeers).await;
-    Ok(ReplicatedState::alone(replica.map_err(|error| BackupError::Open(Box::new(error)))?, clock))
+    let state = ReplicatedState::alone(replica.map_err(|error| BackupError::Open(Box::new(error)))?, clock);
+    if let Ok(Some(cluster)) = state.read(|view| certus_ca::cluster(view)) {
+        earliest.get_or_init(|| cluster.last_at.plus(Lifetime::from_secs(1)));
+    }
+    Ok(state)
 }

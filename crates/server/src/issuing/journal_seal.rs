@@ -1,8 +1,9 @@
 //! Seals the withdrawals and receipts that nodes keep, so that a node can neither read nor forge one.
 
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use certus_ca::format::{decode_entry, decode_receipt, encode_entry, encode_receipt};
 use certus_ca::{CertOrigin, JournalEntry, Receipt};
-use certus_pki::{ClusterName, Sha256};
+use certus_pki::{ClusterName, Sha256, SpiffeId};
 use certus_wire::{epoch_to_wire, v1};
 
 use crate::keys::sealing::{Purpose, SealingKey};
@@ -10,8 +11,15 @@ use crate::keys::{KeysError, ManagerDir};
 
 /// Plaintexts are padded to a multiple of this, so that a length does not tell one name from another.
 const PADDED_TO: usize = 64;
-/// The length of a slot, and of the cluster's id.
+/// The length of a slot, of a tag, and of the cluster's id.
 const ID_BYTES: usize = 16;
+
+/// The node that an entry is for, and the cluster's [salts](certus_ca::ClusterState::salts).
+#[derive(Clone, Copy)]
+pub(crate) struct Recipient<'a> {
+    pub(crate) node: &'a SpiffeId,
+    pub(crate) salts: &'a [Sha256],
+}
 
 /// The cluster key, for this purpose.
 pub(crate) struct JournalSeal {
@@ -32,14 +40,16 @@ impl JournalSeal {
         Ok(seal)
     }
 
-    pub(crate) fn entry(&self, entry: &JournalEntry) -> Result<v1::Sealed, KeysError> {
+    pub(crate) fn entry(&self, entry: &JournalEntry, to: Recipient<'_>) -> Result<v1::Sealed, KeysError> {
         let subject =
             [&entry.withdrawal.subject().as_bytes()[..], &entry.epoch.generation.to_be_bytes()].concat();
         let epoch = Some(epoch_to_wire(entry.epoch));
+        let data = self.seal(encode_entry(entry))?;
         Ok(v1::Sealed {
             slot: self.slot(&subject)?,
             epoch,
-            data: self.seal(encode_entry(entry))?,
+            tag: self.tag(&data, to)?,
+            data,
             ..v1::Sealed::default()
         })
     }
@@ -51,6 +61,7 @@ impl JournalSeal {
             data: self.seal(encode_receipt(receipt))?,
             not_after: receipt.not_after.secs(),
             is_own: matches!(receipt.origin, CertOrigin::Token { .. } | CertOrigin::Rule(_)),
+            tag: Vec::new(),
         })
     }
 
@@ -59,7 +70,19 @@ impl JournalSeal {
         decode_entry(&self.open(&sealed.data)?).ok()
     }
 
-    /// Does the same for a receipt.
+    /// Returns true if a manager with these salts has sent the entry to this node. The seal needs only the cluster key, which
+    /// the thief of a removed manager has too.
+    pub(crate) fn was_sent(&self, sealed: &v1::Sealed, to: Recipient<'_>) -> bool {
+        self.tag(&sealed.data, to).is_ok_and(|tag| verify_slices_are_equal(&tag, &sealed.tag).is_ok())
+    }
+
+    fn tag(&self, data: &[u8], Recipient { node, salts }: Recipient<'_>) -> Result<Vec<u8>, KeysError> {
+        let context = [Sha256::of(data).as_bytes(), node.to_string().as_bytes()].concat();
+        let tag = self.key.derived_secret("certus journal tag", &context, salts).map_err(KeysError::Seal)?;
+        Ok(tag[..ID_BYTES].to_vec())
+    }
+
+    /// Returns `None` unless a manager of this cluster has sealed a receipt that this version knows.
     pub(crate) fn open_receipt(&self, sealed: &v1::Sealed) -> Option<Receipt> {
         decode_receipt(&self.open(&sealed.data)?).ok()
     }
@@ -102,15 +125,20 @@ mod tests {
             withdrawal: Withdrawal::Block { target: BlockTarget::address(address), block: None },
         };
         let ann = entry("ann@example.org", 0);
-        let mut sealed = own.entry(&ann).unwrap();
+        let [web, db] = ["web", "db"].map(|id| format!("spiffe://prod/worker/{id}").parse().unwrap());
+        let to = Recipient { node: &web, salts: &[] };
+        let mut sealed = own.entry(&ann, to).unwrap();
+        assert!(own.was_sent(&sealed, to) && !other.was_sent(&sealed, to));
+        assert!(!own.was_sent(&sealed, Recipient { node: &db, ..to }));
+        assert!(!own.was_sent(&sealed, Recipient { salts: &[Sha256::of(b"after a theft")], ..to }));
         assert_eq!(own.open_entry(&sealed), Some(ann.clone()));
         assert!(!sealed.data.windows(3).any(|part| part == b"ann"));
-        assert_eq!(sealed.data.len(), own.entry(&entry("annabel@example.org", 0)).unwrap().data.len());
-        assert_eq!(sealed.slot, own.entry(&ann).unwrap().slot);
-        assert_ne!(sealed.slot, own.entry(&entry("ann@example.org", 1)).unwrap().slot);
-        assert_ne!(sealed.slot, other.entry(&ann).unwrap().slot, "a guessed address cannot be checked");
+        assert_eq!(sealed.data.len(), own.entry(&entry("annabel@example.org", 0), to).unwrap().data.len());
+        assert_eq!(sealed.slot, own.entry(&ann, to).unwrap().slot);
+        assert_ne!(sealed.slot, own.entry(&entry("ann@example.org", 1), to).unwrap().slot);
+        assert_ne!(sealed.slot, other.entry(&ann, to).unwrap().slot, "a guessed address cannot be checked");
         assert_eq!((other.open_entry(&sealed), own.open_receipt(&sealed)), (None, None));
         sealed.data[20] ^= 1;
-        assert_eq!(own.open_entry(&sealed), None);
+        assert!(own.open_entry(&sealed).is_none() && !own.was_sent(&sealed, to));
     }
 }

@@ -395,11 +395,6 @@ impl Presence {
         self.lock().connected.len()
     }
 
-    /// Returns the time at which `node` connected.
-    pub(crate) fn connected_since(&self, node: &SpiffeId) -> Option<UnixTime> {
-        self.lock().connected.get(node).map(|connected| connected.since)
-    }
-
     /// Returns the time at which `node` disconnected, if it was connected here.
     pub(crate) fn departed_at(&self, node: &SpiffeId) -> Option<UnixTime> {
         self.lock().departed.get(node).copied()
@@ -536,7 +531,7 @@ mod tests {
         let old = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
         let new = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
         presence.left(&node("a"), old, AT);
-        assert_eq!(presence.connected_since(&node("a")), Some(AT));
+        assert_eq!(presence.connected().iter().map(|one| one.since).collect::<Vec<_>>(), [AT.secs()]);
         presence.left(&node("a"), new, AT);
         assert_eq!(presence.departed_at(&node("a")), Some(AT));
     }

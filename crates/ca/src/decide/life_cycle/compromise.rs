@@ -74,7 +74,7 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
     let since = UnixTime::from_secs(i64::MIN);
     incident::open(change_set, node)?;
     let traces = Traces::of(change_set.view, node, by, since, false)?;
-    traces.withdraw_nodes(change_set, node, &[Role::Client])?;
+    traces.withdraw_nodes(change_set, Some(node), &[Role::Client])?;
     if record.state == NodeState::Active {
         withdraw::node(change_set, &record, Reason::KeyCompromise)?;
     } else {
@@ -87,19 +87,22 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
     traces.withdraw_rights(change_set, node, since)
 }
 
-/// Withdraws what an operator has given to others since `since`, when her grant was only `left`. Spares `exempt`.
-pub(super) fn undo_gifts(
+/// Withdraws the rights that an operator has delegated since `since`, when her grant was only `left`. Spares `exempt`.
+/// Returns the managers that have joined by those rights: only a removal ends them.
+pub(super) fn withdraw_delegated(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
     left: Grant,
     exempt: &SpiffeId,
     since: UnixTime,
-) -> Result<(), Abort> {
+) -> Result<Vec<SpiffeId>, Abort> {
     incident::open(change_set, node)?;
     let traces = Traces::of(change_set.view, node, exempt, since, left < Grant::Operate)?;
     let roles: &[Role] = if left < Grant::Operate { &[Role::Client, Role::Worker] } else { &[Role::Client] };
-    traces.withdraw_nodes(change_set, node, roles)?;
-    traces.withdraw_rights(change_set, node, since)
+    traces.withdraw_nodes(change_set, Some(node).filter(|_| !traces.has_readmitted_herself), roles)?;
+    traces.withdraw_rights(change_set, node, since)?;
+    let members = read::managers(change_set.view)?.into_iter().filter(|manager| manager.removed_at.is_none());
+    Ok(members.map(|manager| manager.node).filter(|manager| traces.nodes.contains(manager)).collect())
 }
 
 /// The records that an operator created or changed, directly or through other operators. An operator cannot
@@ -107,6 +110,8 @@ pub(super) fn undo_gifts(
 #[derive(Default)]
 struct Traces {
     nodes: BTreeSet<SpiffeId>,
+    /// True if the operator's own id was admitted anew in one of these ways.
+    has_readmitted_herself: bool,
     tokens: BTreeSet<TokenId>,
     accounts: BTreeSet<AccountId>,
     /// True if one of these operators confirmed accounts by their time.
@@ -126,7 +131,7 @@ impl Traces {
     fn withdraw_nodes(
         &self,
         change_set: &mut ChangeSet<'_>,
-        operator: &SpiffeId,
+        operator: Option<&SpiffeId>,
         roles: &[Role],
     ) -> Result<(), Abort> {
         let mut others = Vec::new();
@@ -134,7 +139,8 @@ impl Traces {
             others.extend(read::active_of_role(change_set.view, *role)?);
         }
         others.extend(read::joining_managers(change_set.view)?);
-        others.retain(|other| other.identity != *operator && self.nodes.contains(&other.identity));
+        others.retain(|other| Some(&other.identity) != operator && self.nodes.contains(&other.identity));
+        others.retain(|other| !change_set.revoked_nodes.contains(&other.identity));
         withdraw::nodes_without_blame(change_set, &others)
     }
 
@@ -161,6 +167,11 @@ impl Traces {
         })
     }
 
+    fn admitted(&mut self, node: SpiffeId, operator: &SpiffeId, reporter: &SpiffeId) {
+        self.has_readmitted_herself |= node == *operator;
+        self.nodes.extend(Some(node).filter(|node| node != reporter));
+    }
+
     /// Collects the traces of `operator`. The reporter and the reporter's changes are exempt. `with_workers` counts the
     /// ended blocks of workers too.
     fn of(
@@ -179,10 +190,9 @@ impl Traces {
                 |target: BlockTarget| traces.ended_blocks.iter().any(|block| block.target == target);
             match record.event {
                 Event::Joined { node, token, .. }
-                    if (traces.tokens.contains(&token) || has_let_back(BlockTarget::Id(node.clone())))
-                        && node != *reporter =>
+                    if traces.tokens.contains(&token) || has_let_back(BlockTarget::Id(node.clone())) =>
                 {
-                    traces.nodes.insert(node);
+                    traces.admitted(node, operator, reporter)
                 }
                 Event::LifeCycle(LifeCycleEvent::AddressesRecorded { subject, addresses: own }) => {
                     addresses.extend(
@@ -203,8 +213,8 @@ impl Traces {
                     // The audit log does not say which rules a confirmation has brought back.
                     let is_by_theirs = traces.admission_rules.contains(&rule)
                         || (traces.confirmed_admission && node.role == Role::Client);
-                    if (was_blocked || is_by_theirs) && node != *reporter {
-                        traces.nodes.insert(node);
+                    if was_blocked || is_by_theirs {
+                        traces.admitted(node, operator, reporter);
                     }
                 }
                 Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => {
@@ -228,12 +238,11 @@ impl Traces {
                     traces.nodes.insert(node);
                 }
                 Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. }) => {
-                    traces.nodes.extend(
-                        subject
-                            .parse::<SpiffeId>()
-                            .ok()
-                            .filter(|node| node.role == Role::Client && node != reporter),
-                    );
+                    if let Some(node) =
+                        subject.parse::<SpiffeId>().ok().filter(|node| node.role == Role::Client)
+                    {
+                        traces.admitted(node, operator, reporter);
+                    }
                 }
                 Event::TokenCreated { token, .. }
                 | Event::Service(

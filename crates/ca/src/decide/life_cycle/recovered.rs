@@ -2,12 +2,11 @@
 //!
 //! A node may return an entry long after the restore. So each also revokes what its subject has got meanwhile.
 
-use certus_pki::alt_name::is_for;
-use certus_pki::{
-    Grant, Lifetime, NodeId, NodeSubject, Reason, Role, San, Sha256, SpiffeId, TokenId, UnixTime,
-};
+use certus_pki::{Grant, Lifetime, NodeId, NodeSubject, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
 
-use super::{compromise, restored, rules, terms};
+use super::allowance::narrow;
+use super::misuse::{admitted_by, ids_of, undo_changes};
+use super::{rules, terms};
 use crate::command::Settings;
 use crate::decide::service::workloads;
 use crate::decide::{ChangeSet, adopt, block, incident, journal, root_rotation, withdraw};
@@ -15,9 +14,9 @@ use crate::plan::Abort;
 use crate::read::{self, AnyToken, Credential, IssuerState, Permit};
 use crate::record::meta::ClusterConstants;
 use crate::record::{
-    AccountId, AdmissionRule, Allowance, Block, BlockTarget, Event, JournalEntry, NodeRecord, NodeState,
-    Policy, Remainder, RuleId, ServiceAccount, ServiceCert, ServiceHolder, ServiceToken, Terms, TokenName,
-    TokenRecord, Withdrawal,
+    AccountId, AdmissionRule, Allowance, Block, BlockTarget, JournalEntry, NodeRecord, NodeState, Policy,
+    Remainder, RuleId, ServiceAccount, ServiceCert, ServiceHolder, ServiceToken, TokenName, TokenRecord,
+    Withdrawal,
 };
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -44,11 +43,9 @@ pub(super) fn withdrawal(
     match &entry.withdrawal {
         Withdrawal::Block { block: None, .. } => {}
         Withdrawal::Block { block: Some(block), .. } => {
-            // The thief of a manager can derive every secret of the salts so far.
             if matches!(&block.target, BlockTarget::Id(id) if id.role == Role::Manager && block.reason == Reason::KeyCompromise)
             {
-                change_set.change_life_cycle(|state| state.salts.push(salt));
-                withdraw::backups(change_set)?;
+                replace_secrets(change_set, salt)?;
             }
             set_block(change_set, block, lost_at)?;
         }
@@ -74,6 +71,8 @@ pub(super) fn withdrawal(
             }
         }
         Withdrawal::Issuer { issuer } => {
+            // The entry for its manager's block is gone if the id has joined again.
+            replace_secrets(change_set, salt)?;
             // Only a removal ends the issuer of a present manager.
             withdraw::issuers(change_set, |own| {
                 own.key_hash == *issuer && matches!(own.state, IssuerState::Retiring { .. })
@@ -91,18 +90,39 @@ pub(super) fn withdrawal(
     }
     // An id may have passed to another key since, whose holder must not take itself for removed.
     change_set.drop_directives();
+    // An outdated worker may have returned an entry that this one cancels. Only an admin can give that right back.
+    let approved = read::journal::last_restore(view)?.map_or(0, |restore| restore.approved_revision);
+    let cancelled = read::journal::row(view, &entry.withdrawal.subject(), entry.epoch.generation)?;
+    let gives_back = matches!(entry.withdrawal, Withdrawal::Block { .. } | Withdrawal::Grant { .. });
+    needs_admin |= cancelled.is_some_and(|row| row.is_recovered && (gives_back || row.position > approved));
     let is_recovered = needs_admin || !change_set.rows().is_empty();
     Ok(journal::append(change_set, head, vec![entry.clone()], is_recovered)?)
 }
 
+/// Adds a salt: the thief of a manager can derive every secret of the salts so far, and open the backups.
+fn replace_secrets(change_set: &mut ChangeSet<'_>, salt: Sha256) -> Result<(), Abort> {
+    change_set.change_life_cycle(|state| state.salts.push(salt));
+    withdraw::backups(change_set)
+}
+
 fn active(change_set: &ChangeSet<'_>, node: &SpiffeId) -> Result<Option<NodeRecord>, Abort> {
-    Ok(read::node(change_set.view, node)?.filter(|record| record.state == NodeState::Active))
+    let record = read::node(change_set.view, node)?.filter(|_| !change_set.revoked_nodes.contains(node));
+    Ok(record.filter(|record| record.state == NodeState::Active))
 }
 
 fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -> Result<(), Abort> {
     let view = change_set.view;
     let mut block = block.clone();
-    if let Some(known) = read::block(view, &block.target)? {
+    let known = read::block(view, &block.target)?;
+    let subjects =
+        block.subjects.iter().chain(known.iter().flat_map(|known| &known.subjects)).cloned().collect();
+    undo_changes(
+        change_set,
+        &ids_of(view, &Block { subjects, ..block.clone() })?,
+        Grant::None,
+        lost_at..=change_set.at,
+    )?;
+    if let Some(known) = known {
         block.subjects.retain(|subject| !known.subjects.contains(subject));
         if block.subjects.is_empty() {
             return Ok(());
@@ -120,43 +140,7 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
             return Ok(());
         }
     }
-    undo_changes(change_set, &read::covered_nodes(view, &block)?, Grant::None, lost_at)?;
     block::enforce(change_set, &block).map(drop)
-}
-
-/// Withdraws what these nodes have given to others since the restore, with more than the grant that was `left` to them.
-pub(super) fn undo_changes(
-    change_set: &mut ChangeSet<'_>,
-    nodes: &[NodeRecord],
-    left: Grant,
-    lost_at: UnixTime,
-) -> Result<(), Abort> {
-    let Some(mut restore) = read::journal::last_restore(change_set.view)? else { return Ok(()) };
-    let mut intruders = Vec::new();
-    for operator in nodes.iter().filter(|node| node.grant > left.max(Grant::Read)).map(|node| &node.identity)
-    {
-        let mut has_acted = false;
-        read::each_change(change_set.view, |record| {
-            let is_own_renewal = matches!(record.event, Event::Renewed { .. });
-            has_acted |= record.at >= lost_at && record.by.as_ref() == Some(operator) && !is_own_renewal
-        })?;
-        if has_acted {
-            compromise::undo_gifts(
-                change_set,
-                operator,
-                left,
-                restore.restored_by.as_ref().unwrap_or(operator),
-                lost_at,
-            )?;
-            intruders.push(operator.clone());
-        }
-    }
-    if !intruders.is_empty() {
-        restore.intruders.retain(|known| !intruders.contains(known));
-        restore.intruders.extend(intruders);
-        restored::put_restore(change_set, &restore);
-    }
-    Ok(())
 }
 
 /// Revokes the certificates of a node that was admitted before `at`, also an expired one that could renew.
@@ -167,10 +151,12 @@ fn end_keys(
     lost_at: UnixTime,
 ) -> Result<(), Abort> {
     let view = change_set.view;
+    let successor =
+        read::node(view, node)?.map(|record| record.admitted_at).filter(|admitted_at| *admitted_at >= at);
+    undo_changes(change_set, [node], Grant::None, lost_at..=successor.unwrap_or(change_set.at))?;
     let Some(record) = active(change_set, node)?.filter(|record| record.admitted_at < at) else {
         return Ok(());
     };
-    undo_changes(change_set, std::slice::from_ref(&record), Grant::None, lost_at)?;
     let mut certs = read::live_certs(view, node, change_set.at)?;
     for id in record.previous.iter().chain([&record.newest]) {
         certs.extend(
@@ -192,8 +178,8 @@ fn lower_grant(
     grant: Grant,
     lost_at: UnixTime,
 ) -> Result<(), Abort> {
+    undo_changes(change_set, [node], grant, lost_at..=change_set.at)?;
     let Some(record) = active(change_set, node)?.filter(|record| record.grant > grant) else { return Ok(()) };
-    undo_changes(change_set, std::slice::from_ref(&record), grant, lost_at)?;
     change_set.put(Table::Nodes, key::node(node), &NodeRecord { grant, ..record });
     withdraw::tokens_above(change_set, node, grant)
 }
@@ -223,6 +209,17 @@ fn admission_rule(
     lost_at: UnixTime,
 ) -> Result<(), Abort> {
     let view = change_set.view;
+    if left.is_none() {
+        for operator in undo_changes(
+            change_set,
+            &admitted_by(view, name, lost_at)?,
+            Grant::None,
+            lost_at..=change_set.at,
+        )? {
+            let record = active(change_set, &operator)?;
+            withdraw::nodes_without_blame(change_set, record.as_slice())?;
+        }
+    }
     // An admin who has set it since has said that.
     let Some(record) = read::admission_rule(view, name)?.filter(|record| record.set_at <= lost_at) else {
         return Ok(());
@@ -244,9 +241,7 @@ fn admission_rule(
             since.push(node);
         }
     }
-    if left.is_none() {
-        undo_changes(change_set, &since, Grant::None, lost_at)?;
-    }
+    since.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
     withdraw::nodes_without_blame(change_set, &since)
 }
 
@@ -338,54 +333,6 @@ fn token(
         matches!(&cert.holder, ServiceHolder::Account { account, .. } if account.token == *id)
             && (is_revoked || !cert.names.iter().all(|name| permitted.iter().any(|own| own.permits(name))))
     })
-}
-
-/// Lowers what `token` gives, which is `own`, to each of `limits`. Returns what it gives then.
-pub(super) fn narrow(
-    change_set: &mut ChangeSet<'_>,
-    token: AnyToken,
-    own: Allowance,
-    limits: &[Allowance],
-) -> Result<Allowance, Abort> {
-    let role = match &token {
-        AnyToken::Node(token) => Some(token.role),
-        AnyToken::Service(_) => None,
-    };
-    let usual = change_set.cluster.lifetime_of(role.unwrap_or(Role::Worker));
-    let left = limits.iter().fold(own.clone(), |left, limit| common(&left, limit, usual, role.is_none()));
-    if left != own {
-        let ranges = role.is_none().then_some(&left.ranges[..]);
-        terms::write_terms(change_set, token, &left.terms, &left.names, ranges)?;
-    }
-    Ok(left)
-}
-
-/// Returns what both give. `usual` is the lifetime without terms.
-fn common(own: &Allowance, other: &Allowance, usual: Lifetime, is_for_services: bool) -> Allowance {
-    let permits = |by: &Allowance, name: &San| match is_for_services {
-        true => TokenName::join(&by.names, &by.ranges).iter().any(|permitted| permitted.permits(name)),
-        false => by.names.contains(name) || is_for(&by.names, name),
-    };
-    let mut names: Vec<San> = own.names.iter().filter(|name| permits(other, name)).cloned().collect();
-    if names.len() < own.names.len() || own.ranges != other.ranges {
-        let narrower = other.names.iter().filter(|name| permits(own, name) && !own.names.contains(name));
-        names.extend(
-            narrower.take(San::PER_CERTIFICATE_MAX.saturating_sub(names.len() + own.ranges.len())).cloned(),
-        );
-    }
-    let lifetimes = [own.terms.leaf_lifetime, other.terms.leaf_lifetime];
-    let leaf_lifetime = lifetimes.into_iter().min_by_key(|lifetime| lifetime.unwrap_or(usual)).flatten();
-    let forget_after = own.terms.forget_after.into_iter().chain(other.terms.forget_after).min();
-    let mut profiles =
-        if own.terms.profiles.is_empty() { &other.terms.profiles } else { &own.terms.profiles }.clone();
-    profiles.retain(|profile| other.terms.profiles.is_empty() || other.terms.profiles.contains(profile));
-    let mut ranges: Vec<_> =
-        own.ranges.iter().copied().filter(|range| other.ranges.contains(range)).collect();
-    // An empty list would permit every profile.
-    if profiles.is_empty() && !own.terms.profiles.is_empty() {
-        (profiles, names, ranges) = (own.terms.profiles.clone(), Vec::new(), Vec::new());
-    }
-    Allowance { terms: Terms { leaf_lifetime, forget_after, profiles }, names, ranges }
 }
 
 fn settings(

@@ -39,7 +39,7 @@ pub(super) fn record_chain(
     if let Some(Withdrawal::Grant { grant: lowered, .. }) = entries.last().map(|entry| &entry.withdrawal)
         && *lowered < grant
     {
-        return Err(Refusal::mismatch(
+        return Err(Refusal::out_of_bounds(
             "grant",
             format!("at most {lowered}: it was lowered after the backup"),
             grant,
@@ -136,7 +136,7 @@ fn record_token(change_set: &mut ChangeSet<'_>, token: TokenRecord, terms: Terms
         limits
             .push(Allowance { terms: Terms { leaf_lifetime: longest, ..own.terms.clone() }, ..own.clone() });
     }
-    super::recovered::narrow(change_set, token, own, &limits)?;
+    super::allowance::narrow(change_set, token, own, &limits)?;
     Ok(id)
 }
 
@@ -173,12 +173,15 @@ pub(super) fn approve(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(
     require_grant(change_set.view, by, Grant::Admin)?;
     if let Some(restore) = read::journal::last_restore(change_set.view)? {
         change_set.wake_watchers();
+        // Its operator could approve, so a manager stays until its removal.
+        let misused_by =
+            restore.misused_by.iter().filter(|node| node.role == Role::Manager).cloned().collect();
         put_restore(
             change_set,
             &Restore {
                 is_pending: false,
                 approved_revision: change_set.next_revision(),
-                intruders: Vec::new(),
+                misused_by,
                 ..restore
             },
         );
@@ -291,7 +294,11 @@ pub(super) fn confirm_kept(
         }
     }
     match read::journal::last_restore(change_set.view)? {
-        Some(restore) => super::recovered::undo_changes(change_set, &operators, Grant::None, restore.at),
+        Some(restore) => {
+            let operators = operators.iter().map(|operator| &operator.identity);
+            super::misuse::undo_changes(change_set, operators, Grant::None, restore.at..=change_set.at)
+                .map(drop)
+        }
         None => Ok(()),
     }
 }

@@ -280,7 +280,7 @@ fn i10_a_confirmed_revocation_withdraws_what_the_operator_has_made_since_the_res
     );
     let successor = read::node(&world.store, &identity(Role::Client, "ann2")).unwrap().unwrap();
     assert_ne!(successor.state, NodeState::Active);
-    assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().intruders, [ann]);
+    assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, [ann]);
 }
 
 #[test]
@@ -299,4 +299,95 @@ fn i10_a_recovery_before_the_approval_keeps_the_hold_and_the_time_of_the_backup(
         [covers(first.from, first.from), covers(first.from, last.from), covers(last.from, last.from)],
         [true, false, false]
     );
+}
+
+#[test]
+fn i10_a_distrusted_issuer_replaces_the_secrets_also_if_its_manager_has_joined_again() {
+    let mut world = world();
+    let mut epoch = read::epoch(&world.store).unwrap();
+    epoch.revision += 1;
+    let withdrawal = crate::Withdrawal::Issuer { issuer: key().public_key().hash() };
+    let entry = JournalEntry { epoch, at: world.now, withdrawal };
+    restore(&mut world);
+    give_back(&mut world, &[entry.clone(), entry]);
+    assert_eq!(read::cluster(&world.store).unwrap().unwrap().salts().len(), 1);
+}
+
+/// Lets `by` admit the admin `id`, also in place of a present one.
+fn admit_admin(world: &mut World, secret: u8, by: &str, id: &str) {
+    let (by, named) = (identity(Role::Client, by), Some(id.parse().unwrap()));
+    let token = CreateToken {
+        role: Role::Client,
+        grant: Grant::Admin,
+        id: named,
+        replace: true,
+        by,
+        ..world.token(secret)
+    };
+    world.create(token).unwrap();
+    let join = world.admit(&JoinRequest { role: Role::Client, ..world.request(secret, id, &key()) }).unwrap();
+    run(world, join);
+}
+
+#[test]
+fn i10_no_change_of_her_own_record_hides_what_an_operator_has_delegated() {
+    let client = |id: &str| identity(Role::Client, id);
+    let remove = |id: &str, by| Command::Revoke {
+        target: Target::Node(client(id)),
+        reason: Reason::PrivilegeWithdrawn,
+        by,
+    };
+    let grant = |id: &str, grant, by| Command::SetGrant { node: client(id), grant, by };
+    let withdrawals = [
+        remove("ann", operator()),
+        grant("ann", Grant::Read, operator()),
+        grant("ann", Grant::Operate, operator()),
+    ];
+    for withdrawal in withdrawals {
+        for cover in ["none", "removes", "lowers", "replaces", "is removed", "is replaced"] {
+            let mut world = world();
+            world.admin(1, "ann");
+            let backup = world.store.clone();
+            run(&mut world, withdrawal.clone());
+            let kept = lose(&mut world, &backup);
+            approve(&mut world);
+            admit_admin(&mut world, 2, "ann", "ann2");
+            match cover {
+                "removes" => drop(run(&mut world, remove("ann", client("ann")))),
+                "lowers" => drop(run(&mut world, grant("ann", Grant::Read, client("ann2")))),
+                "replaces" => admit_admin(&mut world, 3, "ann", "ann"),
+                "is removed" => drop(run(&mut world, remove("ann", operator()))),
+                "is replaced" => admit_admin(&mut world, 3, "ann2", "ann"),
+                _ => {}
+            }
+            give_back(&mut world, &kept);
+            let [ann, ann2] = ["ann", "ann2"].map(|id| read::grant_of(&world.store, &client(id)).unwrap());
+            assert!(ann < Grant::Admin && ann2 == Grant::None, "{cover}: {ann}, {ann2}, {withdrawal:?}");
+            assert_eq!(
+                journal::last_restore(&world.store).unwrap().unwrap().misused_by,
+                [client("ann")],
+                "{cover}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_operator_who_has_kept_to_her_lowered_grant_or_was_admitted_anew_is_not_blamed() {
+    let (mut world, ann) = (world(), identity(Role::Client, "ann"));
+    world.admin(1, "ann");
+    world.admin(2, "bob");
+    let backup = world.store.clone();
+    let lower = Command::SetGrant { node: ann.clone(), grant: Grant::Operate, by: operator() };
+    run(&mut world, lower.clone());
+    admit_admin(&mut world, 3, operator().id.as_str(), "bob");
+    let kept = lose(&mut world, &backup);
+    approve(&mut world);
+    run(&mut world, lower);
+    world.create(CreateToken { by: ann, ..world.token(4) }).unwrap();
+    admit_admin(&mut world, 5, operator().id.as_str(), "bob");
+    admit_admin(&mut world, 6, "bob", "cat");
+    give_back(&mut world, &kept);
+    assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, []);
+    assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "cat")), Ok(Grant::Admin));
 }

@@ -43,7 +43,7 @@ fn the_encodings_have_not_changed() {
         is_drill: false,
         holds_operators: true,
         restored_by: Some(operator()),
-        intruders: vec![operator()],
+        misused_by: vec![operator()],
         former: vec![(manager("m2"), "m2:7443".into())],
         witnesses: vec![witness.clone()],
     };

@@ -92,7 +92,8 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
         confirm(context, approve, &all_lines(&plan, state.as_ref()))?;
         let recorded = plan.carry_out(&managers, grant).await?;
         if let Some(state) = &mut state {
-            state.intruders = recorded.unwrap_or_default().intruders;
+            let recorded = recorded.unwrap_or_default();
+            (state.misused_by, state.suspect_managers) = (recorded.misused_by, recorded.suspect_managers);
             state.unlisted =
                 managers.restored().await?.restore.map(|after| after.unlisted).unwrap_or_default();
         }
@@ -112,13 +113,13 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     Ok(Exit::Done)
 }
 
-/// Returns true while no node has said what it knows or the caller is held, and one that runs may not have noticed the new manager yet.
+/// Returns true while no node has said what it knows, and one that runs may not have noticed the new manager yet.
 fn expects_nodes(restored: &v1::Restored) -> bool {
     restored.restore.as_ref().is_some_and(|state| {
         let has = |names: &Option<v1::Names>| names.as_ref().is_some_and(|names| names.count > 0);
-        let admits = has(&state.admission_rules) || has(&state.workload_rules) || has(&state.accounts);
-        let is_unknown = admits && has(&state.away) && state.witnesses.is_empty();
-        (is_unknown || restored.is_held) && state.expected_secs > 0 && !state.is_drill
+        let resumed = [&state.admission_rules, &state.workload_rules, &state.accounts, &state.held_operators];
+        let is_unknown = resumed.into_iter().any(has) && has(&state.away) && state.witnesses.is_empty();
+        is_unknown && state.expected_secs > 0 && !state.is_drill
     })
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use certus_pki::renewal::due_by_hand_at;
+use certus_pki::renewal::warning_by_hand_at;
 use certus_pki::{
     AltName, Certificate, Diagnostic, Explain, Lifetime, Names, Reason, Subject, error_code, pem,
 };
@@ -109,7 +109,7 @@ impl Signed {
 
     /// Formats the files that were made, and the operator's next steps.
     pub(super) fn text(&self, context: &Context, made: &[CreatedCertificate]) -> String {
-        let from = due_by_hand_at(format::now(), self.leaf.not_after).date();
+        let from = warning_by_hand_at(format::now(), self.leaf.not_after).max(format::now()).date();
         let roots = context.next_command("cluster bundle --output ca.crt");
         let key = made.iter().filter_map(|made| made.key_file.as_ref()).map(|key| format!("\n      {key}"));
         format!(

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use certus_client::files::in_shell;
-use certus_pki::defaults::BACKDATE;
-use certus_pki::{Diagnostic, Explain, error_code};
+use certus_pki::{Diagnostic, Explain, Grant, error_code};
 use certus_runtime::clock::system_clock;
 use certus_server::EffectReport;
 use certus_server::backup::{self, RestoreOptions, Restored, RootReplaced};
@@ -50,7 +49,7 @@ struct Report {
     root_replaced: Option<RootReplaced>,
     /// False if nodes kept no withdrawals yet when the backup was made.
     has_journal: bool,
-    /// True if this user's certificate is older than the backup; `None` without an identity of the cluster.
+    /// True if this user's certificate is in the backup; `None` without an identity of the cluster.
     #[serde(skip)]
     own_certificate: Option<bool>,
 }
@@ -110,9 +109,11 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         dry_run: args.dry_run,
         drill: args.drill,
         has_journal: restored.had_journal,
-        own_certificate: own
-            .as_ref()
-            .map(|own| own.leaf.not_before.plus(BACKDATE) <= restored.backup.made_at),
+        own_certificate: own.as_ref().map(|own| {
+            let recorded =
+                restored.operator.iter().flat_map(|record| record.previous.iter().chain([&record.newest]));
+            recorded.map(|cert| cert.serial).any(|serial| serial == own.leaf.serial)
+        }),
         data_dir: data_dir.display().to_string(),
         manager: restored.manager.to_string(),
         generation: restored.epoch.generation,
@@ -188,11 +189,12 @@ fn steps(report: &Report, restored: &Restored) -> Vec<String> {
     }
     let why = match report.own_certificate {
         _ if report.root_replaced == Some(RootReplaced::NodesRefuse) => Some("for your own identity"),
+        Some(true) if restored.operator.as_ref().is_some_and(|own| own.grant < Grant::Admin) => {
+            Some("you are no admin in the backup")
+        }
         Some(true) => None,
         Some(false) => Some("your certificate is newer than the backup"),
-        None if restored.had_journal => {
-            Some("unless an admin has a certificate from before the backup, and all workers come back")
-        }
+        None if restored.had_journal => Some("for an admin who can approve"),
         None => Some("only if no admin has a certificate that is older than the backup"),
     };
     steps.extend(why.map(|why| format!("certus cluster operators create --data-dir {dir}   {why}")));
@@ -288,15 +290,10 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
         ));
     }
     if restored.had_journal {
-        let held = match report.own_certificate {
-            Some(_) => {
-                "the others of the backup only read until the approval: they may have been removed since"
-            }
-            None => {
-                "those of the backup only read, until the approval or until its workers have said who was removed since"
-            }
-        };
-        lines.push(format!("operators {held}"));
+        let who = if report.own_certificate.is_some() { "the others" } else { "those" };
+        lines.push(format!(
+            "operators {who} of the backup only read until the approval: they may have been removed since"
+        ));
     } else {
         lines.push(
             "older     nodes kept only revocations when this backup was made. Repeat the later blocks, and what you took from \

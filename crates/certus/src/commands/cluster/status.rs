@@ -331,6 +331,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         }
         let alerts = restore::waits(state)
             .into_iter()
+            .chain(state.suspect_managers.iter().map(|node| restore::suspect_manager(node)))
             .chain(state.roots.iter().map(restore::returned_root))
             .chain(state.unlisted.iter().map(restore::unlisted));
         for (label, why) in alerts

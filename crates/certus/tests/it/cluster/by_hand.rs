@@ -62,6 +62,15 @@ fn an_appliance_gets_a_year_for_its_rsa_request_without_names() {
 }
 
 #[test]
+fn the_status_warns_a_week_ahead_of_a_short_certificate_that_is_not_overdue_yet() {
+    let world = World::new();
+    let _manager = world.manager();
+    run(&world, "cert issue --cluster --role client app_user --lifetime 5d").ok();
+    let said = run(&world, "cluster status").ok().stdout + &run(&world, "cert info app_user").ok().stdout;
+    assert!(said.contains("by hand    app_user   expires in ") && !said.contains("overdue"), "{said}");
+}
+
+#[test]
 fn the_status_warns_in_the_last_third_until_the_certificate_is_issued_again() {
     let Some(world) = World::with_clock() else { return };
     let manager = world.manager();

@@ -208,6 +208,13 @@ impl v1::bootstrap_server::Bootstrap for Calls {
         Err(Status::unimplemented("no node calls it"))
     }
 
+    async fn return_journal(
+        &self,
+        _: Request<v1::ReturnJournalRequest>,
+    ) -> Result<Response<v1::ReturnJournalReply>, Status> {
+        Err(Status::unimplemented("this manager sends no journal"))
+    }
+
     async fn info(&self, _: Request<v1::InfoRequest>) -> Result<Response<v1::InfoReply>, Status> {
         self.0.seen.lock().unwrap().infos += 1;
         let cluster = self.0.authority.cluster.to_string();

@@ -84,7 +84,7 @@ impl Cluster {
             has => Err(refuse(
                 &Diagnostic::new(error_code::PERMISSION_DENIED, format!("{by} may not do this"))
                     .compared("grant admin", format!("grant {has}"))
-                    .hint(format!("ask an admin for it: certus cluster operators grant {} admin", by.id)),
+                    .hint(format!("ask an admin for it: certus cluster operators grant {} admin. If no admin is left: certus cluster operators create, on a manager's machine", by.id)),
             )),
         }
     }

@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{LifeCycleCommand, Refusal, Witness, journal};
+use certus_ca::{JournalEntry, LifeCycleCommand, Refusal, Witness, journal};
 use certus_pki::{CertId, Diagnostic, Epoch, Explain, Sha256, SpiffeId, UnixTime, error_code};
 use certus_wire::{epoch, epoch_to_wire, v1};
 use tracing::warn;
 
 use crate::context::ManagerContext;
-use crate::issuing::journal_seal::JournalSeal;
+use crate::issuing::journal_seal::{JournalSeal, Recipient};
 use crate::keys::sealing::SealingKey;
 use crate::state::replicated_state::StateError;
 
@@ -63,25 +63,8 @@ pub(super) async fn take_back(
         return Ok(v1::ReturnJournalReply::default());
     }
     let (seal, by, now) = (seal(context)?, context.identity.clone(), context.state.now());
-    for entry in kept.entries.iter().filter_map(|sealed| seal.open_entry(sealed)) {
-        // All nodes return the same entries at once.
-        let _one_at_a_time = context.recovering.lock().await;
-        if read(context, |view| journal::lacks(view, &entry))? {
-            let withdrawal = certus_pki::escape::line(&entry.withdrawal.to_string()).to_string();
-            warn!(%node, at = %entry.at, withdrawal, "a node has returned a withdrawal that the record had lost");
-            let salt = Sha256::of(SealingKey::generate().map_err(|error| error.explain())?.reveal());
-            let command = LifeCycleCommand::RecoverWithdrawal {
-                salt,
-                entry: Box::new(entry),
-                reporter: node.clone(),
-                by: by.clone(),
-            };
-            match context.state.propose(&command.into()).await {
-                Ok(_) | Err(StateError::Refused(Refusal::AlreadyExists { .. })) => {}
-                Err(error) => return Err(error.explain()),
-            }
-        }
-    }
+    recover(context, &node, kept.entries.iter().filter_map(|sealed| seal.open_entry(sealed)).collect())
+        .await?;
     let (receipts, witness, ends, generation) = read(context, |view| {
         let mut receipts = Vec::new();
         for receipt in kept.receipts.iter().filter_map(|sealed| seal.open_receipt(sealed)) {
@@ -111,6 +94,67 @@ pub(super) async fn take_back(
         ends: ends.into_iter().map(epoch_to_wire).collect(),
         reached: request.is_last.then(|| epoch_to_wire(Epoch { generation, revision: 0 })),
     })
+}
+
+/// Answers the call `Bootstrap/ReturnJournal`. Without it, an admin whose removal was lost could silence the worker that knows.
+///
+/// The caller is no witness, and its word on revocations does not count.
+pub(in crate::api) async fn take_back_from_refused(
+    context: &ManagerContext,
+    request: v1::ReturnJournalRequest,
+) -> Result<v1::ReturnJournalReply, Diagnostic> {
+    let kept = request.journal.unwrap_or_default();
+    let reached = epoch(kept.reached.as_ref());
+    let restored = read(context, |view| {
+        let restore = journal::last_restore(view)?.filter(|restore| !restore.is_drill);
+        let restore = restore.filter(|restore| reached.generation < restore.generation);
+        Ok(restore.zip(certus_ca::cluster(view)?))
+    })?;
+    let (Some((restore, cluster)), Ok(node)) = (restored, request.node.parse::<SpiffeId>()) else {
+        return Ok(v1::ReturnJournalReply::default());
+    };
+    if !is_wanted(context, &kept).await? {
+        return Ok(v1::ReturnJournalReply::default());
+    }
+    let (seal, to) = (seal(context)?, Recipient { node: &node, salts: cluster.salts() });
+    let tagged = kept.entries.iter().filter(|sealed| seal.was_sent(sealed, to));
+    let entries = tagged.filter_map(|sealed| seal.open_entry(sealed));
+    recover(context, &node, entries.filter(|entry| entry.epoch.generation < restore.generation).collect())
+        .await?;
+    let ends = read(context, |view| journal::ends_on_record(view, reached))?;
+    Ok(v1::ReturnJournalReply {
+        is_wanted: true,
+        ends: ends.into_iter().map(epoch_to_wire).collect(),
+        reached: None,
+    })
+}
+
+/// Records those of `entries` that the record lacks.
+async fn recover(
+    context: &ManagerContext,
+    node: &SpiffeId,
+    entries: Vec<JournalEntry>,
+) -> Result<(), Diagnostic> {
+    for entry in entries {
+        // All nodes return the same entries at once.
+        let _one_at_a_time = context.recovering.lock().await;
+        if read(context, |view| journal::lacks(view, &entry))? {
+            let withdrawal = certus_pki::escape::line(&entry.withdrawal.to_string()).to_string();
+            warn!(%node, at = %entry.at, withdrawal, "a node has returned a withdrawal that the record had lost");
+            let salt = Sha256::of(SealingKey::generate().map_err(|error| error.explain())?.reveal());
+            let command = LifeCycleCommand::RecoverWithdrawal {
+                salt,
+                entry: Box::new(entry),
+                reporter: node.clone(),
+                by: context.identity.clone(),
+            };
+            match context.state.propose(&command.into()).await {
+                Ok(_) | Err(StateError::Refused(Refusal::AlreadyExists { .. })) => {}
+                Err(error) => return Err(error.explain()),
+            }
+        }
+    }
+    Ok(())
 }
 
 /// What one watch stream has sent of the journal.
@@ -157,23 +201,22 @@ impl Sent {
         certs: &[CertId],
     ) -> Result<Option<v1::Journal>, Diagnostic> {
         let found = read(context, |view| {
-            let Some(complete_from) = journal::complete_from(view)? else { return Ok(None) };
+            let Some((complete_from, cluster)) = journal::complete_from(view)?.zip(certus_ca::cluster(view)?)
+            else {
+                return Ok(None);
+            };
             let mut receipts = Vec::new();
             for cert in certs.iter().filter(|cert| !self.receipts.contains(cert)) {
                 receipts.extend(journal::receipt_for(view, node, cert)?);
             }
-            Ok(Some((
-                complete_from,
-                certus_ca::epoch(view)?,
-                journal::after(view, self.revision.unwrap_or(0))?,
-                receipts,
-            )))
+            Ok(Some((complete_from, cluster, journal::after(view, self.revision.unwrap_or(0))?, receipts)))
         })?;
-        let Some((complete_from, mut reached, rows, receipts)) = found else { return Ok(None) };
+        let Some((complete_from, cluster, rows, receipts)) = found else { return Ok(None) };
         if self.revision.is_some() && rows.is_empty() && receipts.is_empty() {
             return Ok(None);
         }
         let seal = seal(context)?;
+        let (mut reached, to) = (cluster.epoch, Recipient { node, salts: cluster.salts() });
         reached.revision = reached.revision.max(self.revision.unwrap_or(0));
         let update = v1::Journal {
             cluster: seal.id.clone(),
@@ -182,7 +225,7 @@ impl Sent {
             heard_at: context.state.now().secs(),
             entries: rows
                 .iter()
-                .map(|row| seal.entry(&row.entry))
+                .map(|row| seal.entry(&row.entry, to))
                 .collect::<Result<_, _>>()
                 .map_err(|error| error.explain())?,
             receipts: receipts

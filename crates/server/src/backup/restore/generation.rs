@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use certus_ca::{
     BeginGeneration, ClusterState, Command, Effects, IssueDecision, IssuerPurpose, IssuerState,
-    LifeCycleCommand, RenewRequest, Reply, ServiceHolder, journal,
+    LifeCycleCommand, NodeRecord, RenewRequest, Reply, ServiceHolder, journal,
 };
 use certus_hsm::TokenKey;
 use certus_pki::diagnostic::{Diagnostic, Explain};
@@ -39,6 +39,7 @@ pub(super) struct NewGeneration {
     pub(super) waiting: journal::Waiting,
     pub(super) has_moved: bool,
     pub(super) had_journal: bool,
+    pub(super) operator: Option<NodeRecord>,
     pub(super) has_other_programs: bool,
     pub(super) at: UnixTime,
 }
@@ -94,7 +95,9 @@ pub(super) async fn begin(
     let at = state.now();
     let read = state.scan(|view| Ok((journal::waiting(view, at)?, certus_ca::live_service_certs(view, at)?)));
     let (waiting, services) = read.map_err(state_error)?;
+    let operator = options.operator.as_ref().map(|own| state.read(|view| certus_ca::node(view, own)));
     Ok(NewGeneration {
+        operator: operator.transpose().map_err(state_error)?.flatten(),
         waiting,
         has_moved: false,
         had_journal,

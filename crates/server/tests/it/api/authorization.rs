@@ -168,6 +168,7 @@ fn effect(call: &str) -> Effect {
         | "Bootstrap/Admit"
         | "Bootstrap/ListProviders"
         | "Bootstrap/GiveWay"
+        | "Bootstrap/ReturnJournal"
         | "Node/ReturnJournal"
         | "Node/Renew"
         | "Node/Certify"

@@ -1,6 +1,6 @@
 //! Shows the last restore: what nodes have returned, what is suspended, and what remains.
 
-use certus_client::view::restore::{former, knowledge, listed, returned_root, unlisted};
+use certus_client::view::restore::{former, knowledge, listed, returned_root, suspect_manager, unlisted};
 use certus_pki::{Diagnostic, escape};
 use certus_wire::v1;
 use serde::Serialize;
@@ -22,12 +22,16 @@ pub(crate) struct RestoreData {
     withdrawals: Vec<WithdrawalData>,
     /// The first workers that have returned no journal, until the approval.
     not_returned: Vec<String>,
+    /// The first operators who only read until the approval, each as `ID (GRANT)`.
+    held_operators: Vec<String>,
     unlisted: Vec<UnlistedData>,
     former_managers: Vec<FormerData>,
     /// The roots that had ended after the backup, and are trusted again.
     returned_roots: Vec<RootData>,
     /// The operators who have made changes with rights that were withdrawn.
     misused_by: Vec<String>,
+    /// The managers that have joined by those rights.
+    suspect_managers: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -89,13 +93,15 @@ impl RestoreData {
                 .chain(&state.without_journal)
                 .flat_map(|nodes| nodes.names.clone())
                 .collect(),
+            held_operators: state.held_operators.clone().unwrap_or_default().names,
             unlisted: state.unlisted.iter().map(unlisted).collect(),
             returned_roots: state
                 .roots
                 .iter()
                 .map(|one| RootData { key_hash: super::hex(&one.key_hash), stolen: one.is_stolen })
                 .collect(),
-            misused_by: state.intruders.clone(),
+            misused_by: state.misused_by.clone(),
+            suspect_managers: state.suspect_managers.clone(),
             former_managers: state.former.iter().map(former).collect(),
         }
     }
@@ -123,15 +129,15 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
     }
     let more = state.recovered.saturating_sub(all.len() as u64);
     lines.extend((more > 0).then(|| line("withdrawn", format!("and {more} more: certus cluster audit"))));
-    for id in state.intruders.iter().map(|one| format::short_node(one)) {
-        let undone = "operators, tokens and rules from then are revoked or suspended";
+    for id in state.misused_by.iter().map(|one| format::short_node(one)) {
+        let undone = "the nodes, tokens and rules that needed those rights are revoked or suspended";
         lines.push(line(
             "misused",
             format!("{id} has made changes since the restore with rights that were withdrawn: {undone}"),
         ));
         lines.push(line(
             "  to do",
-            format!("certus block list names who is out; check the other changes in: certus cluster audit --node {id}"),
+            format!("certus block list names who is out; check the other changes, also removals and lowered grants, in: certus cluster audit --node {id}"),
         ));
     }
     lines
@@ -140,6 +146,7 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
 /// Returns the lines on what admits again, and on what remains.
 pub(super) fn left(state: &v1::RestoreState) -> Vec<String> {
     let groups = [
+        ("resume", "operators: ", &state.held_operators, ""),
         ("resume", "admission rules: ", &state.admission_rules, ""),
         ("resume", "workloads: ", &state.workload_rules, ""),
         ("resume", "ACME accounts: ", &state.accounts, ""),
@@ -166,6 +173,7 @@ pub(super) fn left(state: &v1::RestoreState) -> Vec<String> {
     let mut add = |label, why: Diagnostic| {
         lines.extend([line(label, why.message), line("  to do", why.hint.unwrap_or_default())])
     };
+    state.suspect_managers.iter().for_each(|one| add("misused", suspect_manager(one)));
     state.roots.iter().for_each(|one| add("root", returned_root(one)));
     state.unlisted.iter().for_each(|one| add("unlisted", unlisted(one)));
     state.former.iter().for_each(|one| add("former", former(one)));

@@ -1,0 +1,131 @@
+//! Undoes the changes that operators have made after a restore, with rights that a lost command had withdrawn.
+//!
+//! The audit log decides, not the present record: the operator may have removed, lowered or replaced herself since.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use certus_pki::{Grant, NodeId, Role, SpiffeId, UnixTime};
+
+use super::{compromise, restored};
+use crate::decide::ChangeSet;
+use crate::plan::Abort;
+use crate::read;
+use crate::record::{Block, BlockTarget, Event, LifeCycleEvent};
+use crate::store::{StoreError, View};
+
+/// Withdraws the rights that these nodes have delegated since `period` began, if they have acted in it with more than the grant that was
+/// `left` to them. Returns those that have.
+pub(super) fn undo_changes<'a>(
+    change_set: &mut ChangeSet<'_>,
+    nodes: impl IntoIterator<Item = &'a SpiffeId>,
+    left: Grant,
+    period: RangeInclusive<UnixTime>,
+) -> Result<Vec<SpiffeId>, Abort> {
+    let Some(mut restore) = read::journal::last_restore(change_set.view)? else { return Ok(Vec::new()) };
+    let (mut operators, mut managers) = (Vec::new(), BTreeSet::new());
+    for operator in nodes.into_iter().filter(|node| node.role == Role::Client) {
+        if has_exceeded(change_set.view, operator, left, &period)? {
+            let exempt = restore.restored_by.as_ref().unwrap_or(operator);
+            managers.extend(compromise::withdraw_delegated(
+                change_set,
+                operator,
+                left,
+                exempt,
+                *period.start(),
+            )?);
+            operators.push(operator.clone());
+        }
+    }
+    if !operators.is_empty() {
+        let new: Vec<SpiffeId> = operators.iter().cloned().chain(managers).collect();
+        restore.misused_by.retain(|known| !new.contains(known));
+        restore.misused_by.extend(new);
+        restored::put_restore(change_set, &restore);
+    }
+    Ok(operators)
+}
+
+/// Returns true if `operator` has made a change in `period` with a grant above `left`. A later holder of her id does not count.
+fn has_exceeded(
+    view: &dyn View,
+    operator: &SpiffeId,
+    left: Grant,
+    period: &RangeInclusive<UnixTime>,
+) -> Result<bool, StoreError> {
+    let limit = left.max(Grant::Read);
+    // Her last grant in the audit log, and those with which she has acted; `None` for the grant before any change.
+    let (mut grant, mut acted_with, mut is_replaced) = (None, BTreeSet::new(), false);
+    read::each_change(view, |record| {
+        if !period.contains(&record.at) || is_replaced {
+            return;
+        }
+        if record.by.as_ref() == Some(operator) && !matches!(record.event, Event::Renewed { .. }) {
+            acted_with.insert(grant);
+        }
+        match record.event {
+            Event::GrantChanged { node, grant: new } if node == *operator => grant = Some(new),
+            Event::Joined { node, .. } if node == *operator => {
+                is_replaced = left == Grant::None || !acted_with.is_empty()
+            }
+            _ => {}
+        }
+    })?;
+    let record = read::node(view, operator)?.filter(|_| grant.is_none() && !is_replaced);
+    let first = record.map_or(Grant::Admin, |record| record.grant);
+    Ok(acted_with.into_iter().any(|grant| grant.unwrap_or(first) > limit))
+}
+
+/// Returns the ids that `block` keeps out, also those that have been revoked.
+pub(super) fn ids_of(view: &dyn View, block: &Block) -> Result<BTreeSet<SpiffeId>, StoreError> {
+    let mut ids: BTreeSet<SpiffeId> =
+        read::covered_nodes(view, block)?.into_iter().map(|node| node.identity).collect();
+    let mut subjects = if block.is_person { block.subjects.clone() } else { Vec::new() };
+    match &block.target {
+        BlockTarget::Id(id) => ids.extend([id.clone()]),
+        BlockTarget::Subject(subject) => subjects.push(subject.clone()),
+        BlockTarget::Address(_) => {}
+    }
+    if !subjects.is_empty() {
+        read::each_change(view, |record| match record.event {
+            Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, subject, .. })
+                if subjects.contains(&subject) =>
+            {
+                ids.insert(node);
+            }
+            _ => {}
+        })?;
+    }
+    Ok(ids)
+}
+
+/// Returns the nodes that the rule `name` has admitted since `since`, until it was set again.
+pub(super) fn admitted_by(
+    view: &dyn View,
+    name: &NodeId,
+    since: UnixTime,
+) -> Result<BTreeSet<SpiffeId>, StoreError> {
+    let (mut ids, mut is_set_again) = (BTreeSet::new(), false);
+    read::each_change(view, |record| match record.event {
+        _ if record.at < since || is_set_again => {}
+        Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => is_set_again = rule.name == *name,
+        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), .. }) if rule == *name => {
+            ids.insert(node);
+        }
+        _ => {}
+    })?;
+    Ok(ids)
+}
+
+/// Ends the alarm about a manager that has joined by a misused right.
+pub(in crate::decide) fn forget_manager(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+) -> Result<(), Abort> {
+    let restore = read::journal::last_restore(change_set.view)?;
+    if let Some(mut restore) = restore.filter(|restore| restore.misused_by.contains(node)) {
+        restore.misused_by.retain(|known| known != node);
+        restored::put_restore(change_set, &restore);
+    }
+    Ok(())
+}
