@@ -396,7 +396,9 @@ impl CredentialTask {
             let mut journal = Journal::load(self.journal.clone()).await;
             let credentials = self.publisher.credentials();
             self.stop
-                .run_until_cancelled(journal.give_back_without_certificate(&self.api, &credentials))
+                .run_until_cancelled(
+                    journal.give_back_without_certificate(&self.api.addresses(), &credentials),
+                )
                 .await;
         }
         self.set_removed().await;

@@ -11,7 +11,7 @@ use certus_client::files::{IdentityDir, NewCredentials, NodeDir, Stored};
 use certus_client::readmission::readmission_hint;
 use certus_client::skew::BEHIND;
 use certus_os::files::FileError;
-use certus_os::files::names::CREDENTIALS;
+use certus_os::files::names::{CREDENTIALS, JOURNAL, RECEIPTS};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::verify::verify_peer;
 use certus_pki::{
@@ -19,10 +19,13 @@ use certus_pki::{
 };
 use certus_runtime::boxed;
 use certus_runtime::metrics::Metrics;
+use certus_runtime::ownership::Ownership;
 use certus_tls::HandshakeError;
 use certus_wire::v1;
 use parking_lot::Mutex;
 
+use crate::member::journal::Journal;
+use crate::member::kept_file::KeptFile;
 use crate::member::readmission::refusal;
 use crate::spec::NodeOptions;
 
@@ -71,6 +74,9 @@ pub async fn enrol(
         }
         None => None,
     };
+    if unusable.is_some() {
+        return_journal(&dir, options, managers).await;
+    }
     let Some(token) = &options.token else {
         return Err(unusable.unwrap_or(EnrolError::NoToken { role: options.role, id }));
     };
@@ -84,6 +90,17 @@ pub async fn enrol(
     };
     node_dir.keep_managers(managers).map_err(EnrolError::File)?;
     Ok(Enrolled { dir, stored })
+}
+
+/// Returns the journal of a node that may not start. Restored managers may lack what only it knows.
+async fn return_journal(dir: &IdentityDir, options: &NodeOptions, managers: &[String]) {
+    let stored = dir.load().ok().flatten();
+    let Some(publisher) = stored.and_then(|stored| stored.publisher(options.clock.clone()).ok()) else {
+        return;
+    };
+    let files = [JOURNAL, RECEIPTS].map(|name| KeptFile::new(dir.path().join(name), Ownership::default()));
+    let addresses = [managers, &learned(dir)].concat();
+    Journal::load(files).await.give_back_without_certificate(&addresses, &publisher.credentials()).await;
 }
 
 fn only_id(node_dir: &NodeDir, role: Role) -> Result<NodeId, EnrolError> {

@@ -113,14 +113,17 @@ impl Journal {
 
     /// Returns the lost entries to managers that refuse the node's certificate. The operator who revoked it may be one that the
     /// journal removes.
-    pub(crate) async fn give_back_without_certificate(&mut self, api: &Api, credentials: &Credentials) {
+    pub(crate) async fn give_back_without_certificate(
+        &mut self,
+        addresses: &[String],
+        credentials: &Credentials,
+    ) {
         let node = credentials.current().identity().and_then(|own| own.id().map(ToString::to_string));
         let (Some(head), Some(node), false) = (self.head(), node, self.is_returned) else { return };
-        let addresses = api.addresses();
         let send = |journal| {
             let request =
                 v1::ReturnJournalRequest { journal: Some(journal), node: node.clone(), ..Default::default() };
-            return_journal(&addresses, credentials, request)
+            return_journal(addresses, credentials, request)
         };
         let send_all = async {
             let first = send(head.clone()).await?;

@@ -103,7 +103,10 @@ pub(crate) async fn run(
                 Some(Ok(true)) => continue,
                 Some(Err(error)) => {
                     tracing::debug!(why = %error.explain(), "the journal was not returned");
-                    stop.run_until_cancelled(journal.give_back_without_certificate(&api, &credentials)).await;
+                    stop.run_until_cancelled(
+                        journal.give_back_without_certificate(&api.addresses(), &credentials),
+                    )
+                    .await;
                 }
                 Some(Ok(false)) | None => {}
             }
@@ -295,7 +298,12 @@ async fn watch_once(
                                 continue;
                             }
                             Some(v1::watch_update::Kind::Journal(new)) => {
+                                // A program already has the certificate of a receipt.
+                                let has_receipts = !new.receipts.is_empty();
                                 journal.add(new);
+                                if has_receipts {
+                                    journal.save().await;
+                                }
                                 continue;
                             }
                             // The first heartbeat precedes what the node has missed.

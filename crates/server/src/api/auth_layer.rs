@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use certus_ca::store::StoreError;
-use certus_ca::{NodeRecord, NodeState};
+use certus_ca::{BlockTarget, NodeRecord, NodeState};
 use certus_pki::escape::shorten;
 use certus_pki::{Diagnostic, Explain, Grant, Peer, Role, Sha256, SpiffeId, error_code};
 use certus_raft::storage::StateView;
@@ -183,8 +183,14 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
                 note_unknown_certificate(view, context, caller, peer)?;
                 let is_operator = identity.role == Role::Client;
                 if record.is_none() || (is_operator && !is_on_record(view, &peer.peer)?) {
-                    unknown =
-                        Some(unknown_node(&identity, &peer.peer, certus_ca::epoch(view)?.generation > 0));
+                    let refusal = unknown_node(&identity, &peer.peer, certus_ca::epoch(view)?.generation > 0);
+                    unknown = Some(match certus_ca::block(view, &BlockTarget::Id(identity.clone()))? {
+                        Some(block) => refusal.hint(format!(
+                            "it is blocked ({}), and stays out: certus block list",
+                            block.reason
+                        )),
+                        None => refusal,
+                    });
                 }
                 if needs_confirmed_certificate(call)
                     && context.unknown_certificates.kept.has_revoked(view, &peer.peer.cert)?

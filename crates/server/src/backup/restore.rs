@@ -225,10 +225,12 @@ async fn build(
     if let Some(listen) = options.listen {
         started.has_moved = dir.listen().ok() != Some(listen);
         dir.write_listen(listen).map_err(BackupError::Keys)?;
-        // Move the public port to loopback too: a restore drill must not serve ACME clients with the
-        // cluster's keys.
+        // A copy with the cluster's keys must not serve its ACME clients. A drill could take the port of a manager that restarts.
         let mut public = dir.public_port().map_err(BackupError::Keys)?;
-        if let Some(crate::PublicListen::At(address)) = &mut public.listen
+        if options.is_drill {
+            public.listen = Some(crate::PublicListen::Off);
+            dir.write_public_port(&public).map_err(BackupError::Keys)?;
+        } else if let Some(crate::PublicListen::At(address)) = &mut public.listen
             && listen.ip().is_loopback()
             && !address.ip().is_loopback()
         {

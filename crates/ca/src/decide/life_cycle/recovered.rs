@@ -237,7 +237,8 @@ fn admission_rule(
     }
     let mut since = Vec::new();
     for node in rules::nodes_of(change_set, name)? {
-        if read::cert(view, &node.newest)?.is_some_and(|newest| read::journal::signed_at(&newest) > lost_at) {
+        if read::cert(view, &node.newest)?.is_some_and(|newest| read::journal::signed_at(&newest) >= lost_at)
+        {
             since.push(node);
         }
     }

@@ -258,7 +258,7 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
     }
     if report.drill {
         lines.push(format!(
-            "drill     on {}: it has no webhook, and serves no node of the real cluster",
+            "drill     on {}: it has no webhook and no public port, and serves no node of the real cluster",
             report.listen.as_deref().unwrap_or_default()
         ));
         return lines.join("\n");

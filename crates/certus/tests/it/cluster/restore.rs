@@ -408,18 +408,21 @@ fn lost_managers_that_come_back_give_way_and_running_ones_do_not() {
 }
 
 #[test]
-fn a_drill_has_no_webhook_and_serves_no_node() {
+fn a_drill_has_no_webhook_and_no_public_port_and_serves_no_node() {
     let world = World::new();
-    let _manager = world.manager();
+    let manager = world.manager();
     let web = worker(&world, "web", &world.manager_address(), "");
     let hook = service();
     world.write_secret("hook", &format!("http://127.0.0.1:{hook}/\n"));
     world.line("cluster set --notify-file hook").ok();
+    world.line("cert issue --cluster --role client ann").ok();
+    let is_open = "the port for ACME clients is open";
+    manager.wait_for_log(is_open);
     backup(&world);
     restore(&world, &["--drill", "--data-dir", "drill", "--listen", "0.0.0.0:17443"]).failed(2, "CT-5101");
     let address = format!("127.0.0.1:{}", port());
     restore(&world, &["--drill", "--data-dir", "drill", "--listen", &address]).ok();
-    let _drill = world.start("drill", "--home drill/home manager start");
+    let drill = world.start("drill", "--home drill/home manager start");
     world.line("cluster operators create --data-dir drill").failed(2, "CT-5101");
     world.line("--home drill/home cluster operators create --data-dir drill").ok();
     let status = || world.line("--home drill/home cluster status --json").ok().json();
@@ -430,6 +433,7 @@ fn a_drill_has_no_webhook_and_serves_no_node() {
     let web = world.daemon(&["worker", "start", "--data-dir", "web", "--id", "web", "--manager", &address]);
     web.wait_for_log("restore drill");
     assert_eq!(status()["connected"], serde_json::json!([]));
+    assert!(!drill.log().contains(is_open), "{}", drill.log());
 }
 
 #[test]
@@ -567,7 +571,10 @@ fn i10_a_removed_admin_cannot_silence_the_only_worker_that_knows() {
         world.line("approve --restored --yes").ok();
         world.line(&format!("{silence} --home ann")).ok();
 
-        let web = world.daemon(&["worker", "start", "--data-dir", "web", "--config", "web.yaml"]);
+        // With a token, the start asks the managers before the node runs.
+        let token = if silence.contains("compromise") { &["--token-file", "web.token"][..] } else { &[] };
+        let web = world
+            .daemon(&[&["worker", "start", "--data-dir", "web", "--config", "web.yaml"], token].concat());
         let misused = || {
             world.line("approve --restored --dry-run --json").ok().json()["restore"]["misused_by"].to_string()
         };
@@ -617,6 +624,20 @@ fn a_restore_by_an_operator_who_was_no_admin_in_the_backup_prints_the_step_for_o
     let has_step =
         |options: &[&str]| restore(&world, options).ok().stderr.contains("cluster operators create");
     assert!(has_step(&["--data-dir", "a", "--home", "ann"]) && !has_step(&["--data-dir", "b1"]));
+}
+
+#[test]
+fn i10_a_worker_that_knows_of_its_own_removal_returns_its_journal() {
+    let world = World::new();
+    let manager = world.manager();
+    let web = worker(&world, "web", &world.manager_address(), "");
+    backup(&world);
+    world.line("block add worker/thief --wait").ok();
+    world.line("cert revoke web").ok();
+    assert_eq!(web.ended(), 1);
+    let _manager = lose(&world, manager, &[]);
+    assert_eq!(world.daemon(&["worker", "start", "--data-dir", "web", "--config", "web.yaml"]).ended(), 1);
+    assert!(world.line("block list").ok().stdout.contains("worker/thief"));
 }
 
 #[test]
