@@ -11,7 +11,7 @@ use crate::plan::{Abort, existing_account, require_grant};
 use crate::read::{self, Credential, each_change};
 use crate::record::{
     AccountId, Block, BlockTarget, Compromise, Event, LifeCycleEvent, NodeRecord, NodeState, ServiceEvent,
-    Suspendable,
+    ServiceHolder, Suspendable,
 };
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
@@ -73,7 +73,7 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
     }
     let since = UnixTime::from_secs(i64::MIN);
     incident::open(change_set, node)?;
-    let traces = Traces::of(change_set.view, node, by, since, false)?;
+    let traces = Traces::of(change_set.view, node, by, since, None)?;
     traces.withdraw_nodes(change_set, Some(node), &[Role::Client])?;
     if record.state == NodeState::Active {
         withdraw::node(change_set, &record, Reason::KeyCompromise)?;
@@ -97,10 +97,11 @@ pub(super) fn withdraw_delegated(
     since: UnixTime,
 ) -> Result<Vec<SpiffeId>, Abort> {
     incident::open(change_set, node)?;
-    let traces = Traces::of(change_set.view, node, exempt, since, left < Grant::Operate)?;
+    let traces = Traces::of(change_set.view, node, exempt, since, Some(left))?;
     let roles: &[Role] = if left < Grant::Operate { &[Role::Client, Role::Worker] } else { &[Role::Client] };
     traces.withdraw_nodes(change_set, Some(node).filter(|_| !traces.has_readmitted_herself), roles)?;
     traces.withdraw_rights(change_set, node, since)?;
+    traces.revoke_service_certs(change_set, since)?;
     let members = read::managers(change_set.view)?.into_iter().filter(|manager| manager.removed_at.is_none());
     Ok(members.map(|manager| manager.node).filter(|manager| traces.nodes.contains(manager)).collect())
 }
@@ -167,20 +168,45 @@ impl Traces {
         })
     }
 
+    /// Revokes the certificates since `since` that these operators have issued by hand, or that their tokens and rules have given.
+    fn revoke_service_certs(&self, change_set: &mut ChangeSet<'_>, since: UnixTime) -> Result<(), Abort> {
+        let mut rules = read::workload_rules(change_set.view, None)?;
+        rules.retain(|rule| self.nodes.contains(&rule.by) && since <= rule.allowed_at);
+        for cert in read::live_service_certs(change_set.view, change_set.at)? {
+            let is_theirs = match &cert.holder {
+                ServiceHolder::Manual { operator, .. } => self.nodes.contains(operator),
+                ServiceHolder::Account { account, .. } => {
+                    self.tokens.contains(&account.token) || self.accounts.contains(account)
+                }
+                ServiceHolder::Workload { node, workload } => {
+                    rules.iter().any(|rule| rule.workload == *workload && rule.matches(&node.id))
+                }
+                ServiceHolder::Manager(_) | ServiceHolder::Pod { .. } | ServiceHolder::Program { .. } => {
+                    false
+                }
+            };
+            if is_theirs && since <= cert.issued_at {
+                withdraw::service_cert(change_set, cert, Reason::PrivilegeWithdrawn);
+            }
+        }
+        Ok(())
+    }
+
     fn admitted(&mut self, node: SpiffeId, operator: &SpiffeId, reporter: &SpiffeId) {
         self.has_readmitted_herself |= node == *operator;
         self.nodes.extend(Some(node).filter(|node| node != reporter));
     }
 
-    /// Collects the traces of `operator`. The reporter and the reporter's changes are exempt. `with_workers` counts the
-    /// ended blocks of workers too.
+    /// Collects the traces of `operator`. The reporter and the reporter's changes are exempt. `left` is her grant by a
+    /// withdrawal that a restore had lost; `None` after a compromise.
     fn of(
         view: &dyn View,
         operator: &SpiffeId,
         reporter: &SpiffeId,
         since: UnixTime,
-        with_workers: bool,
+        left: Option<Grant>,
     ) -> Result<Traces, StoreError> {
+        let with_workers = left.is_some_and(|left| left < Grant::Operate);
         let mut traces = Traces { nodes: BTreeSet::from([operator.clone()]), ..Traces::default() };
         let mut addresses = BTreeSet::new();
         each_change(view, |record| {
@@ -234,6 +260,8 @@ impl Traces {
                     Suspendable::AdmissionRules => traces.confirmed_admission = true,
                 },
                 Event::LifeCycle(LifeCycleEvent::RulesConfirmed { .. }) => traces.confirmed_admission = true,
+                // An operator whom she has only shut out has got nothing from her.
+                Event::GrantChanged { grant, .. } if left.is_some() && grant <= Grant::Read => {}
                 Event::GrantChanged { node, .. } if node != *reporter => {
                     traces.nodes.insert(node);
                 }

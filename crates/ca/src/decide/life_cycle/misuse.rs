@@ -60,7 +60,14 @@ fn has_exceeded(
         if !period.contains(&record.at) || is_replaced {
             return;
         }
-        if record.by.as_ref() == Some(operator) && !matches!(record.event, Event::Renewed { .. }) {
+        let is_login = matches!(
+            record.event,
+            Event::Renewed { .. }
+                | Event::LifeCycle(
+                    LifeCycleEvent::AdmittedByRule { .. } | LifeCycleEvent::AddressesRecorded { .. }
+                )
+        );
+        if record.by.as_ref() == Some(operator) && !is_login {
             acted_with.insert(grant);
         }
         match record.event {

@@ -14,9 +14,9 @@ use crate::plan::Abort;
 use crate::read::{self, AnyToken, Credential, IssuerState, Permit};
 use crate::record::meta::ClusterConstants;
 use crate::record::{
-    AccountId, AdmissionRule, Allowance, Block, BlockTarget, JournalEntry, NodeRecord, NodeState, Policy,
-    Remainder, RuleId, ServiceAccount, ServiceCert, ServiceHolder, ServiceToken, TokenName, TokenRecord,
-    Withdrawal,
+    AccountId, AdmissionRule, Allowance, Block, BlockTarget, CertRecord, IssueReason, JournalEntry,
+    NodeRecord, NodeState, Policy, Remainder, RuleId, ServiceAccount, ServiceCert, ServiceHolder,
+    ServiceToken, TokenName, TokenRecord, Withdrawal,
 };
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -151,13 +151,18 @@ fn end_keys(
     lost_at: UnixTime,
 ) -> Result<(), Abort> {
     let view = change_set.view;
-    let successor =
-        read::node(view, node)?.map(|record| record.admitted_at).filter(|admitted_at| *admitted_at >= at);
-    undo_changes(change_set, [node], Grant::None, lost_at..=successor.unwrap_or(change_set.at))?;
-    let Some(record) = active(change_set, node)?.filter(|record| record.admitted_at < at) else {
-        return Ok(());
-    };
     let mut certs = read::live_certs(view, node, change_set.at)?;
+    // The time since which a later key has the id: it was admitted anew, or an admin has recorded the key that replaced these.
+    let readmitted =
+        read::node(view, node)?.map(|record| record.admitted_at).filter(|admitted_at| *admitted_at >= at);
+    let is_replacement = |cert: &&CertRecord| {
+        node.role == Role::Client
+            && cert.how == IssueReason::Joined
+            && (at..lost_at).contains(&read::journal::signed_at(cert))
+    };
+    let successor = readmitted.or(certs.iter().filter(is_replacement).map(|cert| cert.issued_at).min());
+    undo_changes(change_set, [node], Grant::None, lost_at..=successor.unwrap_or(change_set.at))?;
+    let Some(record) = active(change_set, node)?.filter(|_| successor.is_none()) else { return Ok(()) };
     for id in record.previous.iter().chain([&record.newest]) {
         certs.extend(
             read::cert(view, id)?.filter(|cert| cert.revoked.is_none() && !cert.is_live(change_set.at)),
@@ -209,7 +214,11 @@ fn admission_rule(
     lost_at: UnixTime,
 ) -> Result<(), Abort> {
     let view = change_set.view;
-    if left.is_none() {
+    // An admin who has set it since has said what it admits.
+    let record = read::admission_rule(view, name)?.filter(|record| record.set_at <= lost_at);
+    let unchanged =
+        left.filter(|left| left.content == record.as_ref().map(|record| journal::content_of(&record.rule)));
+    if unchanged.is_none_or(|left| !left.incidents.is_empty()) {
         for operator in undo_changes(
             change_set,
             &admitted_by(view, name, lost_at)?,
@@ -220,11 +229,10 @@ fn admission_rule(
             withdraw::nodes_without_blame(change_set, record.as_slice())?;
         }
     }
-    // An admin who has set it since has said that.
-    let Some(record) = read::admission_rule(view, name)?.filter(|record| record.set_at <= lost_at) else {
+    if record.is_none() {
         return Ok(());
-    };
-    match left.filter(|left| left.content == Some(journal::content_of(&record.rule))) {
+    }
+    match unchanged {
         None => rules::delete(change_set, name)?,
         Some(left) => {
             let withdraw = |change_set: &mut ChangeSet<'_>| {

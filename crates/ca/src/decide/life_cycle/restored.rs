@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use certus_pki::defaults::BACKDATE;
 use certus_pki::renewal::overdue_at;
-use certus_pki::{Change, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId, TokenId};
+use certus_pki::{Change, Feature, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId, TokenId};
 
 use crate::command::UnrecordedCert;
 use crate::decide::{ChangeSet, admit, block, genesis, journal, restore, withdraw};
@@ -52,6 +52,12 @@ pub(super) fn record_chain(
     }
     if let Some(former) = &former {
         admit::release(change_set, former, grant)?;
+    }
+    // Her earlier keys may have been replaced as stolen, and the audit log could not tell their changes from hers.
+    if identity.role == Role::Client && read::uses(change_set.view, Feature::Journal)? {
+        for earlier in read::live_certs(change_set.view, &identity, change_set.at)? {
+            change_set.revoke(&earlier, Reason::Superseded);
+        }
     }
     if let Some(ended) = read::block(change_set.view, &BlockTarget::Id(identity.clone()))? {
         block::end(change_set, ended, by);

@@ -326,7 +326,7 @@ fn admit_admin(world: &mut World, secret: u8, by: &str, id: &str) {
     };
     world.create(token).unwrap();
     let join = world.admit(&JoinRequest { role: Role::Client, ..world.request(secret, id, &key()) }).unwrap();
-    run(world, join);
+    world.apply(&join).unwrap();
 }
 
 #[test]
@@ -390,4 +390,55 @@ fn an_operator_who_has_kept_to_her_lowered_grant_or_was_admitted_anew_is_not_bla
     give_back(&mut world, &kept);
     assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, []);
     assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "cat")), Ok(Grant::Admin));
+}
+
+#[test]
+fn i10_a_person_by_a_rule_that_was_changed_loses_what_she_has_delegated() {
+    let narrower = AdmissionRule {
+        claims: vec![("groups".into(), "few".into())],
+        ..rule("staff", Role::Client, Grant::Admin)
+    };
+    for changed in [narrower, rule("staff", Role::Client, Grant::Read)] {
+        let mut world = world();
+        world.admin(1, "cat");
+        let backup = world.store.clone();
+        set(&mut world, changed);
+        let kept = lose(&mut world, &backup);
+        approve(&mut world);
+        let [eve, _who_only_logs_in] =
+            ["eve", "bob"].map(|name| join(&mut world, "staff", name).unwrap().node);
+        admit_admin(&mut world, 2, eve.id.as_str(), "eve2");
+        let cat = identity(Role::Client, "cat");
+        run(&mut world, Command::SetGrant { node: cat.clone(), grant: Grant::Read, by: eve.clone() });
+        give_back(&mut world, &kept);
+        let grants = [&eve, &identity(Role::Client, "eve2"), &cat]
+            .map(|node| read::grant_of(&world.store, node).unwrap());
+        assert_eq!(grants, [Grant::None, Grant::None, Grant::Read]);
+        assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, [eve]);
+    }
+}
+
+#[test]
+fn a_recorded_key_outlasts_the_entry_for_the_keys_that_it_has_replaced() {
+    let (mut world, ann) = (world(), identity(Role::Client, "ann"));
+    world.admin(1, "ann");
+    let newest = |world: &World| read::latest_cert(&world.store, &ann).unwrap().unwrap();
+    let (backup, former) = (world.store.clone(), newest(&world));
+    world.wait(Lifetime::from_secs(10));
+    admit_admin(&mut world, 2, operator().id.as_str(), "ann");
+    let replacement = newest(&world);
+    let kept = lose(&mut world, &backup);
+    approve(&mut world);
+    run(
+        &mut world,
+        LifeCycleCommand::RecordChain { chain: vec![replacement.der], grant: Grant::Admin, by: operator() },
+    );
+    world.wait(Lifetime::from_secs(10));
+    admit_admin(&mut world, 3, "ann", "bob");
+    give_back(&mut world, &kept);
+    assert_eq!(
+        [former.cert, replacement.cert].map(|cert| super::rules::is_live(&world, cert)),
+        [false, true]
+    );
+    assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, []);
 }

@@ -1,12 +1,13 @@
 //! A restore stops no traffic, and an admin puts on record what happened after the backup.
 
+mod operators;
+
 use std::fs;
 
 use rustix::process::Signal;
 use serde_json::Value;
 use test_requirements::has_program;
 
-use crate::support::approvals::login_url;
 use crate::support::harness::{Daemon, Said, World, is_reached, port, service, until};
 
 const PASSPHRASE: [&str; 2] = ["--passphrase-file", "pass"];
@@ -475,155 +476,6 @@ fn i10_a_distrusted_issuer_and_an_ended_root_stay_out_or_are_named() {
     let is_named =
         || world.line("cluster status").stdout.contains("was ended after the backup, and is trusted again");
     until("the status names the root", is_named, || db.log());
-}
-
-/// Lets an admin log in with the home `id`. `options` are for the creation of her token.
-fn admin(world: &World, id: &str, options: &[&str]) {
-    token_for(world, "op.token", &[&["--role", "client", "--grant", "admin", "--id", id], options].concat());
-    world.line(&format!("login {} --token-file op.token --home {id}", login_url(world))).ok();
-}
-
-#[test]
-fn i10_operators_of_the_backup_wait_for_the_approval_and_lose_what_they_have_delegated() {
-    let world = World::new();
-    let manager = world.manager();
-    let web = worker(&world, "web", &world.manager_address(), "");
-    let stale = worker(&world, "stale", &world.manager_address(), "");
-    world.line("block add worker/thief").ok();
-    for id in ["ann", "bob"] {
-        admin(&world, id, &[]);
-    }
-    backup(&world);
-    stale.end_by(Signal::TERM);
-    admin(&world, "new", &[]);
-    world.line("cluster operators grant ann read").ok();
-    world.line("cluster operators remove bob").ok();
-    world.line("block add worker/nobody --wait").ok();
-    web.end_by(Signal::TERM);
-    let manager = lose(&world, manager, &[]);
-    let _stale = world.daemon(&["worker", "start", "--data-dir", "stale", "--config", "stale.yaml"]);
-    until("the stale worker is back", || state(&world, "stale") == "ok", || manager.log());
-    world.line("node list --home bob").ok();
-    for command in ["token create", "node remove web --yes"] {
-        world.line(&format!("{command} --home bob")).failed(1, "CT-4143");
-    }
-
-    world.line("approve --restored --yes").ok();
-    admin(&world, "ann2", &["--home", "ann"]);
-    world.line("block remove worker/thief --home ann").ok();
-    let said = world.line("node list --home new").stderr;
-    let key = &said.split("--key ").nth(1).unwrap()[..8];
-    world.line(&format!("approve --restored new --grant admin --key {key} --yes --home ann")).ok();
-    let _web = world.daemon(&["worker", "start", "--data-dir", "web", "--config", "web.yaml"]);
-    let misused =
-        || world.line("approve --restored --dry-run --json").ok().json()["restore"]["misused_by"].to_string();
-    until("the approval names her", || misused().contains("client/ann"), || manager.log());
-    until("bob is out", || world.line("node list --home bob").code != 0, || manager.log());
-    assert!(!misused().contains("bob"));
-    assert!(world.line("block list").ok().stdout.contains("worker/thief"));
-    for id in ["ann", "ann2", "new"] {
-        assert_ne!(world.line(&format!("token create --home {id}")).code, 0, "{id}");
-    }
-}
-
-#[test]
-fn i10_without_an_identity_at_the_restore_only_a_new_admin_approves() {
-    let world = World::new();
-    let manager = world.manager();
-    let _web = worker(&world, "web", &world.manager_address(), "");
-    admin(&world, "ann", &[]);
-    backup(&world);
-    let manager = lose(&world, manager, &["--home", "new"]);
-    until("every worker of the backup is back", || state(&world, "web") == "ok", || manager.log());
-    world.line("approve --restored --yes --home ann").failed(1, "CT-4143");
-    world.line("cluster operators create --data-dir m1 --id new --home new").ok();
-    let said = world.line("approve --restored --yes --home new").ok().stdout;
-    assert!(said.contains("ann (admin)") && !said.contains("new (admin)"), "{said}");
-    world.line("token create --home ann").ok();
-}
-
-#[test]
-fn i10_a_removed_admin_cannot_silence_the_only_worker_that_knows() {
-    for silence in [
-        "node remove web --yes",
-        "cert revoke web --reason key-compromise",
-        "approve --restored --distrust m2 --yes",
-    ] {
-        let world = World::new();
-        let manager = world.manager();
-        let (second, at_second) = join(&world, "m2");
-        admin(&world, "ann", &[]);
-        let stale = worker(&world, "stale", &world.manager_address(), "");
-        let is_by_issuer = silence.contains("--distrust");
-        let early = (!is_by_issuer).then(|| worker(&world, "web", &at_second, ""));
-        world.line(&format!("--manager {at_second} cert issue --cluster --role client bob")).ok();
-        world.line("cluster crl --output all.crl").ok();
-        backup(&world);
-        stale.end_by(Signal::TERM);
-        let web = early.unwrap_or_else(|| worker(&world, "web", &at_second, ""));
-        world.line("cluster operators remove ann").ok();
-        world.line("block add worker/nobody --wait").ok();
-        web.end_by(Signal::TERM);
-        second.end_by(Signal::KILL);
-        let manager = lose(&world, manager, &[]);
-        let _stale = world.daemon(&["worker", "start", "--data-dir", "stale", "--config", "stale.yaml"]);
-        world.line("cert revoke bob").ok();
-        world.line("approve --restored --yes").ok();
-        world.line(&format!("{silence} --home ann")).ok();
-
-        // With a token, the start asks the managers before the node runs.
-        let token = if silence.contains("compromise") { &["--token-file", "web.token"][..] } else { &[] };
-        let web = world
-            .daemon(&[&["worker", "start", "--data-dir", "web", "--config", "web.yaml"], token].concat());
-        let misused = || {
-            world.line("approve --restored --dry-run --json").ok().json()["restore"]["misused_by"].to_string()
-        };
-        until(silence, || misused().contains("client/ann"), || web.log() + &manager.log());
-        assert_ne!(world.line("token create --home ann").code, 0, "{silence}");
-    }
-}
-
-#[test]
-fn i10_a_manager_that_a_removed_admin_has_let_join_is_named_until_its_removal() {
-    let world = World::new();
-    let manager = world.manager();
-    let [web, stale] = ["web", "stale"].map(|id| worker(&world, id, &world.manager_address(), ""));
-    admin(&world, "ann", &[]);
-    backup(&world);
-    stale.end_by(Signal::TERM);
-    world.line("cluster operators remove ann").ok();
-    world.line("block add worker/nobody --wait").ok();
-    web.end_by(Signal::TERM);
-    let manager = lose(&world, manager, &[]);
-    let _stale = world.daemon(&["worker", "start", "--data-dir", "stale", "--config", "stale.yaml"]);
-    world.line("approve --restored --yes").ok();
-    token_for(&world, "m2.token", &["--role", "manager", "--id", "m2", "--home", "ann"]);
-    let (at, own) = (world.manager_address(), port());
-    let _second = world.start(
-        "m2",
-        &format!("manager join --manager {at} --token-file m2.token --id m2 --listen 127.0.0.1:{own}"),
-    );
-    until("m2 is a member", || world.line("manager list").stdout.contains("m2"), || manager.log());
-
-    let _web = world.daemon(&["worker", "start", "--data-dir", "web", "--config", "web.yaml"]);
-    let remedy = "manager remove m2 --compromised";
-    let is_named = || world.line("cluster status").stdout.contains(remedy);
-    until("the status names m2", is_named, || manager.log());
-    assert!(world.line("approve --restored --yes").ok().stdout.contains(remedy) && is_named());
-    world.line(&format!("{remedy} --yes")).ok();
-    assert!(!is_named());
-}
-
-#[test]
-fn a_restore_by_an_operator_who_was_no_admin_in_the_backup_prints_the_step_for_one() {
-    let world = World::new();
-    let _manager = world.manager();
-    admin(&world, "ann", &[]);
-    world.line("cluster operators grant ann read").ok();
-    backup(&world);
-    let has_step =
-        |options: &[&str]| restore(&world, options).ok().stderr.contains("cluster operators create");
-    assert!(has_step(&["--data-dir", "a", "--home", "ann"]) && !has_step(&["--data-dir", "b1"]));
 }
 
 #[test]

@@ -110,9 +110,14 @@ impl Kubernetes {
     /// Checks that the same cluster still has its three managers.
     #[track_caller]
     fn is_whole(&self) {
+        self.all_vote();
+        self.shell("certus token create");
+    }
+
+    #[track_caller]
+    fn all_vote(&self) {
         self.connect();
         until("three managers vote", || voters(&self.world) == MANAGERS, || self.state());
-        self.shell("certus token create");
     }
 
     /// Runs `change` while a caller uses the service of `sidecar.yaml` through `edge.yaml`. No call may fail.
@@ -239,7 +244,7 @@ fn recover_and_restore(kubernetes: &Kubernetes) {
     kubernetes.shell("certus cluster restore backups --verify --passphrase-file backup.pass");
     for heading in ["Most volumes are lost", "All volumes are lost"] {
         kubernetes.follow(heading, 0);
-        kubernetes.is_whole();
+        kubernetes.all_vote();
         kubernetes.shell(
             r#"certus approve --restored --yes && exit
                token() { kubectl -n certus get secret certus-operator -o jsonpath='{.data.token}' | base64 -d; }
@@ -249,6 +254,7 @@ fn recover_and_restore(kubernetes: &Kubernetes) {
                token | certus login certus://127.0.0.1:7443 --token-file - --force
                certus approve --restored --yes"#,
         );
+        kubernetes.is_whole();
     }
 }
 

@@ -130,14 +130,16 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
     let more = state.recovered.saturating_sub(all.len() as u64);
     lines.extend((more > 0).then(|| line("withdrawn", format!("and {more} more: certus cluster audit"))));
     for id in state.misused_by.iter().map(|one| format::short_node(one)) {
-        let undone = "the nodes, tokens and rules that needed those rights are revoked or suspended";
+        let undone = "the nodes, tokens, rules and certificates that may have needed those rights are revoked or suspended";
         lines.push(line(
             "misused",
-            format!("{id} has made changes since the restore with rights that were withdrawn: {undone}"),
+            format!(
+                "{id} has made changes since the restore while holding rights that were withdrawn: {undone}"
+            ),
         ));
         lines.push(line(
             "  to do",
-            format!("certus block list names who is out; check the other changes, also removals and lowered grants, in: certus cluster audit --node {id}"),
+            format!("certus block list and certus cert list --revoked show them. Other changes stay, also removals: certus cluster audit --node {id}"),
         ));
     }
     lines
