@@ -1108,6 +1108,9 @@ pub struct UnrecordedCert {
     /// True if neither a receipt nor the record says whether a rule or a token has admitted its holder.
     #[prost(bool, tag = "12")]
     pub is_origin_unknown: bool,
+    /// True if its holder has joined after another restore, which is lost too.
+    #[prost(bool, tag = "13")]
+    pub is_from_lost_restore: bool,
 }
 /// The state of the root's key, and how long certificates can be issued without it.
 #[derive(Clone, PartialEq, ::prost::Message)]

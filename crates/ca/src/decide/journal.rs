@@ -193,10 +193,17 @@ pub(super) fn note_withdrawals(change_set: &mut ChangeSet<'_>) -> Result<(), Sto
     let Some(head) = journal::head(view)? else { return Ok(()) };
     let mut found = BTreeMap::new();
     let mut changed = BTreeSet::new();
+    let nodes = change_set.rows().iter().filter_map(|write| match write {
+        Write::Put { table: Table::Nodes, key, .. } | Write::Delete { table: Table::Nodes, key } => {
+            Some(&key[..])
+        }
+        _ => None,
+    });
+    let nodes: BTreeSet<&[u8]> = nodes.collect();
     for write in change_set.rows() {
         let (Write::Put { table, key, .. } | Write::Delete { table, key }) = write;
         changed.extend(Rights::of(*table, key));
-        found.extend(ended_keys(view, write)?.map(|keys| (keys.subject(), keys)));
+        found.extend(ended_keys(view, write, &nodes)?.map(|keys| (keys.subject(), keys)));
     }
     let mut after = Overlay::new(view);
     if !changed.is_empty() {
@@ -231,8 +238,12 @@ pub(super) fn note_withdrawals(change_set: &mut ChangeSet<'_>) -> Result<(), Sto
 }
 
 /// Returns the entry for a node that `write` revokes or replaces, or whose newest certificate it revokes. Nodes by a rule
-/// have none: they come and go, and renew only with a token.
-fn ended_keys(view: &dyn View, write: &Write) -> Result<Option<Withdrawal>, StoreError> {
+/// come and go, and renew only with a token. So they have none if their record is among the `changed` ones.
+fn ended_keys(
+    view: &dyn View,
+    write: &Write,
+    changed: &BTreeSet<&[u8]>,
+) -> Result<Option<Withdrawal>, StoreError> {
     let ended = match write {
         Write::Put { table: Table::Nodes, key, value } => {
             let after: NodeRecord = decode(Table::Nodes, value)?;
@@ -248,8 +259,8 @@ fn ended_keys(view: &dyn View, write: &Write) -> Result<Option<Withdrawal>, Stor
         _ => None,
     };
     let Some(NodeRecord { identity: node, state: NodeState::Active, .. }) = ended else { return Ok(None) };
-    Ok((node.role != Role::Manager && read::admission(view, &node)?.is_none())
-        .then_some(Withdrawal::Keys { node }))
+    let is_routine = changed.contains(&key::node(&node)[..]) && read::admission(view, &node)?.is_some();
+    Ok((node.role != Role::Manager && !is_routine).then_some(Withdrawal::Keys { node }))
 }
 
 /// Begins the journal, when the feature comes into use.

@@ -67,7 +67,9 @@ fn block_inactive(
     by: &SpiffeId,
     why: Refusal,
 ) -> Result<Reply, Abort> {
-    if let Some(known) = block::final_for(change_set, node)? {
+    // A restore may have lost the end of that block, and the certificates since.
+    let has_unrecorded = !read::journal::receipts(change_set.view, Some(node), change_set.at)?.is_empty();
+    if let Some(known) = block::final_for(change_set, node)?.filter(|_| !has_unrecorded) {
         return Err(Refusal::AlreadyRevoked {
             what: node.to_string(),
             since: known.at,

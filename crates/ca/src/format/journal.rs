@@ -34,7 +34,7 @@ persist_struct! {
     JournalEntry { epoch, at, withdrawal }
     JournalRow { entry, position, is_recovered }
     JournalHead { bytes, complete_from }
-    Receipt { node, cert, issued_at, not_after, origin }
+    Receipt { node, cert, issued_at, not_after, origin, generation }
     Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, holds_operators, restored_by,
         misused_by }
     Witness { node, heard_at, is_complete }

@@ -116,12 +116,14 @@ pub fn covers(
 
 /// Returns the receipt for a certificate that `worker` has got for itself or for others; `None` for any other.
 pub fn receipt_for(view: &dyn View, worker: &SpiffeId, id: &CertId) -> Result<Option<Receipt>, StoreError> {
+    let generation = epoch(view)?.generation;
     let receipt = |issued_at, not_after, origin| Receipt {
         node: worker.clone(),
         cert: *id,
         issued_at,
         not_after,
         origin,
+        generation,
     };
     if let Some(cert) = service_cert(view, id)?.filter(|cert| cert.holder.parent() == Some(worker)) {
         let origin = match cert.holder {
@@ -206,6 +208,20 @@ pub fn is_origin_known(view: &dyn View, holder: &SpiffeId, id: &CertId) -> Resul
         return Ok(false);
     };
     Ok(revocation(view, &record.newest)?.is_none())
+}
+
+/// Returns true if a token has admitted the holder of `id` after the backup, and the receipt is from another restore or recovery
+/// that is lost too. An operator who was removed may have made that token.
+pub fn is_from_lost_restore(view: &dyn View, holder: &SpiffeId, id: &CertId) -> Result<bool, StoreError> {
+    let Some(Receipt { origin: CertOrigin::Token { admitted_at, .. }, generation, .. }) =
+        recorded_receipt(view, holder, id)?
+    else {
+        return Ok(false);
+    };
+    let restores = restores(view)?;
+    let is_on_record =
+        restores.iter().any(|one| one.from.generation == generation || one.generation == generation);
+    Ok(!is_on_record && node(view, holder)?.is_none_or(|record| record.admitted_at != admitted_at))
 }
 
 /// Returns true if a worker has returned all that it has kept to the managers of `generation`.

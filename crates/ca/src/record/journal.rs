@@ -235,6 +235,8 @@ pub struct Receipt {
     pub not_after: UnixTime,
     /// The right by which it was issued.
     pub origin: CertOrigin,
+    /// The generation of the manager that made the receipt.
+    pub generation: u64,
 }
 
 /// The right by which a worker has got a certificate.

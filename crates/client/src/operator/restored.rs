@@ -144,6 +144,12 @@ impl RestorePlan {
                         "its origin is not known. If a rule has admitted it, it joins again by itself; if a token: certus approve --restored {id}"
                     )
                 }
+                (None, None) if cert.is_from_lost_restore => {
+                    let id = cert.node.rsplit('/').next().unwrap_or_default();
+                    format!(
+                        "it has joined after another restore or recovery, and an operator who was removed may have admitted it. If you know it: certus approve --restored {id}"
+                    )
+                }
                 (None, None) => {
                     self.recorded.push(cert);
                     continue;

@@ -102,10 +102,14 @@ pub fn knowledge(restore: &v1::RestoreState) -> String {
 
 /// Returns the first of `names`, and the number of the others.
 pub fn listed(names: Option<&v1::Names>) -> String {
-    const NAMED_MAX: usize = 10;
+    listed_up_to(names, 10)
+}
+
+/// Like [`listed`], with another limit.
+pub fn listed_up_to(names: Option<&v1::Names>, limit: usize) -> String {
     let Some(names) = names else { return String::new() };
     let first: Vec<String> =
-        names.names.iter().take(NAMED_MAX).map(|name| escape::line(&short_node(name)).to_string()).collect();
+        names.names.iter().take(limit).map(|name| escape::line(&short_node(name)).to_string()).collect();
     match names.count.saturating_sub(first.len() as u64) {
         0 => first.join(", "),
         more => format!("{} and {more} more", first.join(", ")),

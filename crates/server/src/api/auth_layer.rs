@@ -270,7 +270,7 @@ fn unknown_node(identity: &SpiffeId, peer: &Peer, is_restored: bool) -> Diagnost
     let hint = match (role, is_restored) {
         (Role::Client, true) => format!(
             "an admin runs: certus approve --restored {id} --grant GRANT --key {:.8}; or certus cluster operators create --id \
-             {id}, on a manager's machine",
+             {id}, on a manager's machine. A person by a rule runs certus login again",
             peer.key_hash.to_string()
         ),
         (Role::Client, false) => certus_client::readmission::readmission_hint(identity),

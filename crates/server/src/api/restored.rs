@@ -33,6 +33,7 @@ pub(super) fn here(context: &ManagerContext) -> Result<v1::Restored, Diagnostic>
                 refused: refused.map(|refusal| explanation_to_wire(&refusal.explain())),
                 is_issuer_unknown: certus_ca::issuer(view, &seen.cert.cert.issuer)?.is_none(),
                 is_origin_unknown: !journal::is_origin_known(view, &seen.cert.node, &seen.cert.cert)?,
+                is_from_lost_restore: journal::is_from_lost_restore(view, &seen.cert.node, &seen.cert.cert)?,
                 ..to_wire(&seen)
             });
         }

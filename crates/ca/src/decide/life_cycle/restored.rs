@@ -146,7 +146,7 @@ fn record_token(change_set: &mut ChangeSet<'_>, token: TokenRecord, terms: Terms
     Ok(id)
 }
 
-/// Records what a node has returned beside withdrawals. The certificates of a blocked worker are revoked at once.
+/// Records what a node has returned beside withdrawals. The certificates of a blocked or revoked worker are revoked at once.
 pub(super) fn record_witness(
     change_set: &mut ChangeSet<'_>,
     witness: Option<&Witness>,
@@ -160,10 +160,14 @@ pub(super) fn record_witness(
             continue;
         }
         let Receipt { node, cert, issued_at, not_after, .. } = receipt.clone();
-        match read::block(view, &BlockTarget::Id(node.clone()))?.filter(|block| issued_at < block.at) {
-            Some(block) => {
-                change_set.put_revocation(Revocation { cert, at, reason: block.reason, not_after })
-            }
+        let blocked =
+            read::block(view, &BlockTarget::Id(node.clone()))?.map(|block| (block.at, block.reason));
+        let revoked = read::node(view, &node)?.and_then(|record| match record.state {
+            NodeState::Revoked { at, reason } => Some((at, reason)),
+            NodeState::Active => None,
+        });
+        match blocked.into_iter().chain(revoked).find(|(since, _)| issued_at < *since) {
+            Some((_, reason)) => change_set.put_revocation(Revocation { cert, at, reason, not_after }),
             None => change_set.put(Table::Meta, key::receipt(&node, &cert), receipt),
         }
     }
@@ -338,5 +342,16 @@ fn with_renewals(
     // Any other certificate began another line of keys, or had replaced this one before its revocation.
     let is_renewal =
         |later: &CertRecord| later.how == IssueReason::Renewed && later.issued_at >= revocation.at;
+    // The certificate before the newest can renew too, unless the record shows that the newest has done so.
+    if let [successor, next, ..] = &later[..]
+        && successor.how == IssueReason::Renewed
+        && !is_renewal(successor)
+        && is_renewal(next)
+        && read::uses(change_set.view, Feature::Journal)?
+        && read::node(change_set.view, &record.node)?
+            .is_some_and(|node| node.previous != Some(successor.cert))
+    {
+        later.remove(0);
+    }
     Ok([record].into_iter().chain(later.into_iter().take_while(is_renewal)).collect())
 }

@@ -29,8 +29,14 @@ fn the_encodings_have_not_changed() {
     let gives =
         Allowance { terms: Terms::default(), names: names(), ranges: vec!["10.0.0.0/8".parse().unwrap()] };
     let cert = CertId { issuer: hash, serial: Serial::from_random([4; 16]) };
-    let receipt =
-        |origin| Receipt { node: node(), cert, issued_at: START, not_after: START.plus(hour), origin };
+    let receipt = |origin| Receipt {
+        node: node(),
+        cert,
+        issued_at: START,
+        not_after: START.plus(hour),
+        origin,
+        generation: 3,
+    };
     let subject = TokenSubject { issuer: "https://login.example.org".into(), sub: "ann".into() };
     let witness = Witness { node: node(), heard_at: START, is_complete: true };
     let restore = Restore {

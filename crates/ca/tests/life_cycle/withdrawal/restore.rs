@@ -47,6 +47,34 @@ fn i10_a_restore_lets_nobody_back_in() {
     }
 }
 
+#[test]
+fn i10_rare_histories_let_nobody_back_in() {
+    use Event::*;
+    use Step::*;
+    let [early, late] = [false, true].map(|are_nodes_late| Restore { are_nodes_late });
+    let [vm, job] = [2, 6].map(|n| Both(Enter(n)));
+    let histories: [&[Step]; 5] = [
+        &[Backup, vm, Both(ManagerStolen), late, Both(Wait(1))],
+        &[vm, Backup, vm, Both(RevokeSerial(2)), early],
+        &[
+            Both(Block(2, 0)),
+            Backup,
+            Both(ReplaceToken(None, 2)),
+            vm,
+            vm,
+            Both(RevokeSerial(2)),
+            early,
+            Both(Remove(2)),
+        ],
+        &[job, job, Backup, job, Both(RevokeSerial(2)), late],
+        &[Backup, Both(Enter(4)), early, Both(Block(4, 0))],
+    ];
+    let start = Cluster::new(seed());
+    for steps in histories {
+        assert_eq!(Worlds::play(&start, steps).err(), None, "{steps:?}");
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Step {
     /// After the first loss, only withdrawals and waits happen: other events would give each world its own holders.
@@ -108,6 +136,13 @@ impl Worlds {
                 // An operator sees that a command was refused.
                 if second.cause(event) {
                     self.first.cause(event);
+                }
+                // No node keeps the logins of people. `block add` says that it does not know the id, and asks for her subject.
+                if let Event::Block(n, 0) = event
+                    && NODES[n].role == Role::Client
+                    && certus_ca::last_cert_of(&second.world.store, &node(n)).unwrap().is_none()
+                {
+                    second.cause(Event::Block(n, 1));
                 }
                 self.first.world.model.now = second.world.now();
             }

@@ -159,6 +159,10 @@ pub(crate) async fn note_unknown(
             _ => return false,
         },
         Some(block_target::Kind::Node(name)) => match managers.node(name).await {
+            Err(why) if why.code == error_code::UNKNOWN_NODE && name.contains("client/") => {
+                "no node on record has this id. Check its spelling and its case. If a restore has lost her login by a rule, block \
+                 her e-mail address or her subject too: under another id she is not recognised"
+            }
             Err(why) if why.code == error_code::UNKNOWN_NODE => {
                 "no node on record has this id. Check its spelling and its case"
             }

@@ -69,6 +69,9 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     };
     let text = || format!("operator  {}   saved in {}", report.operator, report.home);
     context.terminal.report(&report, text);
+    context
+        .terminal
+        .note(&format!("if {id} existed, its former certificates are revoked; --id chooses another id"));
     Ok(Exit::Done)
 }
 

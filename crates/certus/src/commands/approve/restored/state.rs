@@ -1,6 +1,8 @@
 //! Shows the last restore: what nodes have returned, what is suspended, and what remains.
 
-use certus_client::view::restore::{former, knowledge, listed, returned_root, suspect_manager, unlisted};
+use certus_client::view::restore::{
+    former, knowledge, listed, listed_up_to, returned_root, suspect_manager, unlisted,
+};
 use certus_pki::{Diagnostic, escape};
 use certus_wire::v1;
 use serde::Serialize;
@@ -148,7 +150,6 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
 /// Returns the lines on what admits again, and on what remains.
 pub(super) fn left(state: &v1::RestoreState) -> Vec<String> {
     let groups = [
-        ("resume", "operators: ", &state.held_operators, ""),
         ("resume", "admission rules: ", &state.admission_rules, ""),
         ("resume", "workloads: ", &state.workload_rules, ""),
         ("resume", "ACME accounts: ", &state.accounts, ""),
@@ -167,11 +168,15 @@ pub(super) fn left(state: &v1::RestoreState) -> Vec<String> {
     ];
     let groups =
         groups.into_iter().filter(|(_, _, names, _)| names.as_ref().is_some_and(|names| names.count > 0));
-    let mut lines: Vec<String> = groups
-        .map(|(label, before, names, after)| {
-            line(label, format!("{before}{}{after}", listed(names.as_ref())))
-        })
-        .collect();
+    // The admin must see each operator, to find one who has left.
+    let operators = state.held_operators.iter().filter(|held| held.count > 0).map(|held| {
+        let all = if held.count > held.names.len() as u64 { ": certus cluster operators" } else { "" };
+        line("resume", format!("operators: {}{all}", listed_up_to(Some(held), usize::MAX)))
+    });
+    let others = groups.map(|(label, before, names, after)| {
+        line(label, format!("{before}{}{after}", listed(names.as_ref())))
+    });
+    let mut lines: Vec<String> = operators.chain(others).collect();
     let mut add = |label, why: Diagnostic| {
         lines.extend([line(label, why.message), line("  to do", why.hint.unwrap_or_default())])
     };

@@ -156,3 +156,26 @@ fn a_restore_by_an_operator_who_was_no_admin_in_the_backup_prints_the_step_for_o
         |options: &[&str]| restore(&world, options).ok().stderr.contains("cluster operators create");
     assert!(has_step(&["--data-dir", "a", "--home", "ann"]) && !has_step(&["--data-dir", "b1"]));
 }
+
+#[test]
+fn i10_a_worker_from_between_two_restores_of_one_backup_is_recorded_only_by_name() {
+    let world = World::new();
+    let manager = world.manager();
+    backup(&world);
+    let _early = worker(&world, "early", &world.manager_address(), "");
+    let has_receipt = |id: &str| world.path(&format!("{id}/certs/worker-{id}/receipts")).exists();
+    until("early has its receipt", || has_receipt("early"), String::new);
+    let manager = lose(&world, manager, &[]);
+    world.line("approve --restored --yes").ok();
+    let late = worker(&world, "late", &world.manager_address(), "");
+    until("late has its receipt", || has_receipt("late"), || late.log());
+    // Within one second, both restores would have the same generation.
+    let _manager = lose(&world, manager, &["--generation", "9000000000"]);
+    let ask = || world.line("approve --restored --dry-run").ok().stdout;
+    let is_decided = |said: String| {
+        said.contains("record    early")
+            && said.contains("left      late   it has joined after another restore")
+    };
+    until("both have returned their receipts", || is_decided(ask()), ask);
+    world.line("approve --restored late --yes").ok();
+}
