@@ -152,17 +152,23 @@ fn end_keys(
 ) -> Result<(), Abort> {
     let view = change_set.view;
     let mut certs = read::live_certs(view, node, change_set.at)?;
-    // The time since which a later key has the id: it was admitted anew, or an admin has recorded the key that replaced these.
     let readmitted =
         read::node(view, node)?.map(|record| record.admitted_at).filter(|admitted_at| *admitted_at >= at);
-    let is_replacement = |cert: &&CertRecord| {
+    undo_changes(change_set, [node], Grant::None, lost_at..=readmitted.unwrap_or(change_set.at))?;
+    let Some(record) = active(change_set, node)?.filter(|_| readmitted.is_none()) else { return Ok(()) };
+    // An admin has recorded the key that replaced these. It stays, but the audit log cannot tell its changes from theirs.
+    let is_replacement = |cert: &CertRecord| {
         node.role == Role::Client
             && cert.how == IssueReason::Joined
             && (at..lost_at).contains(&read::journal::signed_at(cert))
     };
-    let successor = readmitted.or(certs.iter().filter(is_replacement).map(|cert| cert.issued_at).min());
-    undo_changes(change_set, [node], Grant::None, lost_at..=successor.unwrap_or(change_set.at))?;
-    let Some(record) = active(change_set, node)?.filter(|_| successor.is_none()) else { return Ok(()) };
+    if let Some(place) = certs.iter().position(is_replacement) {
+        let recorded_at = certs.remove(place).issued_at;
+        for cert in certs.iter().filter(|cert| cert.issued_at <= recorded_at) {
+            change_set.revoke(cert, Reason::Superseded);
+        }
+        return Ok(());
+    }
     for id in record.previous.iter().chain([&record.newest]) {
         certs.extend(
             read::cert(view, id)?.filter(|cert| cert.revoked.is_none() && !cert.is_live(change_set.at)),

@@ -53,12 +53,6 @@ pub(super) fn record_chain(
     if let Some(former) = &former {
         admit::release(change_set, former, grant)?;
     }
-    // Her earlier keys may have been replaced as stolen, and the audit log could not tell their changes from hers.
-    if identity.role == Role::Client && read::uses(change_set.view, Feature::Journal)? {
-        for earlier in read::live_certs(change_set.view, &identity, change_set.at)? {
-            change_set.revoke(&earlier, Reason::Superseded);
-        }
-    }
     if let Some(ended) = read::block(change_set.view, &BlockTarget::Id(identity.clone()))? {
         block::end(change_set, ended, by);
     }

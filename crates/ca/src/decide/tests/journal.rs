@@ -433,12 +433,18 @@ fn a_recorded_key_outlasts_the_entry_for_the_keys_that_it_has_replaced() {
         &mut world,
         LifeCycleCommand::RecordChain { chain: vec![replacement.der], grant: Grant::Admin, by: operator() },
     );
-    world.wait(Lifetime::from_secs(10));
-    admit_admin(&mut world, 3, "ann", "bob");
+    let before = world.store.clone();
     give_back(&mut world, &kept);
     assert_eq!(
         [former.cert, replacement.cert].map(|cert| super::rules::is_live(&world, cert)),
         [false, true]
     );
     assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, []);
+
+    // Either key may have made a change.
+    world.store = before;
+    admit_admin(&mut world, 3, "ann", "bob");
+    give_back(&mut world, &kept);
+    assert!(super::rules::is_live(&world, replacement.cert));
+    assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "bob")), Ok(Grant::None));
 }

@@ -38,6 +38,8 @@ fn worker(world: &World, id: &str, manager: &str, more: &str) -> Daemon {
     let node =
         world.daemon(&["worker", "start", "--data-dir", id, "--config", &config, "--token-file", &token]);
     node.ready(&world.path(id));
+    let receipts = world.path(&format!("{id}/certs/worker-{id}/receipts"));
+    until("the worker has its receipt", || receipts.exists(), || node.log());
     node
 }
 

@@ -163,12 +163,9 @@ fn i10_a_worker_from_between_two_restores_of_one_backup_is_recorded_only_by_name
     let manager = world.manager();
     backup(&world);
     let _early = worker(&world, "early", &world.manager_address(), "");
-    let has_receipt = |id: &str| world.path(&format!("{id}/certs/worker-{id}/receipts")).exists();
-    until("early has its receipt", || has_receipt("early"), String::new);
     let manager = lose(&world, manager, &[]);
     world.line("approve --restored --yes").ok();
-    let late = worker(&world, "late", &world.manager_address(), "");
-    until("late has its receipt", || has_receipt("late"), || late.log());
+    let _late = worker(&world, "late", &world.manager_address(), "");
     // Within one second, both restores would have the same generation.
     let _manager = lose(&world, manager, &["--generation", "9000000000"]);
     let ask = || world.line("approve --restored --dry-run").ok().stdout;
