@@ -197,7 +197,8 @@ pub(crate) fn execute(
     Ok((reply, change_set.finish()?))
 }
 
-/// Returns true for a restore, and for the commands that put on record what it has lost. They withdraw nothing anew.
+/// Returns true for a restore, and for the commands that put on record what it has lost. They withdraw nothing anew, unless they
+/// find misuse: then they write the entries themselves.
 fn repeats_history(command: &Command) -> bool {
     use LifeCycleCommand::{BeginGeneration, ConfirmKept, RecordChain, RecoverWithdrawal};
     matches!(

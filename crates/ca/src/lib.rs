@@ -86,7 +86,7 @@ pub use record::{
     ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
 };
 pub use record::{
-    Allowance, CertOrigin, JournalEntry, JournalRow, Receipt, Remainder, Restore, Withdrawal, Witness,
+    Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Restore, Withdrawal, Witness,
 };
 pub use record::{Block, BlockTarget, Incident, Suspendable};
 pub use record::{

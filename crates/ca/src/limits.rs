@@ -120,3 +120,9 @@ pub(crate) const JOURNAL_ENTRY_OVERHEAD: u64 = 144;
 
 /// The largest entry: it must fit into one request of a node.
 pub(crate) const JOURNAL_ENTRY_BYTES_MAX: u64 = 30 << 10;
+
+/// The journal has the newest revocations in this many entries, which take a tenth of its size.
+pub(crate) const JOURNAL_REVOCATION_SLOTS: u64 = 64;
+
+/// The revocations in one such entry. Each new one sends its entry to every worker again.
+pub(crate) const JOURNAL_REVOCATIONS_PER_SLOT: u64 = 16;

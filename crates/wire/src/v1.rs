@@ -3283,7 +3283,7 @@ pub struct RestoreState {
     pub workload_rules: ::core::option::Option<Names>,
     #[prost(message, optional, tag = "10")]
     pub accounts: ::core::option::Option<Names>,
-    /// The workers on record that have returned no journal: those that are away, and the connected ones.
+    /// The workers on record that have returned no journal, while anything waits for them: those that are away, and the connected ones.
     #[prost(message, optional, tag = "11")]
     pub away: ::core::option::Option<Names>,
     #[prost(message, optional, tag = "12")]
@@ -3306,6 +3306,12 @@ pub struct RestoreState {
     /// The present managers that have joined by rights that were withdrawn.
     #[prost(string, repeated, tag = "19")]
     pub suspect_managers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The admins who only read after the approval too, because a worker that is away may know of their removal.
+    #[prost(message, optional, tag = "20")]
+    pub held_admins: ::core::option::Option<Names>,
+    /// The admission rules whose admins wait in the same way.
+    #[prost(message, optional, tag = "21")]
+    pub held_rules: ::core::option::Option<Names>,
 }
 /// A root whose trust had ended after the backup, and that is trusted again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -3,11 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_pki::{CertId, Epoch, NodeSubject, Role, Sha256, TokenId};
+use certus_pki::{CertId, Epoch, NodeSubject, Revocation, Role, Sha256, TokenId};
 
 use super::{ChangeSet, Overlay, Write};
 use crate::format::Document;
-use crate::limits::{JOURNAL_BYTES_MAX, JOURNAL_ENTRY_BYTES_MAX, JOURNAL_ENTRY_OVERHEAD};
+use crate::limits::{
+    JOURNAL_BYTES_MAX, JOURNAL_ENTRY_BYTES_MAX, JOURNAL_ENTRY_OVERHEAD, JOURNAL_REVOCATION_SLOTS,
+    JOURNAL_REVOCATIONS_PER_SLOT,
+};
 use crate::read::{self, AnyToken, Credential, journal};
 use crate::record::{
     AdmissionRule, Allowance, Block, CertRecord, IssuerEnd, JournalEntry, JournalHead, JournalRow,
@@ -183,14 +186,24 @@ fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
         | Withdrawal::Settings { .. }
         | Withdrawal::RootEnded { .. }
         | Withdrawal::Issuer { .. }
+        | Withdrawal::Revocations { .. }
         | Withdrawal::Root { .. } => None,
     }
 }
 
 /// Adds the withdrawals of the command to the journal, if the cluster keeps one.
 pub(super) fn note_withdrawals(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> {
+    let Some(mut head) = journal::head(change_set.view)? else { return Ok(()) };
+    let entries = withdrawals(change_set, &mut head)?;
+    append(change_set, head, entries.into_iter().map(|entry| (entry, false)).collect())
+}
+
+/// Returns the entries for the rows that the command has written so far.
+pub(super) fn withdrawals(
+    change_set: &ChangeSet<'_>,
+    head: &mut JournalHead,
+) -> Result<Vec<JournalEntry>, StoreError> {
     let (view, generation) = (change_set.view, change_set.cluster.epoch.generation);
-    let Some(head) = journal::head(view)? else { return Ok(()) };
     let mut found = BTreeMap::new();
     let mut changed = BTreeSet::new();
     let nodes = change_set.rows().iter().filter_map(|write| match write {
@@ -228,13 +241,36 @@ pub(super) fn note_withdrawals(change_set: &mut ChangeSet<'_>) -> Result<(), Sto
         };
         found.extend(withdrawal.map(|one| (one.subject(), one)));
     }
+    // A node by a rule that joins again revokes its earlier certificates. That is routine.
+    let is_routine = change_set.by.is_none() && found.is_empty();
+    let revocations = if is_routine { Vec::new() } else { revocations(change_set, head)? };
     let (epoch, at) = (Epoch { generation, revision: change_set.next_revision() }, change_set.at);
-    append(
-        change_set,
-        head,
-        found.into_values().map(|withdrawal| JournalEntry { epoch, at, withdrawal }).collect(),
-        false,
-    )
+    Ok(found
+        .into_values()
+        .chain(revocations)
+        .map(|withdrawal| JournalEntry { epoch, at, withdrawal })
+        .collect())
+}
+
+/// Adds the command's revocations to their ring buffer, and returns the slots that have changed.
+fn revocations(change_set: &ChangeSet<'_>, head: &mut JournalHead) -> Result<Vec<Withdrawal>, StoreError> {
+    let mut slots = BTreeMap::<u64, Vec<Revocation>>::new();
+    for write in change_set.rows() {
+        let Write::Put { table: Table::Revoked, value, .. } = write else { continue };
+        let slot = head.revocations / JOURNAL_REVOCATIONS_PER_SLOT % JOURNAL_REVOCATION_SLOTS;
+        if head.revocations.is_multiple_of(JOURNAL_REVOCATIONS_PER_SLOT) {
+            slots.insert(slot, Vec::new());
+        } else if slots.is_empty() {
+            let subject = Withdrawal::Revocations { slot, revocations: Vec::new() }.subject();
+            let begun = journal::row(change_set.view, &subject, change_set.cluster.epoch.generation)?;
+            if let Some(Withdrawal::Revocations { revocations, .. }) = begun.map(|row| row.entry.withdrawal) {
+                slots.insert(slot, revocations);
+            }
+        }
+        slots.entry(slot).or_default().push(decode(Table::Revoked, value)?);
+        head.revocations += 1;
+    }
+    Ok(slots.into_iter().map(|(slot, revocations)| Withdrawal::Revocations { slot, revocations }).collect())
 }
 
 /// Returns the entry for a node that `write` revokes or replaces, or whose newest certificate it revokes. Nodes by a rule
@@ -265,16 +301,16 @@ fn ended_keys(
 
 /// Begins the journal, when the feature comes into use.
 pub(super) fn begin(change_set: &mut ChangeSet<'_>) {
-    let head = JournalHead { bytes: 0, complete_from: change_set.cluster.epoch };
+    let head = JournalHead { bytes: 0, complete_from: change_set.cluster.epoch, revocations: 0 };
     change_set.put(Table::Meta, META_JOURNAL_HEAD.to_vec(), &head);
 }
 
-/// Writes entries with different subjects, and deletes the oldest to make room. Each reaches the nodes with a revision.
+/// Writes entries, each with its [`is_recovered`](JournalRow::is_recovered), and deletes the oldest to make room. No two have the same
+/// subject and generation. Each reaches the nodes with a revision.
 pub(super) fn append(
     change_set: &mut ChangeSet<'_>,
     mut head: JournalHead,
-    entries: Vec<JournalEntry>,
-    is_recovered: bool,
+    entries: Vec<(JournalEntry, bool)>,
 ) -> Result<(), StoreError> {
     if entries.is_empty() {
         return Ok(());
@@ -295,7 +331,7 @@ pub(super) fn append(
         is_new
     };
     let mut added = 0;
-    for entry in entries {
+    for (entry, is_recovered) in entries {
         if let Some(old) = journal::row(view, &entry.withdrawal.subject(), entry.epoch.generation)? {
             delete(change_set, &mut head, &old);
         }

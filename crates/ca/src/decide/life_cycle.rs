@@ -3,9 +3,10 @@
 mod allowance;
 mod company;
 mod compromise;
+mod kept;
 pub(super) mod misuse;
 mod recovered;
-mod restored;
+pub(super) mod restored;
 pub(super) mod rules;
 mod selected;
 mod terms;
@@ -78,7 +79,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
             restored::revoke_chain(change_set, chain, *reason)?
         }
         LifeCycleCommand::ConfirmKept { revocations, distrusted, .. } => {
-            restored::confirm_kept(change_set, revocations, distrusted, by)?
+            kept::confirm(change_set, revocations, distrusted, by)?
         }
         LifeCycleCommand::RecoverWithdrawal { entry, salt, .. } => {
             recovered::withdrawal(change_set, entry, *salt, by)?

@@ -51,7 +51,7 @@ pub(super) fn set_public_url(
     Ok(Reply::PolicyChanged)
 }
 
-/// Sets an operator's grant. Only clients have grants. The last admin keeps its grant.
+/// Sets an operator's grant. Only clients have grants. The last admin keeps its grant. After a restore, it confirms an admin.
 pub(super) fn set_grant(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -63,7 +63,8 @@ pub(super) fn set_grant(
     if node.role != Role::Client {
         return Err(Refusal::out_of_bounds("grant", format!("none for a {}", node.role), grant).into());
     }
-    if crate::read::admission(change_set.view, node)?.is_some() {
+    let is_confirmed = grant == Grant::Admin && super::life_cycle::restored::confirm_admin(change_set, node)?;
+    if crate::read::admission(change_set.view, node)?.is_some() && !(is_confirmed && record.grant == grant) {
         let allowed = "that of its admission rule, which `certus admit add --replace` changes";
         return Err(Refusal::out_of_bounds("grant", allowed, grant).into());
     }

@@ -11,7 +11,9 @@ use crate::limits::{CHUNK, GENERATION_MAX};
 use crate::plan::Abort;
 use crate::read;
 use crate::record::meta::Counters;
-use crate::record::{CertRecord, Event, IssueReason, ManagerRecord, NodeState, Restore, Since, TokenRecord};
+use crate::record::{
+    CertRecord, Event, Hold, IssueReason, ManagerRecord, NodeState, Restore, Since, TokenRecord,
+};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_COUNTERS, META_LAST_BACKUP, decode, key, walk};
@@ -68,11 +70,14 @@ fn enter_generation(
                 data_at,
                 is_pending: backup_made_at.is_some(),
                 approved_revision: to.revision,
-                is_drill: before.is_some_and(|before| before.is_drill),
+                is_drill: before.as_ref().is_some_and(|before| before.is_drill),
                 former,
                 witnesses: Vec::new(),
-                holds_operators: false,
-                restored_by: None,
+                // Every worker reports to the new generation again, so their number says nothing more.
+                hold: before
+                    .as_ref()
+                    .and_then(Restore::active_hold)
+                    .map(|hold| Hold { awaited: None, ..hold.clone() }),
                 misused_by: Vec::new(),
             },
         };

@@ -3,6 +3,7 @@
 mod adopt;
 mod audit;
 mod features;
+mod hold;
 mod invariants;
 mod join;
 mod journal;

@@ -2,8 +2,8 @@
 
 use super::{documents, persist_enum, persist_struct};
 use crate::record::{
-    Allowance, CertOrigin, JournalEntry, JournalHead, JournalRow, Receipt, Remainder, Restore, Withdrawal,
-    Witness,
+    Allowance, CertOrigin, Hold, JournalEntry, JournalHead, JournalRow, Receipt, Remainder, Restore,
+    Withdrawal, Witness,
 };
 
 persist_enum!(Withdrawal, "withdrawal" {
@@ -19,6 +19,7 @@ persist_enum!(Withdrawal, "withdrawal" {
     10 = Root { signing };
     11 = RootEnded { root, is_stolen };
     12 = Issuer { issuer };
+    13 = Revocations { slot, revocations };
 });
 
 persist_enum!(CertOrigin, "origin of a certificate" {
@@ -33,10 +34,10 @@ persist_struct! {
     Allowance { terms, names, ranges }
     JournalEntry { epoch, at, withdrawal }
     JournalRow { entry, position, is_recovered }
-    JournalHead { bytes, complete_from }
+    JournalHead { bytes, complete_from, revocations }
     Receipt { node, cert, issued_at, not_after, origin, generation }
-    Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, holds_operators, restored_by,
-        misused_by }
+    Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, hold, misused_by }
+    Hold { since, restored_by, awaited, confirmed }
     Witness { node, heard_at, is_complete }
 }
 

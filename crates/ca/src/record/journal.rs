@@ -2,9 +2,11 @@
 
 use std::fmt;
 
-use certus_pki::{CertId, Epoch, Grant, Lifetime, NodeId, San, Sha256, SpiffeId, TokenId, UnixTime};
+use certus_pki::{
+    CertId, Epoch, Grant, Lifetime, NodeId, Revocation, San, Sha256, SpiffeId, TokenId, UnixTime,
+};
 
-use super::{AccountId, Admission, Block, BlockTarget, IpRange, NodeRecord, Terms, TokenRecord};
+use super::{AccountId, Admission, Block, BlockTarget, IpRange, Terms, TokenRecord};
 
 /// The most that one subject may do after a command. A restored cluster lowers its own record to this, and never raises
 /// it. So a later entry that gives a right back only cancels the earlier one.
@@ -95,6 +97,13 @@ pub enum Withdrawal {
         /// The issuer's key.
         issuer: Sha256,
     },
+    /// Certificates of any kind were revoked. The newest revocations fill a ring buffer, so that they displace no other entry.
+    Revocations {
+        /// The entry's place in that buffer.
+        slot: u64,
+        /// The revocations.
+        revocations: Vec<Revocation>,
+    },
 }
 
 impl Withdrawal {
@@ -117,6 +126,7 @@ impl Withdrawal {
             Withdrawal::Root { .. } => "root".to_owned(),
             Withdrawal::RootEnded { root, .. } => format!("root {root}"),
             Withdrawal::Issuer { issuer } => format!("issuer {issuer}"),
+            Withdrawal::Revocations { slot, .. } => format!("revocations {slot}"),
         };
         Sha256::of(name.as_bytes())
     }
@@ -167,6 +177,11 @@ impl fmt::Display for Withdrawal {
                 write!(f, "the trust in the root {} was ended", root.short())
             }
             Withdrawal::Issuer { issuer } => write!(f, "the issuer {} was distrusted", issuer.short()),
+            Withdrawal::Revocations { revocations, .. } => {
+                let serials: Vec<String> =
+                    revocations.iter().map(|one| one.cert.serial.to_string()).collect();
+                write!(f, "certificates were revoked: {}", serials.join(", "))
+            }
             Withdrawal::Root { signing } => write!(f, "the root was replaced by {}", signing.short()),
         }
     }
@@ -220,6 +235,8 @@ pub(crate) struct JournalHead {
     pub(crate) bytes: u64,
     /// The journal has every withdrawal after this epoch.
     pub(crate) complete_from: Epoch,
+    /// The number of revocations that were added to their ring buffer.
+    pub(crate) revocations: u64,
 }
 
 /// The managers' statement on a certificate, which the worker that got it keeps.
@@ -285,13 +302,27 @@ pub struct Restore {
     pub former: Vec<(SpiffeId, String)>,
     /// The nodes that know the most of the lost time, the best first.
     pub witnesses: Vec<Witness>,
-    /// True if the operators of the backup wait for the approval: one of them may have been removed.
-    pub holds_operators: bool,
-    /// The operator who had the backup and its passphrase, and does not wait.
-    pub restored_by: Option<SpiffeId>,
+    /// The operators that wait; `None` after a drill, and for a backup without a journal.
+    pub hold: Option<Hold>,
     /// The operators who have made changes with rights that were withdrawn, since the last approval, and the present managers
     /// that have joined by those rights.
     pub misused_by: Vec<SpiffeId>,
+}
+
+/// Keeps operators from changes after a restore, because one of them may have been removed since the backup.
+///
+/// All wait for the approval. Admins then wait for the workers too: an admin can take over the managers, and no later entry undoes that.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Hold {
+    /// The time of the restore. It holds the operators and the admission rules from before.
+    pub since: UnixTime,
+    /// The operator who had the backup and its passphrase, and does not wait.
+    pub restored_by: Option<SpiffeId>,
+    /// The number of workers that were away at the approval, and have not returned. A removal does not lower it: any operator
+    /// can remove a worker. `None` before the approval, and after a later recovery.
+    pub awaited: Option<u64>,
+    /// The admins whose grant an admin has confirmed.
+    pub confirmed: Vec<SpiffeId>,
 }
 
 /// A node that has returned its journal.
@@ -309,14 +340,21 @@ impl Restore {
     /// The number of witnesses on record.
     const WITNESSES_MAX: usize = 5;
 
-    /// Returns true if `node` only reads until the approval. Even all workers of the backup may know less than a later one, so no
-    /// report ends that.
-    pub fn holds(&self, node: &NodeRecord) -> bool {
-        self.is_pending
-            && self.holds_operators
-            && node.grant > Grant::Read
-            && node.admitted_at < self.at
-            && self.restored_by.as_ref() != Some(&node.identity)
+    /// Returns true if a worker's journal reaches back to the backup.
+    pub fn has_complete_witness(&self) -> bool {
+        self.witnesses.iter().any(|witness| witness.is_complete)
+    }
+
+    /// Returns the hold while it is in force, at least for admins.
+    pub fn active_hold(&self) -> Option<&Hold> {
+        self.hold.as_ref().filter(|hold| hold.awaited != Some(0) || !self.has_complete_witness())
+    }
+
+    /// Ends the suspension at the first approval, while `away` workers have not returned.
+    pub(crate) fn end_suspension(&mut self, away: usize) {
+        if let (true, Some(hold)) = (std::mem::take(&mut self.is_pending), &mut self.hold) {
+            hold.awaited = Some(away as u64);
+        }
     }
 
     /// Returns the best witnesses, with `witness` among the candidates.

@@ -26,6 +26,31 @@ pub fn waits(restore: &v1::RestoreState) -> Option<Diagnostic> {
     Some(Diagnostic::new(error_code::RESTORE_WAITS, message).hint("an admin runs: certus approve --restored"))
 }
 
+/// Explains the admins who only read after the approval too, if there are any.
+pub fn held_admins(restore: &v1::RestoreState) -> Option<Diagnostic> {
+    let some = |names: &Option<v1::Names>| {
+        names.as_ref().filter(|names| names.count > 0).map(|names| listed_up_to(Some(names), usize::MAX))
+    };
+    let rules = some(&restore.held_rules);
+    let whole_rule = if rules.is_some() {
+        ". For all admins of a rule, set it again: certus admit add --replace"
+    } else {
+        ""
+    };
+    let who: Vec<String> = some(&restore.held_admins)
+        .into_iter()
+        .chain(rules.map(|rules| format!("all by the rules {rules}")))
+        .collect();
+    let message = format!(
+        "these admins only read, because a worker that has not returned may know of their removal: {}",
+        who.join("; ")
+    );
+    let hint = format!(
+        "for each one who you know is still an admin: certus cluster operators grant ID admin{whole_rule}"
+    );
+    (!who.is_empty()).then(|| Diagnostic::new(error_code::RESTORE_WAITS, message).hint(hint))
+}
+
 /// Explains a manager that has joined by the token of an operator whose rights were withdrawn.
 pub fn suspect_manager(node: &str) -> Diagnostic {
     let id = short_node(node);

@@ -200,9 +200,9 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
                 if let Some(authorise::Requirement::Grant(needed)) = authorise::requirement(call)
                     && needed > Grant::Read
                     && let Some(record) = record.as_ref().filter(|record| record.grant >= needed)
-                    && restored::holds(view, context, record)?
+                    && let Some(why) = restored::hold_on(view, context, record)?
                 {
-                    return Ok(Err(restored::held()));
+                    return Ok(Err(why));
                 }
                 caller_rights(view, context, identity, &peer.peer, record)
             });

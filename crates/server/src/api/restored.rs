@@ -5,13 +5,14 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{BlockTarget, JournalEntry, NodeRecord, Withdrawal, Witness, journal};
+use certus_ca::{BlockTarget, JournalEntry, NodeRecord, Restore, Withdrawal, Witness, journal};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Feature, Reason, Role, SpiffeId, error_code};
+use certus_pki::{Feature, Reason, Revocation, Role, SpiffeId, error_code};
 use certus_wire::status::explanation_to_wire;
 use certus_wire::{cert_id_to_wire, names, v1};
 
 use crate::context::ManagerContext;
+use crate::issuing::kept_reports::holder_name;
 use crate::issuing::unknown_certificates::Seen;
 use crate::managers::former::recent_restores;
 
@@ -76,21 +77,10 @@ pub(super) fn state(
         let lost: Vec<SpiffeId> =
             restores.iter().flat_map(|restore| &restore.former).map(|(node, _)| node.clone()).collect();
         let Some(restore) = restores.pop() else { return Ok(None) };
-        let mut recovered = journal::after(view, restore.approved_revision)?;
-        recovered.retain(|row| row.is_recovered);
-        // A block says that too.
-        let blocked = recovered.iter().filter_map(|row| match &row.entry.withdrawal {
-            Withdrawal::Block { target: BlockTarget::Id(node), .. } => Some(node.clone()),
-            _ => None,
-        });
-        let blocked: HashSet<SpiffeId> = blocked.collect();
-        recovered.retain(
-            |row| !matches!(&row.entry.withdrawal, Withdrawal::Keys { node } if blocked.contains(node)),
-        );
+        let recovered = recovered(view, &restore)?;
         let misusers = |role| {
             restore.misused_by.iter().filter(move |node| node.role == role).map(ToString::to_string).collect()
         };
-        let first_recovered = recovered.iter().take(LISTED_MAX).map(|row| describe(view, &row.entry));
         let mut state = v1::RestoreState {
             at: restore.at.secs(),
             data_at: restore.data_at.secs(),
@@ -99,7 +89,7 @@ pub(super) fn state(
             recovered: recovered.len() as u64,
             misused_by: misusers(Role::Client),
             suspect_managers: misusers(Role::Manager),
-            first_recovered: first_recovered.collect::<Result<_, _>>()?,
+            first_recovered: recovered.into_iter().take(LISTED_MAX).collect(),
             ..v1::RestoreState::default()
         };
         for Witness { node, heard_at, is_complete } in restore.witnesses.iter().cloned() {
@@ -120,6 +110,13 @@ pub(super) fn state(
                 is_signing: signing == Some(root),
             });
         }
+        let (admins, rules) = journal::held_admins(view, &restore)?;
+        if restore.is_pending || !admins.is_empty() || !rules.is_empty() {
+            let (connected, away): (Vec<_>, Vec<_>) =
+                journal::not_returned(view, &restore)?.into_iter().partition(&is_connected);
+            (state.without_journal, state.away) = (Some(names(connected)), Some(names(away)));
+            (state.held_admins, state.held_rules) = (Some(names(admins)), Some(names(rules)));
+        }
         if restore.is_pending {
             let waiting = journal::waiting(view, now)?;
             state.admission_rules = Some(names(waiting.admission_rules));
@@ -128,9 +125,6 @@ pub(super) fn state(
             let held = journal::held_operators(view, &restore)?;
             state.held_operators =
                 Some(names(held.iter().map(|one| format!("{} ({})", one.identity.id, one.grant))));
-            let (connected, away): (Vec<_>, Vec<_>) =
-                journal::not_returned(view, &restore)?.into_iter().partition(&is_connected);
-            (state.without_journal, state.away) = (Some(names(connected)), Some(names(away)));
         }
         Ok(Some((state, lost)))
     });
@@ -144,21 +138,68 @@ pub(super) fn state(
     }))
 }
 
-/// Returns true if `operator` must not change anything yet: a node may still say that she was removed after the backup.
-pub(super) fn holds(
+/// Returns the refusal for an operator who must not change anything yet: a node may still say that she was removed after the backup.
+pub(super) fn hold_on(
     view: &dyn View,
     context: &ManagerContext,
     operator: &NodeRecord,
-) -> Result<bool, StoreError> {
-    let restore = journal::restore_of(view, context.publisher.current().epoch().generation)?;
-    Ok(restore.is_some_and(|restore| restore.holds(operator)))
+) -> Result<Option<Diagnostic>, StoreError> {
+    let Some(restore) = journal::restore_of(view, context.publisher.current().epoch().generation)? else {
+        return Ok(None);
+    };
+    if !journal::holds(view, &restore, operator)? {
+        return Ok(None);
+    }
+    let (until, command) = match restore.is_pending {
+        true => ("the restore is approved", "certus approve --restored".to_owned()),
+        false => (
+            "an admin has confirmed them, or the workers that may know are back",
+            format!("certus cluster operators grant {} admin", operator.identity.id),
+        ),
+    };
+    let who = if restore.is_pending { "operators" } else { "admins" };
+    let message = format!(
+        "the managers were restored: {who} may have been removed after the backup, and change nothing until {until}"
+    );
+    Ok(Some(Diagnostic::new(error_code::RESTORE_WAITS, message).hint(format!(
+        "the operator who ran the restore, or a new admin, runs: {command}. For a new admin: certus cluster operators create --data-dir DIR on a manager's machine, or request an operator's token in Kubernetes"
+    ))))
 }
 
-/// Returns the refusal for an operator whom a restore [`holds`].
-pub(super) fn held() -> Diagnostic {
-    let message = "the managers were restored: operators from the backup may have been removed since, and change nothing until the restore is approved";
-    Diagnostic::new(error_code::RESTORE_WAITS, message)
-        .hint("the operator who ran the restore, or a new admin, runs: certus approve --restored. For a new admin: certus cluster operators create --data-dir DIR on a manager's machine, or request an operator's token in Kubernetes")
+/// Describes the entries that nodes have returned since the last approval, without what another of them implies.
+fn recovered(view: &dyn View, restore: &Restore) -> Result<Vec<v1::RecoveredWithdrawal>, StoreError> {
+    let rows = journal::after(view, restore.approved_revision)?.into_iter().filter(|row| row.is_recovered);
+    let entries: Vec<JournalEntry> = rows.map(|row| row.entry).collect();
+    let (mut blocked, mut ended) = (HashSet::new(), HashSet::new());
+    for entry in &entries {
+        match &entry.withdrawal {
+            Withdrawal::Block { target: BlockTarget::Id(node), .. } => blocked.insert(node),
+            Withdrawal::Keys { node } => ended.insert(node),
+            _ => false,
+        };
+    }
+    let (mut all, mut listed) = (Vec::new(), HashSet::new());
+    for entry in &entries {
+        match &entry.withdrawal {
+            Withdrawal::Keys { node } if blocked.contains(node) => {}
+            Withdrawal::Revocations { revocations, .. } => {
+                for Revocation { cert, at, reason, .. } in revocations {
+                    let is_new = certus_ca::revocation(view, cert)?.is_some_and(|own| restore.at <= own.at);
+                    let is_implied = certus_ca::cert(view, cert)?
+                        .is_some_and(|own| blocked.contains(&own.node) || ended.contains(&own.node));
+                    if is_new && !is_implied && listed.insert(cert) {
+                        let holder = holder_name(view, cert)?
+                            .map_or_else(|| "from after the backup".to_owned(), |name| format!("of {name}"));
+                        let text = format!("the certificate {} {holder} was revoked ({reason})", cert.serial);
+                        all.push(v1::RecoveredWithdrawal { at: at.secs(), text, remedy: None });
+                    }
+                }
+            }
+            _ => all.push(describe(view, entry)?),
+        }
+    }
+    all.sort_by_key(|one| one.at);
+    Ok(all)
 }
 
 fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdrawal, StoreError> {

@@ -26,7 +26,7 @@ pub(super) fn undo_changes<'a>(
     let (mut operators, mut managers) = (Vec::new(), BTreeSet::new());
     for operator in nodes.into_iter().filter(|node| node.role == Role::Client) {
         if has_exceeded(change_set.view, operator, left, &period)? {
-            let exempt = restore.restored_by.as_ref().unwrap_or(operator);
+            let exempt = restore.hold.as_ref().and_then(|hold| hold.restored_by.as_ref()).unwrap_or(operator);
             managers.extend(compromise::withdraw_delegated(
                 change_set,
                 operator,

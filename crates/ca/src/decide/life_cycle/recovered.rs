@@ -6,7 +6,7 @@ use certus_pki::{Grant, Lifetime, NodeId, NodeSubject, Reason, Role, Sha256, Spi
 
 use super::allowance::narrow;
 use super::misuse::{admitted_by, ids_of, undo_changes};
-use super::{rules, terms};
+use super::{kept, rules, terms};
 use crate::command::Settings;
 use crate::decide::service::workloads;
 use crate::decide::{ChangeSet, adopt, block, incident, journal, root_rotation, withdraw};
@@ -32,7 +32,7 @@ pub(super) fn withdrawal(
 ) -> Result<(), Abort> {
     change_set.require_manager(by)?;
     let view = change_set.view;
-    let (Some(head), true) = (read::journal::head(view)?, read::journal::lacks(view, entry)?) else {
+    let (Some(mut head), true) = (read::journal::head(view)?, read::journal::lacks(view, entry)?) else {
         return Err(Refusal::AlreadyExists { what: "this withdrawal".to_owned() }.into());
     };
     let mut later = read::journal::restores(view)?
@@ -84,6 +84,7 @@ pub(super) fn withdrawal(
             }
             _ => needs_admin = read::root(view, root)?.is_some_and(|root| root.active),
         },
+        Withdrawal::Revocations { revocations, .. } => kept::revoke(change_set, revocations, None)?,
         Withdrawal::Root { signing } => {
             needs_admin = read::root(view, signing)?.is_none_or(|root| !root.active)
         }
@@ -96,7 +97,16 @@ pub(super) fn withdrawal(
     let gives_back = matches!(entry.withdrawal, Withdrawal::Block { .. } | Withdrawal::Grant { .. });
     needs_admin |= cancelled.is_some_and(|row| row.is_recovered && (gives_back || row.position > approved));
     let is_recovered = needs_admin || !change_set.rows().is_empty();
-    Ok(journal::append(change_set, head, vec![entry.clone()], is_recovered)?)
+    // Another restore would lose the audit log from which an incident's withdrawals follow.
+    let mut anew =
+        if change_set.incident.is_some() { journal::withdrawals(change_set, &mut head)? } else { Vec::new() };
+    // A later entry of the lost generation can cancel only the returned one.
+    anew.retain(|own| {
+        own.withdrawal.subject() != entry.withdrawal.subject()
+            || matches!(own.withdrawal, Withdrawal::Revocations { .. })
+    });
+    let entries = anew.into_iter().map(|own| (own, false)).chain([(entry.clone(), is_recovered)]);
+    Ok(journal::append(change_set, head, entries.collect())?)
 }
 
 /// Adds a salt: the thief of a manager can derive every secret of the salts so far, and open the backups.

@@ -1,18 +1,16 @@
 //! Records what happened after the backup from which the cluster was restored.
 
-use std::collections::BTreeSet;
-
 use certus_pki::defaults::BACKDATE;
 use certus_pki::renewal::overdue_at;
-use certus_pki::{Change, Feature, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId, TokenId};
+use certus_pki::{Change, Grant, Reason, Revocation, Role, SpiffeId, TokenId};
 
 use crate::command::UnrecordedCert;
 use crate::decide::{ChangeSet, admit, block, genesis, journal, restore, withdraw};
 use crate::plan::{self, Abort, VerifiedUnrecorded, require_grant};
 use crate::read::{self, AnyToken};
 use crate::record::{
-    Admission, AdoptedCert, Allowance, BlockTarget, CertOrigin, CertRecord, IssueReason, NodeRecord,
-    NodeState, Receipt, Restore, Terms, TokenRecord, Withdrawal, Witness,
+    Admission, Allowance, BlockTarget, CertOrigin, CertRecord, Hold, IssueReason, NodeRecord, NodeState,
+    Receipt, Restore, Terms, TokenRecord, Withdrawal, Witness,
 };
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -99,6 +97,9 @@ pub(super) fn record_chain(
         der: leaf.der,
     };
     admit::issue(change_set, &record, &node);
+    if grant == Grant::Admin {
+        confirm_admin(change_set, &node.identity)?;
+    }
     if let Some(admission) = admission {
         change_set.put(
             Table::Meta,
@@ -165,7 +166,14 @@ pub(super) fn record_witness(
             None => change_set.put(Table::Meta, key::receipt(&node, &cert), receipt),
         }
     }
-    if let Some((witness, restore)) = witness.zip(read::journal::last_restore(view)?) {
+    if let Some((witness, mut restore)) = witness.zip(read::journal::last_restore(view)?) {
+        let is_awaited = match read::node(view, &witness.node)? {
+            Some(worker) => read::journal::is_awaited(view, &restore, &worker)?,
+            None => false,
+        };
+        if let Some(Hold { awaited: Some(awaited), .. }) = &mut restore.hold {
+            *awaited = awaited.saturating_sub(is_awaited.into());
+        }
         change_set.mark(Table::Meta, key::returned(restore.generation, &witness.node));
         put_restore(change_set, &Restore { witnesses: restore.witnesses_with(witness), ..restore });
     }
@@ -175,20 +183,13 @@ pub(super) fn record_witness(
 /// Ends the suspension after a restore. Workers repeat their refused requests at the new revision.
 pub(super) fn approve(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
-    if let Some(restore) = read::journal::last_restore(change_set.view)? {
+    if let Some(mut restore) = read::journal::last_restore(change_set.view)? {
         change_set.wake_watchers();
+        restore.end_suspension(read::journal::not_returned(change_set.view, &restore)?.len());
+        restore.approved_revision = change_set.next_revision();
         // Its operator could approve, so a manager stays until its removal.
-        let misused_by =
-            restore.misused_by.iter().filter(|node| node.role == Role::Manager).cloned().collect();
-        put_restore(
-            change_set,
-            &Restore {
-                is_pending: false,
-                approved_revision: change_set.next_revision(),
-                misused_by,
-                ..restore
-            },
-        );
+        restore.misused_by.retain(|node| node.role == Role::Manager);
+        put_restore(change_set, &restore);
     }
     Ok(())
 }
@@ -200,9 +201,27 @@ pub(super) fn hold_operators(
 ) -> Result<(), Abort> {
     change_set.require_manager(by)?;
     if let Some(restore) = read::journal::last_restore(change_set.view)? {
-        put_restore(change_set, &Restore { holds_operators: true, restored_by, ..restore });
+        let hold = Some(Hold { since: restore.at, restored_by, awaited: None, confirmed: Vec::new() });
+        put_restore(change_set, &Restore { hold, ..restore });
     }
     Ok(())
+}
+
+/// Ends the wait for the workers for one admin. Returns false if no admin waits.
+pub(in crate::decide) fn confirm_admin(
+    change_set: &mut ChangeSet<'_>,
+    admin: &SpiffeId,
+) -> Result<bool, Abort> {
+    let restore = read::journal::last_restore(change_set.view)?;
+    let Some((mut hold, restore)) = restore.as_ref().and_then(Restore::active_hold).cloned().zip(restore)
+    else {
+        return Ok(false);
+    };
+    if !hold.confirmed.contains(admin) {
+        hold.confirmed.push(admin.clone());
+        put_restore(change_set, &Restore { hold: Some(hold), ..restore });
+    }
+    Ok(true)
 }
 
 pub(super) fn begin_drill(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(), Abort> {
@@ -238,114 +257,4 @@ pub(super) fn revoke_chain(
         change_set.put(Table::Meta, key::service_revoked_key(&key_hash), &cert);
     }
     withdraw::stolen_keys(change_set, &[key_hash], reason, &[])
-}
-
-/// Records revocations and distrusted issuers that nodes have kept. Skips what is on record.
-pub(super) fn confirm_kept(
-    change_set: &mut ChangeSet<'_>,
-    revocations: &[Revocation],
-    distrusted: &[IssuerRef],
-    by: &SpiffeId,
-) -> Result<(), Abort> {
-    require_grant(change_set.view, by, Grant::Admin)?;
-    let kept =
-        KeptTrust::default().with_revocations(revocations.to_vec()).with_distrusted(distrusted.to_vec());
-    let kept = plan::unconfirmed(change_set.view, change_set.at, &kept)?;
-    // Nodes report only the issuers that sign node certificates. A thief of one has all keys of that manager.
-    let is_named =
-        |issuer: &read::IssuerView| kept.distrusted.iter().any(|named| named.key_hash == issuer.key_hash);
-    let issuers = read::all_issuers(change_set.view, change_set.at)?;
-    let members: BTreeSet<u64> =
-        issuers.iter().filter(|issuer| is_named(issuer)).filter_map(|issuer| issuer.member).collect();
-    let ended = withdraw::issuers(change_set, |issuer| {
-        is_named(issuer) || issuer.member.is_some_and(|member| members.contains(&member))
-    })?;
-    for issuer in kept.distrusted.iter().filter(|issuer| !ended.contains(&issuer.key_hash)) {
-        change_set.put(Table::Meta, key::unrecorded_distrusted(&issuer.key_hash), issuer);
-        change_set.change(Change::IssuerRemoved(issuer.key_hash));
-    }
-    let (mut revoked, mut operators) = (BTreeSet::new(), Vec::new());
-    for revocation in kept.revocations {
-        let Revocation { cert, reason, .. } = revocation;
-        if let Some(record) = read::cert(change_set.view, &cert)? {
-            for record in with_renewals(change_set, record, &revocation)? {
-                if revoked.insert(record.cert) {
-                    change_set.revoke(&record, reason);
-                    operators.extend(withdraw_operator(change_set, &record, reason, by)?);
-                    if read::node(change_set.view, &record.node)?
-                        .is_some_and(|node| node.newest == record.cert)
-                    {
-                        withdraw::dependents(change_set, &record.node, reason)?;
-                    }
-                }
-            }
-        } else if !revoked.insert(cert) {
-            continue;
-        } else if let Some(record) = read::service_cert(change_set.view, &cert)? {
-            withdraw::service_cert(change_set, record, reason);
-        } else if let Some(record) = read::adopted_cert(change_set.view, &cert)? {
-            change_set.put_revocation(Revocation {
-                cert,
-                at: change_set.at,
-                reason,
-                not_after: record.not_after,
-            });
-            let record = AdoptedCert { revoked: Some((change_set.at, reason)), ..record };
-            change_set.put(Table::Meta, key::adopted_cert(&cert), &record);
-        } else {
-            // Nodes take the time of the newest revocation for the cluster's time, so a report must not choose it.
-            change_set.put_revocation(Revocation { at: change_set.at, ..revocation });
-        }
-    }
-    match read::journal::last_restore(change_set.view)? {
-        Some(restore) => {
-            let operators = operators.iter().map(|operator| &operator.identity);
-            super::misuse::undo_changes(change_set, operators, Grant::None, restore.at..=change_set.at)
-                .map(drop)
-        }
-        None => Ok(()),
-    }
-}
-
-/// Withdraws an operator whose newest certificate is revoked. Returns her record if what she has done with the restored
-/// managers is still to be undone.
-fn withdraw_operator(
-    change_set: &mut ChangeSet<'_>,
-    revoked: &CertRecord,
-    reason: Reason,
-    by: &SpiffeId,
-) -> Result<Option<NodeRecord>, Abort> {
-    let node = &revoked.node;
-    let record = read::node(change_set.view, node)?.filter(|record| record.newest == revoked.cert);
-    let Some(record) = record.filter(|_| node.role == Role::Client && node != by) else { return Ok(None) };
-    if reason == Reason::KeyCompromise {
-        return super::compromise::operator(change_set, node, by).map(|()| None);
-    }
-    withdraw::tokens_above(change_set, node, Grant::None)?;
-    Ok(Some(record))
-}
-
-/// Returns a revoked certificate, and those that its holder has got for it from the restored managers.
-fn with_renewals(
-    change_set: &ChangeSet<'_>,
-    record: CertRecord,
-    revocation: &Revocation,
-) -> Result<Vec<CertRecord>, Abort> {
-    let mut later = read::live_certs(change_set.view, &record.node, change_set.at)?;
-    later.retain(|later| later.cert != record.cert && later.issued_at >= record.issued_at);
-    // Any other certificate began another line of keys, or had replaced this one before its revocation.
-    let is_renewal =
-        |later: &CertRecord| later.how == IssueReason::Renewed && later.issued_at >= revocation.at;
-    // The certificate before the newest can renew too, unless the record shows that the newest has done so.
-    if let [successor, next, ..] = &later[..]
-        && successor.how == IssueReason::Renewed
-        && !is_renewal(successor)
-        && is_renewal(next)
-        && read::uses(change_set.view, Feature::Journal)?
-        && read::node(change_set.view, &record.node)?
-            .is_some_and(|node| node.previous != Some(successor.cert))
-    {
-        later.remove(0);
-    }
-    Ok([record].into_iter().chain(later.into_iter().take_while(is_renewal)).collect())
 }

@@ -1,14 +1,16 @@
 //! The journal of withdrawals: its bound, what cancels an entry, the suspension, and the kinds that the two worlds of
 //! `tests/life_cycle/withdrawal/restore.rs` do not have.
 
-use certus_pki::{Grant, Lifetime, Reason, Revocation, Role, Signer, error_code};
+use certus_pki::{CertId, Grant, Lifetime, Reason, Revocation, Role, Serial, Signer, error_code};
 
 use super::adopt::OldCa;
 use super::restored::{record, restore};
 use super::rules::{is_blocked, join, rule, set, world};
-use crate::limits::JOURNAL_BYTES_MAX;
+use crate::decide::journal::note_withdrawals;
+use crate::decide::{ChangeSet, Write};
+use crate::limits::{JOURNAL_BYTES_MAX, JOURNAL_REVOCATION_SLOTS, JOURNAL_REVOCATIONS_PER_SLOT};
 use crate::read::journal;
-use crate::store::MemStore;
+use crate::store::{MemStore, Store};
 use crate::tests::{World, identity, key, manager, operator, settings, worker};
 use crate::{
     AccountChange, AdmissionRule, BeginGeneration, BlockTarget, Command, CreateServiceToken, CreateToken,
@@ -16,7 +18,7 @@ use crate::{
     ServiceCommand, ServiceReply, Settings, Target, read,
 };
 
-fn run(world: &mut World, command: impl Into<Command>) -> Reply {
+pub(super) fn run(world: &mut World, command: impl Into<Command>) -> Reply {
     world.wait(Lifetime::from_secs(10));
     world.apply(&command.into()).unwrap()
 }
@@ -30,12 +32,12 @@ fn block(target: BlockTarget) -> LifeCycleCommand {
     }
 }
 
-fn approve(world: &mut World) {
+pub(super) fn approve(world: &mut World) {
     run(world, LifeCycleCommand::ApproveRestore { by: operator() });
 }
 
 /// Restores `backup`, and returns the journal that nodes have.
-fn lose(world: &mut World, backup: &MemStore) -> Vec<JournalEntry> {
+pub(super) fn lose(world: &mut World, backup: &MemStore) -> Vec<JournalEntry> {
     let kept = journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry).collect();
     world.store = backup.clone();
     restore(world);
@@ -43,7 +45,7 @@ fn lose(world: &mut World, backup: &MemStore) -> Vec<JournalEntry> {
 }
 
 /// Returns the number of entries that the record lacked.
-fn give_back(world: &mut World, kept: &[JournalEntry]) -> usize {
+pub(super) fn give_back(world: &mut World, kept: &[JournalEntry]) -> usize {
     let command = |entry: &JournalEntry| LifeCycleCommand::RecoverWithdrawal {
         entry: Box::new(entry.clone()),
         reporter: worker("web"),
@@ -291,8 +293,8 @@ fn i10_a_recovery_before_the_approval_keeps_the_hold_and_the_time_of_the_backup(
     let first = journal::last_restore(&world.store).unwrap().unwrap();
     run(&mut world, BeginGeneration { backup_made_at: None, generation: None, by: manager("m1") });
     let last = journal::last_restore(&world.store).unwrap().unwrap();
-    assert!(last.generation > first.generation && last.is_pending && last.holds_operators);
-    assert_eq!((last.data_at, &last.restored_by), (first.data_at, &first.restored_by));
+    assert!(last.generation > first.generation && last.is_pending && last.hold.is_some());
+    assert_eq!((last.data_at, &last.hold), (first.data_at, &first.hold));
     let covers =
         |complete_from, reached| journal::covers(&world.store, &last, complete_from, reached).unwrap();
     assert_eq!(
@@ -314,7 +316,7 @@ fn i10_a_distrusted_issuer_replaces_the_secrets_also_if_its_manager_has_joined_a
 }
 
 /// Lets `by` admit the admin `id`, also in place of a present one.
-fn admit_admin(world: &mut World, secret: u8, by: &str, id: &str) {
+pub(super) fn admit_admin(world: &mut World, secret: u8, by: &str, id: &str) {
     let (by, named) = (identity(Role::Client, by), Some(id.parse().unwrap()));
     let token = CreateToken {
         role: Role::Client,
@@ -447,4 +449,78 @@ fn a_recorded_key_outlasts_the_entry_for_the_keys_that_it_has_replaced() {
     give_back(&mut world, &kept);
     assert!(super::rules::is_live(&world, replacement.cert));
     assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "bob")), Ok(Grant::None));
+}
+
+#[test]
+fn i10_a_second_restore_keeps_what_followed_from_misuse() {
+    let (mut world, ann) = (world(), identity(Role::Client, "ann"));
+    world.admin(1, "ann");
+    run(&mut world, block(BlockTarget::Id(worker("vm"))));
+    let backup = world.store.clone();
+    run(
+        &mut world,
+        Command::Revoke {
+            target: Target::Node(ann.clone()),
+            reason: Reason::PrivilegeWithdrawn,
+            by: operator(),
+        },
+    );
+    let kept = lose(&mut world, &backup);
+    approve(&mut world);
+    admit_admin(&mut world, 2, "ann", "ann2");
+    run(&mut world, LifeCycleCommand::Unblock { target: BlockTarget::Id(worker("vm")), by: ann });
+    give_back(&mut world, &kept);
+    let blocks = |world: &World| {
+        [worker("vm"), identity(Role::Client, "ann2")]
+            .map(|id| read::block(&world.store, &BlockTarget::Id(id)).unwrap().is_some())
+    };
+    assert_eq!(blocks(&world), [true; 2]);
+    let cert = read::latest_cert(&world.store, &identity(Role::Client, "ann2")).unwrap().unwrap().cert;
+
+    let kept = lose(&mut world, &backup);
+    give_back(&mut world, &kept);
+    assert_eq!(blocks(&world), [true; 2]);
+    assert!(read::revocation(&world.store, &cert).unwrap().is_some());
+}
+
+#[test]
+fn i6_the_journal_has_the_newest_revocations_and_they_displace_nothing() {
+    let mut world = world();
+    let backup = world.store.clone();
+    run(&mut world, block(BlockTarget::Id(worker("vm"))));
+    let room = JOURNAL_REVOCATION_SLOTS * JOURNAL_REVOCATIONS_PER_SLOT;
+    let issuer = key().public_key().hash();
+    let cert = |number: u64| CertId { issuer, serial: Serial::from_random(u128::from(number).to_be_bytes()) };
+    let mut next = 0;
+    for count in [1, 2, 40, room + 5, 3, 13] {
+        let mut change_set =
+            ChangeSet::new(&world.store, world.now, read::cluster(&world.store).unwrap().unwrap()).unwrap();
+        change_set.by = Some(operator());
+        for number in next..next + count {
+            let (at, reason) = (world.now, Reason::KeyCompromise);
+            change_set.put_revocation(Revocation {
+                cert: cert(number),
+                at,
+                reason,
+                not_after: at.plus(Lifetime::from_days(1)),
+            });
+        }
+        note_withdrawals(&mut change_set).unwrap();
+        for write in change_set.finish().unwrap() {
+            match write {
+                Write::Put { table, key, value } => world.store.put(table, &key, &value).unwrap(),
+                Write::Delete { table, key } => world.store.delete(table, &key).unwrap(),
+            }
+        }
+        next += count;
+    }
+    assert!(journal::head(&world.store).unwrap().unwrap().bytes < JOURNAL_BYTES_MAX / 8);
+    let kept = lose(&mut world, &backup);
+    give_back(&mut world, &kept);
+    let revoked =
+        (0..next).filter(|number| read::revocation(&world.store, &cert(*number)).unwrap().is_some());
+    assert!(
+        revoked.eq(next - room..next)
+            && read::block(&world.store, &BlockTarget::Id(worker("vm"))).unwrap().is_some()
+    );
 }

@@ -1,12 +1,12 @@
 //! Golden bytes of the values of the feature `journal`.
 
-use certus_pki::{CertId, Epoch, Grant, Lifetime, Serial, Sha256, TokenId};
+use certus_pki::{CertId, Epoch, Grant, Lifetime, Reason, Revocation, Serial, Sha256, TokenId};
 
 use super::rotation::{audit, checked};
 use crate::command::{Command, LifeCycleCommand};
 use crate::record::{
-    AccountId, Admission, Allowance, BlockTarget, CertOrigin, Event, JournalEntry, JournalHead, JournalRow,
-    LifeCycleEvent, Receipt, Remainder, Restore, Terms, TokenSubject, Withdrawal, Witness,
+    AccountId, Admission, Allowance, BlockTarget, CertOrigin, Event, Hold, JournalEntry, JournalHead,
+    JournalRow, LifeCycleEvent, Receipt, Remainder, Restore, Terms, TokenSubject, Withdrawal, Witness,
 };
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::tests::{START, id, manager, operator, worker};
@@ -47,14 +47,20 @@ fn the_encodings_have_not_changed() {
         is_pending: true,
         approved_revision: 4,
         is_drill: false,
-        holds_operators: true,
-        restored_by: Some(operator()),
+        hold: Some(Hold {
+            since: START,
+            restored_by: Some(operator()),
+            awaited: Some(2),
+            confirmed: vec![operator()],
+        }),
         misused_by: vec![operator()],
         former: vec![(manager("m2"), "m2:7443".into())],
         witnesses: vec![witness.clone()],
     };
     let (keys, by) = (|| Box::new(entry(Withdrawal::Keys { node: node() })), || manager("m1"));
     let (recover_within, operator_lifetime) = (Lifetime::from_days(1), Lifetime::from_days(2));
+    let revocation =
+        Revocation { cert, at: START, reason: Reason::KeyCompromise, not_after: START.plus(hour) };
     let today = [
         withdrawal("id", Withdrawal::Block { target: BlockTarget::Id(node()), block: None }),
         withdrawal(
@@ -82,8 +88,9 @@ fn the_encodings_have_not_changed() {
         withdrawal("root", Withdrawal::Root { signing: hash }),
         withdrawal("root-ended", Withdrawal::RootEnded { root: hash, is_stolen: true }),
         withdrawal("issuer", Withdrawal::Issuer { issuer: hash }),
+        withdrawal("revocations", Withdrawal::Revocations { slot: 1, revocations: vec![revocation] }),
         checked("row", &JournalRow { entry: *keys(), position: 5, is_recovered: true }),
-        checked("head", &JournalHead { bytes: 6, complete_from: epoch }),
+        checked("head", &JournalHead { bytes: 6, complete_from: epoch, revocations: 7 }),
         checked("restore", &restore),
         checked("by-token", &receipt(CertOrigin::Token { admitted_at: START, token: None })),
         checked(

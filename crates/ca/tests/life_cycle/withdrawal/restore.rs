@@ -9,9 +9,9 @@ use std::sync::Mutex;
 use certus_ca::store::MemStore;
 use certus_ca::{
     BeginGeneration, IssueDecision, JournalEntry, JournalRow, LifeCycleCommand, NodeState, Receipt,
-    RenewRequest, ServiceDecision,
+    RenewRequest, ServiceDecision, Withdrawal,
 };
-use certus_pki::{Bundle, CertId, Grant, Lifetime, Role, Sha256, UnixTime};
+use certus_pki::{Bundle, CertId, Grant, KeptTrust, Lifetime, Reason, Revocation, Role, Sha256, UnixTime};
 
 use super::Cluster;
 use super::doors::Door;
@@ -51,7 +51,7 @@ fn i10_a_restore_lets_nobody_back_in() {
 fn i10_rare_histories_let_nobody_back_in() {
     use Event::*;
     use Step::*;
-    let [early, late] = [false, true].map(|are_nodes_late| Restore { are_nodes_late });
+    let [early, late] = [false, true].map(|are_nodes_late| Restore { are_nodes_late, is_one_removed: false });
     let [vm, job] = [2, 6].map(|n| Both(Enter(n)));
     let histories: [&[Step]; 5] = [
         &[Backup, vm, Both(ManagerStolen), late, Both(Wait(1))],
@@ -83,6 +83,8 @@ enum Step {
     /// Loses all managers, and restores the last backup. The nodes may return only after the approval.
     Restore {
         are_nodes_late: bool,
+        /// True if a removed worker comes first, and returns its sealed revocations.
+        is_one_removed: bool,
     },
 }
 
@@ -92,12 +94,15 @@ fn generate(seed: u64, length: usize) -> Vec<Step> {
     let loss = length - draw(1, length / 3);
     if draw(2, 3) == 0 {
         let second = loss + draw(3, length - loss + 1);
-        steps.insert(second, Step::Restore { are_nodes_late: draw(4, 2) == 0 });
+        steps.insert(
+            second,
+            Step::Restore { are_nodes_late: draw(4, 2) == 0, is_one_removed: draw(9, 3) == 0 },
+        );
         if draw(5, 2) == 0 {
             steps.insert(loss + draw(6, second - loss + 1), Step::Backup);
         }
     }
-    steps.insert(loss, Step::Restore { are_nodes_late: draw(7, 3) == 0 });
+    steps.insert(loss, Step::Restore { are_nodes_late: draw(7, 3) == 0, is_one_removed: draw(10, 3) == 0 });
     steps.insert(draw(8, loss), Step::Backup);
     steps
 }
@@ -112,14 +117,23 @@ struct Worlds {
     unknown: BTreeSet<CertId>,
     /// The doors that withdrawn parties have got through while the nodes were late.
     stolen: Vec<Door>,
+    /// The revocations that the journal did not bring back.
+    lost: Vec<Revocation>,
 }
 
 impl Worlds {
     /// Returns the kinds of doors that were open in the second world.
     fn play(start: &Cluster, steps: &[Step]) -> Checked<BTreeSet<&'static str>> {
         let (first, nodes) = (start.clone(), Nodes::of(start));
-        let mut worlds =
-            Worlds { first, second: None, backup: None, nodes, unknown: BTreeSet::new(), stolen: Vec::new() };
+        let mut worlds = Worlds {
+            first,
+            second: None,
+            backup: None,
+            nodes,
+            unknown: BTreeSet::new(),
+            stolen: Vec::new(),
+            lost: Vec::new(),
+        };
         let mut open = BTreeSet::new();
         for step in steps {
             worlds.take(*step);
@@ -151,15 +165,24 @@ impl Worlds {
                 let world = &second.as_ref().unwrap_or(&self.first).world;
                 self.backup = Some((world.store.clone(), world.now()));
             }
-            (Step::Restore { are_nodes_late }, _) => self.restore(are_nodes_late),
+            (Step::Restore { are_nodes_late, is_one_removed }, _) => {
+                self.restore(are_nodes_late, is_one_removed)
+            }
         }
     }
 
     /// Does what the commands print.
-    fn restore(&mut self, are_nodes_late: bool) {
+    fn restore(&mut self, are_nodes_late: bool, is_one_removed: bool) {
         let Some((store, made_at)) = self.backup.clone() else { return };
         self.first.world.wait(Lifetime::from_secs(10));
         let mut second = self.second.take().unwrap_or_else(|| self.first.clone());
+        // A replaced certificate is no withdrawal. After the first loss, each world has its own managers.
+        let mut withdrawn: Vec<Revocation> =
+            certus_ca::bundle(&self.first.world.store).unwrap().unwrap().revocations().copied().collect();
+        withdrawn.retain(|one| {
+            one.reason != Reason::Superseded
+                && certus_ca::revocation(&second.world.store, &one.cert).unwrap().is_some()
+        });
         (second.world.store, second.world.model.now) = (store, self.first.world.now());
         let view = &second.world.store;
         self.unknown.extend(
@@ -182,6 +205,13 @@ impl Worlds {
         if are_nodes_late {
             Nodes::approve(&mut second);
             self.break_in(&mut second);
+        }
+        self.nodes.return_entries(&mut second, is_one_removed);
+        if is_one_removed {
+            let kept = KeptTrust::default().with_revocations(withdrawn);
+            self.lost.extend(
+                certus_ca::unconfirmed(&second.world.store, second.world.now(), &kept).unwrap().revocations,
+            );
         }
         self.nodes.report(&mut second);
         Nodes::approve(&mut second);
@@ -206,6 +236,7 @@ impl Worlds {
 
     fn compare(&self) -> Checked<Vec<&'static str>> {
         let Some(second) = &self.second else { return Ok(Vec::new()) };
+        ensure!(self.lost.is_empty(), "the journal lacks {:?}", self.lost);
         let bundle = |cluster: &Cluster| certus_ca::bundle(&cluster.world.store).unwrap().unwrap();
         let (in_first, in_second) = (bundle(&self.first), bundle(second));
         for door in self.stolen.iter().filter(|door| matches!(door, Door::Handshake(..) | Door::List(..))) {
@@ -367,10 +398,10 @@ impl Nodes {
         }
     }
 
-    /// Connects to the restored manager. An admin confirms the reports, and the certificates of the workers.
-    fn report(&mut self, cluster: &mut Cluster) {
+    fn return_entries(&self, cluster: &mut Cluster, is_removed: bool) {
         let (reporter, by) = (node(1), cluster.world.keeper());
         let mut entries: Vec<&JournalEntry> = self.journal.values().collect();
+        entries.retain(|entry| is_removed || !matches!(entry.withdrawal, Withdrawal::Revocations { .. }));
         entries.sort_by_key(|entry| entry.epoch);
         for entry in entries {
             let (entry, reporter, by) = (Box::new(entry.clone()), reporter.clone(), by.clone());
@@ -381,7 +412,11 @@ impl Nodes {
                 by,
             });
         }
-        let receipts = self.receipts.values().cloned().collect();
+    }
+
+    /// Returns all but the entries. An admin confirms the reports, and the certificates of the workers.
+    fn report(&mut self, cluster: &mut Cluster) {
+        let (receipts, by) = (self.receipts.values().cloned().collect(), cluster.world.keeper());
         cluster.apply(LifeCycleCommand::RecordWitness { witness: None, receipts, by }).unwrap();
         self.hear(cluster);
         let kept = self.bundle.kept().clone();

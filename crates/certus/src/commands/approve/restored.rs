@@ -124,7 +124,9 @@ fn expects_nodes(restored: &v1::Restored) -> bool {
 }
 
 fn all_lines(plan: &RestorePlan, state: Option<&v1::RestoreState>) -> String {
-    let (before, after) = state.map(|state| (state::known(state), state::left(state))).unwrap_or_default();
+    let revoked: Vec<String> = plan.revocations.values().filter_map(|one| one.holder.clone()).collect();
+    let (before, after) =
+        state.map(|state| (state::known(state), state::left(state, &revoked))).unwrap_or_default();
     [before, plan_lines(plan), after].concat().into_iter().map(|line| line + "\n").collect()
 }
 

@@ -1,7 +1,7 @@
 //! Shows the last restore: what nodes have returned, what is suspended, and what remains.
 
 use certus_client::view::restore::{
-    former, knowledge, listed, listed_up_to, returned_root, suspect_manager, unlisted,
+    former, held_admins, knowledge, listed, listed_up_to, returned_root, suspect_manager, unlisted,
 };
 use certus_pki::{Diagnostic, escape};
 use certus_wire::v1;
@@ -22,10 +22,13 @@ pub(crate) struct RestoreData {
     known_since_backup: bool,
     /// The lost withdrawals that came on record since the last approval.
     withdrawals: Vec<WithdrawalData>,
-    /// The first workers that have returned no journal, until the approval.
+    /// The first workers that have returned no journal, while anything waits for them.
     not_returned: Vec<String>,
     /// The first operators who only read until the approval, each as `ID (GRANT)`.
     held_operators: Vec<String>,
+    /// The first admins who only read after the approval too, and the admission rules whose admins do.
+    held_admins: Vec<String>,
+    held_rules: Vec<String>,
     unlisted: Vec<UnlistedData>,
     former_managers: Vec<FormerData>,
     /// The roots that had ended after the backup, and are trusted again.
@@ -96,6 +99,8 @@ impl RestoreData {
                 .flat_map(|nodes| nodes.names.clone())
                 .collect(),
             held_operators: state.held_operators.clone().unwrap_or_default().names,
+            held_admins: state.held_admins.clone().unwrap_or_default().names,
+            held_rules: state.held_rules.clone().unwrap_or_default().names,
             unlisted: state.unlisted.iter().map(unlisted).collect(),
             returned_roots: state
                 .roots
@@ -147,8 +152,8 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
     lines
 }
 
-/// Returns the lines on what admits again, and on what remains.
-pub(super) fn left(state: &v1::RestoreState) -> Vec<String> {
+/// Returns the lines on what admits again, and on what remains. The approval revokes a certificate of each of `revoked`.
+pub(super) fn left(state: &v1::RestoreState, revoked: &[String]) -> Vec<String> {
     let groups = [
         ("resume", "admission rules: ", &state.admission_rules, ""),
         ("resume", "workloads: ", &state.workload_rules, ""),
@@ -169,9 +174,17 @@ pub(super) fn left(state: &v1::RestoreState) -> Vec<String> {
     let groups =
         groups.into_iter().filter(|(_, _, names, _)| names.as_ref().is_some_and(|names| names.count > 0));
     // The admin must see each operator, to find one who has left.
-    let operators = state.held_operators.iter().filter(|held| held.count > 0).map(|held| {
-        let all = if held.count > held.names.len() as u64 { ": certus cluster operators" } else { "" };
-        line("resume", format!("operators: {}{all}", listed_up_to(Some(held), usize::MAX)))
+    let mut resumed = state.held_operators.clone().unwrap_or_default();
+    let staying = state.held_admins.iter().flat_map(|held| &held.names).chain(revoked);
+    for id in staying.filter_map(|node| Some(node.split_once("/client/")?.1)) {
+        if let Some(place) = resumed.names.iter().position(|one| one.split(' ').next() == Some(id)) {
+            resumed.names.remove(place);
+            resumed.count -= 1;
+        }
+    }
+    let operators = Some(resumed).filter(|resumed| resumed.count > 0).into_iter().map(|resumed| {
+        let all = if resumed.count > resumed.names.len() as u64 { ": certus cluster operators" } else { "" };
+        line("resume", format!("operators: {}{all}", listed_up_to(Some(&resumed), usize::MAX)))
     });
     let others = groups.map(|(label, before, names, after)| {
         line(label, format!("{before}{}{after}", listed(names.as_ref())))
@@ -180,6 +193,7 @@ pub(super) fn left(state: &v1::RestoreState) -> Vec<String> {
     let mut add = |label, why: Diagnostic| {
         lines.extend([line(label, why.message), line("  to do", why.hint.unwrap_or_default())])
     };
+    held_admins(state).into_iter().for_each(|why| add("held", why));
     state.suspect_managers.iter().for_each(|one| add("misused", suspect_manager(one)));
     state.roots.iter().for_each(|one| add("root", returned_root(one)));
     state.unlisted.iter().for_each(|one| add("unlisted", unlisted(one)));

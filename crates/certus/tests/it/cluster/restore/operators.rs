@@ -38,6 +38,7 @@ fn i10_operators_of_the_backup_wait_for_the_approval_and_lose_what_they_have_del
     }
 
     world.line("approve --restored --yes").ok();
+    world.line("cluster operators grant ann admin").ok();
     admin(&world, "ann2", &["--home", "ann"]);
     world.line("block remove worker/thief --home ann").ok();
     world.line("cert issue --cluster --role client postgres --home ann").ok();
@@ -100,6 +101,7 @@ fn i10_a_removed_admin_cannot_silence_the_only_worker_that_knows() {
         let _stale = world.daemon(&["worker", "start", "--data-dir", "stale", "--config", "stale.yaml"]);
         world.line("cert revoke bob").ok();
         world.line("approve --restored --yes").ok();
+        world.line("cluster operators grant ann admin").ok();
         world.line(&format!("{silence} --home ann")).ok();
 
         // With a token, the start asks the managers before the node runs.
@@ -128,6 +130,7 @@ fn i10_a_manager_that_a_removed_admin_has_let_join_is_named_until_its_removal() 
     let manager = lose(&world, manager, &[]);
     let _stale = world.daemon(&["worker", "start", "--data-dir", "stale", "--config", "stale.yaml"]);
     world.line("approve --restored --yes").ok();
+    world.line("cluster operators grant ann admin").ok();
     token_for(&world, "m2.token", &["--role", "manager", "--id", "m2", "--home", "ann"]);
     let (at, own) = (world.manager_address(), port());
     let _second = world.start(
@@ -175,4 +178,69 @@ fn i10_a_worker_from_between_two_restores_of_one_backup_is_recorded_only_by_name
     };
     until("both have returned their receipts", || is_decided(ask()), ask);
     world.line("approve --restored late --yes").ok();
+}
+
+#[test]
+fn i10_admins_wait_for_the_workers_and_a_removed_worker_returns_its_revocations() {
+    let world = World::new();
+    let manager = world.manager();
+    let [web, stale] = ["web", "stale"].map(|id| worker(&world, id, &world.manager_address(), ""));
+    for id in ["ann", "bob", "cat"] {
+        admin(&world, id, &[]);
+    }
+    world.line("cluster operators grant cat operate").ok();
+    world.line("cert issue --cluster --role client early").ok();
+    backup(&world);
+    stale.end_by(Signal::TERM);
+    world.line("cert issue --cluster --role client late").ok();
+    for command in [
+        "cert revoke early.crt",
+        "cert revoke late.crt",
+        "cluster operators remove ann",
+        "block add worker/nobody --wait",
+    ] {
+        world.line(command).ok();
+    }
+    web.end_by(Signal::TERM);
+    let manager = lose(&world, manager, &[]);
+    let _stale = world.daemon(&["worker", "start", "--data-dir", "stale", "--config", "stale.yaml"]);
+    let said = world.line("approve --restored --yes").ok().stdout;
+    assert!(
+        said.contains("operators: cat (operate)\n") && said.contains("their removal: ann, bob\n"),
+        "{said}"
+    );
+    world.line("node remove web --yes --home cat").ok();
+    world.line("approve --restored --yes").ok();
+    let takeover = |id: &str| world.line(&format!("token create --role manager --id m2 --home {id}"));
+    takeover("ann").failed(1, "CT-4143");
+    assert!(takeover("bob").stderr.contains("cluster operators grant bob admin"));
+    world.line("cluster operators grant bob admin").ok();
+    takeover("bob").ok();
+
+    let web = world.daemon(&["worker", "start", "--data-dir", "web", "--config", "web.yaml"]);
+    let ask = || world.line("approve --restored --dry-run").ok().stdout;
+    let is_back = |said: String| {
+        ["of early was revoked", "from after the backup was revoked", "ann was blocked"]
+            .iter()
+            .all(|one| said.contains(one))
+    };
+    until("web has returned its entries", || is_back(ask()), || ask() + &web.log() + &manager.log());
+    for file in ["early.crt", "late.crt"] {
+        world.line(&format!("cert revoke {file}")).failed(1, "CT-2214");
+    }
+}
+
+#[test]
+fn i10_the_removal_of_a_worker_discards_none_of_the_revocations_that_it_has_reported() {
+    let world = World::new();
+    let manager = world.manager();
+    let web = worker(&world, "web", &world.manager_address(), "");
+    world.line("cert issue --cluster --role client bob").ok();
+    backup(&world);
+    world.line("cert revoke bob --wait").ok();
+    let manager = lose(&world, manager, &[]);
+    super::waiting(&world, &[("revocations", 1)]);
+    world.line("node remove web --yes").ok();
+    let is_revoked = || world.line("cert list --revoked").ok().stdout.contains("bob");
+    until("bob is revoked again", is_revoked, || web.log() + &manager.log());
 }

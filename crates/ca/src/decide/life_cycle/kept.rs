@@ -1,0 +1,139 @@
+//! Records the revocations and distrusted issuers that nodes have kept across a restore.
+
+use std::collections::BTreeSet;
+
+use certus_pki::{Change, Feature, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId};
+
+use crate::decide::{ChangeSet, journal, withdraw};
+use crate::plan::{self, Abort, require_grant};
+use crate::read;
+use crate::record::{AdoptedCert, CertRecord, IssueReason, NodeRecord};
+use crate::store::Table;
+use crate::tables::key;
+
+/// Records what an admin has confirmed of the nodes' reports. Skips what is on record.
+pub(super) fn confirm(
+    change_set: &mut ChangeSet<'_>,
+    revocations: &[Revocation],
+    distrusted: &[IssuerRef],
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(change_set.view, by, Grant::Admin)?;
+    let kept = KeptTrust::default().with_distrusted(distrusted.to_vec());
+    let kept = plan::unconfirmed(change_set.view, change_set.at, &kept)?;
+    // Nodes report only the issuers that sign node certificates. A thief of one has all keys of that manager.
+    let is_named =
+        |issuer: &read::IssuerView| kept.distrusted.iter().any(|named| named.key_hash == issuer.key_hash);
+    let issuers = read::all_issuers(change_set.view, change_set.at)?;
+    let members: BTreeSet<u64> =
+        issuers.iter().filter(|issuer| is_named(issuer)).filter_map(|issuer| issuer.member).collect();
+    let ended = withdraw::issuers(change_set, |issuer| {
+        is_named(issuer) || issuer.member.is_some_and(|member| members.contains(&member))
+    })?;
+    for issuer in kept.distrusted.iter().filter(|issuer| !ended.contains(&issuer.key_hash)) {
+        change_set.put(Table::Meta, key::unrecorded_distrusted(&issuer.key_hash), issuer);
+        change_set.change(Change::IssuerRemoved(issuer.key_hash));
+    }
+    revoke(change_set, revocations, Some(by))?;
+    if change_set.incident.is_some() {
+        journal::note_withdrawals(change_set)?;
+    }
+    Ok(())
+}
+
+/// Records the lost ones of `revocations`. `by` is the admin who has confirmed them; `None` if they are from the journal.
+pub(super) fn revoke(
+    change_set: &mut ChangeSet<'_>,
+    revocations: &[Revocation],
+    by: Option<&SpiffeId>,
+) -> Result<(), Abort> {
+    let kept = KeptTrust::default().with_revocations(revocations.to_vec());
+    let kept = plan::unconfirmed(change_set.view, change_set.at, &kept)?;
+    let (mut revoked, mut operators) = (BTreeSet::new(), Vec::new());
+    for revocation in kept.revocations {
+        let Revocation { cert, reason, .. } = revocation;
+        if let Some(record) = read::cert(change_set.view, &cert)? {
+            for record in with_renewals(change_set, record, &revocation)? {
+                if revoked.insert(record.cert) {
+                    change_set.revoke(&record, reason);
+                    operators.extend(withdraw_operator(change_set, &record, reason, by)?);
+                    if read::node(change_set.view, &record.node)?
+                        .is_some_and(|node| node.newest == record.cert)
+                    {
+                        withdraw::dependents(change_set, &record.node, reason)?;
+                    }
+                }
+            }
+        } else if !revoked.insert(cert) {
+            continue;
+        } else if let Some(record) = read::service_cert(change_set.view, &cert)? {
+            withdraw::service_cert(change_set, record, reason);
+        } else if let Some(record) = read::adopted_cert(change_set.view, &cert)? {
+            change_set.put_revocation(Revocation {
+                cert,
+                at: change_set.at,
+                reason,
+                not_after: record.not_after,
+            });
+            let record = AdoptedCert { revoked: Some((change_set.at, reason)), ..record };
+            change_set.put(Table::Meta, key::adopted_cert(&cert), &record);
+        } else {
+            // Nodes take the time of the newest revocation for the cluster's time, so a report must not choose it.
+            change_set.put_revocation(Revocation { at: change_set.at, ..revocation });
+        }
+    }
+    match read::journal::last_restore(change_set.view)? {
+        Some(restore) => {
+            let operators = operators.iter().map(|operator| &operator.identity);
+            super::misuse::undo_changes(change_set, operators, Grant::None, restore.at..=change_set.at)
+                .map(drop)
+        }
+        None => Ok(()),
+    }
+}
+
+/// Withdraws an operator whose newest certificate is revoked. Returns her record if what she has done with the restored
+/// managers is still to be undone.
+fn withdraw_operator(
+    change_set: &mut ChangeSet<'_>,
+    revoked: &CertRecord,
+    reason: Reason,
+    by: Option<&SpiffeId>,
+) -> Result<Option<NodeRecord>, Abort> {
+    let node = &revoked.node;
+    let record = read::node(change_set.view, node)?.filter(|record| record.newest == revoked.cert);
+    let Some(record) = record.filter(|_| node.role == Role::Client && Some(node) != by) else {
+        return Ok(None);
+    };
+    // The journal has its own entries for what followed from a compromise.
+    if let (Reason::KeyCompromise, Some(by)) = (reason, by) {
+        return super::compromise::operator(change_set, node, by).map(|()| None);
+    }
+    withdraw::tokens_above(change_set, node, Grant::None)?;
+    Ok(Some(record))
+}
+
+/// Returns a revoked certificate, and those that its holder has got for it from the restored managers.
+fn with_renewals(
+    change_set: &ChangeSet<'_>,
+    record: CertRecord,
+    revocation: &Revocation,
+) -> Result<Vec<CertRecord>, Abort> {
+    let mut later = read::live_certs(change_set.view, &record.node, change_set.at)?;
+    later.retain(|later| later.cert != record.cert && later.issued_at >= record.issued_at);
+    // Any other certificate began another line of keys, or had replaced this one before its revocation.
+    let is_renewal =
+        |later: &CertRecord| later.how == IssueReason::Renewed && later.issued_at >= revocation.at;
+    // The certificate before the newest can renew too, unless the record shows that the newest has done so.
+    if let [successor, next, ..] = &later[..]
+        && successor.how == IssueReason::Renewed
+        && !is_renewal(successor)
+        && is_renewal(next)
+        && read::uses(change_set.view, Feature::Journal)?
+        && read::node(change_set.view, &record.node)?
+            .is_some_and(|node| node.previous != Some(successor.cert))
+    {
+        later.remove(0);
+    }
+    Ok([record].into_iter().chain(later.into_iter().take_while(is_renewal)).collect())
+}

@@ -1,0 +1,105 @@
+//! Which operators wait after a restore, and what ends that.
+
+use certus_pki::{Grant, Lifetime, Reason, Role};
+
+use super::journal::{admit_admin, approve, run};
+use super::restored::restore;
+use super::rules::{join, rule, set, world};
+use crate::read::journal;
+use crate::tests::{World, identity, manager, operator, worker};
+use crate::{BeginGeneration, Command, LifeCycleCommand, Target, Witness, read};
+
+/// Restores a cluster with the admins ann and bob, the operator cat, a rule for admins, and these workers.
+fn restored(workers: &[&str]) -> World {
+    let mut world = world();
+    for (secret, id) in (1..).zip(["ann", "bob", "cat"]) {
+        world.admin(secret, id);
+    }
+    for (secret, id) in (10..).zip(workers) {
+        world.worker(secret, id);
+    }
+    run(&mut world, grant("cat", Grant::Operate));
+    world.wait(Lifetime::from_secs(10));
+    restore(&mut world);
+    run(&mut world, LifeCycleCommand::HoldOperators { except: Some(operator()), by: manager("m1") });
+    world
+}
+
+fn grant(id: &str, grant: Grant) -> Command {
+    Command::SetGrant { node: identity(Role::Client, id), grant, by: operator() }
+}
+
+fn returns(world: &mut World, id: &str, is_complete: bool) {
+    let witness = Some(Witness { node: worker(id), heard_at: world.now, is_complete });
+    run(world, LifeCycleCommand::RecordWitness { witness, receipts: Vec::new(), by: manager("m1") });
+}
+
+fn held(world: &World) -> Vec<String> {
+    let restore = journal::last_restore(&world.store).unwrap().unwrap();
+    journal::held_operators(&world.store, &restore)
+        .unwrap()
+        .iter()
+        .map(|one| one.identity.id.to_string())
+        .collect()
+}
+
+#[test]
+fn i10_admins_wait_until_each_worker_has_returned() {
+    let mut world = restored(&["a", "b", "c"]);
+    returns(&mut world, "a", true);
+    assert_eq!(held(&world), ["ann", "bob", "cat"]);
+    let restore = journal::last_restore(&world.store).unwrap().unwrap();
+    assert_eq!(journal::held_admins(&world.store, &restore).unwrap().0.len(), 2);
+    approve(&mut world);
+    admit_admin(&mut world, 4, operator().id.as_str(), "new");
+    world.worker(20, "later");
+    for id in ["a", "b", "b", "later", "unknown"] {
+        returns(&mut world, id, true);
+        assert_eq!(held(&world), ["ann", "bob"], "after {id}");
+    }
+    returns(&mut world, "c", false);
+    assert!(held(&world).is_empty());
+}
+
+#[test]
+fn i10_admins_wait_until_a_journal_reaches_back_to_the_backup() {
+    let mut world = restored(&["a"]);
+    returns(&mut world, "a", false);
+    approve(&mut world);
+    assert_eq!(held(&world), ["ann", "bob"]);
+    returns(&mut world, "unknown", true);
+    assert!(held(&world).is_empty());
+}
+
+#[test]
+fn i10_neither_a_removal_nor_a_recovery_ends_the_wait_but_a_confirmation_does() {
+    let mut world = restored(&["a", "b"]);
+    returns(&mut world, "a", true);
+    approve(&mut world);
+    let (target, by) = (Target::Node(worker("b")), identity(Role::Client, "cat"));
+    run(&mut world, Command::Revoke { target, reason: Reason::KeyCompromise, by });
+    approve(&mut world);
+    run(&mut world, grant("bob", Grant::Admin));
+    assert_eq!(held(&world), ["ann"]);
+    admit_admin(&mut world, 4, "bob", "new");
+    run(&mut world, BeginGeneration { backup_made_at: None, generation: None, by: manager("m1") });
+    returns(&mut world, "a", true);
+    assert_eq!(held(&world), ["ann"]);
+}
+
+#[test]
+fn i10_admins_by_a_rule_wait_until_they_are_confirmed_or_their_rule_is_set_again() {
+    let mut world = restored(&["a"]);
+    approve(&mut world);
+    let [eve, _] = ["eve", "fay"].map(|name| join(&mut world, "staff", name).unwrap().node);
+    assert_eq!(held(&world).len(), 4);
+    run(&mut world, grant(eve.id.as_str(), Grant::Admin));
+    assert!(held(&world).len() == 3 && !held(&world).contains(&eve.id.to_string()));
+    assert!(world.apply(&grant(eve.id.as_str(), Grant::Read)).is_err());
+    set(&mut world, rule("staff", Role::Client, Grant::Admin));
+    assert_eq!(held(&world), ["ann", "bob"]);
+
+    set(&mut world, rule("staff", Role::Client, Grant::Read));
+    assert!(world.apply(&grant(eve.id.as_str(), Grant::Admin)).is_err());
+    assert_eq!(read::grant_of(&world.store, &eve), Ok(Grant::Read));
+}
