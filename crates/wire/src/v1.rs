@@ -3312,6 +3312,12 @@ pub struct RestoreState {
     /// The admission rules whose admins wait in the same way.
     #[prost(message, optional, tag = "21")]
     pub held_rules: ::core::option::Option<Names>,
+    /// The time from which an earlier restore may have lost withdrawals, if it still waited for workers.
+    #[prost(int64, optional, tag = "22")]
+    pub earlier_gap: ::core::option::Option<i64>,
+    /// The lost revocations that came on record from journals since the last approval. `recovered` does not count them.
+    #[prost(message, repeated, tag = "23")]
+    pub revoked: ::prost::alloc::vec::Vec<KeptReport>,
 }
 /// A root whose trust had ended after the backup, and that is trusted again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3323,6 +3329,9 @@ pub struct ReturnedRoot {
     /// False if a rotation away from it is unfinished.
     #[prost(bool, tag = "3")]
     pub is_signing: bool,
+    /// True if a rotation is unfinished.
+    #[prost(bool, tag = "4")]
+    pub is_rotating: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Witness {

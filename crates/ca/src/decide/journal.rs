@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_pki::{CertId, Epoch, NodeSubject, Revocation, Role, Sha256, TokenId};
+use certus_pki::{CertId, Epoch, NodeSubject, Revocation, Role, Sha256, SpiffeId, TokenId};
 
 use super::{ChangeSet, Overlay, Write};
 use crate::format::Document;
@@ -195,7 +195,7 @@ fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
 pub(super) fn note_withdrawals(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> {
     let Some(mut head) = journal::head(change_set.view)? else { return Ok(()) };
     let entries = withdrawals(change_set, &mut head)?;
-    append(change_set, head, entries.into_iter().map(|entry| (entry, false)).collect())
+    append(change_set, head, entries.into_iter().map(|entry| (entry, None)).collect())
 }
 
 /// Returns the entries for the rows that the command has written so far.
@@ -305,12 +305,12 @@ pub(super) fn begin(change_set: &mut ChangeSet<'_>) {
     change_set.put(Table::Meta, META_JOURNAL_HEAD.to_vec(), &head);
 }
 
-/// Writes entries, each with its [`is_recovered`](JournalRow::is_recovered), and deletes the oldest to make room. No two have the same
+/// Writes entries, each with its [`returned_by`](JournalRow::returned_by), and deletes the oldest to make room. No two have the same
 /// subject and generation. Each reaches the nodes with a revision.
 pub(super) fn append(
     change_set: &mut ChangeSet<'_>,
     mut head: JournalHead,
-    entries: Vec<(JournalEntry, bool)>,
+    entries: Vec<(JournalEntry, Option<SpiffeId>)>,
 ) -> Result<(), StoreError> {
     if entries.is_empty() {
         return Ok(());
@@ -331,7 +331,7 @@ pub(super) fn append(
         is_new
     };
     let mut added = 0;
-    for (entry, is_recovered) in entries {
+    for (entry, returned_by) in entries {
         if let Some(old) = journal::row(view, &entry.withdrawal.subject(), entry.epoch.generation)? {
             delete(change_set, &mut head, &old);
         }
@@ -342,7 +342,7 @@ pub(super) fn append(
         }
         added += bytes;
         change_set.mark(Table::Meta, key::journal_order(position, &row));
-        change_set.put(Table::Meta, row, &JournalRow { entry, position, is_recovered });
+        change_set.put(Table::Meta, row, &JournalRow { entry, position, returned_by });
     }
     if head.bytes + added > JOURNAL_BYTES_MAX {
         journal::walk_after(view, 0, |old| {

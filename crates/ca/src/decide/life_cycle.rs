@@ -81,8 +81,8 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::ConfirmKept { revocations, distrusted, .. } => {
             kept::confirm(change_set, revocations, distrusted, by)?
         }
-        LifeCycleCommand::RecoverWithdrawal { entry, salt, .. } => {
-            recovered::withdrawal(change_set, entry, *salt, by)?
+        LifeCycleCommand::RecoverWithdrawal { entry, reporter, salt, .. } => {
+            recovered::withdrawal(change_set, entry, reporter, *salt, by)?
         }
         LifeCycleCommand::RecordWitness { witness, receipts, .. } => {
             restored::record_witness(change_set, witness.as_ref(), receipts, by)?

@@ -8,7 +8,7 @@ use super::revoke::active_node;
 use crate::command::Reply;
 use crate::limits::RECOVER_WITHIN_MAX;
 use crate::plan::{Abort, check_not_last};
-use crate::record::{Event, NodeRecord, Policy, PublicUrls};
+use crate::record::{Event, LifeCycleEvent, NodeRecord, Policy, PublicUrls};
 use crate::refusal::Refusal;
 use crate::store::Table;
 use crate::tables::{META_POLICY, META_PUBLIC_URLS, key};
@@ -64,7 +64,15 @@ pub(super) fn set_grant(
         return Err(Refusal::out_of_bounds("grant", format!("none for a {}", node.role), grant).into());
     }
     let is_confirmed = grant == Grant::Admin && super::life_cycle::restored::confirm_admin(change_set, node)?;
-    if crate::read::admission(change_set.view, node)?.is_some() && !(is_confirmed && record.grant == grant) {
+    if is_confirmed && record.grant == grant {
+        change_set.audit(
+            Some(by.clone()),
+            Event::LifeCycle(LifeCycleEvent::AdminConfirmed { node: node.clone() }),
+            None,
+        );
+        return Ok(Reply::PolicyChanged);
+    }
+    if crate::read::admission(change_set.view, node)?.is_some() {
         let allowed = "that of its admission rule, which `certus admit add --replace` changes";
         return Err(Refusal::out_of_bounds("grant", allowed, grant).into());
     }

@@ -60,6 +60,7 @@ fn enter_generation(
         let before = read::journal::restore_of(change_set.view, from.generation)?;
         let former = managers.map(|manager| (manager.node, manager.address)).collect();
         let at = change_set.at;
+        let hold = before.as_ref().map(|before| inherited_hold(change_set, before)).transpose()?.flatten();
         let restore = match before.filter(|_| backup_made_at.is_none()) {
             // A recovery does not answer what the restore before it has asked.
             Some(before) if before.is_pending => Restore { from, generation, at, former, ..before },
@@ -73,11 +74,7 @@ fn enter_generation(
                 is_drill: before.as_ref().is_some_and(|before| before.is_drill),
                 former,
                 witnesses: Vec::new(),
-                // Every worker reports to the new generation again, so their number says nothing more.
-                hold: before
-                    .as_ref()
-                    .and_then(Restore::active_hold)
-                    .map(|hold| Hold { awaited: None, ..hold.clone() }),
+                hold,
                 misused_by: Vec::new(),
             },
         };
@@ -94,6 +91,21 @@ fn enter_generation(
     withdraw::tokens(change_set, |token| matches!(token, read::AnyToken::Service(_)))?;
     change_set.audit(Some(by.clone()), Event::Restored { made_at, from, to, tokens }, None);
     Ok(Reply::Restored { epoch: to, tokens })
+}
+
+/// Returns the hold of an earlier restore that still waits for workers. Their reports to a new generation cannot close its gap.
+fn inherited_hold(change_set: &ChangeSet<'_>, before: &Restore) -> Result<Option<Hold>, StoreError> {
+    let before = read::journal::as_approved(change_set.view, before)?;
+    let Some(hold) = before.active_hold() else { return Ok(None) };
+    let (admins, rules) = read::journal::held_admins(change_set.view, &before)?;
+    let is_recent = change_set.at <= hold.since.plus(change_set.cluster.longest_lifetime());
+    let known = before
+        .witnesses
+        .first()
+        .filter(|best| best.is_complete)
+        .map_or(before.data_at, |best| best.heard_at.max(before.data_at));
+    let earlier_gap = hold.earlier_gap.or(Some(known));
+    Ok((is_recent || !admins.is_empty() || !rules.is_empty()).then(|| Hold { earlier_gap, ..hold.clone() }))
 }
 
 /// Returns the audit event of a refused command.

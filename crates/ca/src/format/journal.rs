@@ -33,11 +33,11 @@ persist_struct! {
     Remainder { content, incidents }
     Allowance { terms, names, ranges }
     JournalEntry { epoch, at, withdrawal }
-    JournalRow { entry, position, is_recovered }
+    JournalRow { entry, position, returned_by }
     JournalHead { bytes, complete_from, revocations }
     Receipt { node, cert, issued_at, not_after, origin, generation }
     Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, hold, misused_by }
-    Hold { since, restored_by, awaited, confirmed }
+    Hold { since, restored_by, awaited, earlier_gap, confirmed }
     Witness { node, heard_at, is_complete }
 }
 

@@ -93,6 +93,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     92 = RestoreApproved;
     93 = DrillBegun;
     94 = OperatorsHeld { except };
+    95 = AdminConfirmed { node };
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });

@@ -60,7 +60,7 @@ pub(crate) fn require_grant(view: &dyn View, by: &SpiffeId, needed: Grant) -> Re
 }
 
 /// Refuses to revoke the last manager or the last admin: the cluster could not be repaired without one. An admin
-/// whom a rule has admitted ends with its certificate, so it is no substitute for one who stays.
+/// whom a rule has admitted ends with its certificate, so it is no substitute for one who stays. Nor is one whom a restore holds.
 pub(crate) fn check_not_last(view: &dyn View, node: &NodeRecord) -> Result<(), Abort> {
     let what = match (node.identity.role, node.grant) {
         (Role::Manager, _) => "manager",
@@ -72,11 +72,16 @@ pub(crate) fn check_not_last(view: &dyn View, node: &NodeRecord) -> Result<(), A
         _ => other.grant == Grant::Admin,
     };
     let is_by_rule = |node: &NodeRecord| read::admission(view, &node.identity).map(|one| one.is_some());
+    let restore = read::journal::last_restore(view)?;
+    let is_held = |node: &NodeRecord| {
+        restore.as_ref().map_or(Ok(false), |restore| read::journal::holds(view, restore, node))
+    };
     let mut another = false;
     walk(view, Table::Nodes, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, row)| {
         let other: NodeRecord = decode(Table::Nodes, &row)?;
         another = other.identity != node.identity && other.state == NodeState::Active && alike(&other);
-        another = another && (!is_by_rule(&other)? || is_by_rule(node)?);
+        another =
+            another && (!is_by_rule(&other)? || is_by_rule(node)?) && (!is_held(&other)? || is_held(node)?);
         Ok(!another)
     })?;
     if another {

@@ -1,8 +1,12 @@
 //! Reads the journal of withdrawals, the restores, and the receipts of workers. Decision 0034 has the reasons.
 
-use certus_pki::defaults::BACKDATE;
-use certus_pki::{CertId, Certificate, Epoch, Grant, NodeId, Role, Sha256, SpiffeId, UnixTime};
+mod hold;
 
+use certus_pki::defaults::BACKDATE;
+use certus_pki::{CertId, Certificate, Epoch, NodeId, Role, Sha256, SpiffeId, UnixTime};
+
+pub(crate) use self::hold::as_approved;
+pub use self::hold::{held_admins, held_operators, holds, is_before_recorded};
 use super::{admission, cert, epoch, node, restored_copy, revocation, service_cert, terms, token};
 use crate::record::{
     AccountId, BlockTarget, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow,
@@ -244,50 +248,6 @@ pub fn not_returned(view: &dyn View, restore: &Restore) -> Result<Vec<SpiffeId>,
         all.extend(is_awaited(view, restore, &worker)?.then_some(worker.identity));
     }
     Ok(all)
-}
-
-/// Returns true if `operator` only reads because of `restore`: see [`Hold`](crate::Hold).
-pub fn holds(view: &dyn View, restore: &Restore, operator: &NodeRecord) -> Result<bool, StoreError> {
-    let hold = restore.active_hold().filter(|hold| hold.restored_by.as_ref() != Some(&operator.identity));
-    let Some(hold) = hold else { return Ok(false) };
-    if restore.is_pending {
-        return Ok(operator.grant > Grant::Read && operator.admitted_at < hold.since);
-    }
-    if operator.grant < Grant::Admin || hold.confirmed.contains(&operator.identity) {
-        return Ok(false);
-    }
-    // A person by a rule can log in anew, so the time of her rule counts.
-    let Some(admission) = admission(view, &operator.identity)? else {
-        return Ok(operator.admitted_at < hold.since);
-    };
-    let rule = admission.rule.map(|name| super::admission_rule(view, &name)).transpose()?.flatten();
-    Ok(rule.is_none_or(|rule| rule.set_at < hold.since))
-}
-
-/// Returns the operators that `restore` [`holds`], the highest grant first.
-pub fn held_operators(view: &dyn View, restore: &Restore) -> Result<Vec<NodeRecord>, StoreError> {
-    let mut held = Vec::new();
-    for operator in super::active_of_role(view, Role::Client)? {
-        if holds(view, restore, &operator)? && revocation(view, &operator.newest)?.is_none() {
-            held.push(operator);
-        }
-    }
-    held.sort_by_key(|operator| std::cmp::Reverse(operator.grant));
-    Ok(held)
-}
-
-/// Returns the admins and the rules for admins that `restore` holds beyond an approval now.
-pub fn held_admins(view: &dyn View, restore: &Restore) -> Result<(Vec<SpiffeId>, Vec<NodeId>), StoreError> {
-    let mut approved = restore.clone();
-    if approved.is_pending {
-        approved.end_suspension(not_returned(view, restore)?.len());
-    }
-    let Some(hold) = approved.active_hold() else { return Ok(Default::default()) };
-    let rules = super::admission_rules(view)?
-        .into_iter()
-        .filter(|record| record.rule.grant == Grant::Admin && record.set_at < hold.since);
-    let admins = held_operators(view, &approved)?.into_iter().map(|admin| admin.identity);
-    Ok((admins.collect(), rules.map(|record| record.rule.name).collect()))
 }
 
 /// Returns the trusted roots that a lost command had ended, each with true if its key was stolen.

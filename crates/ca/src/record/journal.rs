@@ -225,8 +225,8 @@ pub struct JournalRow {
     pub entry: JournalEntry,
     /// The revision at which it came on record.
     pub position: u64,
-    /// True if a node has returned it, and it changed the record or needs an admin.
-    pub is_recovered: bool,
+    /// The node that has returned it, or the entry that it follows from, if it changed the record or needs an admin.
+    pub returned_by: Option<SpiffeId>,
 }
 
 /// The size of the journal, and where it begins.
@@ -319,8 +319,11 @@ pub struct Hold {
     /// The operator who had the backup and its passphrase, and does not wait.
     pub restored_by: Option<SpiffeId>,
     /// The number of workers that were away at the approval, and have not returned. A removal does not lower it: any operator
-    /// can remove a worker. `None` before the approval, and after a later recovery.
+    /// can remove a worker. `None` before the approval.
     pub awaited: Option<u64>,
+    /// The time from which withdrawals may be lost, if the workers were still awaited at a later restore or recovery. Then only
+    /// a confirmation ends the wait.
+    pub earlier_gap: Option<UnixTime>,
     /// The admins whose grant an admin has confirmed.
     pub confirmed: Vec<SpiffeId>,
 }
@@ -341,20 +344,15 @@ impl Restore {
     const WITNESSES_MAX: usize = 5;
 
     /// Returns true if a worker's journal reaches back to the backup.
-    pub fn has_complete_witness(&self) -> bool {
+    fn has_complete_witness(&self) -> bool {
         self.witnesses.iter().any(|witness| witness.is_complete)
     }
 
     /// Returns the hold while it is in force, at least for admins.
     pub fn active_hold(&self) -> Option<&Hold> {
-        self.hold.as_ref().filter(|hold| hold.awaited != Some(0) || !self.has_complete_witness())
-    }
-
-    /// Ends the suspension at the first approval, while `away` workers have not returned.
-    pub(crate) fn end_suspension(&mut self, away: usize) {
-        if let (true, Some(hold)) = (std::mem::take(&mut self.is_pending), &mut self.hold) {
-            hold.awaited = Some(away as u64);
-        }
+        self.hold.as_ref().filter(|hold| {
+            hold.awaited != Some(0) || hold.earlier_gap.is_some() || !self.has_complete_witness()
+        })
     }
 
     /// Returns the best witnesses, with `witness` among the candidates.

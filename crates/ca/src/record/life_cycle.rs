@@ -148,6 +148,11 @@ pub enum LifeCycleEvent {
         /// The operator who has restored it.
         except: Option<SpiffeId>,
     },
+    /// An admin who waited after a restore was confirmed.
+    AdminConfirmed {
+        /// That admin.
+        node: SpiffeId,
+    },
     /// A company's certificate for a root was recorded.
     RootSigned {
         /// The root.

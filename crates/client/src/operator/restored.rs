@@ -19,6 +19,8 @@ pub type Reporters = BTreeSet<String>;
 pub struct RestorePlan {
     /// The revocations to record.
     pub revocations: BTreeMap<CertId, ReportedRevocation>,
+    /// The revocations that are on record again already, from the workers' journals.
+    pub returned: BTreeMap<CertId, ReportedRevocation>,
     /// The issuers to distrust.
     pub distrusted: BTreeMap<IssuerRef, Reporters>,
     /// The issuers that nodes accept, and that are not on record.

@@ -7,7 +7,8 @@ use super::format::{at, count, named, short_hash, short_node};
 
 /// Explains why an admin has to run `approve --restored`, if one has to.
 pub fn waits(restore: &v1::RestoreState) -> Option<Diagnostic> {
-    let message = match (restore.is_pending, restore.recovered) {
+    let revoked: usize = restore.revoked.iter().map(|report| report.holders.len()).sum();
+    let message = match (restore.is_pending, restore.recovered + revoked as u64) {
         (true, _) => {
             let held = restore.held_operators.as_ref().filter(|held| held.count > 0);
             let held = held.map_or_else(String::new, |held| {
@@ -33,20 +34,21 @@ pub fn held_admins(restore: &v1::RestoreState) -> Option<Diagnostic> {
     };
     let rules = some(&restore.held_rules);
     let whole_rule = if rules.is_some() {
-        ". For all admins of a rule, set it again: certus admit add --replace"
+        ". For all by a rule: its whole certus admit add command again, with --replace"
     } else {
         ""
     };
     let who: Vec<String> = some(&restore.held_admins)
         .into_iter()
-        .chain(rules.map(|rules| format!("all by the rules {rules}")))
+        .chain(rules.map(|rules| format!("whoever logs in by the rules {rules}")))
         .collect();
-    let message = format!(
-        "these admins only read, because a worker that has not returned may know of their removal: {}",
-        who.join("; ")
-    );
+    let why = match restore.earlier_gap {
+        Some(_) => "until they are confirmed, because an earlier restore may have lost their removal",
+        None => "until they are confirmed or every worker has returned its journal",
+    };
+    let message = format!("these admins only read, {why}: {}", who.join(", and "));
     let hint = format!(
-        "for each one who you know is still an admin: certus cluster operators grant ID admin{whole_rule}"
+        "remove those who have left, or whose key was replaced. Confirm each other one: certus cluster operators grant ID admin{whole_rule}"
     );
     (!who.is_empty()).then(|| Diagnostic::new(error_code::RESTORE_WAITS, message).hint(hint))
 }
@@ -77,7 +79,12 @@ pub fn unlisted(one: &v1::UnlistedRevocations) -> Diagnostic {
 pub fn returned_root(one: &v1::ReturnedRoot) -> Diagnostic {
     let root = short_hash(&one.key_hash);
     let (what, hint) = match (one.is_stolen, one.is_signing) {
-        (true, _) => ("reported as stolen", "replace it at once: certus cluster root rotate --compromised"),
+        (true, _) => {
+            ("reported as stolen", "replace it at once: certus cluster root rotate --compromised --yes")
+        }
+        (false, true) if one.is_rotating => {
+            ("ended", "undo its rotation again: certus cluster root rotate --undo")
+        }
         (false, true) => ("ended", "replace it again: certus cluster root rotate, then --finish"),
         (false, false) => ("ended", "end it again: certus cluster root rotate --finish"),
     };

@@ -386,10 +386,6 @@ impl CredentialTask {
                 tracing::info!("a manager requested a renewal");
                 self.schedule.request();
             }
-            // Managers discard what a removed worker has reported, so they need its sealed revocations.
-            Directive::Removed if Journal::load(self.journal.clone()).await.has_former_generation() => {
-                self.handle_revoked().await
-            }
             Directive::Removed => self.set_removed().await,
         }
     }

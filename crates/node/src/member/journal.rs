@@ -49,12 +49,6 @@ impl Journal {
         })
     }
 
-    /// Returns true if an entry is from before a restore or recovery that the node has followed.
-    pub(crate) fn has_former_generation(&self) -> bool {
-        let current = epoch(self.journal.reached.as_ref()).generation;
-        self.journal.entries.iter().any(|entry| epoch(entry.epoch.as_ref()).generation < current)
-    }
-
     /// Notes that a manager had sent all its entries at this time.
     pub(crate) fn heard(&mut self, at: i64) {
         self.journal.heard_at = at;

@@ -200,7 +200,7 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
                 if let Some(authorise::Requirement::Grant(needed)) = authorise::requirement(call)
                     && needed > Grant::Read
                     && let Some(record) = record.as_ref().filter(|record| record.grant >= needed)
-                    && let Some(why) = restored::hold_on(view, context, record)?
+                    && let Some(why) = restored::hold_on(view, context, record, &peer.peer.cert)?
                 {
                     return Ok(Err(why));
                 }

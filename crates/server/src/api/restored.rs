@@ -7,9 +7,9 @@ use std::time::Duration;
 use certus_ca::store::{StoreError, View};
 use certus_ca::{BlockTarget, JournalEntry, NodeRecord, Restore, Withdrawal, Witness, journal};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Feature, Reason, Revocation, Role, SpiffeId, error_code};
+use certus_pki::{CertId, Feature, KeptTrust, Reason, Role, SpiffeId, error_code};
 use certus_wire::status::explanation_to_wire;
-use certus_wire::{cert_id_to_wire, names, v1};
+use certus_wire::{cert_id_to_wire, kept_to_wire, names, v1};
 
 use crate::context::ManagerContext;
 use crate::issuing::kept_reports::holder_name;
@@ -77,7 +77,8 @@ pub(super) fn state(
         let lost: Vec<SpiffeId> =
             restores.iter().flat_map(|restore| &restore.former).map(|(node, _)| node.clone()).collect();
         let Some(restore) = restores.pop() else { return Ok(None) };
-        let recovered = recovered(view, &restore)?;
+        let (revoked, recovered) = recovered(view, &restore)?;
+        let first_recovered = recovered.iter().take(LISTED_MAX).map(|entry| describe(view, entry));
         let misusers = |role| {
             restore.misused_by.iter().filter(move |node| node.role == role).map(ToString::to_string).collect()
         };
@@ -86,10 +87,12 @@ pub(super) fn state(
             data_at: restore.data_at.secs(),
             is_pending: restore.is_pending,
             is_drill: restore.is_drill,
+            earlier_gap: restore.hold.as_ref().and_then(|hold| hold.earlier_gap).map(|since| since.secs()),
             recovered: recovered.len() as u64,
             misused_by: misusers(Role::Client),
             suspect_managers: misusers(Role::Manager),
-            first_recovered: recovered.into_iter().take(LISTED_MAX).collect(),
+            first_recovered: first_recovered.collect::<Result<_, _>>()?,
+            revoked,
             ..v1::RestoreState::default()
         };
         for Witness { node, heard_at, is_complete } in restore.witnesses.iter().cloned() {
@@ -103,11 +106,13 @@ pub(super) fn state(
             }
         }
         let signing = certus_ca::signing_root(view)?.map(|root| root.key_hash);
+        let is_rotating = certus_ca::roots(view)?.iter().filter(|root| root.active).count() > 1;
         for (root, is_stolen) in journal::returned_roots(view)? {
             state.roots.push(v1::ReturnedRoot {
                 key_hash: root.as_bytes().to_vec(),
                 is_stolen,
                 is_signing: signing == Some(root),
+                is_rotating,
             });
         }
         let (admins, rules) = journal::held_admins(view, &restore)?;
@@ -143,17 +148,27 @@ pub(super) fn hold_on(
     view: &dyn View,
     context: &ManagerContext,
     operator: &NodeRecord,
+    cert: &CertId,
 ) -> Result<Option<Diagnostic>, StoreError> {
     let Some(restore) = journal::restore_of(view, context.publisher.current().epoch().generation)? else {
         return Ok(None);
     };
+    if restore.hold.is_some() && journal::is_before_recorded(view, operator, cert)? {
+        let message = format!(
+            "this certificate only reads: a later one of {} was recorded after a restore",
+            operator.identity.id
+        );
+        return Ok(Some(Diagnostic::new(error_code::RESTORE_WAITS, message).hint(
+            "use the later one, or get an identity of your own: certus login URL --force --id NEW-ID",
+        )));
+    }
     if !journal::holds(view, &restore, operator)? {
         return Ok(None);
     }
     let (until, command) = match restore.is_pending {
         true => ("the restore is approved", "certus approve --restored".to_owned()),
         false => (
-            "an admin has confirmed them, or the workers that may know are back",
+            "an admin has confirmed them",
             format!("certus cluster operators grant {} admin", operator.identity.id),
         ),
     };
@@ -166,40 +181,50 @@ pub(super) fn hold_on(
     ))))
 }
 
-/// Describes the entries that nodes have returned since the last approval, without what another of them implies.
-fn recovered(view: &dyn View, restore: &Restore) -> Result<Vec<v1::RecoveredWithdrawal>, StoreError> {
-    let rows = journal::after(view, restore.approved_revision)?.into_iter().filter(|row| row.is_recovered);
-    let entries: Vec<JournalEntry> = rows.map(|row| row.entry).collect();
+/// Returns what nodes have returned since the last approval: the revocations, and the other entries. Leaves out what another
+/// entry implies.
+fn recovered(
+    view: &dyn View,
+    restore: &Restore,
+) -> Result<(Vec<v1::KeptReport>, Vec<JournalEntry>), StoreError> {
+    let rows = journal::after(view, restore.approved_revision)?.into_iter();
+    let rows: Vec<(SpiffeId, JournalEntry)> =
+        rows.filter_map(|row| Some((row.returned_by?, row.entry))).collect();
     let (mut blocked, mut ended) = (HashSet::new(), HashSet::new());
-    for entry in &entries {
+    for (_, entry) in &rows {
         match &entry.withdrawal {
             Withdrawal::Block { target: BlockTarget::Id(node), .. } => blocked.insert(node),
             Withdrawal::Keys { node } => ended.insert(node),
             _ => false,
         };
     }
-    let (mut all, mut listed) = (Vec::new(), HashSet::new());
-    for entry in &entries {
+    let (mut reports, mut others, mut listed) = (Vec::new(), Vec::new(), HashSet::new());
+    for (reporter, entry) in &rows {
         match &entry.withdrawal {
             Withdrawal::Keys { node } if blocked.contains(node) => {}
             Withdrawal::Revocations { revocations, .. } => {
-                for Revocation { cert, at, reason, .. } in revocations {
-                    let is_new = certus_ca::revocation(view, cert)?.is_some_and(|own| restore.at <= own.at);
-                    let is_implied = certus_ca::cert(view, cert)?
+                let (mut new, mut holders) = (Vec::new(), Vec::new());
+                for one in revocations {
+                    let is_new =
+                        certus_ca::revocation(view, &one.cert)?.is_some_and(|own| restore.at <= own.at);
+                    let is_implied = certus_ca::cert(view, &one.cert)?
                         .is_some_and(|own| blocked.contains(&own.node) || ended.contains(&own.node));
-                    if is_new && !is_implied && listed.insert(cert) {
-                        let holder = holder_name(view, cert)?
-                            .map_or_else(|| "from after the backup".to_owned(), |name| format!("of {name}"));
-                        let text = format!("the certificate {} {holder} was revoked ({reason})", cert.serial);
-                        all.push(v1::RecoveredWithdrawal { at: at.secs(), text, remedy: None });
+                    if is_new && !is_implied && listed.insert(one.cert) {
+                        new.push(*one);
+                        holders.push(holder_name(view, &one.cert)?.unwrap_or_default());
                     }
                 }
+                let kept = Some(kept_to_wire(&KeptTrust::default().with_revocations(new)));
+                reports.extend((!holders.is_empty()).then(|| v1::KeptReport {
+                    kept,
+                    holders,
+                    nodes: vec![reporter.to_string()],
+                }));
             }
-            _ => all.push(describe(view, entry)?),
+            _ => others.push(entry.clone()),
         }
     }
-    all.sort_by_key(|one| one.at);
-    Ok(all)
+    Ok((reports, others))
 }
 
 fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdrawal, StoreError> {
@@ -209,6 +234,12 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
         }
         Withdrawal::Block { target, block: None } if certus_ca::block(view, target)?.is_some() => {
             Some("a worker that knew less has set it again; if that is wrong: certus block list, then certus block remove".to_owned())
+        }
+        Withdrawal::AdmissionRule { name, .. } if certus_ca::admission_rule(view, name)?.is_some_and(|own| own.suspended_at.is_none()) => {
+            Some(format!("it was set again since the restore, and admits; if that is wrong: certus admit remove {name} --revoke"))
+        }
+        Withdrawal::WorkloadRule { workload, nodes, .. } if certus_ca::workload_rules(view, Some(workload))?.iter().any(|own| own.nodes == *nodes && own.suspended_at.is_none()) => {
+            Some(format!("it was allowed again since the restore; if that is wrong: certus workload forbid {workload}"))
         }
         Withdrawal::AdmissionRule { name, left: Some(left) } if left.incidents.is_empty() => {
             Some(format!("its former version is removed; add the current one: certus admit add {name} …"))
@@ -220,10 +251,10 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
         }
         Withdrawal::Account { left: Some(_), .. } => Some("after a check: certus acme confirm --unchanged-since TIME".to_owned()),
         Withdrawal::Block { target: BlockTarget::Id(node), block: Some(block) } if node.role == Role::Manager && block.reason == Reason::KeyCompromise => {
-            Some("it had the root's key, unless that is offline: certus cluster root rotate --compromised".to_owned())
+            Some("it had the root's key, unless that is offline: certus cluster root rotate --compromised --yes".to_owned())
         }
         Withdrawal::Root { .. } => Some(
-            "that root is lost, and programs refuse the certificates below it: issue those by hand again, and run the ACME clients. \
+            "that root is lost, and so are the revocation lists for the certificates below it: issue those by hand again, and run the ACME clients. \
              Programs that trust only that root need: certus cluster bundle --output ca.crt --force"
                 .to_owned(),
         ),

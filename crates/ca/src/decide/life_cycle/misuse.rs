@@ -25,7 +25,7 @@ pub(super) fn undo_changes<'a>(
     let Some(mut restore) = read::journal::last_restore(change_set.view)? else { return Ok(Vec::new()) };
     let (mut operators, mut managers) = (Vec::new(), BTreeSet::new());
     for operator in nodes.into_iter().filter(|node| node.role == Role::Client) {
-        if has_exceeded(change_set.view, operator, left, &period)? {
+        if has_exceeded(change_set, operator, left, &period)? {
             let exempt = restore.hold.as_ref().and_then(|hold| hold.restored_by.as_ref()).unwrap_or(operator);
             managers.extend(compromise::withdraw_delegated(
                 change_set,
@@ -38,6 +38,12 @@ pub(super) fn undo_changes<'a>(
         }
     }
     if !operators.is_empty() {
+        // The admins whom she has confirmed wait again. The record does not say which those are.
+        if let Some(hold) = &mut restore.hold
+            && hold.confirmed.iter().chain(&hold.restored_by).any(|admin| operators.contains(admin))
+        {
+            hold.confirmed.clear();
+        }
         let new: Vec<SpiffeId> = operators.iter().cloned().chain(managers).collect();
         restore.misused_by.retain(|known| !new.contains(known));
         restore.misused_by.extend(new);
@@ -48,12 +54,12 @@ pub(super) fn undo_changes<'a>(
 
 /// Returns true if `operator` has made a change in `period` with a grant above `left`. A later holder of her id does not count.
 fn has_exceeded(
-    view: &dyn View,
+    change_set: &ChangeSet<'_>,
     operator: &SpiffeId,
     left: Grant,
     period: &RangeInclusive<UnixTime>,
 ) -> Result<bool, StoreError> {
-    let limit = left.max(Grant::Read);
+    let (view, now, limit) = (change_set.view, change_set.at, left.max(Grant::Read));
     // Her last grant in the audit log, and those with which she has acted; `None` for the grant before any change.
     let (mut grant, mut acted_with, mut is_replaced) = (None, BTreeSet::new(), false);
     read::each_change(view, |record| {
@@ -74,6 +80,12 @@ fn has_exceeded(
             Event::GrantChanged { node, grant: new } if node == *operator => grant = Some(new),
             Event::Joined { node, .. } if node == *operator => {
                 is_replaced = left == Grant::None || !acted_with.is_empty()
+            }
+            // The period ends with the record of her later key. The rest of that second is this key's.
+            Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. })
+                if record.at == *period.end() && record.at < now =>
+            {
+                is_replaced = subject == operator.to_string()
             }
             _ => {}
         }
@@ -106,22 +118,29 @@ pub(super) fn ids_of(view: &dyn View, block: &Block) -> Result<BTreeSet<SpiffeId
     Ok(ids)
 }
 
-/// Returns the nodes that the rule `name` has admitted since `since`, until it was set again.
+/// Returns the nodes that the rule `name` has admitted since `since`, until it got another text, and true if it has got one.
+///
+/// The same text again only confirms its admins, and cancels no lost withdrawal.
 pub(super) fn admitted_by(
     view: &dyn View,
     name: &NodeId,
     since: UnixTime,
-) -> Result<BTreeSet<SpiffeId>, StoreError> {
-    let (mut ids, mut is_set_again) = (BTreeSet::new(), false);
+) -> Result<(BTreeSet<SpiffeId>, bool), StoreError> {
+    let (mut ids, mut text, mut is_rewritten) = (BTreeSet::new(), None, false);
     read::each_change(view, |record| match record.event {
-        _ if record.at < since || is_set_again => {}
-        Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => is_set_again = rule.name == *name,
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), .. }) if rule == *name => {
+        _ if is_rewritten => {}
+        Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) if rule.name == *name => {
+            is_rewritten = since < record.at && text.as_ref() != Some(&rule);
+            text = Some(rule);
+        }
+        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), .. })
+            if rule == *name && since <= record.at =>
+        {
             ids.insert(node);
         }
         _ => {}
     })?;
-    Ok(ids)
+    Ok((ids, is_rewritten))
 }
 
 /// Ends the alarm about a manager that has joined by a misused right.

@@ -27,6 +27,7 @@ const REASON: Reason = Reason::PrivilegeWithdrawn;
 pub(super) fn withdrawal(
     change_set: &mut ChangeSet<'_>,
     entry: &JournalEntry,
+    reporter: &SpiffeId,
     salt: Sha256,
     by: &SpiffeId,
 ) -> Result<(), Abort> {
@@ -51,9 +52,11 @@ pub(super) fn withdrawal(
         }
         Withdrawal::Keys { node } => end_keys(change_set, node, entry.at, lost_at)?,
         Withdrawal::Grant { node, grant } => lower_grant(change_set, node, *grant, lost_at)?,
-        Withdrawal::AdmissionRule { name, left } => admission_rule(change_set, name, left.as_ref(), lost_at)?,
+        Withdrawal::AdmissionRule { name, left } => {
+            needs_admin = admission_rule(change_set, name, left.as_ref(), lost_at)?
+        }
         Withdrawal::WorkloadRule { workload, nodes, left } => {
-            workload_rule(change_set, workload, nodes, left.as_ref(), lost_at)?
+            needs_admin = workload_rule(change_set, workload, nodes, left.as_ref(), lost_at)?
         }
         Withdrawal::Account { account: id, left } => account(change_set, id, left.as_ref(), lost_at)?,
         Withdrawal::Token { token: id, is_revoked, gives } => {
@@ -95,8 +98,9 @@ pub(super) fn withdrawal(
     let approved = read::journal::last_restore(view)?.map_or(0, |restore| restore.approved_revision);
     let cancelled = read::journal::row(view, &entry.withdrawal.subject(), entry.epoch.generation)?;
     let gives_back = matches!(entry.withdrawal, Withdrawal::Block { .. } | Withdrawal::Grant { .. });
-    needs_admin |= cancelled.is_some_and(|row| row.is_recovered && (gives_back || row.position > approved));
-    let is_recovered = needs_admin || !change_set.rows().is_empty();
+    needs_admin |=
+        cancelled.is_some_and(|row| row.returned_by.is_some() && (gives_back || row.position > approved));
+    let returned_by = (needs_admin || !change_set.rows().is_empty()).then(|| reporter.clone());
     // Another restore would lose the audit log from which an incident's withdrawals follow.
     let mut anew =
         if change_set.incident.is_some() { journal::withdrawals(change_set, &mut head)? } else { Vec::new() };
@@ -105,7 +109,8 @@ pub(super) fn withdrawal(
         own.withdrawal.subject() != entry.withdrawal.subject()
             || matches!(own.withdrawal, Withdrawal::Revocations { .. })
     });
-    let entries = anew.into_iter().map(|own| (own, false)).chain([(entry.clone(), is_recovered)]);
+    let entries =
+        anew.into_iter().map(|own| (own, returned_by.clone())).chain([(entry.clone(), returned_by.clone())]);
     Ok(journal::append(change_set, head, entries.collect())?)
 }
 
@@ -162,18 +167,23 @@ fn end_keys(
 ) -> Result<(), Abort> {
     let view = change_set.view;
     let mut certs = read::live_certs(view, node, change_set.at)?;
-    let readmitted =
-        read::node(view, node)?.map(|record| record.admitted_at).filter(|admitted_at| *admitted_at >= at);
-    undo_changes(change_set, [node], Grant::None, lost_at..=readmitted.unwrap_or(change_set.at))?;
-    let Some(record) = active(change_set, node)?.filter(|_| readmitted.is_none()) else { return Ok(()) };
-    // An admin has recorded the key that replaced these. It stays, but the audit log cannot tell its changes from theirs.
+    // An admin has recorded the key that replaced these. It stays, and from then on they have only read.
     let is_replacement = |cert: &CertRecord| {
         node.role == Role::Client
             && cert.how == IssueReason::Joined
             && (at..lost_at).contains(&read::journal::signed_at(cert))
     };
-    if let Some(place) = certs.iter().position(is_replacement) {
-        let recorded_at = certs.remove(place).issued_at;
+    let recorded_at = certs.iter().position(is_replacement).map(|place| certs.remove(place).issued_at);
+    let readmitted =
+        read::node(view, node)?.map(|record| record.admitted_at).filter(|admitted_at| *admitted_at >= at);
+    undo_changes(
+        change_set,
+        [node],
+        Grant::None,
+        lost_at..=readmitted.or(recorded_at).unwrap_or(change_set.at),
+    )?;
+    let Some(record) = active(change_set, node)?.filter(|_| readmitted.is_none()) else { return Ok(()) };
+    if let Some(recorded_at) = recorded_at {
         for cert in certs.iter().filter(|cert| cert.issued_at <= recorded_at) {
             change_set.revoke(cert, Reason::Superseded);
         }
@@ -222,31 +232,28 @@ fn suspend(
     Ok(!lost.is_empty())
 }
 
-/// A rule that was changed is removed: only an admin can say what it admits now.
+/// A rule that was changed is removed: only an admin can say what it admits now. Returns true if one has done so since the restore,
+/// without knowing of this withdrawal.
 fn admission_rule(
     change_set: &mut ChangeSet<'_>,
     name: &NodeId,
     left: Option<&Remainder>,
     lost_at: UnixTime,
-) -> Result<(), Abort> {
+) -> Result<bool, Abort> {
     let view = change_set.view;
-    // An admin who has set it since has said what it admits.
-    let record = read::admission_rule(view, name)?.filter(|record| record.set_at <= lost_at);
-    let unchanged =
-        left.filter(|left| left.content == record.as_ref().map(|record| journal::content_of(&record.rule)));
+    let (admitted, is_rewritten) = admitted_by(view, name, lost_at)?;
+    let record = read::admission_rule(view, name)?;
+    let content = record.as_ref().map(|record| journal::content_of(&record.rule));
+    let same = left.filter(|left| left.content == content);
+    let unchanged = same.filter(|_| !is_rewritten);
     if unchanged.is_none_or(|left| !left.incidents.is_empty()) {
-        for operator in undo_changes(
-            change_set,
-            &admitted_by(view, name, lost_at)?,
-            Grant::None,
-            lost_at..=change_set.at,
-        )? {
+        for operator in undo_changes(change_set, &admitted, Grant::None, lost_at..=change_set.at)? {
             let record = active(change_set, &operator)?;
             withdraw::nodes_without_blame(change_set, record.as_slice())?;
         }
     }
-    if record.is_none() {
-        return Ok(());
+    if record.is_none() || is_rewritten {
+        return Ok(record.is_some() && same.is_none_or(|left| !left.incidents.is_empty()));
     }
     match unchanged {
         None => rules::delete(change_set, name)?,
@@ -255,7 +262,7 @@ fn admission_rule(
                 withdraw::admission_rules(change_set, |other| other.rule.name == *name)
             };
             if !suspend(change_set, Credential::Admission(AdmissionRule::id_of(name)), left, withdraw)? {
-                return Ok(());
+                return Ok(false);
             }
         }
     }
@@ -267,22 +274,26 @@ fn admission_rule(
         }
     }
     since.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
-    withdraw::nodes_without_blame(change_set, &since)
+    withdraw::nodes_without_blame(change_set, &since).map(|()| false)
 }
 
+/// Returns true if an operator has allowed it again since the restore, without knowing of this withdrawal.
 fn workload_rule(
     change_set: &mut ChangeSet<'_>,
     workload: &NodeId,
     nodes: &str,
     left: Option<&Remainder>,
     lost_at: UnixTime,
-) -> Result<(), Abort> {
+) -> Result<bool, Abort> {
     let id = RuleId::of(workload, nodes);
     let rules = read::workload_rules(change_set.view, Some(workload))?;
-    let Some(rule) = rules.into_iter().find(|rule| rule.id() == id && rule.allowed_at <= lost_at) else {
-        return Ok(());
+    let Some(rule) = rules.into_iter().find(|rule| rule.id() == id) else { return Ok(false) };
+    if rule.allowed_at > lost_at {
+        return Ok(left.is_none_or(|left| !left.incidents.is_empty()));
+    }
+    let Some(left) = left else {
+        return workloads::remove(change_set, workload, &[rule.nodes]).map(|()| false);
     };
-    let Some(left) = left else { return workloads::remove(change_set, workload, &[rule.nodes]) };
     if suspend(change_set, Credential::Rule(id), left, |change_set| {
         withdraw::rules(change_set, |other| other.id() == id)
     })? {
@@ -292,7 +303,7 @@ fn workload_rule(
             |cert| matches!(&cert.holder, ServiceHolder::Workload { node, workload: own } if own == workload && rule.matches(&node.id)),
         )?;
     }
-    Ok(())
+    Ok(false)
 }
 
 /// An account that has replaced its key is ended: only the former key is on record.

@@ -183,9 +183,9 @@ pub(super) fn record_witness(
 /// Ends the suspension after a restore. Workers repeat their refused requests at the new revision.
 pub(super) fn approve(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
-    if let Some(mut restore) = read::journal::last_restore(change_set.view)? {
+    if let Some(restore) = read::journal::last_restore(change_set.view)? {
         change_set.wake_watchers();
-        restore.end_suspension(read::journal::not_returned(change_set.view, &restore)?.len());
+        let mut restore = read::journal::as_approved(change_set.view, &restore)?;
         restore.approved_revision = change_set.next_revision();
         // Its operator could approve, so a manager stays until its removal.
         restore.misused_by.retain(|node| node.role == Role::Manager);
@@ -201,7 +201,9 @@ pub(super) fn hold_operators(
 ) -> Result<(), Abort> {
     change_set.require_manager(by)?;
     if let Some(restore) = read::journal::last_restore(change_set.view)? {
-        let hold = Some(Hold { since: restore.at, restored_by, awaited: None, confirmed: Vec::new() });
+        let earlier_gap = restore.hold.as_ref().and_then(|inherited| inherited.earlier_gap);
+        let hold =
+            Some(Hold { since: restore.at, restored_by, awaited: None, earlier_gap, confirmed: Vec::new() });
         put_restore(change_set, &Restore { hold, ..restore });
     }
     Ok(())

@@ -2,12 +2,12 @@
 
 use certus_pki::{Grant, Lifetime, Reason, Role};
 
-use super::journal::{admit_admin, approve, run};
+use super::journal::{admit_admin, approve, give_back, lose, run};
 use super::restored::restore;
 use super::rules::{join, rule, set, world};
 use crate::read::journal;
 use crate::tests::{World, identity, manager, operator, worker};
-use crate::{BeginGeneration, Command, LifeCycleCommand, Target, Witness, read};
+use crate::{BeginGeneration, Command, JournalRow, LifeCycleCommand, Target, Withdrawal, Witness, read};
 
 /// Restores a cluster with the admins ann and bob, the operator cat, a rule for admins, and these workers.
 fn restored(workers: &[&str]) -> World {
@@ -102,4 +102,69 @@ fn i10_admins_by_a_rule_wait_until_they_are_confirmed_or_their_rule_is_set_again
     set(&mut world, rule("staff", Role::Client, Grant::Read));
     assert!(world.apply(&grant(eve.id.as_str(), Grant::Admin)).is_err());
     assert_eq!(read::grant_of(&world.store, &eve), Ok(Grant::Read));
+}
+
+#[test]
+fn i10_a_removal_before_the_approval_and_a_second_restore_end_no_wait() {
+    let mut world = restored(&["a", "b"]);
+    returns(&mut world, "a", true);
+    let known = journal::last_restore(&world.store).unwrap().unwrap().witnesses[0].heard_at;
+    let remove =
+        |node| Command::Revoke { target: Target::Node(node), reason: Reason::KeyCompromise, by: operator() };
+    run(&mut world, remove(worker("b")));
+    approve(&mut world);
+    assert_eq!(held(&world), ["ann", "bob"]);
+    assert!(
+        world.apply(&grant(operator().id.as_str(), Grant::Read)).is_err(),
+        "the last admin who does not wait"
+    );
+
+    restore(&mut world);
+    run(&mut world, LifeCycleCommand::HoldOperators { except: Some(operator()), by: manager("m1") });
+    returns(&mut world, "a", true);
+    approve(&mut world);
+    assert_eq!(held(&world), ["ann", "bob"]);
+    assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().hold.unwrap().earlier_gap, Some(known));
+}
+
+#[test]
+fn i10_a_confirmation_cancels_no_withdrawal_and_one_by_a_removed_admin_is_only_undone() {
+    let mut world = world();
+    for (secret, id) in (1..).zip(["ann", "bob"]) {
+        world.admin(secret, id);
+    }
+    let (ann, staff) = (identity(Role::Client, "ann"), "staff".parse().unwrap());
+    let backup = world.store.clone();
+    run(
+        &mut world,
+        Command::Revoke {
+            target: Target::Node(ann.clone()),
+            reason: Reason::PrivilegeWithdrawn,
+            by: operator(),
+        },
+    );
+    run(
+        &mut world,
+        LifeCycleCommand::RemoveRule { name: "staff".parse().unwrap(), revoke: false, by: operator() },
+    );
+    let kept = lose(&mut world, &backup);
+    run(&mut world, LifeCycleCommand::HoldOperators { except: Some(operator()), by: manager("m1") });
+    approve(&mut world);
+    run(&mut world, grant("ann", Grant::Admin));
+    run(&mut world, Command::SetGrant { node: identity(Role::Client, "bob"), grant: Grant::Admin, by: ann });
+    assert!(held(&world).is_empty());
+    let before = world.store.clone();
+
+    for (grant, stays) in [(Grant::Admin, false), (Grant::Operate, true)] {
+        world.store = before.clone();
+        set(&mut world, rule("staff", Role::Client, grant));
+        give_back(&mut world, &kept);
+        assert_eq!(held(&world), ["bob"]);
+        assert_eq!(read::admission_rule(&world.store, &staff).unwrap().is_some(), stays);
+        let is_shown = |row: &JournalRow| {
+            row.returned_by.is_some()
+                && matches!(row.entry.withdrawal, Withdrawal::AdmissionRule { left: None, .. })
+        };
+        assert!(journal::after(&world.store, 0).unwrap().iter().any(is_shown));
+    }
 }

@@ -91,7 +91,7 @@ fn what_was_given_back_is_not_withdrawn_again() {
     set(&mut world, rule("vms", Role::Worker, Grant::None));
     let kept = lose(&mut world, &backup);
     assert_eq!([&kept, &kept, &of_a_sleeper].map(|entries| give_back(&mut world, entries)), [2, 0, 0]);
-    assert!(journal::after(&world.store, 0).unwrap().iter().all(|row| !row.is_recovered));
+    assert!(journal::after(&world.store, 0).unwrap().iter().all(|row| row.returned_by.is_none()));
     approve(&mut world);
     join(&mut world, "vms", "vm").unwrap();
 }
@@ -443,12 +443,19 @@ fn a_recorded_key_outlasts_the_entry_for_the_keys_that_it_has_replaced() {
     );
     assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, []);
 
-    // Either key may have made a change.
+    // The former key only reads, so this is a change by the recorded one.
     world.store = before;
+    let record = read::node(&world.store, &ann).unwrap().unwrap();
+    assert_eq!(
+        [former.cert, replacement.cert]
+            .map(|cert| journal::is_before_recorded(&world.store, &record, &cert).unwrap()),
+        [true, false]
+    );
     admit_admin(&mut world, 3, "ann", "bob");
+    world.wait(Lifetime::from_secs(10));
     give_back(&mut world, &kept);
     assert!(super::rules::is_live(&world, replacement.cert));
-    assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "bob")), Ok(Grant::None));
+    assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "bob")), Ok(Grant::Admin));
 }
 
 #[test]

@@ -51,7 +51,11 @@ fn i10_a_restore_lets_nobody_back_in() {
 fn i10_rare_histories_let_nobody_back_in() {
     use Event::*;
     use Step::*;
-    let [early, late] = [false, true].map(|are_nodes_late| Restore { are_nodes_late, is_one_removed: false });
+    let [early, late] = [false, true].map(|are_nodes_late| Restore { are_nodes_late, are_sealed: false });
+    let sealed = |step: &Step| match *step {
+        Restore { are_nodes_late, .. } => Restore { are_nodes_late, are_sealed: true },
+        other => other,
+    };
     let [vm, job] = [2, 6].map(|n| Both(Enter(n)));
     let histories: [&[Step]; 5] = [
         &[Backup, vm, Both(ManagerStolen), late, Both(Wait(1))],
@@ -70,8 +74,9 @@ fn i10_rare_histories_let_nobody_back_in() {
         &[Backup, Both(Enter(4)), early, Both(Block(4, 0))],
     ];
     let start = Cluster::new(seed());
-    for steps in histories {
-        assert_eq!(Worlds::play(&start, steps).err(), None, "{steps:?}");
+    for steps in histories.into_iter().flat_map(|steps| [steps.to_vec(), steps.iter().map(sealed).collect()])
+    {
+        assert_eq!(Worlds::play(&start, &steps).err(), None, "{steps:?}");
     }
 }
 
@@ -83,8 +88,8 @@ enum Step {
     /// Loses all managers, and restores the last backup. The nodes may return only after the approval.
     Restore {
         are_nodes_late: bool,
-        /// True if a removed worker comes first, and returns its sealed revocations.
-        is_one_removed: bool,
+        /// False if the revocations are only reported, like those that the journal has no room for.
+        are_sealed: bool,
     },
 }
 
@@ -94,15 +99,12 @@ fn generate(seed: u64, length: usize) -> Vec<Step> {
     let loss = length - draw(1, length / 3);
     if draw(2, 3) == 0 {
         let second = loss + draw(3, length - loss + 1);
-        steps.insert(
-            second,
-            Step::Restore { are_nodes_late: draw(4, 2) == 0, is_one_removed: draw(9, 3) == 0 },
-        );
+        steps.insert(second, Step::Restore { are_nodes_late: draw(4, 2) == 0, are_sealed: draw(9, 3) > 0 });
         if draw(5, 2) == 0 {
             steps.insert(loss + draw(6, second - loss + 1), Step::Backup);
         }
     }
-    steps.insert(loss, Step::Restore { are_nodes_late: draw(7, 3) == 0, is_one_removed: draw(10, 3) == 0 });
+    steps.insert(loss, Step::Restore { are_nodes_late: draw(7, 3) == 0, are_sealed: draw(10, 3) > 0 });
     steps.insert(draw(8, loss), Step::Backup);
     steps
 }
@@ -165,14 +167,12 @@ impl Worlds {
                 let world = &second.as_ref().unwrap_or(&self.first).world;
                 self.backup = Some((world.store.clone(), world.now()));
             }
-            (Step::Restore { are_nodes_late, is_one_removed }, _) => {
-                self.restore(are_nodes_late, is_one_removed)
-            }
+            (Step::Restore { are_nodes_late, are_sealed }, _) => self.restore(are_nodes_late, are_sealed),
         }
     }
 
     /// Does what the commands print.
-    fn restore(&mut self, are_nodes_late: bool, is_one_removed: bool) {
+    fn restore(&mut self, are_nodes_late: bool, are_sealed: bool) {
         let Some((store, made_at)) = self.backup.clone() else { return };
         self.first.world.wait(Lifetime::from_secs(10));
         let mut second = self.second.take().unwrap_or_else(|| self.first.clone());
@@ -206,8 +206,8 @@ impl Worlds {
             Nodes::approve(&mut second);
             self.break_in(&mut second);
         }
-        self.nodes.return_entries(&mut second, is_one_removed);
-        if is_one_removed {
+        self.nodes.return_entries(&mut second, are_sealed);
+        if are_sealed {
             let kept = KeptTrust::default().with_revocations(withdrawn);
             self.lost.extend(
                 certus_ca::unconfirmed(&second.world.store, second.world.now(), &kept).unwrap().revocations,
@@ -398,10 +398,10 @@ impl Nodes {
         }
     }
 
-    fn return_entries(&self, cluster: &mut Cluster, is_removed: bool) {
+    fn return_entries(&self, cluster: &mut Cluster, are_sealed: bool) {
         let (reporter, by) = (node(1), cluster.world.keeper());
         let mut entries: Vec<&JournalEntry> = self.journal.values().collect();
-        entries.retain(|entry| is_removed || !matches!(entry.withdrawal, Withdrawal::Revocations { .. }));
+        entries.retain(|entry| are_sealed || !matches!(entry.withdrawal, Withdrawal::Revocations { .. }));
         entries.sort_by_key(|entry| entry.epoch);
         for entry in entries {
             let (entry, reporter, by) = (Box::new(entry.clone()), reporter.clone(), by.clone());

@@ -79,6 +79,7 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     }
     let mut state = restored.restore.filter(|_| approve.name.is_none());
     let mut plan = RestorePlan::of_reports(&restored.reports)?;
+    plan.returned = RestorePlan::of_reports(state.as_ref().map_or(&[], |state| &state.revoked))?.revocations;
     for issuer in &approve.distrust {
         plan.distrust(issuer, state.as_ref().map_or(&[], |state| &state.unlisted))?;
     }
@@ -100,7 +101,9 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     }
     context.terminal.report(&plan_report(&plan, state.as_ref(), approve.dry_run), || {
         let last = match (is_empty, approve.dry_run) {
-            (true, _) if !plan.skipped.is_empty() => "nothing else waits for this command",
+            (true, _) if !all_lines(&plan, state.as_ref()).is_empty() => {
+                "nothing else waits for this command"
+            }
             (true, _) => "nothing waits for this command",
             (false, true) => "dry run   nothing was changed",
             (false, false) => "approved  this is on record now",
@@ -179,12 +182,15 @@ fn confirm(context: &Context, approve: &Approve, lines: &str) -> Result<(), Diag
 
 fn plan_lines(plan: &RestorePlan) -> Vec<String> {
     let mut lines = Vec::new();
-    for (cert, ReportedRevocation { revocation, holder, reporters }) in &plan.revocations {
+    let returned = plan.returned.iter().map(|one| ("revoked", one));
+    for (label, (cert, ReportedRevocation { revocation, holder, reporters })) in
+        returned.chain(plan.revocations.iter().map(|one| ("revoke", one)))
+    {
         let holder = holder
             .as_deref()
             .map_or_else(|| "(a certificate from after the backup)".to_owned(), format::short_node);
         lines.push(format!(
-            "revoke    {holder}   {}   {}   {}",
+            "{label:<9} {holder}   {}   {}   {}",
             cert.serial,
             revocation.reason,
             reporters_text(reporters)
@@ -246,7 +252,7 @@ fn plan_report(plan: &RestorePlan, state: Option<&v1::RestoreState>, dry_run: bo
     Report {
         dry_run,
         restore: state.map(RestoreData::of),
-        revocations: plan.revocations.values().map(revocation).collect(),
+        revocations: plan.returned.values().chain(plan.revocations.values()).map(revocation).collect(),
         distrusted: plan.distrusted.iter().map(issuer).collect(),
         accepted: plan.accepted.iter().map(issuer).collect(),
         recorded: plan.recorded.iter().map(|one| cert(one, None)).collect(),

@@ -184,6 +184,15 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
         rule: node.rule.clone(),
     };
     let report = List { operators: found.iter().map(entry).collect() };
+    // Older managers lack the call, and hold nobody.
+    let restore = managers.restored().await.ok().and_then(|restored| restored.restore);
+    let held = restore.and_then(|state| {
+        if state.is_pending {
+            certus_client::view::restore::waits(&state)
+        } else {
+            certus_client::view::restore::held_admins(&state)
+        }
+    });
     context.terminal.report(&report, || {
         let rows = found.iter().map(|node| {
             let expires = node.newest.as_ref().map(|cert| format::at(cert.not_after).relative_to(now));
@@ -202,6 +211,7 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
             let advice = NodeState::of(node, now).advice(&node.identity)?;
             Some(format!("\nalert     {}: {advice}", format::short_node(&node.identity)))
         });
+        let alerts = alerts.chain(held.iter().map(|why| format!("\nheld      {}", why.message)));
         format!(
             "{}{}\n{}",
             table(&["ID", "GRANT", "EXPIRES", "STATE"], rows),

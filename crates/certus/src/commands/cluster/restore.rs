@@ -47,6 +47,9 @@ struct Report {
     took_ms: u64,
     /// Set if this user knows that the root was replaced after the backup.
     root_replaced: Option<RootReplaced>,
+    /// True if the backup's rotation was finished or undone later.
+    #[serde(skip)]
+    has_rotation_ended: bool,
     /// False if nodes kept no withdrawals yet when the backup was made.
     has_journal: bool,
     /// True if this user's certificate is in the backup; `None` without an identity of the cluster.
@@ -127,6 +130,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         effects: EffectReport::all(&restored.effects),
         backup: BackupData::of(&restored.backup),
         took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
+        has_rotation_ended: own.as_ref().is_some_and(|own| restored.has_rotation_ended(&own.bundle)),
         root_replaced: own.and_then(|own| restored.root_replaced(&own.bundle)),
     };
     context.terminal.report(&report, || {
@@ -200,13 +204,13 @@ fn steps(report: &Report, restored: &Restored) -> Vec<String> {
     steps.extend(why.map(|why| format!("certus cluster operators create --data-dir {dir}   {why}")));
     if report.root_replaced == Some(RootReplaced::NodesRefuse) {
         steps.push(
-            "certus cluster root rotate --compromised   before any node joins, if the root's key was stolen"
+            "certus cluster root rotate --compromised --yes   before any node joins, if the root's key was stolen"
                 .to_owned(),
         );
         steps.push("certus token create --id ID --replace   for each node that stays away. It reaches only those that have joined again".to_owned());
     }
     steps.push("certus approve --restored   shows what nodes know, and ends the suspension".to_owned());
-    if report.root_replaced.is_some() {
+    if report.root_replaced.is_some() && !report.has_rotation_ended {
         steps.push("certus cluster bundle --output ca.crt --force   for other programs: with only the later root they refuse the cluster".to_owned());
     }
     for other in &restored.other_managers {
@@ -249,10 +253,14 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
         let again = "when the other managers have joined: certus cluster root take-offline FILE";
         lines.push(format!("root key  online again; {again}"));
     }
-    lines.extend(report.root_replaced.map(|replaced| format!("root      {}", replaced_root_text(replaced))));
+    lines.extend(
+        report
+            .root_replaced
+            .map(|replaced| format!("root      {}", replaced_root_text(replaced, report.has_rotation_ended))),
+    );
     if let Some(root) = restored.roots.first().filter(|_| report.own_certificate.is_none() && !report.drill) {
         lines.push(format!(
-            "root      {}. If it was replaced as compromised after the backup, nodes refuse this manager: use a newer backup, or run certus cluster root rotate --compromised",
+            "root      {}. If it was replaced as compromised after the backup, nodes refuse this manager: use a newer backup, or run certus cluster root rotate --compromised --yes",
             root.key_hash().short()
         ));
     }
@@ -316,8 +324,12 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
     lines.join("\n") + &effects::lines(&affected)
 }
 
-fn replaced_root_text(replaced: RootReplaced) -> &'static str {
+fn replaced_root_text(replaced: RootReplaced, has_rotation_ended: bool) -> &'static str {
     match replaced {
+        RootReplaced::NodesFollow if has_rotation_ended => {
+            "the backup has a rotation that has ended since. If the status still shows it after the approval, end it as before: \
+             `certus cluster root rotate --finish`, or `--undo`"
+        }
         RootReplaced::NodesFollow => {
             "older than the last rotation: nodes trust it again when they reach this manager. To replace it again, \
              run `certus cluster root rotate`"

@@ -336,6 +336,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
             .chain(state.unlisted.iter().map(restore::unlisted));
         for (label, why) in alerts
             .map(|why| ("alert", why))
+            .chain(restore::held_admins(state).filter(|_| !state.is_pending).map(|why| ("held", why)))
             .chain(state.former.iter().map(|one| ("former", restore::former(one))))
         {
             line(label, why.message);

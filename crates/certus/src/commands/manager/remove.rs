@@ -138,25 +138,25 @@ fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_tok
         }
         (true, true) if is_root_in_token => {
             "an intruder could have the root's PKCS#11 token sign:\n          \
-             replace the root: certus cluster root rotate --compromised --new-root-key URI"
+             replace the root: certus cluster root rotate --compromised --yes --new-root-key URI"
         }
         _ if reply.removed_at.is_some() => {
             "it could decrypt the root's key, unless that was offline the whole time:\n          \
-             then replace the root: certus cluster root rotate --compromised"
+             then replace the root: certus cluster root rotate --compromised --yes"
         }
         (false, false) => "it could not decrypt the root's key, which is offline",
         (false, true) => {
             "it could not decrypt the root's key, which is offline, unless the intruder came\n          \
              before the key was taken offline, or the manager was off then. If in doubt:\n          \
-             certus cluster root rotate --compromised"
+             certus cluster root rotate --compromised --yes"
         }
         (true, true) => {
             "it could decrypt the root's key, which others may know now:\n          \
-             replace the root: certus cluster root rotate --compromised"
+             replace the root: certus cluster root rotate --compromised --yes"
         }
         (true, false) => {
             "it could decrypt the root's key: if others get its disk or a backup, they know the\n          \
-             key. Then replace the root: certus cluster root rotate --compromised"
+             key. Then replace the root: certus cluster root rotate --compromised --yes"
         }
     };
     let withdrawn = if compromised { withdrawn_text(reply) } else { String::new() };

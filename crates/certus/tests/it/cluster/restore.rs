@@ -311,8 +311,9 @@ fn i10_a_delivered_list_never_loses_a_revocation() {
     until("bob is listed before the approval", || is_listed(&world, "bob.crt"), || db.log());
     assert!(is_listed(&world, "ann.crt"));
 
-    // The worker is off at this approval, so no list of the manager has ann and bob.
+    // The worker is off at this approval, so no list of the manager has ann and bob. Like one of an older version, it has no journal.
     assert_eq!(db.end(), 0);
+    fs::remove_file(world.path("db/certs/worker-db/journal")).unwrap();
     let _manager = lose(&world, manager, &[]);
     world.line("approve --restored --yes").ok();
     world.line("cert revoke cat").ok();
@@ -506,4 +507,24 @@ fn i10_a_worker_from_after_the_backup_reports_its_revocations_before_it_is_recor
     waiting(&world, &[("recorded", 1), ("revocations", 1)]);
     world.line("approve --restored --yes").ok();
     waiting(&world, &[("recorded", 0), ("revocations", 0)]);
+}
+
+#[test]
+fn i10_a_rotation_that_was_undone_after_the_backup_is_named_with_the_command_that_undoes_it() {
+    let world = World::new();
+    let manager = world.manager();
+    let _web = worker(&world, "web", &world.manager_address(), "");
+    world.line("cluster root rotate").ok();
+    backup(&world);
+    world.line("cluster root rotate --undo").ok();
+    world.line("block add worker/nobody --wait").ok();
+    let said = restore(&world, &["--data-dir", "m9", "--dry-run"]).ok();
+    let said = said.stdout + &said.stderr;
+    assert!(said.contains("--undo") && !said.contains("cluster bundle"), "{said}");
+    let manager = lose(&world, manager, &[]);
+    let is_named =
+        || world.line("cluster status").stdout.contains("again: certus cluster root rotate --undo");
+    until("the status names the root", is_named, || manager.log());
+    world.line("cluster root rotate --undo").ok();
+    assert!(!world.line("cluster status").stdout.contains("trusted again"));
 }

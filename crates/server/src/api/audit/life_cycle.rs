@@ -25,6 +25,7 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
         LifeCycleEvent::OperatorsHeld { except } => {
             ("operators_held", except.iter().map(|one| ("except", one.to_string())).collect())
         }
+        LifeCycleEvent::AdminConfirmed { node } => ("admin_confirmed", vec![("node", node.to_string())]),
         LifeCycleEvent::DrillBegun => ("drill_begun", Vec::new()),
         LifeCycleEvent::IssuerEnded { issuer, distrusted } => (
             if *distrusted { "issuer_distrusted" } else { "issuer_retired" },

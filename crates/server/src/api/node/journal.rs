@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{JournalEntry, LifeCycleCommand, Refusal, Withdrawal, Witness, journal};
+use certus_ca::{JournalEntry, LifeCycleCommand, Refusal, Witness, journal};
 use certus_pki::{CertId, Diagnostic, Epoch, Explain, Sha256, SpiffeId, UnixTime, error_code};
 use certus_wire::{epoch, epoch_to_wire, v1};
 use tracing::warn;
@@ -63,14 +63,8 @@ pub(super) async fn take_back(
         return Ok(v1::ReturnJournalReply::default());
     }
     let (seal, by, now) = (seal(context)?, context.identity.clone(), context.state.now());
-    let entries = kept.entries.iter().filter_map(|sealed| seal.open_entry(sealed));
-    // This worker reports all of its revocations, not only the newest, and the approval records them.
-    recover(
-        context,
-        &node,
-        entries.filter(|entry| !matches!(entry.withdrawal, Withdrawal::Revocations { .. })).collect(),
-    )
-    .await?;
+    recover(context, &node, kept.entries.iter().filter_map(|sealed| seal.open_entry(sealed)).collect())
+        .await?;
     let (receipts, witness, ends, generation) = read(context, |view| {
         let mut receipts = Vec::new();
         for receipt in kept.receipts.iter().filter_map(|sealed| seal.open_receipt(sealed)) {
@@ -104,7 +98,7 @@ pub(super) async fn take_back(
 
 /// Answers the call `Bootstrap/ReturnJournal`. Without it, an admin whose removal was lost could silence the worker that knows.
 ///
-/// The caller is no witness, and only its sealed revocations count. It may have returned its other entries before its removal.
+/// The caller is no witness, and only its sealed revocations count.
 pub(in crate::api) async fn take_back_from_refused(
     context: &ManagerContext,
     request: v1::ReturnJournalRequest,
@@ -113,23 +107,16 @@ pub(in crate::api) async fn take_back_from_refused(
     let reached = epoch(kept.reached.as_ref());
     let restored = read(context, |view| {
         let restore = journal::last_restore(view)?.filter(|restore| !restore.is_drill);
-        Ok(restore.filter(|restore| reached.generation <= restore.generation))
+        let restore = restore.filter(|restore| reached.generation < restore.generation);
+        Ok(restore.zip(certus_ca::cluster(view)?))
     })?;
-    let (Some(restore), Ok(node)) = (restored, request.node.parse::<SpiffeId>()) else {
+    let (Some((restore, cluster)), Ok(node)) = (restored, request.node.parse::<SpiffeId>()) else {
         return Ok(v1::ReturnJournalReply::default());
     };
-    let seal = seal(context)?;
-    if kept.cluster != seal.id {
+    if !is_wanted(context, &kept).await? {
         return Ok(v1::ReturnJournalReply::default());
     }
-    // A manager that lags would check the tags with salts that a thief has.
-    if !context.state.catch_up().await {
-        return Err(StateError::Behind.explain());
-    }
-    let cluster = read(context, certus_ca::cluster)?;
-    let Some(to) = cluster.as_ref().map(|cluster| Recipient { node: &node, salts: cluster.salts() }) else {
-        return Ok(v1::ReturnJournalReply::default());
-    };
+    let (seal, to) = (seal(context)?, Recipient { node: &node, salts: cluster.salts() });
     let tagged = kept.entries.iter().filter(|sealed| seal.was_sent(sealed, to));
     let entries = tagged.filter_map(|sealed| seal.open_entry(sealed));
     recover(context, &node, entries.filter(|entry| entry.epoch.generation < restore.generation).collect())

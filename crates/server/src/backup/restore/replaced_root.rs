@@ -22,6 +22,11 @@ impl Restored {
         let epoch = Epoch { generation: self.backup.generation, revision: self.backup.revision };
         RootReplaced::find(own, epoch, &self.trusted, self.new_issuer, self.at)
     }
+
+    /// Returns true if the backup has an unfinished rotation, and an operator's bundle only one of its roots.
+    pub fn has_rotation_ended(&self, own: &Bundle) -> bool {
+        self.root_replaced(own).is_some() && own.roots().iter().all(|root| self.trusted.roots.contains(root))
+    }
 }
 
 impl RootReplaced {

@@ -20,6 +20,8 @@ pub(crate) struct RestoreData {
     known_until: Option<String>,
     /// False if nodes know none, or not all since the backup.
     known_since_backup: bool,
+    /// The time from which an earlier restore may have lost withdrawals.
+    earlier_gap_since: Option<String>,
     /// The lost withdrawals that came on record since the last approval.
     withdrawals: Vec<WithdrawalData>,
     /// The first workers that have returned no journal, while anything waits for them.
@@ -91,6 +93,7 @@ impl RestoreData {
             drill: state.is_drill,
             known_until: best.map(|best| format::rfc3339(best.heard_at.max(state.data_at))),
             known_since_backup: best.is_some_and(|best| best.is_complete),
+            earlier_gap_since: state.earlier_gap.map(format::rfc3339),
             withdrawals: state.first_recovered.iter().map(withdrawal).collect(),
             not_returned: state
                 .away
@@ -127,6 +130,10 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
             format!("{}, from a backup of {}", format::at(state.at), format::at(state.data_at)),
         ));
         lines.push(line(if state.witnesses.is_empty() { "unknown" } else { "known" }, knowledge(state)));
+        lines.extend(state.earlier_gap.map(|since| {
+            let gap = format!("the withdrawals from {} until an earlier restore, which still waited for workers. Repeat those too", format::at(since));
+            line("unknown", gap)
+        }));
     }
     let all = &state.first_recovered;
     for (place, one) in all.iter().enumerate() {
@@ -146,7 +153,7 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
         ));
         lines.push(line(
             "  to do",
-            format!("certus block list and certus cert list --revoked show them. Other changes stay, also removals: certus cluster audit --node {id}"),
+            format!("they are listed as withdrawn or revoked. Other changes stay, also removals: certus cluster audit --node {id}"),
         ));
     }
     lines
@@ -162,13 +169,13 @@ pub(super) fn left(state: &v1::RestoreState, revoked: &[String]) -> Vec<String> 
             "older",
             "",
             &state.without_journal,
-            ": no journal, because they or their managers were of an older version. They report only revocations and issuers",
+            ": no journal, because they or their managers were of an older version, or the file is lost. They report only revocations and issuers",
         ),
         (
             "away",
             "",
             &state.away,
-            ": their withdrawals come on record when they are back. Then run this again",
+            ": they may know of more withdrawals, which come on record when they are back. Then run this again",
         ),
     ];
     let groups =

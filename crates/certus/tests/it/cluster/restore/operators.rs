@@ -206,7 +206,7 @@ fn i10_admins_wait_for_the_workers_and_a_removed_worker_returns_its_revocations(
     let _stale = world.daemon(&["worker", "start", "--data-dir", "stale", "--config", "stale.yaml"]);
     let said = world.line("approve --restored --yes").ok().stdout;
     assert!(
-        said.contains("operators: cat (operate)\n") && said.contains("their removal: ann, bob\n"),
+        said.contains("operators: cat (operate)\n") && said.contains("its journal: ann, bob\n"),
         "{said}"
     );
     world.line("node remove web --yes --home cat").ok();
@@ -220,7 +220,7 @@ fn i10_admins_wait_for_the_workers_and_a_removed_worker_returns_its_revocations(
     let web = world.daemon(&["worker", "start", "--data-dir", "web", "--config", "web.yaml"]);
     let ask = || world.line("approve --restored --dry-run").ok().stdout;
     let is_back = |said: String| {
-        ["of early was revoked", "from after the backup was revoked", "ann was blocked"]
+        ["revoked   early", "revoked   (a certificate from after the backup)", "ann was blocked"]
             .iter()
             .all(|one| said.contains(one))
     };
@@ -231,7 +231,7 @@ fn i10_admins_wait_for_the_workers_and_a_removed_worker_returns_its_revocations(
 }
 
 #[test]
-fn i10_the_removal_of_a_worker_discards_none_of_the_revocations_that_it_has_reported() {
+fn i10_returned_revocations_outlast_their_worker_and_a_restart_of_the_manager() {
     let world = World::new();
     let manager = world.manager();
     let web = worker(&world, "web", &world.manager_address(), "");
@@ -240,7 +240,33 @@ fn i10_the_removal_of_a_worker_discards_none_of_the_revocations_that_it_has_repo
     world.line("cert revoke bob --wait").ok();
     let manager = lose(&world, manager, &[]);
     super::waiting(&world, &[("revocations", 1)]);
+    web.end_by(Signal::KILL);
+    manager.end_by(Signal::TERM);
+    let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
+    manager.ready(&world.path("m1"));
     world.line("node remove web --yes").ok();
-    let is_revoked = || world.line("cert list --revoked").ok().stdout.contains("bob");
-    until("bob is revoked again", is_revoked, || web.log() + &manager.log());
+    assert!(world.line("approve --restored --yes").ok().stdout.contains("revoked   bob"));
+    world.line("cert revoke bob.crt").failed(1, "CT-2214");
+}
+
+#[test]
+fn i10_a_recorded_key_gives_no_grant_to_the_key_that_it_has_replaced() {
+    let world = World::new();
+    let manager = world.manager();
+    admin(&world, "ann", &[]);
+    backup(&world);
+    token_for(&world, "op.token", &["--role", "client", "--grant", "admin", "--id", "ann", "--replace"]);
+    world.line(&format!("login {} --token-file op.token --home later", login_url(&world))).ok();
+    let _manager = lose(&world, manager, &[]);
+    world.line("approve --restored --yes").ok();
+    assert!(
+        ["cluster operators", "cluster status"]
+            .iter()
+            .all(|line| world.line(line).stdout.contains("only read"))
+    );
+    let said = world.line("node list --home later").stderr;
+    let key = &said.split("--key ").nth(1).unwrap()[..8];
+    world.line(&format!("approve --restored ann --grant admin --key {key} --yes")).ok();
+    world.line("token create --home later").ok();
+    world.line("token create --home ann").failed(1, "CT-4143");
 }
