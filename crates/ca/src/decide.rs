@@ -198,7 +198,7 @@ pub(crate) fn execute(
 }
 
 /// Returns true for a restore, and for the commands that put on record what it has lost. They withdraw nothing anew, unless they
-/// find misuse: then they write the entries themselves.
+/// find misuse or distrust an issuer: then they write the entries themselves.
 fn repeats_history(command: &Command) -> bool {
     use LifeCycleCommand::{BeginGeneration, ConfirmKept, RecordChain, RecoverWithdrawal};
     matches!(

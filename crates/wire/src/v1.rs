@@ -3225,7 +3225,7 @@ pub struct Sealed {
     pub not_after: i64,
     #[prost(bool, tag = "5")]
     pub is_own: bool,
-    /// Of an entry: a MAC of its data and of the node that got it. A manager that was removed as compromised cannot make one.
+    /// Of an entry: MACs of its data and of the node that got it. A manager that was removed as compromised cannot make the first.
     #[prost(bytes = "vec", tag = "6")]
     pub tag: ::prost::alloc::vec::Vec<u8>,
 }
@@ -3315,7 +3315,7 @@ pub struct RestoreState {
     /// The time from which an earlier restore may have lost withdrawals, if it still waited for workers.
     #[prost(int64, optional, tag = "22")]
     pub earlier_gap: ::core::option::Option<i64>,
-    /// The lost revocations that came on record from journals since the last approval. `recovered` does not count them.
+    /// The lost revocations and issuers that came on record from journals since the last approval. `recovered` counts the issuers.
     #[prost(message, repeated, tag = "23")]
     pub revoked: ::prost::alloc::vec::Vec<KeptReport>,
 }

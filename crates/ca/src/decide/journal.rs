@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_pki::{CertId, Epoch, NodeSubject, Revocation, Role, Sha256, SpiffeId, TokenId};
+use certus_pki::{
+    CertId, Epoch, IssuerRef, NodeId, NodeSubject, Revocation, Role, Sha256, SpiffeId, TokenId, UnixTime,
+};
 
 use super::{ChangeSet, Overlay, Write};
 use crate::format::Document;
@@ -20,8 +22,8 @@ use crate::store::{StoreError, Table, View};
 use crate::tables::{
     META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_ISSUER_END, META_JOURNAL_HEAD,
     META_LIFE_CYCLE, META_POLICY, META_ROLE_IN_SUBJECT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT,
-    META_SERVICE_TOKEN, META_SUSPENSION, META_TERMS, META_TOKEN_OPTIONS, META_WORKLOAD_RULE, decode, get,
-    key,
+    META_SERVICE_TOKEN, META_SUSPENSION, META_TERMS, META_TOKEN_OPTIONS, META_UNRECORDED_DISTRUSTED,
+    META_WORKLOAD_RULE, decode, get, key,
 };
 
 /// The rows that together hold the rights of one subject.
@@ -49,7 +51,9 @@ impl Rights {
             Table::Nodes if has(&key::role(Role::Client)) => Some(Rights::Grant(row.to_vec())),
             Table::Tokens => token(),
             Table::Roots => row.last_chunk().copied().map(Rights::RootEnded),
-            Table::Meta if has(META_ISSUER_END) => row.last_chunk().copied().map(Rights::Issuer),
+            Table::Meta if has(META_ISSUER_END) || has(META_UNRECORDED_DISTRUSTED) => {
+                row.last_chunk().copied().map(Rights::Issuer)
+            }
             Table::Meta if has(META_SUSPENSION) => Rights::of(
                 table,
                 row.get(META_SUSPENSION.len()..row.len().checked_sub(1 + size_of::<u64>())?)?,
@@ -132,9 +136,20 @@ impl Rights {
                     .map(|_| Withdrawal::RootEnded { root, is_stolen })
             }
             Rights::Issuer(issuer) => {
-                let issuer = Sha256::from_bytes(*issuer);
-                let end = get::<IssuerEnd>(view, Table::Meta, &key::issuer_end(&issuer))?;
-                end.filter(|end| end.distrusted).map(|_| Withdrawal::Issuer { issuer })
+                let key_hash = Sha256::from_bytes(*issuer);
+                let mut issuer = get(view, Table::Meta, &key::unrecorded_distrusted(&key_hash))?;
+                if get::<IssuerEnd>(view, Table::Meta, &key::issuer_end(&key_hash))?
+                    .is_some_and(|end| end.distrusted)
+                {
+                    let own = read::all_issuers(view, UnixTime::default())?
+                        .into_iter()
+                        .find(|own| own.key_hash == key_hash);
+                    issuer = Some(IssuerRef {
+                        key_hash,
+                        not_after: own.map(|own| own.not_after).unwrap_or_default(),
+                    });
+                }
+                issuer.map(|issuer| Withdrawal::Issuer { issuer })
             }
             Rights::Root => read::signing_root(view)?.map(|root| Withdrawal::Root { signing: root.key_hash }),
         })
@@ -226,6 +241,10 @@ pub(super) fn withdrawals(
         let withdrawal = match (rights.read(view)?, rights.read(&after)?) {
             (before, after) if before == after => None,
             (Some(before), None) => after_deletion(before),
+            (
+                Some(Withdrawal::AdmissionRule { name, left: Some(was) }),
+                Some(Withdrawal::AdmissionRule { left: Some(is), .. }),
+            ) if was.incidents == is.incidents && is_widened(change_set, &after, &name)? => None,
             (None, Some(new)) => {
                 // What is new takes nothing away, but it may cancel an entry.
                 let counts = matches!(
@@ -250,6 +269,12 @@ pub(super) fn withdrawals(
         .chain(revocations)
         .map(|withdrawal| JournalEntry { epoch, at, withdrawal })
         .collect())
+}
+
+/// Returns true if the command has taken nothing from an admission rule. An entry would remove the rule after a restore.
+fn is_widened(change_set: &ChangeSet<'_>, after: &dyn View, name: &NodeId) -> Result<bool, StoreError> {
+    let rules = read::admission_rule(change_set.view, name)?.zip(read::admission_rule(after, name)?);
+    Ok(rules.is_some_and(|(was, is)| is.rule.includes(&was.rule, &change_set.cluster)))
 }
 
 /// Adds the command's revocations to their ring buffer, and returns the slots that have changed.

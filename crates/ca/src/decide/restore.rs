@@ -75,6 +75,7 @@ fn enter_generation(
                 former,
                 witnesses: Vec::new(),
                 hold,
+                salted: None,
                 misused_by: Vec::new(),
             },
         };

@@ -8,6 +8,7 @@ mod invariants;
 mod join;
 mod journal;
 mod managers;
+mod misuse;
 mod policy;
 mod renew;
 mod restore;

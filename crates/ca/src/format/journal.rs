@@ -36,7 +36,7 @@ persist_struct! {
     JournalRow { entry, position, returned_by }
     JournalHead { bytes, complete_from, revocations }
     Receipt { node, cert, issued_at, not_after, origin, generation }
-    Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, hold, misused_by }
+    Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, hold, salted, misused_by }
     Hold { since, restored_by, awaited, earlier_gap, confirmed }
     Witness { node, heard_at, is_complete }
 }

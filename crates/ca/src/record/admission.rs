@@ -67,6 +67,17 @@ impl AdmissionRule {
         };
         self.lifetime.unwrap_or(usual).min(cluster.lifetime_of(self.role))
     }
+
+    /// Returns true if this rule plainly admits all that `other` does, and gives them no less.
+    pub(crate) fn includes(&self, other: &AdmissionRule, cluster: &ClusterState) -> bool {
+        let AdmissionRule { claims, token_lifetime_max, grant, names, lifetime, .. } = other.clone();
+        self.claims.iter().all(|claim| claims.contains(claim))
+            && names.iter().all(|name| self.names.contains(name))
+            && self.token_lifetime_max >= token_lifetime_max
+            && self.grant >= grant
+            && self.lifetime_in(cluster) >= other.lifetime_in(cluster)
+            && *other == AdmissionRule { claims, token_lifetime_max, grant, names, lifetime, ..self.clone() }
+    }
 }
 
 /// A rule on record.

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use certus_pki::{
-    CertId, Epoch, Grant, Lifetime, NodeId, Revocation, San, Sha256, SpiffeId, TokenId, UnixTime,
+    CertId, Epoch, Grant, IssuerRef, Lifetime, NodeId, Revocation, San, Sha256, SpiffeId, TokenId, UnixTime,
 };
 
 use super::{AccountId, Admission, Block, BlockTarget, IpRange, Terms, TokenRecord};
@@ -94,8 +94,8 @@ pub enum Withdrawal {
     },
     /// An issuer was distrusted.
     Issuer {
-        /// The issuer's key.
-        issuer: Sha256,
+        /// The issuer.
+        issuer: IssuerRef,
     },
     /// Certificates of any kind were revoked. The newest revocations fill a ring buffer, so that they displace no other entry.
     Revocations {
@@ -125,7 +125,7 @@ impl Withdrawal {
             Withdrawal::AdoptedCa { .. } => "adopted CA".to_owned(),
             Withdrawal::Root { .. } => "root".to_owned(),
             Withdrawal::RootEnded { root, .. } => format!("root {root}"),
-            Withdrawal::Issuer { issuer } => format!("issuer {issuer}"),
+            Withdrawal::Issuer { issuer } => format!("issuer {}", issuer.key_hash),
             Withdrawal::Revocations { slot, .. } => format!("revocations {slot}"),
         };
         Sha256::of(name.as_bytes())
@@ -138,8 +138,9 @@ impl fmt::Display for Withdrawal {
             None => ended.to_owned(),
             Some(left) if left.incidents.is_empty() => changed.to_owned(),
             Some(left) => {
-                let names: Vec<&str> = left.incidents.iter().map(|(name, _)| name.as_str()).collect();
-                format!("was suspended after the compromise of {}", names.join(" and "))
+                let mut names: Vec<&str> = left.incidents.iter().map(|(name, _)| name.as_str()).collect();
+                names.dedup();
+                format!("was suspended after a compromise or misuse of {}", names.join(" and "))
             }
         };
         match self {
@@ -176,7 +177,9 @@ impl fmt::Display for Withdrawal {
             Withdrawal::RootEnded { root, .. } => {
                 write!(f, "the trust in the root {} was ended", root.short())
             }
-            Withdrawal::Issuer { issuer } => write!(f, "the issuer {} was distrusted", issuer.short()),
+            Withdrawal::Issuer { issuer } => {
+                write!(f, "the issuer {} was distrusted", issuer.key_hash.short())
+            }
             Withdrawal::Revocations { revocations, .. } => {
                 let serials: Vec<String> =
                     revocations.iter().map(|one| one.cert.serial.to_string()).collect();
@@ -197,7 +200,7 @@ pub struct Remainder {
 }
 
 /// What a token gives to the holders that it has admitted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Allowance {
     /// Its terms.
     pub terms: Terms,
@@ -304,6 +307,8 @@ pub struct Restore {
     pub witnesses: Vec<Witness>,
     /// The operators that wait; `None` after a drill, and for a backup without a journal.
     pub hold: Option<Hold>,
+    /// The time at which a returned entry first added a salt, and the number of salts before that.
+    pub salted: Option<(UnixTime, u64)>,
     /// The operators who have made changes with rights that were withdrawn, since the last approval, and the present managers
     /// that have joined by those rights.
     pub misused_by: Vec<SpiffeId>,
@@ -346,6 +351,14 @@ impl Restore {
     /// Returns true if a worker's journal reaches back to the backup.
     fn has_complete_witness(&self) -> bool {
         self.witnesses.iter().any(|witness| witness.is_complete)
+    }
+
+    /// Returns the salts with which a refused worker's entries are checked. The entry for a theft adds one, and the worker
+    /// has a minute to return its other entries. Until then, the thief could forge entries anyway.
+    pub fn salts_for_tags<'a>(&self, salts: &'a [Sha256], now: UnixTime) -> Vec<&'a [Sha256]> {
+        let former = self.salted.filter(|(at, _)| now <= at.plus(Lifetime::from_minutes(1)));
+        let former = former.and_then(|(_, count)| salts.get(..usize::try_from(count).ok()?));
+        [salts].into_iter().chain(former).collect()
     }
 
     /// Returns the hold while it is in force, at least for admins.

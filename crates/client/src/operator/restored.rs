@@ -21,6 +21,8 @@ pub struct RestorePlan {
     pub revocations: BTreeMap<CertId, ReportedRevocation>,
     /// The revocations that are on record again already, from the workers' journals.
     pub returned: BTreeMap<CertId, ReportedRevocation>,
+    /// The issuers that are distrusted again already.
+    pub returned_issuers: BTreeMap<IssuerRef, Reporters>,
     /// The issuers to distrust.
     pub distrusted: BTreeMap<IssuerRef, Reporters>,
     /// The issuers that nodes accept, and that are not on record.

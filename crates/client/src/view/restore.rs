@@ -20,7 +20,7 @@ pub fn waits(restore: &v1::RestoreState) -> Option<Diagnostic> {
         }
         (false, 0) => return None,
         (false, recovered) => format!(
-            "nodes have returned {} that the managers had lost, in force again",
+            "nodes have returned what the managers had lost: {} in force again",
             count(recovered, "withdrawal")
         ),
     };
@@ -44,7 +44,12 @@ pub fn held_admins(restore: &v1::RestoreState) -> Option<Diagnostic> {
         .collect();
     let why = match restore.earlier_gap {
         Some(_) => "until they are confirmed, because an earlier restore may have lost their removal",
-        None => "until they are confirmed or every worker has returned its journal",
+        None if some(&restore.away).is_some() => {
+            "until they are confirmed, or the workers' journals cover all the time since the backup"
+        }
+        None => {
+            "until they are confirmed, because the workers' journals may not cover all the time since the backup"
+        }
     };
     let message = format!("these admins only read, {why}: {}", who.join(", and "));
     let hint = format!(

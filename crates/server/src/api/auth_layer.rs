@@ -199,6 +199,7 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
                 }
                 if let Some(authorise::Requirement::Grant(needed)) = authorise::requirement(call)
                     && needed > Grant::Read
+                    && unknown.is_none()
                     && let Some(record) = record.as_ref().filter(|record| record.grant >= needed)
                     && let Some(why) = restored::hold_on(view, context, record, &peer.peer.cert)?
                 {

@@ -181,7 +181,8 @@ pub(super) fn hold_on(
     ))))
 }
 
-/// Returns what nodes have returned since the last approval: the revocations, and the other entries. Leaves out what another
+/// Returns what nodes have returned since the last approval: the revocations and issuers as reports, and the entries for all but revocations.
+/// Leaves out what another
 /// entry implies.
 fn recovered(
     view: &dyn View,
@@ -204,7 +205,9 @@ fn recovered(
             Withdrawal::Keys { node } if blocked.contains(node) => {}
             Withdrawal::Revocations { revocations, .. } => {
                 let (mut new, mut holders) = (Vec::new(), Vec::new());
-                for one in revocations {
+                // An entry of this generation follows from misuse, and shares its slot with earlier revocations.
+                let is_lost = entry.epoch.generation < restore.generation;
+                for one in revocations.iter().filter(|one| is_lost || one.at == entry.at) {
                     let is_new =
                         certus_ca::revocation(view, &one.cert)?.is_some_and(|own| restore.at <= own.at);
                     let is_implied = certus_ca::cert(view, &one.cert)?
@@ -218,8 +221,13 @@ fn recovered(
                 reports.extend((!holders.is_empty()).then(|| v1::KeptReport {
                     kept,
                     holders,
-                    nodes: vec![reporter.to_string()],
+                    nodes: is_lost.then(|| reporter.to_string()).into_iter().collect(),
                 }));
+            }
+            Withdrawal::Issuer { issuer } => {
+                let kept = Some(kept_to_wire(&KeptTrust::default().with_distrusted(vec![*issuer])));
+                reports.push(v1::KeptReport { kept, holders: Vec::new(), nodes: vec![reporter.to_string()] });
+                others.push(entry.clone());
             }
             _ => others.push(entry.clone()),
         }
@@ -242,7 +250,7 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
             Some(format!("it was allowed again since the restore; if that is wrong: certus workload forbid {workload}"))
         }
         Withdrawal::AdmissionRule { name, left: Some(left) } if left.incidents.is_empty() => {
-            Some(format!("its former version is removed; add the current one: certus admit add {name} …"))
+            Some(format!("its former version is removed, and who has got a certificate by it since the restore is revoked. Add the current one, and start those nodes again: certus admit add {name} …"))
         }
         Withdrawal::AdmissionRule { left: Some(_), .. } => Some("after a check: certus admit confirm --unchanged-since TIME".to_owned()),
         Withdrawal::WorkloadRule { left: Some(_), .. } => Some("after a check: certus workload confirm --unchanged-since TIME".to_owned()),

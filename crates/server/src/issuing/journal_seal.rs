@@ -13,6 +13,8 @@ use crate::keys::{KeysError, ManagerDir};
 const PADDED_TO: usize = 64;
 /// The length of a slot, of a tag, and of the cluster's id.
 const ID_BYTES: usize = 16;
+/// The tags of one entry: for the present salts, and for those before each of the last thefts.
+const TAGS_MAX: usize = 4;
 
 /// The node that an entry is for, and the cluster's [salts](certus_ca::ClusterState::salts).
 #[derive(Clone, Copy)]
@@ -45,13 +47,12 @@ impl JournalSeal {
             [&entry.withdrawal.subject().as_bytes()[..], &entry.epoch.generation.to_be_bytes()].concat();
         let epoch = Some(epoch_to_wire(entry.epoch));
         let data = self.seal(encode_entry(entry))?;
-        Ok(v1::Sealed {
-            slot: self.slot(&subject)?,
-            epoch,
-            tag: self.tag(&data, to)?,
-            data,
-            ..v1::Sealed::default()
-        })
+        // A backup may be older than the last thefts, and lack their salts.
+        let mut tag = Vec::new();
+        for count in (0..=to.salts.len()).rev().take(TAGS_MAX) {
+            tag.extend(self.tag(&data, Recipient { salts: &to.salts[..count], ..to })?);
+        }
+        Ok(v1::Sealed { slot: self.slot(&subject)?, epoch, tag, data, ..v1::Sealed::default() })
     }
 
     pub(crate) fn receipt(&self, receipt: &Receipt) -> Result<v1::Sealed, KeysError> {
@@ -70,10 +71,13 @@ impl JournalSeal {
         decode_entry(&self.open(&sealed.data)?).ok()
     }
 
-    /// Returns true if a manager with these salts has sent the entry to this node. The seal needs only the cluster key, which
+    /// Returns true if a manager that knew these salts has sent the entry to this node. The seal needs only the cluster key, which
     /// the thief of a removed manager has too.
     pub(crate) fn was_sent(&self, sealed: &v1::Sealed, to: Recipient<'_>) -> bool {
-        self.tag(&sealed.data, to).is_ok_and(|tag| verify_slices_are_equal(&tag, &sealed.tag).is_ok())
+        let is_among = |own: Vec<u8>| {
+            sealed.tag.chunks(ID_BYTES).take(TAGS_MAX).any(|tag| verify_slices_are_equal(&own, tag).is_ok())
+        };
+        self.tag(&sealed.data, to).is_ok_and(is_among)
     }
 
     fn tag(&self, data: &[u8], Recipient { node, salts }: Recipient<'_>) -> Result<Vec<u8>, KeysError> {
@@ -131,6 +135,8 @@ mod tests {
         assert!(own.was_sent(&sealed, to) && !other.was_sent(&sealed, to));
         assert!(!own.was_sent(&sealed, Recipient { node: &db, ..to }));
         assert!(!own.was_sent(&sealed, Recipient { salts: &[Sha256::of(b"after a theft")], ..to }));
+        let later = own.entry(&ann, Recipient { salts: &[Sha256::of(b"after the backup")], ..to }).unwrap();
+        assert!(own.was_sent(&later, to));
         assert_eq!(own.open_entry(&sealed), Some(ann.clone()));
         assert!(!sealed.data.windows(3).any(|part| part == b"ann"));
         assert_eq!(sealed.data.len(), own.entry(&entry("annabel@example.org", 0), to).unwrap().data.len());

@@ -1,13 +1,13 @@
-//! Lowers the names and terms of a token to those that a journal entry or a receipt has.
+//! Lowers the names and terms of a token to those that a journal entry, a receipt or the audit log has.
 
 use certus_pki::alt_name::is_for;
-use certus_pki::{Lifetime, Role, San};
+use certus_pki::{Certificate, Lifetime, Role, San, TokenId};
 
 use super::terms;
-use crate::decide::ChangeSet;
+use crate::decide::{ChangeSet, journal, withdraw};
 use crate::plan::Abort;
-use crate::read::AnyToken;
-use crate::record::{Allowance, Terms, TokenName};
+use crate::read::{self, AnyToken};
+use crate::record::{Allowance, CertRecord, Event, LifeCycleEvent, Terms, TokenName, TokenRecord};
 
 /// Lowers what `token` gives, which is `own`, to each of `limits`. Returns what it gives then.
 pub(super) fn narrow(
@@ -27,6 +27,49 @@ pub(super) fn narrow(
         terms::write_terms(change_set, token, &left.terms, &left.names, ranges)?;
     }
     Ok(left)
+}
+
+/// Revokes a token for nodes, and lowers it to what it gave `before` a change without the right. Revokes the workers that have a
+/// certificate with a name from that change.
+pub(super) fn undo_change(
+    change_set: &mut ChangeSet<'_>,
+    id: &TokenId,
+    before: &Allowance,
+) -> Result<(), Abort> {
+    let (view, at) = (change_set.view, change_set.at);
+    let Some(token) = read::token(view, id)? else { return Ok(()) };
+    let token = AnyToken::Node(TokenRecord { revoked_at: token.revoked_at.or(Some(at)), ..token });
+    let own = journal::allowance(view, token.clone())?;
+    let left = narrow(change_set, token, own.clone(), std::slice::from_ref(before))?;
+    let is_lost = |name: &San| own.names.contains(name) && !left.names.contains(name);
+    let has_lost_name =
+        |cert: &CertRecord| Certificate::from_der(&cert.der).is_ok_and(|leaf| leaf.sans.iter().any(is_lost));
+    let mut named = Vec::new();
+    for worker in read::active_of_role(view, Role::Worker)? {
+        if worker.admitted_by == Some(*id)
+            && !change_set.revoked_nodes.contains(&worker.identity)
+            && read::live_certs(view, &worker.identity, at)?.iter().any(has_lost_name)
+        {
+            named.push(worker);
+        }
+    }
+    withdraw::nodes_without_blame(change_set, &named)
+}
+
+/// Returns the token that an event creates or changes, and at least what it gives then.
+pub(super) fn of_event(event: &Event) -> Option<(TokenId, Allowance)> {
+    let (token, terms, names) = match event {
+        Event::TokenCreated { token, .. } => (token, Terms::default(), &[][..]),
+        Event::LifeCycle(LifeCycleEvent::TokenCreated { token, names, .. }) => {
+            (token, Terms::default(), &names[..])
+        }
+        Event::LifeCycle(
+            LifeCycleEvent::TermsChanged { token, terms, names }
+            | LifeCycleEvent::TermsAndRangesChanged { token, terms, names, .. },
+        ) => (token, terms.clone(), &names[..]),
+        _ => return None,
+    };
+    Some((*token, Allowance { terms, names: names.to_vec(), ranges: Vec::new() }))
 }
 
 /// Returns what both give. `usual` is the lifetime without terms.

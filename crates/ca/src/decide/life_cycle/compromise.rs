@@ -1,17 +1,17 @@
 //! Responds to a compromised manager or operator, and confirms what was suspended then.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use certus_pki::{CertId, Grant, NodeId, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
 
-use super::rules;
+use super::{allowance, rules};
 use crate::decide::incident::{self, Confirmation};
 use crate::decide::{ChangeSet, block, manager, withdraw, withdrawal_rows};
 use crate::plan::{Abort, existing_account, require_grant};
 use crate::read::{self, Credential, each_change};
 use crate::record::{
-    AccountId, Block, BlockTarget, Compromise, Event, LifeCycleEvent, NodeRecord, NodeState, ServiceEvent,
-    ServiceHolder, Suspendable,
+    AccountId, Allowance, Block, BlockTarget, Compromise, Event, LifeCycleEvent, NodeRecord, NodeState,
+    ServiceEvent, ServiceHolder, Suspendable,
 };
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
@@ -102,6 +102,9 @@ pub(super) fn withdraw_delegated(
     traces.withdraw_nodes(change_set, Some(node).filter(|_| !traces.has_readmitted_herself), roles)?;
     traces.withdraw_rights(change_set, node, since)?;
     traces.revoke_service_certs(change_set, since)?;
+    for (token, before) in &traces.changed_tokens {
+        allowance::undo_change(change_set, token, before)?;
+    }
     let members = read::managers(change_set.view)?.into_iter().filter(|manager| manager.removed_at.is_none());
     Ok(members.map(|manager| manager.node).filter(|manager| traces.nodes.contains(manager)).collect())
 }
@@ -114,6 +117,8 @@ struct Traces {
     /// True if the operator's own id was admitted anew in one of these ways.
     has_readmitted_herself: bool,
     tokens: BTreeSet<TokenId>,
+    /// The tokens whose names or terms they have changed, with what each gave before.
+    changed_tokens: BTreeMap<TokenId, Allowance>,
     accounts: BTreeSet<AccountId>,
     /// True if one of these operators confirmed accounts by their time.
     confirmed_all: bool,
@@ -208,10 +213,17 @@ impl Traces {
     ) -> Result<Traces, StoreError> {
         let with_workers = left.is_some_and(|left| left < Grant::Operate);
         let mut traces = Traces { nodes: BTreeSet::from([operator.clone()]), ..Traces::default() };
-        let mut addresses = BTreeSet::new();
+        let (mut addresses, mut allowances) = (BTreeSet::new(), BTreeMap::new());
         each_change(view, |record| {
             let is_theirs = since <= record.at
                 && record.by.is_some_and(|by| by.role == Role::Client && traces.nodes.contains(&by));
+            if let Some((token, gives)) = allowance::of_event(&record.event) {
+                // Nothing is known of a token that a receipt has put on record.
+                let before = allowances.insert(token, gives).unwrap_or_default();
+                if is_theirs && with_workers {
+                    traces.changed_tokens.entry(token).or_insert(before);
+                }
+            }
             let has_let_back =
                 |target: BlockTarget| traces.ended_blocks.iter().any(|block| block.target == target);
             match record.event {

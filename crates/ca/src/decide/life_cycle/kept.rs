@@ -19,6 +19,17 @@ pub(super) fn confirm(
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
+    distrust(change_set, distrusted)?;
+    revoke(change_set, revocations, Some(by))?;
+    // The admin may have chosen these issuers herself.
+    if change_set.incident.is_some() || !distrusted.is_empty() {
+        journal::note_withdrawals(change_set)?;
+    }
+    Ok(())
+}
+
+/// Distrusts issuers, also those that are not on record. Only a removal ends that of a present manager.
+pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef]) -> Result<(), Abort> {
     let kept = KeptTrust::default().with_distrusted(distrusted.to_vec());
     let kept = plan::unconfirmed(change_set.view, change_set.at, &kept)?;
     // Nodes report only the issuers that sign node certificates. A thief of one has all keys of that manager.
@@ -33,10 +44,6 @@ pub(super) fn confirm(
     for issuer in kept.distrusted.iter().filter(|issuer| !ended.contains(&issuer.key_hash)) {
         change_set.put(Table::Meta, key::unrecorded_distrusted(&issuer.key_hash), issuer);
         change_set.change(Change::IssuerRemoved(issuer.key_hash));
-    }
-    revoke(change_set, revocations, Some(by))?;
-    if change_set.incident.is_some() {
-        journal::note_withdrawals(change_set)?;
     }
     Ok(())
 }

@@ -6,16 +6,16 @@ use certus_pki::{Grant, Lifetime, NodeId, NodeSubject, Reason, Role, Sha256, Spi
 
 use super::allowance::narrow;
 use super::misuse::{admitted_by, ids_of, undo_changes};
-use super::{kept, rules, terms};
+use super::{kept, restored, rules, terms};
 use crate::command::Settings;
 use crate::decide::service::workloads;
 use crate::decide::{ChangeSet, adopt, block, incident, journal, root_rotation, withdraw};
 use crate::plan::Abort;
-use crate::read::{self, AnyToken, Credential, IssuerState, Permit};
+use crate::read::{self, AnyToken, Credential, Permit};
 use crate::record::meta::ClusterConstants;
 use crate::record::{
     AccountId, AdmissionRule, Allowance, Block, BlockTarget, CertRecord, IssueReason, JournalEntry,
-    NodeRecord, NodeState, Policy, Remainder, RuleId, ServiceAccount, ServiceCert, ServiceHolder,
+    NodeRecord, NodeState, Policy, Remainder, Restore, RuleId, ServiceAccount, ServiceCert, ServiceHolder,
     ServiceToken, TokenName, TokenRecord, Withdrawal,
 };
 use crate::refusal::Refusal;
@@ -76,10 +76,7 @@ pub(super) fn withdrawal(
         Withdrawal::Issuer { issuer } => {
             // The entry for its manager's block is gone if the id has joined again.
             replace_secrets(change_set, salt)?;
-            // Only a removal ends the issuer of a present manager.
-            withdraw::issuers(change_set, |own| {
-                own.key_hash == *issuer && matches!(own.state, IssuerState::Retiring { .. })
-            })?;
+            kept::distrust(change_set, &[*issuer])?;
         }
         Withdrawal::RootEnded { root, .. } => match read::root_rotation(view)? {
             Some(rotation) if rotation.replaced == Some(*root) => {
@@ -116,6 +113,12 @@ pub(super) fn withdrawal(
 
 /// Adds a salt: the thief of a manager can derive every secret of the salts so far, and open the backups.
 fn replace_secrets(change_set: &mut ChangeSet<'_>, salt: Sha256) -> Result<(), Abort> {
+    if let Some(restore) =
+        read::journal::last_restore(change_set.view)?.filter(|restore| restore.salted.is_none())
+    {
+        let salted = Some((change_set.at, change_set.cluster.salts().len() as u64));
+        restored::put_restore(change_set, &Restore { salted, ..restore });
+    }
     change_set.change_life_cycle(|state| state.salts.push(salt));
     withdraw::backups(change_set)
 }

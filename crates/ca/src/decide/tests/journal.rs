@@ -1,7 +1,7 @@
 //! The journal of withdrawals: its bound, what cancels an entry, the suspension, and the kinds that the two worlds of
 //! `tests/life_cycle/withdrawal/restore.rs` do not have.
 
-use certus_pki::{CertId, Grant, Lifetime, Reason, Revocation, Role, Serial, Signer, error_code};
+use certus_pki::{CertId, Grant, IssuerRef, Lifetime, Reason, Revocation, Role, Serial, Signer, error_code};
 
 use super::adopt::OldCa;
 use super::restored::{record, restore};
@@ -14,7 +14,7 @@ use crate::store::{MemStore, Store};
 use crate::tests::{World, identity, key, manager, operator, settings, worker};
 use crate::{
     AccountChange, AdmissionRule, BeginGeneration, BlockTarget, Command, CreateServiceToken, CreateToken,
-    JoinRequest, JournalEntry, LifeCycleCommand, NodeState, Outcome, Policy, Refusal, Reply, RuleRefusal,
+    JoinRequest, JournalEntry, LifeCycleCommand, Outcome, Policy, Refusal, Reply, RuleRefusal,
     ServiceCommand, ServiceReply, Settings, Target, read,
 };
 
@@ -23,7 +23,7 @@ pub(super) fn run(world: &mut World, command: impl Into<Command>) -> Reply {
     world.apply(&command.into()).unwrap()
 }
 
-fn block(target: BlockTarget) -> LifeCycleCommand {
+pub(super) fn block(target: BlockTarget) -> LifeCycleCommand {
     LifeCycleCommand::Block {
         target,
         reason: Reason::PrivilegeWithdrawn,
@@ -119,35 +119,6 @@ fn i10_a_change_after_the_restore_cancels_no_lost_withdrawal() {
         None,
         "its former text admits more"
     );
-}
-
-#[test]
-fn i10_a_removed_admin_loses_what_she_has_made_since_the_restore() {
-    let mut world = world();
-    world.admin(1, "ann");
-    let (ann, add) = (identity(Role::Client, "ann"), |name| LifeCycleCommand::SetRule {
-        rule: rule(name, Role::Client, Grant::Admin),
-        replace: false,
-        by: identity(Role::Client, "ann"),
-    });
-    run(&mut world, add("earlier"));
-    let backup = world.store.clone();
-    run(
-        &mut world,
-        Command::Revoke {
-            target: Target::Node(ann.clone()),
-            reason: Reason::PrivilegeWithdrawn,
-            by: operator(),
-        },
-    );
-    let kept = lose(&mut world, &backup);
-    run(&mut world, LifeCycleCommand::ApproveRestore { by: ann.clone() });
-    run(&mut world, add("backdoor"));
-    let eve = join(&mut world, "backdoor", "eve").unwrap().node;
-    give_back(&mut world, &kept);
-    assert_eq!([ann, eve].map(|node| read::grant_of(&world.store, &node).unwrap()), [Grant::None; 2]);
-    assert!(join(&mut world, "backdoor", "eve").is_err());
-    join(&mut world, "earlier", "bob").unwrap();
 }
 
 #[test]
@@ -254,38 +225,6 @@ fn i6_a_full_journal_drops_its_oldest_entries_and_says_so() {
 }
 
 #[test]
-fn i10_a_confirmed_revocation_withdraws_what_the_operator_has_made_since_the_restore() {
-    let mut world = world();
-    world.admin(1, "ann");
-    let ann = identity(Role::Client, "ann");
-    let cert = read::latest_cert(&world.store, &ann).unwrap().unwrap();
-    let revocation = Revocation {
-        cert: cert.cert,
-        at: world.now,
-        reason: Reason::PrivilegeWithdrawn,
-        not_after: cert.not_after,
-    };
-    restore(&mut world);
-    world
-        .create(CreateToken { role: Role::Client, grant: Grant::Admin, by: ann.clone(), ..world.token(2) })
-        .unwrap();
-    let successor = JoinRequest { role: Role::Client, ..world.request(2, "ann2", &key()) };
-    let join = world.admit(&successor).unwrap();
-    world.apply(&join).unwrap();
-    run(
-        &mut world,
-        LifeCycleCommand::ConfirmKept {
-            revocations: vec![revocation],
-            distrusted: Vec::new(),
-            by: operator(),
-        },
-    );
-    let successor = read::node(&world.store, &identity(Role::Client, "ann2")).unwrap().unwrap();
-    assert_ne!(successor.state, NodeState::Active);
-    assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, [ann]);
-}
-
-#[test]
 fn i10_a_recovery_before_the_approval_keeps_the_hold_and_the_time_of_the_backup() {
     let mut world = world();
     restore(&mut world);
@@ -308,11 +247,40 @@ fn i10_a_distrusted_issuer_replaces_the_secrets_also_if_its_manager_has_joined_a
     let mut world = world();
     let mut epoch = read::epoch(&world.store).unwrap();
     epoch.revision += 1;
-    let withdrawal = crate::Withdrawal::Issuer { issuer: key().public_key().hash() };
-    let entry = JournalEntry { epoch, at: world.now, withdrawal };
+    let issuer =
+        IssuerRef { key_hash: key().public_key().hash(), not_after: world.now.plus(Lifetime::from_days(9)) };
+    let entry = JournalEntry { epoch, at: world.now, withdrawal: crate::Withdrawal::Issuer { issuer } };
     restore(&mut world);
     give_back(&mut world, &[entry.clone(), entry]);
-    assert_eq!(read::cluster(&world.store).unwrap().unwrap().salts().len(), 1);
+    assert_eq!(read::unrecorded_distrusted(&world.store, world.now).unwrap(), [issuer]);
+    let (cluster, restore) = (
+        read::cluster(&world.store).unwrap().unwrap(),
+        journal::last_restore(&world.store).unwrap().unwrap(),
+    );
+    let accepted = |secs| -> Vec<usize> {
+        restore
+            .salts_for_tags(cluster.salts(), world.now.plus(Lifetime::from_secs(secs)))
+            .iter()
+            .map(|salts| salts.len())
+            .collect()
+    };
+    assert_eq!([accepted(60), accepted(61)], [vec![1, 0], vec![1]]);
+}
+
+#[test]
+fn i10_an_issuer_that_an_admin_distrusts_after_a_restore_outlasts_the_next_one() {
+    let mut world = world();
+    let backup = world.store.clone();
+    restore(&mut world);
+    let issuer =
+        IssuerRef { key_hash: key().public_key().hash(), not_after: world.now.plus(Lifetime::from_days(9)) };
+    run(
+        &mut world,
+        LifeCycleCommand::ConfirmKept { revocations: Vec::new(), distrusted: vec![issuer], by: operator() },
+    );
+    let kept = lose(&mut world, &backup);
+    give_back(&mut world, &kept);
+    assert_eq!(read::unrecorded_distrusted(&world.store, world.now).unwrap(), [issuer]);
 }
 
 /// Lets `by` admit the admin `id`, also in place of a present one.
@@ -329,165 +297,6 @@ pub(super) fn admit_admin(world: &mut World, secret: u8, by: &str, id: &str) {
     world.create(token).unwrap();
     let join = world.admit(&JoinRequest { role: Role::Client, ..world.request(secret, id, &key()) }).unwrap();
     world.apply(&join).unwrap();
-}
-
-#[test]
-fn i10_no_change_of_her_own_record_hides_what_an_operator_has_delegated() {
-    let client = |id: &str| identity(Role::Client, id);
-    let remove = |id: &str, by| Command::Revoke {
-        target: Target::Node(client(id)),
-        reason: Reason::PrivilegeWithdrawn,
-        by,
-    };
-    let grant = |id: &str, grant, by| Command::SetGrant { node: client(id), grant, by };
-    let withdrawals = [
-        remove("ann", operator()),
-        grant("ann", Grant::Read, operator()),
-        grant("ann", Grant::Operate, operator()),
-    ];
-    for withdrawal in withdrawals {
-        for cover in ["none", "removes", "lowers", "replaces", "is removed", "is replaced"] {
-            let mut world = world();
-            world.admin(1, "ann");
-            let backup = world.store.clone();
-            run(&mut world, withdrawal.clone());
-            let kept = lose(&mut world, &backup);
-            approve(&mut world);
-            admit_admin(&mut world, 2, "ann", "ann2");
-            match cover {
-                "removes" => drop(run(&mut world, remove("ann", client("ann")))),
-                "lowers" => drop(run(&mut world, grant("ann", Grant::Read, client("ann2")))),
-                "replaces" => admit_admin(&mut world, 3, "ann", "ann"),
-                "is removed" => drop(run(&mut world, remove("ann", operator()))),
-                "is replaced" => admit_admin(&mut world, 3, "ann2", "ann"),
-                _ => {}
-            }
-            give_back(&mut world, &kept);
-            let [ann, ann2] = ["ann", "ann2"].map(|id| read::grant_of(&world.store, &client(id)).unwrap());
-            assert!(ann < Grant::Admin && ann2 == Grant::None, "{cover}: {ann}, {ann2}, {withdrawal:?}");
-            assert_eq!(
-                journal::last_restore(&world.store).unwrap().unwrap().misused_by,
-                [client("ann")],
-                "{cover}"
-            );
-        }
-    }
-}
-
-#[test]
-fn an_operator_who_has_kept_to_her_lowered_grant_or_was_admitted_anew_is_not_blamed() {
-    let (mut world, ann) = (world(), identity(Role::Client, "ann"));
-    world.admin(1, "ann");
-    world.admin(2, "bob");
-    let backup = world.store.clone();
-    let lower = Command::SetGrant { node: ann.clone(), grant: Grant::Operate, by: operator() };
-    run(&mut world, lower.clone());
-    admit_admin(&mut world, 3, operator().id.as_str(), "bob");
-    let kept = lose(&mut world, &backup);
-    approve(&mut world);
-    run(&mut world, lower);
-    world.create(CreateToken { by: ann, ..world.token(4) }).unwrap();
-    admit_admin(&mut world, 5, operator().id.as_str(), "bob");
-    admit_admin(&mut world, 6, "bob", "cat");
-    give_back(&mut world, &kept);
-    assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, []);
-    assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "cat")), Ok(Grant::Admin));
-}
-
-#[test]
-fn i10_a_person_by_a_rule_that_was_changed_loses_what_she_has_delegated() {
-    let narrower = AdmissionRule {
-        claims: vec![("groups".into(), "few".into())],
-        ..rule("staff", Role::Client, Grant::Admin)
-    };
-    for changed in [narrower, rule("staff", Role::Client, Grant::Read)] {
-        let mut world = world();
-        world.admin(1, "cat");
-        let backup = world.store.clone();
-        set(&mut world, changed);
-        let kept = lose(&mut world, &backup);
-        approve(&mut world);
-        let [eve, _who_only_logs_in] =
-            ["eve", "bob"].map(|name| join(&mut world, "staff", name).unwrap().node);
-        admit_admin(&mut world, 2, eve.id.as_str(), "eve2");
-        let cat = identity(Role::Client, "cat");
-        run(&mut world, Command::SetGrant { node: cat.clone(), grant: Grant::Read, by: eve.clone() });
-        give_back(&mut world, &kept);
-        let grants = [&eve, &identity(Role::Client, "eve2"), &cat]
-            .map(|node| read::grant_of(&world.store, node).unwrap());
-        assert_eq!(grants, [Grant::None, Grant::None, Grant::Read]);
-        assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, [eve]);
-    }
-}
-
-#[test]
-fn a_recorded_key_outlasts_the_entry_for_the_keys_that_it_has_replaced() {
-    let (mut world, ann) = (world(), identity(Role::Client, "ann"));
-    world.admin(1, "ann");
-    let newest = |world: &World| read::latest_cert(&world.store, &ann).unwrap().unwrap();
-    let (backup, former) = (world.store.clone(), newest(&world));
-    world.wait(Lifetime::from_secs(10));
-    admit_admin(&mut world, 2, operator().id.as_str(), "ann");
-    let replacement = newest(&world);
-    let kept = lose(&mut world, &backup);
-    approve(&mut world);
-    run(
-        &mut world,
-        LifeCycleCommand::RecordChain { chain: vec![replacement.der], grant: Grant::Admin, by: operator() },
-    );
-    let before = world.store.clone();
-    give_back(&mut world, &kept);
-    assert_eq!(
-        [former.cert, replacement.cert].map(|cert| super::rules::is_live(&world, cert)),
-        [false, true]
-    );
-    assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().misused_by, []);
-
-    // The former key only reads, so this is a change by the recorded one.
-    world.store = before;
-    let record = read::node(&world.store, &ann).unwrap().unwrap();
-    assert_eq!(
-        [former.cert, replacement.cert]
-            .map(|cert| journal::is_before_recorded(&world.store, &record, &cert).unwrap()),
-        [true, false]
-    );
-    admit_admin(&mut world, 3, "ann", "bob");
-    world.wait(Lifetime::from_secs(10));
-    give_back(&mut world, &kept);
-    assert!(super::rules::is_live(&world, replacement.cert));
-    assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "bob")), Ok(Grant::Admin));
-}
-
-#[test]
-fn i10_a_second_restore_keeps_what_followed_from_misuse() {
-    let (mut world, ann) = (world(), identity(Role::Client, "ann"));
-    world.admin(1, "ann");
-    run(&mut world, block(BlockTarget::Id(worker("vm"))));
-    let backup = world.store.clone();
-    run(
-        &mut world,
-        Command::Revoke {
-            target: Target::Node(ann.clone()),
-            reason: Reason::PrivilegeWithdrawn,
-            by: operator(),
-        },
-    );
-    let kept = lose(&mut world, &backup);
-    approve(&mut world);
-    admit_admin(&mut world, 2, "ann", "ann2");
-    run(&mut world, LifeCycleCommand::Unblock { target: BlockTarget::Id(worker("vm")), by: ann });
-    give_back(&mut world, &kept);
-    let blocks = |world: &World| {
-        [worker("vm"), identity(Role::Client, "ann2")]
-            .map(|id| read::block(&world.store, &BlockTarget::Id(id)).unwrap().is_some())
-    };
-    assert_eq!(blocks(&world), [true; 2]);
-    let cert = read::latest_cert(&world.store, &identity(Role::Client, "ann2")).unwrap().unwrap().cert;
-
-    let kept = lose(&mut world, &backup);
-    give_back(&mut world, &kept);
-    assert_eq!(blocks(&world), [true; 2]);
-    assert!(read::revocation(&world.store, &cert).unwrap().is_some());
 }
 
 #[test]
@@ -530,4 +339,39 @@ fn i6_the_journal_has_the_newest_revocations_and_they_displace_nothing() {
         revoked.eq(next - room..next)
             && read::block(&world.store, &BlockTarget::Id(worker("vm"))).unwrap().is_some()
     );
+}
+
+#[test]
+fn a_rule_outlasts_a_restore_only_if_it_has_lost_nothing() {
+    let claim = |name: &str| (name.to_owned(), "x".to_owned());
+    let (hour, day) = (Lifetime::from_hours(1), Lifetime::from_days(1));
+    let base = AdmissionRule {
+        claims: vec![claim("a"), claim("b")],
+        lifetime: Some(Lifetime::from_hours(2)),
+        ..rule("team", Role::Client, Grant::Operate)
+    };
+    let with = |change: &dyn Fn(&mut AdmissionRule)| {
+        let mut changed = base.clone();
+        change(&mut changed);
+        changed
+    };
+    for (changed, stays) in [
+        (with(&|rule| rule.lifetime = Some(day)), true),
+        (with(&|rule| rule.grant = Grant::Admin), true),
+        (with(&|rule| rule.claims.truncate(1)), true),
+        (with(&|rule| rule.lifetime = Some(hour)), false),
+        (with(&|rule| rule.grant = Grant::Read), false),
+        (with(&|rule| rule.claims.push(claim("c"))), false),
+        (with(&|rule| rule.claims[1] = claim("c")), false),
+        (with(&|rule| (rule.lifetime, rule.audience) = (Some(day), "other".to_owned())), false),
+    ] {
+        let mut world = world();
+        set(&mut world, base.clone());
+        let backup = world.store.clone();
+        set(&mut world, changed.clone());
+        let kept = lose(&mut world, &backup);
+        give_back(&mut world, &kept);
+        let restored = read::admission_rule(&world.store, &base.name).unwrap().map(|record| record.rule);
+        assert_eq!(restored, stays.then(|| base.clone()), "{changed:?}");
+    }
 }

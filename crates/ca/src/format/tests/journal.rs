@@ -1,6 +1,6 @@
 //! Golden bytes of the values of the feature `journal`.
 
-use certus_pki::{CertId, Epoch, Grant, Lifetime, Reason, Revocation, Serial, Sha256, TokenId};
+use certus_pki::{CertId, Epoch, Grant, IssuerRef, Lifetime, Reason, Revocation, Serial, Sha256, TokenId};
 
 use super::rotation::{audit, checked};
 use crate::command::{Command, LifeCycleCommand};
@@ -47,6 +47,7 @@ fn the_encodings_have_not_changed() {
         is_pending: true,
         approved_revision: 4,
         is_drill: false,
+        salted: Some((START, 1)),
         hold: Some(Hold {
             since: START,
             restored_by: Some(operator()),
@@ -88,7 +89,7 @@ fn the_encodings_have_not_changed() {
         withdrawal("adopted", Withdrawal::AdoptedCa { root: None }),
         withdrawal("root", Withdrawal::Root { signing: hash }),
         withdrawal("root-ended", Withdrawal::RootEnded { root: hash, is_stolen: true }),
-        withdrawal("issuer", Withdrawal::Issuer { issuer: hash }),
+        withdrawal("issuer", Withdrawal::Issuer { issuer: IssuerRef { key_hash: hash, not_after: START } }),
         withdrawal("revocations", Withdrawal::Revocations { slot: 1, revocations: vec![revocation] }),
         checked("row", &JournalRow { entry: *keys(), position: 5, returned_by: Some(node()) }),
         checked("head", &JournalHead { bytes: 6, complete_from: epoch, revocations: 7 }),

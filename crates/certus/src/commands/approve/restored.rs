@@ -79,7 +79,8 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     }
     let mut state = restored.restore.filter(|_| approve.name.is_none());
     let mut plan = RestorePlan::of_reports(&restored.reports)?;
-    plan.returned = RestorePlan::of_reports(state.as_ref().map_or(&[], |state| &state.revoked))?.revocations;
+    let returned = RestorePlan::of_reports(state.as_ref().map_or(&[], |state| &state.revoked))?;
+    (plan.returned, plan.returned_issuers) = (returned.revocations, returned.distrusted);
     for issuer in &approve.distrust {
         plan.distrust(issuer, state.as_ref().map_or(&[], |state| &state.unlisted))?;
     }
@@ -253,7 +254,7 @@ fn plan_report(plan: &RestorePlan, state: Option<&v1::RestoreState>, dry_run: bo
         dry_run,
         restore: state.map(RestoreData::of),
         revocations: plan.returned.values().chain(plan.revocations.values()).map(revocation).collect(),
-        distrusted: plan.distrusted.iter().map(issuer).collect(),
+        distrusted: plan.returned_issuers.iter().chain(&plan.distrusted).map(issuer).collect(),
         accepted: plan.accepted.iter().map(issuer).collect(),
         recorded: plan.recorded.iter().map(|one| cert(one, None)).collect(),
         left: plan.skipped.iter().map(|(one, why)| cert(one, Some(why))).collect(),
@@ -261,6 +262,9 @@ fn plan_report(plan: &RestorePlan, state: Option<&v1::RestoreState>, dry_run: bo
 }
 
 fn reporters_text(nodes: &Reporters) -> String {
+    if nodes.is_empty() {
+        return "after misuse".to_owned();
+    }
     let named: Vec<String> = nodes.iter().take(NAMED_MAX).map(|node| format::short_node(node)).collect();
     let more = if nodes.len() > NAMED_MAX { ", …" } else { "" };
     format!("reported by {}: {}{more}", count(nodes.len() as u64, "node"), named.join(", "))

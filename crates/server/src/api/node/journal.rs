@@ -116,8 +116,10 @@ pub(in crate::api) async fn take_back_from_refused(
     if !is_wanted(context, &kept).await? {
         return Ok(v1::ReturnJournalReply::default());
     }
-    let (seal, to) = (seal(context)?, Recipient { node: &node, salts: cluster.salts() });
-    let tagged = kept.entries.iter().filter(|sealed| seal.was_sent(sealed, to));
+    let (seal, accepted) = (seal(context)?, restore.salts_for_tags(cluster.salts(), context.state.now()));
+    let tagged = kept.entries.iter().filter(|sealed| {
+        accepted.iter().any(|salts| seal.was_sent(sealed, Recipient { node: &node, salts }))
+    });
     let entries = tagged.filter_map(|sealed| seal.open_entry(sealed));
     recover(context, &node, entries.filter(|entry| entry.epoch.generation < restore.generation).collect())
         .await?;

@@ -206,7 +206,7 @@ fn i10_admins_wait_for_the_workers_and_a_removed_worker_returns_its_revocations(
     let _stale = world.daemon(&["worker", "start", "--data-dir", "stale", "--config", "stale.yaml"]);
     let said = world.line("approve --restored --yes").ok().stdout;
     assert!(
-        said.contains("operators: cat (operate)\n") && said.contains("its journal: ann, bob\n"),
+        said.contains("operators: cat (operate)\n") && said.contains("since the backup: ann, bob\n"),
         "{said}"
     );
     world.line("node remove web --yes --home cat").ok();
@@ -269,4 +269,26 @@ fn i10_a_recorded_key_gives_no_grant_to_the_key_that_it_has_replaced() {
     world.line(&format!("approve --restored ann --grant admin --key {key} --yes")).ok();
     world.line("token create --home later").ok();
     world.line("token create --home ann").failed(1, "CT-4143");
+}
+
+#[test]
+fn i10_a_removed_worker_returns_the_theft_of_a_manager_and_what_came_after_it() {
+    let world = World::new();
+    let manager = world.manager();
+    let web = worker(&world, "web", &world.manager_address(), "");
+    backup(&world);
+    let (_second, _) = join(&world, "m2");
+    world.line("manager remove m2 --compromised --yes").ok();
+    // More than one request holds.
+    for number in 0..60 {
+        world.line(&format!("block add worker/vm-{number}")).ok();
+    }
+    world.line("block add worker/last --wait").ok();
+    web.end_by(Signal::TERM);
+    let manager = lose(&world, manager, &[]);
+    world.line("node remove web --yes").ok();
+    let web = world.daemon(&["worker", "start", "--data-dir", "web", "--config", "web.yaml"]);
+    let is_back = || world.line("block list").ok().stdout.contains("worker/last");
+    until("the last entry is on record", is_back, || web.log() + &manager.log());
+    assert_ne!(super::waiting(&world, &[])["distrusted"], serde_json::json!([]));
 }
