@@ -15,8 +15,8 @@ use crate::limits::{
 };
 use crate::read::{self, AnyToken, Credential, journal};
 use crate::record::{
-    AdmissionRule, Allowance, Block, CertRecord, IssuerEnd, JournalEntry, JournalHead, JournalRow,
-    NodeRecord, NodeState, Remainder, RuleRecord, ServiceAccount, Withdrawal, WorkloadRule,
+    AdmissionRule, Allowance, Block, BlockTarget, CertRecord, IssuerEnd, JournalEntry, JournalHead,
+    JournalRow, NodeRecord, NodeState, Remainder, RuleRecord, ServiceAccount, Withdrawal, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -227,7 +227,16 @@ pub(super) fn withdrawals(
         }
         _ => None,
     });
-    let nodes: BTreeSet<&[u8]> = nodes.collect();
+    let mut nodes: BTreeSet<&[u8]> = nodes.collect();
+    // A removal is no routine, and its block may end before a restore.
+    for write in change_set.rows() {
+        if let Write::Put { table: Table::Meta, key: row, value } = write
+            && row.starts_with(META_BLOCK)
+            && let BlockTarget::Id(node) = decode::<Block>(Table::Meta, value)?.target
+        {
+            nodes.remove(&key::node(&node)[..]);
+        }
+    }
     for write in change_set.rows() {
         let (Write::Put { table, key, .. } | Write::Delete { table, key }) = write;
         changed.extend(Rights::of(*table, key));

@@ -261,6 +261,9 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
         Withdrawal::Block { target: BlockTarget::Id(node), block: Some(block) } if node.role == Role::Manager && block.reason == Reason::KeyCompromise => {
             Some("it had the root's key, unless that is offline: certus cluster root rotate --compromised --yes".to_owned())
         }
+        Withdrawal::Token { token, is_revoked: false, .. } => {
+            Some(format!("it gives only what it gave both before and after, which may be no name. To give more: certus token set {token} --san NAME"))
+        }
         Withdrawal::Root { .. } => Some(
             "that root is lost, and so are the revocation lists for the certificates below it: issue those by hand again, and run the ACME clients. \
              Programs that trust only that root need: certus cluster bundle --output ca.crt --force"

@@ -1,5 +1,7 @@
 //! Lowers the names and terms of a token to those that a journal entry, a receipt or the audit log has.
 
+use std::collections::BTreeMap;
+
 use certus_pki::alt_name::is_for;
 use certus_pki::{Certificate, Lifetime, Role, San, TokenId};
 
@@ -7,7 +9,9 @@ use super::terms;
 use crate::decide::{ChangeSet, journal, withdraw};
 use crate::plan::Abort;
 use crate::read::{self, AnyToken};
-use crate::record::{Allowance, CertRecord, Event, LifeCycleEvent, Terms, TokenName, TokenRecord};
+use crate::record::{
+    Allowance, CertRecord, Event, LifeCycleEvent, ServiceEvent, ServiceToken, Terms, TokenName, TokenRecord,
+};
 
 /// Lowers what `token` gives, which is `own`, to each of `limits`. Returns what it gives then.
 pub(super) fn narrow(
@@ -29,7 +33,7 @@ pub(super) fn narrow(
     Ok(left)
 }
 
-/// Revokes a token for nodes, and lowers it to what it gave `before` a change without the right. Revokes the workers that have a
+/// Closes a token, and lowers it to what it gave `before` a change without the right. Revokes the workers that have a
 /// certificate with a name from that change.
 pub(super) fn undo_change(
     change_set: &mut ChangeSet<'_>,
@@ -37,8 +41,15 @@ pub(super) fn undo_change(
     before: &Allowance,
 ) -> Result<(), Abort> {
     let (view, at) = (change_set.view, change_set.at);
-    let Some(token) = read::token(view, id)? else { return Ok(()) };
-    let token = AnyToken::Node(TokenRecord { revoked_at: token.revoked_at.or(Some(at)), ..token });
+    let token = match AnyToken::read(view, id)? {
+        Some(AnyToken::Node(own)) => {
+            AnyToken::Node(TokenRecord { revoked_at: own.revoked_at.or(Some(at)), ..own })
+        }
+        Some(AnyToken::Service(own)) => {
+            AnyToken::Service(ServiceToken { expires_at: own.expires_at.min(at), ..own })
+        }
+        None => return Ok(()),
+    };
     let own = journal::allowance(view, token.clone())?;
     let left = narrow(change_set, token, own.clone(), std::slice::from_ref(before))?;
     let is_lost = |name: &San| own.names.contains(name) && !left.names.contains(name);
@@ -56,20 +67,31 @@ pub(super) fn undo_change(
     withdraw::nodes_without_blame(change_set, &named)
 }
 
-/// Returns the token that an event creates or changes, and at least what it gives then.
-pub(super) fn of_event(event: &Event) -> Option<(TokenId, Allowance)> {
-    let (token, terms, names) = match event {
-        Event::TokenCreated { token, .. } => (token, Terms::default(), &[][..]),
-        Event::LifeCycle(LifeCycleEvent::TokenCreated { token, names, .. }) => {
-            (token, Terms::default(), &names[..])
+/// Notes in `known` what a token gives at least after `event`. Returns that token, and what it gave before.
+///
+/// Nothing is known of a token that a receipt has put on record.
+pub(super) fn note_event(
+    known: &mut BTreeMap<TokenId, Allowance>,
+    event: &Event,
+) -> Option<(TokenId, Allowance)> {
+    let (token, terms, names, ranges) = match event {
+        Event::LifeCycle(LifeCycleEvent::TokenCreated { token, names, .. })
+        | Event::Service(ServiceEvent::TokenCreated { token, names, .. }) => (token, None, names, None),
+        Event::Service(ServiceEvent::TokenCreatedWith { token, names, options, .. }) => {
+            (token, None, names, Some(&options.ranges))
         }
-        Event::LifeCycle(
-            LifeCycleEvent::TermsChanged { token, terms, names }
-            | LifeCycleEvent::TermsAndRangesChanged { token, terms, names, .. },
-        ) => (token, terms.clone(), &names[..]),
+        Event::LifeCycle(LifeCycleEvent::TermsChanged { token, terms, names }) => {
+            (token, Some(terms), names, None)
+        }
+        Event::LifeCycle(LifeCycleEvent::TermsAndRangesChanged { token, terms, names, ranges }) => {
+            (token, Some(terms), names, Some(ranges))
+        }
         _ => return None,
     };
-    Some((*token, Allowance { terms, names: names.to_vec(), ranges: Vec::new() }))
+    let before = known.remove(token).unwrap_or_default();
+    let (terms, ranges) = (terms.unwrap_or(&before.terms).clone(), ranges.unwrap_or(&before.ranges).clone());
+    known.insert(*token, Allowance { terms, names: names.clone(), ranges });
+    Some((*token, before))
 }
 
 /// Returns what both give. `usual` is the lifetime without terms.
@@ -93,9 +115,9 @@ fn common(own: &Allowance, other: &Allowance, usual: Lifetime, is_for_services: 
     profiles.retain(|profile| other.terms.profiles.is_empty() || other.terms.profiles.contains(profile));
     let mut ranges: Vec<_> =
         own.ranges.iter().copied().filter(|range| other.ranges.contains(range)).collect();
-    // An empty list would permit every profile.
+    // An empty list would permit every profile. Without names, the other's profiles give nothing until an admin adds one.
     if profiles.is_empty() && !own.terms.profiles.is_empty() {
-        (profiles, names, ranges) = (own.terms.profiles.clone(), Vec::new(), Vec::new());
+        (profiles, names, ranges) = (other.terms.profiles.clone(), Vec::new(), Vec::new());
     }
     Allowance { terms: Terms { leaf_lifetime, forget_after, profiles }, names, ranges }
 }

@@ -217,12 +217,9 @@ impl Traces {
         each_change(view, |record| {
             let is_theirs = since <= record.at
                 && record.by.is_some_and(|by| by.role == Role::Client && traces.nodes.contains(&by));
-            if let Some((token, gives)) = allowance::of_event(&record.event) {
-                // Nothing is known of a token that a receipt has put on record.
-                let before = allowances.insert(token, gives).unwrap_or_default();
-                if is_theirs && with_workers {
-                    traces.changed_tokens.entry(token).or_insert(before);
-                }
+            let changed = allowance::note_event(&mut allowances, &record.event);
+            if let Some((token, before)) = changed.filter(|_| is_theirs && with_workers) {
+                traces.changed_tokens.entry(token).or_insert(before);
             }
             let has_let_back =
                 |target: BlockTarget| traces.ended_blocks.iter().any(|block| block.target == target);

@@ -2,7 +2,7 @@
 
 use certus_pki::{Grant, Lifetime, Reason, Role};
 
-use super::journal::{admit_admin, approve, give_back, lose, run};
+use super::journal::{admit_admin, approve, give_back, lose, remove, run};
 use super::restored::restore;
 use super::rules::{join, rule, set, world};
 use crate::read::journal;
@@ -135,14 +135,7 @@ fn i10_a_confirmation_cancels_no_withdrawal_and_one_by_a_removed_admin_is_only_u
     }
     let (ann, staff) = (identity(Role::Client, "ann"), "staff".parse().unwrap());
     let backup = world.store.clone();
-    run(
-        &mut world,
-        Command::Revoke {
-            target: Target::Node(ann.clone()),
-            reason: Reason::PrivilegeWithdrawn,
-            by: operator(),
-        },
-    );
+    remove(&mut world, &ann);
     run(
         &mut world,
         LifeCycleCommand::RemoveRule { name: "staff".parse().unwrap(), revoke: false, by: operator() },

@@ -1,7 +1,9 @@
 //! The journal of withdrawals: its bound, what cancels an entry, the suspension, and the kinds that the two worlds of
 //! `tests/life_cycle/withdrawal/restore.rs` do not have.
 
-use certus_pki::{CertId, Grant, IssuerRef, Lifetime, Reason, Revocation, Role, Serial, Signer, error_code};
+use certus_pki::{
+    CertId, Grant, IssuerRef, Lifetime, Reason, Revocation, Role, Serial, Signer, SpiffeId, error_code,
+};
 
 use super::adopt::OldCa;
 use super::restored::{record, restore};
@@ -30,6 +32,17 @@ pub(super) fn block(target: BlockTarget) -> LifeCycleCommand {
         message: "x".repeat(500),
         by: operator(),
     }
+}
+
+pub(super) fn remove(world: &mut World, node: &SpiffeId) {
+    run(
+        world,
+        Command::Revoke {
+            target: Target::Node(node.clone()),
+            reason: Reason::PrivilegeWithdrawn,
+            by: operator(),
+        },
+    );
 }
 
 pub(super) fn approve(world: &mut World) {

@@ -2,14 +2,15 @@
 
 use certus_pki::{Grant, Lifetime, Reason, Revocation, Role};
 
-use super::journal::{admit_admin, approve, block, give_back, lose, run};
+use super::journal::{admit_admin, approve, block, give_back, lose, remove, run};
 use super::restored::restore;
 use super::rules::{join, rule, set, world};
 use crate::read::journal;
 use crate::tests::{World, identity, key, operator, worker};
 use crate::{
-    AdmissionRule, BlockTarget, Command, CreateToken, JoinRequest, LifeCycleCommand, NodeState, Target,
-    Terms, read,
+    AdmissionRule, Allowance, BlockTarget, Command, CreateServiceToken, CreateToken, JoinRequest,
+    JournalEntry, LifeCycleCommand, NodeState, ServiceCommand, ServiceProfile, Target, Terms, Withdrawal,
+    read,
 };
 
 #[test]
@@ -23,14 +24,7 @@ fn i10_a_removed_admin_loses_what_she_has_made_since_the_restore() {
     });
     run(&mut world, add("earlier"));
     let backup = world.store.clone();
-    run(
-        &mut world,
-        Command::Revoke {
-            target: Target::Node(ann.clone()),
-            reason: Reason::PrivilegeWithdrawn,
-            by: operator(),
-        },
-    );
+    remove(&mut world, &ann);
     let kept = lose(&mut world, &backup);
     run(&mut world, LifeCycleCommand::ApproveRestore { by: ann.clone() });
     run(&mut world, add("backdoor"));
@@ -206,14 +200,7 @@ fn i10_a_second_restore_keeps_what_followed_from_misuse() {
     world.admin(1, "ann");
     run(&mut world, block(BlockTarget::Id(worker("vm"))));
     let backup = world.store.clone();
-    run(
-        &mut world,
-        Command::Revoke {
-            target: Target::Node(ann.clone()),
-            reason: Reason::PrivilegeWithdrawn,
-            by: operator(),
-        },
-    );
+    remove(&mut world, &ann);
     let kept = lose(&mut world, &backup);
     approve(&mut world);
     admit_admin(&mut world, 2, "ann", "ann2");
@@ -245,14 +232,7 @@ fn i10_a_name_that_a_removed_operator_has_given_ends_with_its_certificates() {
         read::latest_cert(&world.store, &worker(id)).unwrap().unwrap()
     });
     let backup = world.store.clone();
-    run(
-        &mut world,
-        Command::Revoke {
-            target: Target::Node(ann.clone()),
-            reason: Reason::PrivilegeWithdrawn,
-            by: operator(),
-        },
-    );
+    remove(&mut world, &ann);
     let kept = lose(&mut world, &backup);
     approve(&mut world);
     let names: Vec<_> = ["web.test", "pay.test"].map(|name| name.parse().unwrap()).into();
@@ -264,4 +244,49 @@ fn i10_a_name_that_a_removed_operator_has_given_ends_with_its_certificates() {
     give_back(&mut world, &kept);
     assert_eq!(read::token(&world.store, &token).unwrap().unwrap().sans, names[..1]);
     assert_eq!([renewed.cert, idle.cert].map(|cert| super::rules::is_live(&world, cert)), [false, true]);
+}
+
+#[test]
+fn i10_a_token_for_services_loses_a_removed_operators_name_and_a_withdrawn_profile() {
+    let (mut world, ann) = (world(), identity(Role::Client, "ann"));
+    world.admin(1, "ann");
+    let names: Vec<_> = ["web.test", "pay.test"].map(|name| name.parse().unwrap()).into();
+    let [named, profiled] = [8, 9].map(|secret| {
+        let (token, ttl) = (crate::tests::secret(secret).into(), Lifetime::from_days(1));
+        let create = CreateServiceToken {
+            token,
+            names: names[..1].to_vec(),
+            proven: true,
+            ttl,
+            uses: 1,
+            by: operator(),
+        };
+        run(&mut world, Command::Service(ServiceCommand::CreateToken(create)));
+        token
+    });
+    let only = |profile| LifeCycleCommand::SetTerms {
+        token: profiled,
+        terms: Terms { profiles: vec![profile], ..Terms::default() },
+        names: names[..1].to_vec(),
+        by: operator(),
+    };
+    run(&mut world, only(ServiceProfile::Server));
+    let backup = world.store.clone();
+    remove(&mut world, &ann);
+    let mut kept = lose(&mut world, &backup);
+    approve(&mut world);
+    run(
+        &mut world,
+        LifeCycleCommand::SetTerms { token: named, terms: Terms::default(), names: names.clone(), by: ann },
+    );
+    let terms = Terms { profiles: vec![ServiceProfile::Short], ..Terms::default() };
+    let gives = Allowance { terms: terms.clone(), names: names[..1].to_vec(), ranges: Vec::new() };
+    kept.push(JournalEntry {
+        withdrawal: Withdrawal::Token { token: profiled, is_revoked: false, gives },
+        ..kept[0].clone()
+    });
+    give_back(&mut world, &kept);
+    let left = |token| read::service_token(&world.store, &token).unwrap().unwrap().names;
+    assert_eq!([left(named), left(profiled)], [names[..1].to_vec(), Vec::new()]);
+    assert_eq!(read::terms(&world.store, &profiled).unwrap(), Some(terms));
 }

@@ -57,9 +57,10 @@ fn i10_rare_histories_let_nobody_back_in() {
         other => other,
     };
     let [vm, job] = [2, 6].map(|n| Both(Enter(n)));
-    let histories: [&[Step]; 5] = [
+    let histories: [&[Step]; 6] = [
         &[Backup, vm, Both(ManagerStolen), late, Both(Wait(1))],
         &[vm, Backup, vm, Both(RevokeSerial(2)), early],
+        &[vm, Backup, Both(Remove(2)), Both(Unblock(None, 2, 0)), Both(Wait(1)), late],
         &[
             Both(Block(2, 0)),
             Backup,
