@@ -263,7 +263,7 @@ fn plan_report(plan: &RestorePlan, state: Option<&v1::RestoreState>, dry_run: bo
 
 fn reporters_text(nodes: &Reporters) -> String {
     if nodes.is_empty() {
-        return "after misuse".to_owned();
+        return "follows from a returned withdrawal".to_owned();
     }
     let named: Vec<String> = nodes.iter().take(NAMED_MAX).map(|node| format::short_node(node)).collect();
     let more = if nodes.len() > NAMED_MAX { ", …" } else { "" };
