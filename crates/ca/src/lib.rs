@@ -86,7 +86,8 @@ pub use record::{
     ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
 };
 pub use record::{
-    Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Restore, Withdrawal, Witness,
+    Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore, Withdrawal,
+    Witness,
 };
 pub use record::{Block, BlockTarget, Incident, Suspendable};
 pub use record::{

@@ -126,3 +126,15 @@ pub(crate) const JOURNAL_REVOCATION_SLOTS: u64 = 64;
 
 /// The revocations in one such entry. Each new one sends its entry to every worker again.
 pub(crate) const JOURNAL_REVOCATIONS_PER_SLOT: u64 = 16;
+
+/// The reports of workers on record in one generation. Most workers repeat what another has reported, and take no room.
+pub(crate) const REPORTS_MAX: u64 = 32;
+
+/// The withdrawals in those reports, which then take a tenth of the journal.
+pub(crate) const REPORTED_MAX: usize = 1024;
+
+/// The reports on record from one worker, so that a lying one leaves room for others.
+pub(crate) const REPORTS_PER_WORKER: usize = 3;
+
+/// The withdrawals in one report: as many revocations as a worker sends at once.
+pub(crate) const REPORTED_AT_ONCE: usize = 200;

@@ -26,7 +26,7 @@ pub use blocks::{addresses_in, is_address, refusal_by_blocks};
 pub use by_rule::plan_by_rule;
 pub(crate) use by_rule::{ByRule, Former, NewByRule, by_rule};
 pub use grants::plan_token;
-pub(crate) use grants::{check_not_last, require_grant};
+pub(crate) use grants::{check_confirmed, check_not_last, require_grant};
 pub(crate) use restored::{VerifiedUnrecorded, check_approved, recordable, unrecorded};
 pub use restored::{check_chain, distrust_unknown, unconfirmed};
 pub(crate) use service::{Counted, PlannedService, charge, existing_account, open_account, service};

@@ -28,7 +28,8 @@ pub use company::RootSignature;
 pub(crate) use company::RootSignatures;
 pub(crate) use journal::JournalHead;
 pub use journal::{
-    Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Restore, Withdrawal, Witness,
+    Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore, Withdrawal,
+    Witness,
 };
 pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since};
 pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, RootPlace, Selection, Terms, Webhook};

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::body::Bytes;
-use certus_pki::{Revocation, Sha256};
+use certus_pki::Sha256;
 use certus_raft::MemberId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -39,8 +39,6 @@ pub(crate) struct RevocationLists {
     pub(crate) changes: watch::Sender<u64>,
     /// The cached response to `/crl/all.pem`.
     pub(crate) all: Mutex<Option<AllLists>>,
-    /// The revocations that nodes report. The CRLs have them until a restore is approved.
-    pub(crate) reported: watch::Sender<Vec<Revocation>>,
     /// The managers whose CRLs cannot be fetched now.
     away: Mutex<BTreeSet<MemberId>>,
     /// When each issuer was last asked to certify the responder's key.
@@ -54,7 +52,6 @@ impl RevocationLists {
             store: ListStore::open(&dir, changes.clone()),
             catalogue: CatalogueCache::default(),
             all: Mutex::default(),
-            reported: watch::Sender::default(),
             away: Mutex::default(),
             certification_requested_at: Mutex::default(),
             managers,

@@ -2293,6 +2293,9 @@ pub struct RevocationListSet {
     /// The manager's generation. A node that has not reached it cannot tell yet what a restore has lost.
     #[prost(uint64, tag = "4")]
     pub generation: u64,
+    /// The manager's revision. A node takes the lists when it has reached that, so that it can return their revocations after a restore.
+    #[prost(uint64, tag = "5")]
+    pub revision: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevocationList {
@@ -3283,7 +3286,7 @@ pub struct RestoreState {
     pub workload_rules: ::core::option::Option<Names>,
     #[prost(message, optional, tag = "10")]
     pub accounts: ::core::option::Option<Names>,
-    /// The workers on record that have returned no journal, while anything waits for them: those that are away, and the connected ones.
+    /// The workers on record that have returned no journal, until the approval: those that are away, and the connected ones.
     #[prost(message, optional, tag = "11")]
     pub away: ::core::option::Option<Names>,
     #[prost(message, optional, tag = "12")]
@@ -3306,7 +3309,7 @@ pub struct RestoreState {
     /// The present managers that have joined by rights that were withdrawn.
     #[prost(string, repeated, tag = "19")]
     pub suspect_managers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The admins who only read after the approval too, because a worker that is away may know of their removal.
+    /// The admins who have only the grant operate until they are confirmed.
     #[prost(message, optional, tag = "20")]
     pub held_admins: ::core::option::Option<Names>,
     /// The admission rules whose admins wait in the same way.
@@ -3318,6 +3321,9 @@ pub struct RestoreState {
     /// The lost revocations and issuers that came on record from journals since the last approval. `recovered` counts the issuers.
     #[prost(message, repeated, tag = "23")]
     pub revoked: ::prost::alloc::vec::Vec<KeptReport>,
+    /// The holders or serials whose revocations only withdrawn workers have reported. The approval takes them out of the CRLs.
+    #[prost(message, optional, tag = "24")]
+    pub rejected: ::core::option::Option<Names>,
 }
 /// A root whose trust had ended after the backup, and that is trusted again.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -320,6 +320,17 @@ pub enum LifeCycleCommand {
         /// That manager.
         by: SpiffeId,
     },
+    /// Records what a worker reports beside its journal, until an admin confirms it.
+    RecordReport {
+        /// The worker.
+        node: SpiffeId,
+        /// The revocations that it enforces.
+        revocations: Vec<Revocation>,
+        /// The issuers that it distrusts.
+        distrusted: Vec<IssuerRef>,
+        /// The manager that has the report.
+        by: SpiffeId,
+    },
     /// Records that a node has returned its journal, and the receipts of its certificates that are not on record.
     RecordWitness {
         /// The node; `None` while it has more to return.
@@ -374,6 +385,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::ConfirmIncidents { .. } => Some(Feature::Withdrawals),
             LifeCycleCommand::RecoverWithdrawal { .. }
             | LifeCycleCommand::RecordWitness { .. }
+            | LifeCycleCommand::RecordReport { .. }
             | LifeCycleCommand::ApproveRestore { .. }
             | LifeCycleCommand::HoldOperators { .. }
             | LifeCycleCommand::BeginDrill { .. } => Some(Feature::Journal),
@@ -420,6 +432,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::ConfirmIncidents { by, .. }
             | LifeCycleCommand::RecoverWithdrawal { by, .. }
             | LifeCycleCommand::RecordWitness { by, .. }
+            | LifeCycleCommand::RecordReport { by, .. }
             | LifeCycleCommand::ApproveRestore { by }
             | LifeCycleCommand::HoldOperators { by, .. }
             | LifeCycleCommand::BeginDrill { by }

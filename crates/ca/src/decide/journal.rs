@@ -202,6 +202,7 @@ fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
         | Withdrawal::RootEnded { .. }
         | Withdrawal::Issuer { .. }
         | Withdrawal::Revocations { .. }
+        | Withdrawal::Report { .. }
         | Withdrawal::Root { .. } => None,
     }
 }

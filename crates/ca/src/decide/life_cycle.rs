@@ -87,6 +87,9 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::RecordWitness { witness, receipts, .. } => {
             restored::record_witness(change_set, witness.as_ref(), receipts, by)?
         }
+        LifeCycleCommand::RecordReport { node, revocations, distrusted, .. } => {
+            kept::record_report(change_set, node, revocations, distrusted, by)?
+        }
         LifeCycleCommand::ApproveRestore { .. } => restored::approve(change_set, by)?,
         LifeCycleCommand::HoldOperators { except, .. } => {
             restored::hold_operators(change_set, except.clone(), by)?
@@ -210,6 +213,10 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::RecordWitness { witness, receipts, .. } => LifeCycleEvent::WitnessRecorded {
             node: witness.map(|witness| witness.node).or_else(|| Some(receipts.first()?.node.clone())),
             receipts: receipts.len() as u64,
+        },
+        Command::RecordReport { node, revocations, distrusted, .. } => LifeCycleEvent::ReportRecorded {
+            node: node.clone(),
+            withdrawals: (revocations.len() + distrusted.len()) as u64,
         },
         Command::ApproveRestore { .. } => LifeCycleEvent::RestoreApproved,
         Command::HoldOperators { except, .. } => LifeCycleEvent::OperatorsHeld { except: except.clone() },

@@ -63,7 +63,8 @@ pub(super) fn set_grant(
     if node.role != Role::Client {
         return Err(Refusal::out_of_bounds("grant", format!("none for a {}", node.role), grant).into());
     }
-    let is_confirmed = grant == Grant::Admin && super::life_cycle::restored::confirm_admin(change_set, node)?;
+    let is_confirmed =
+        super::life_cycle::restored::confirm_admin(change_set, &NodeRecord { grant, ..record.clone() })?;
     if is_confirmed && record.grant == grant {
         change_set.audit(
             Some(by.clone()),

@@ -94,19 +94,15 @@ fn enter_generation(
     Ok(Reply::Restored { epoch: to, tokens })
 }
 
-/// Returns the hold of an earlier restore that still waits for workers. Their reports to a new generation cannot close its gap.
+/// Returns the hold of an earlier restore, with the gap that it leaves: reports to a new generation cannot close that.
 fn inherited_hold(change_set: &ChangeSet<'_>, before: &Restore) -> Result<Option<Hold>, StoreError> {
-    let before = read::journal::as_approved(change_set.view, before)?;
-    let Some(hold) = before.active_hold() else { return Ok(None) };
-    let (admins, rules) = read::journal::held_admins(change_set.view, &before)?;
+    let Some(hold) = &before.hold else { return Ok(None) };
+    let best = before.witnesses.first().filter(|best| best.is_complete);
     let is_recent = change_set.at <= hold.since.plus(change_set.cluster.longest_lifetime());
-    let known = before
-        .witnesses
-        .first()
-        .filter(|best| best.is_complete)
-        .map_or(before.data_at, |best| best.heard_at.max(before.data_at));
-    let earlier_gap = hold.earlier_gap.or(Some(known));
-    Ok((is_recent || !admins.is_empty() || !rules.is_empty()).then(|| Hold { earlier_gap, ..hold.clone() }))
+    let has_gap = best.is_none() || !read::journal::not_returned(change_set.view, before)?.is_empty();
+    let known = best.map_or(before.data_at, |best| best.heard_at.max(before.data_at));
+    let earlier_gap = hold.earlier_gap.or(has_gap.then_some(known)).filter(|_| is_recent);
+    Ok(Some(Hold { earlier_gap, ..hold.clone() }))
 }
 
 /// Returns the audit event of a refused command.

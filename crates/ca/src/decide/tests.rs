@@ -11,6 +11,7 @@ mod managers;
 mod misuse;
 mod policy;
 mod renew;
+mod reports;
 mod restore;
 mod restored;
 mod revoke;

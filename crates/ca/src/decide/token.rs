@@ -5,7 +5,7 @@ use certus_pki::{Feature, Grant, Role, San, SpiffeId, TokenId};
 
 use super::{ChangeSet, service};
 use crate::command::{CreateToken, Reply};
-use crate::plan::{Abort, check_company_names, require_grant};
+use crate::plan::{Abort, check_company_names, check_confirmed, require_grant};
 use crate::read;
 use crate::record::{Event, LifeCycleEvent, NodeRecord, TokenRecord};
 use crate::refusal::Refusal;
@@ -13,7 +13,7 @@ use crate::store::{StoreError, View};
 
 pub(super) fn create(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply, Abort> {
     let creator = change_set.require_active(&create.by)?;
-    check_grant(&creator, create)?;
+    check_grant(change_set.view, &creator, create)?;
     if change_set.has_life_cycle() {
         require_grant(change_set.view, &create.by, read::grant_to_admit(create.role))?;
     }
@@ -63,13 +63,13 @@ pub(super) fn creation_event(view: &dyn View, create: &CreateToken) -> Result<Ev
 
 /// Managers may create any token. Others cannot grant more than they have, and a token for a manager counts
 /// as `admin`.
-fn check_grant(creator: &NodeRecord, create: &CreateToken) -> Result<(), Refusal> {
+fn check_grant(view: &dyn View, creator: &NodeRecord, create: &CreateToken) -> Result<(), Abort> {
     let needed = if create.role == Role::Manager { Grant::Admin } else { create.grant };
     if creator.identity.role == Role::Manager || needed <= creator.grant {
-        return Ok(());
+        return check_confirmed(view, &create.by, needed);
     }
     let why = format!("the token needs the grant {needed}, but its creator has {}", creator.grant);
-    Err(Refusal::NotPermitted { by: create.by.clone(), why })
+    Err(Refusal::NotPermitted { by: create.by.clone(), why }.into())
 }
 
 fn check_bounds(create: &CreateToken) -> Result<(), Refusal> {

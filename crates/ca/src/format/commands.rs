@@ -134,6 +134,7 @@ persist_enum!(RuleRefusal, "refusal about a rule" {
     22 = WhichIncident { open };
     30 = AwaitsApproval { since };
     31 = OriginUnknown { node };
+    32 = Unconfirmed { admin };
 });
 
 persist_enum!(RenewalDenied, "reason" {

@@ -2,7 +2,7 @@
 
 use super::{documents, persist_enum, persist_struct};
 use crate::record::{
-    Allowance, CertOrigin, Hold, JournalEntry, JournalHead, JournalRow, Receipt, Remainder, Restore,
+    Allowance, CertOrigin, Hold, JournalEntry, JournalHead, JournalRow, Receipt, Remainder, Report, Restore,
     Withdrawal, Witness,
 };
 
@@ -20,6 +20,7 @@ persist_enum!(Withdrawal, "withdrawal" {
     11 = RootEnded { root, is_stolen };
     12 = Issuer { issuer };
     13 = Revocations { slot, revocations };
+    14 = Report { slot, report };
 });
 
 persist_enum!(CertOrigin, "origin of a certificate" {
@@ -30,6 +31,7 @@ persist_enum!(CertOrigin, "origin of a certificate" {
 });
 
 persist_struct! {
+    Report { node, revocations, distrusted, is_listed }
     Remainder { content, incidents }
     Allowance { terms, names, ranges }
     JournalEntry { epoch, at, withdrawal }
@@ -37,7 +39,7 @@ persist_struct! {
     JournalHead { bytes, complete_from, revocations }
     Receipt { node, cert, issued_at, not_after, origin, generation }
     Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, hold, salted, misused_by }
-    Hold { since, restored_by, awaited, earlier_gap, confirmed }
+    Hold { since, restored_by, earlier_gap, confirmed }
     Witness { node, heard_at, is_complete }
 }
 

@@ -51,6 +51,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     92 = ApproveRestore { by };
     93 = BeginDrill { by };
     94 = HoldOperators { except, by };
+    95 = RecordReport { node, revocations, distrusted, by };
 });
 
 persist_enum!(LifeCycleEvent, "event of the life cycle" {
@@ -94,6 +95,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     93 = DrillBegun;
     94 = OperatorsHeld { except };
     95 = AdminConfirmed { node };
+    96 = ReportRecorded { node, withdrawals };
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });

@@ -9,7 +9,7 @@ use crate::command::CreateToken;
 use crate::limits::CHUNK;
 use crate::read;
 use crate::record::{NodeRecord, NodeState};
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{decode, walk};
 
@@ -41,7 +41,7 @@ pub(crate) fn check_replaced(
     if holder.state != NodeState::Active || holder.grant == Grant::None {
         return Ok(());
     }
-    let has = read::grant_of(view, creator)?;
+    let has = read::journal::acting_grant(view, creator)?;
     if has < holder.grant {
         let why = format!("{} has the grant {}, and this operator has {has}", holder.identity, holder.grant);
         return Err(Refusal::NotPermitted { by: creator.clone(), why }.into());
@@ -53,14 +53,22 @@ pub(crate) fn check_replaced(
 pub(crate) fn require_grant(view: &dyn View, by: &SpiffeId, needed: Grant) -> Result<(), Abort> {
     let has = read::grant_of(view, by)?;
     if has >= needed {
-        return Ok(());
+        return check_confirmed(view, by, needed);
     }
     let why = format!("it takes the grant {needed}, and this operator has {has}");
     Err(Refusal::NotPermitted { by: by.clone(), why }.into())
 }
 
+/// Refuses `by`, who has the grant `needed` on record, if that must be confirmed since a restore.
+pub(crate) fn check_confirmed(view: &dyn View, by: &SpiffeId, needed: Grant) -> Result<(), Abort> {
+    if needed == Grant::Admin && read::journal::acting_grant(view, by)? < needed {
+        return Err(Refusal::from(RuleRefusal::Unconfirmed { admin: by.clone() }).into());
+    }
+    Ok(())
+}
+
 /// Refuses to revoke the last manager or the last admin: the cluster could not be repaired without one. An admin
-/// whom a rule has admitted ends with its certificate, so it is no substitute for one who stays. Nor is one whom a restore holds.
+/// whom a rule has admitted ends with its certificate, so it is no substitute for one who stays. Nor is one who is unconfirmed since a restore.
 pub(crate) fn check_not_last(view: &dyn View, node: &NodeRecord) -> Result<(), Abort> {
     let what = match (node.identity.role, node.grant) {
         (Role::Manager, _) => "manager",
@@ -72,10 +80,7 @@ pub(crate) fn check_not_last(view: &dyn View, node: &NodeRecord) -> Result<(), A
         _ => other.grant == Grant::Admin,
     };
     let is_by_rule = |node: &NodeRecord| read::admission(view, &node.identity).map(|one| one.is_some());
-    let restore = read::journal::last_restore(view)?;
-    let is_held = |node: &NodeRecord| {
-        restore.as_ref().map_or(Ok(false), |restore| read::journal::holds(view, restore, node))
-    };
+    let is_held = |node: &NodeRecord| read::journal::is_unconfirmed(view, node);
     let mut another = false;
     walk(view, Table::Nodes, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, row)| {
         let other: NodeRecord = decode(Table::Nodes, &row)?;

@@ -130,7 +130,7 @@ pub(super) fn check_operator(
             Refusal::out_of_bounds("number of names", "at least 1, or a client's common name", 0).into()
         );
     }
-    if read::grant_of(view, operator)? == Grant::Admin {
+    if read::journal::acting_grant(view, operator)? == Grant::Admin {
         return Ok(longest);
     }
     if request.not_after > Some(planned_at.plus(of_cluster)) {

@@ -38,7 +38,7 @@ pub fn unconfirmed(view: &dyn View, at: UnixTime, kept: &KeptTrust) -> Result<Ke
     };
     let mut revocations = Vec::new();
     for revocation in kept.revocations {
-        if is_unconfirmed(view, &revocation)? {
+        if read::journal::is_unconfirmed_revocation(view, &revocation.cert)? {
             revocations.push(revocation);
         }
     }
@@ -64,16 +64,6 @@ pub fn distrust_unknown(
     let revocations = Vec::new();
     let by = by.clone();
     Ok((!distrusted.is_empty()).then(|| LifeCycleCommand::ConfirmKept { revocations, distrusted, by }.into()))
-}
-
-fn is_unconfirmed(view: &dyn View, revocation: &Revocation) -> Result<bool, StoreError> {
-    if read::revocation(view, &revocation.cert)?.is_some() {
-        return Ok(false);
-    }
-    match read::cert(view, &revocation.cert)? {
-        Some(record) => Ok(read::manager(view, &record.node)?.is_none()),
-        None => Ok(true),
-    }
 }
 
 /// A valid certificate of the cluster that is neither on record nor revoked.

@@ -68,13 +68,15 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
             signed_until: None,
         });
     }
-    let revocations = revocations_from(view, &cluster, at.minus(LISTED_AFTER_EXPIRY))?;
+    let mut revocations = revocations_from(view, &cluster, at.minus(LISTED_AFTER_EXPIRY))?;
+    revocations.extend(super::journal::listed_by_report(view, at)?);
     for issuer in issuers.into_iter().filter(|issuer| issuer.state.is_trusted()) {
         let of_issuer = revocations.iter().filter(|revocation| revocation.cert.issuer == issuer.key_hash);
         let listed =
             |one: &Revocation| RevokedCert { serial: one.cert.serial, at: one.at, reason: one.reason };
         let mut revoked: Vec<RevokedCert> = of_issuer.map(listed).collect();
-        revoked.sort_unstable_by_key(|revoked| revoked.serial);
+        revoked.sort_by_key(|revoked| revoked.serial);
+        revoked.dedup_by_key(|revoked| revoked.serial);
         cas.push(ListingCa {
             key_hash: issuer.key_hash,
             certificate: parse(Table::Issuers, &issuer.der)?,

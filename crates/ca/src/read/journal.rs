@@ -1,12 +1,16 @@
 //! Reads the journal of withdrawals, the restores, and the receipts of workers. Decision 0034 has the reasons.
 
 mod hold;
+mod reports;
 
 use certus_pki::defaults::BACKDATE;
 use certus_pki::{CertId, Certificate, Epoch, NodeId, Role, Sha256, SpiffeId, UnixTime};
 
-pub(crate) use self::hold::as_approved;
-pub use self::hold::{held_admins, held_operators, holds, is_before_recorded};
+pub use self::hold::{
+    acting_grant, held_operators, holds, is_before_recorded, is_unconfirmed, unconfirmed_admins,
+};
+pub(crate) use self::reports::is_unconfirmed_revocation;
+pub use self::reports::{RecordedReport, listed_by_report, new_report, reports};
 use super::{admission, cert, epoch, node, restored_copy, revocation, service_cert, terms, token};
 use crate::record::{
     AccountId, BlockTarget, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow,
@@ -234,7 +238,7 @@ pub fn has_returned(view: &dyn View, worker: &SpiffeId, generation: u64) -> Resu
 }
 
 /// Returns true for a worker from before `restore` that has returned nothing since, and whose certificate is not revoked.
-pub(crate) fn is_awaited(view: &dyn View, restore: &Restore, node: &NodeRecord) -> Result<bool, StoreError> {
+fn is_awaited(view: &dyn View, restore: &Restore, node: &NodeRecord) -> Result<bool, StoreError> {
     Ok((node.identity.role, node.state) == (Role::Worker, NodeState::Active)
         && node.admitted_at <= restore.data_at
         && !has_returned(view, &node.identity, restore.generation)?

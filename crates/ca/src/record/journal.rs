@@ -3,7 +3,8 @@
 use std::fmt;
 
 use certus_pki::{
-    CertId, Epoch, Grant, IssuerRef, Lifetime, NodeId, Revocation, San, Sha256, SpiffeId, TokenId, UnixTime,
+    CertId, Epoch, Grant, IssuerRef, KeptTrust, Lifetime, NodeId, Revocation, San, Sha256, SpiffeId, TokenId,
+    UnixTime,
 };
 
 use super::{AccountId, Admission, Block, BlockTarget, IpRange, Terms, TokenRecord};
@@ -104,6 +105,13 @@ pub enum Withdrawal {
         /// The revocations.
         revocations: Vec<Revocation>,
     },
+    /// A worker has reported withdrawals that were in no journal. They change no record until an admin confirms them.
+    Report {
+        /// The entry's place among the reports of its generation.
+        slot: u64,
+        /// The report.
+        report: Report,
+    },
 }
 
 impl Withdrawal {
@@ -127,6 +135,7 @@ impl Withdrawal {
             Withdrawal::RootEnded { root, .. } => format!("root {root}"),
             Withdrawal::Issuer { issuer } => format!("issuer {}", issuer.key_hash),
             Withdrawal::Revocations { slot, .. } => format!("revocations {slot}"),
+            Withdrawal::Report { slot, .. } => return Report::subject(*slot),
         };
         Sha256::of(name.as_bytes())
     }
@@ -185,8 +194,43 @@ impl fmt::Display for Withdrawal {
                     revocations.iter().map(|one| one.cert.serial.to_string()).collect();
                 write!(f, "certificates were revoked: {}", serials.join(", "))
             }
+            Withdrawal::Report { report, .. } => {
+                write!(f, "{} has reported withdrawals that need a confirmation", report.node.id)
+            }
             Withdrawal::Root { signing } => write!(f, "the root was replaced by {}", signing.short()),
         }
+    }
+}
+
+/// The revocations and distrusted issuers that a worker enforces, and that the record lacks after a restore. It can lie.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Report {
+    /// The worker.
+    pub node: SpiffeId,
+    /// The revocations.
+    pub revocations: Vec<Revocation>,
+    /// The issuers.
+    pub distrusted: Vec<IssuerRef>,
+    /// True if it came before the approval. Then the CRLs have its revocations.
+    pub is_listed: bool,
+}
+
+impl Report {
+    /// Returns the subject of the entries in `slot`.
+    pub(crate) fn subject(slot: u64) -> Sha256 {
+        Sha256::of(format!("report {slot}").as_bytes())
+    }
+
+    /// Returns the number of its withdrawals.
+    pub(crate) fn count(&self) -> usize {
+        self.revocations.len() + self.distrusted.len()
+    }
+
+    /// Returns its withdrawals.
+    pub fn kept(&self) -> KeptTrust {
+        KeptTrust::default()
+            .with_revocations(self.revocations.clone())
+            .with_distrusted(self.distrusted.clone())
     }
 }
 
@@ -316,18 +360,15 @@ pub struct Restore {
 
 /// Keeps operators from changes after a restore, because one of them may have been removed since the backup.
 ///
-/// All wait for the approval. Admins then wait for the workers too: an admin can take over the managers, and no later entry undoes that.
+/// All only read until the approval. An admin then has the grant `operate` until another one confirms her: an admin can take over
+/// the managers, and no later entry undoes that.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hold {
     /// The time of the restore. It holds the operators and the admission rules from before.
     pub since: UnixTime,
     /// The operator who had the backup and its passphrase, and does not wait.
     pub restored_by: Option<SpiffeId>,
-    /// The number of workers that were away at the approval, and have not returned. A removal does not lower it: any operator
-    /// can remove a worker. `None` before the approval.
-    pub awaited: Option<u64>,
-    /// The time from which withdrawals may be lost, if the workers were still awaited at a later restore or recovery. Then only
-    /// a confirmation ends the wait.
+    /// The time from which withdrawals may be lost, if workers were still away at a later restore or recovery.
     pub earlier_gap: Option<UnixTime>,
     /// The admins whose grant an admin has confirmed.
     pub confirmed: Vec<SpiffeId>,
@@ -348,24 +389,12 @@ impl Restore {
     /// The number of witnesses on record.
     const WITNESSES_MAX: usize = 5;
 
-    /// Returns true if a worker's journal reaches back to the backup.
-    fn has_complete_witness(&self) -> bool {
-        self.witnesses.iter().any(|witness| witness.is_complete)
-    }
-
     /// Returns the salts with which a refused worker's entries are checked. The entry for a theft adds one, and the worker
     /// has a minute to return its other entries. Until then, the thief could forge entries anyway.
     pub fn salts_for_tags<'a>(&self, salts: &'a [Sha256], now: UnixTime) -> Vec<&'a [Sha256]> {
         let former = self.salted.filter(|(at, _)| now <= at.plus(Lifetime::from_minutes(1)));
         let former = former.and_then(|(_, count)| salts.get(..usize::try_from(count).ok()?));
         [salts].into_iter().chain(former).collect()
-    }
-
-    /// Returns the hold while it is in force, at least for admins.
-    pub fn active_hold(&self) -> Option<&Hold> {
-        self.hold.as_ref().filter(|hold| {
-            hold.awaited != Some(0) || hold.earlier_gap.is_some() || !self.has_complete_witness()
-        })
     }
 
     /// Returns the best witnesses, with `witness` among the candidates.

@@ -139,6 +139,13 @@ pub enum LifeCycleEvent {
         /// The number of its certificates that are not on record.
         receipts: u64,
     },
+    /// A worker has reported withdrawals that are in no journal.
+    ReportRecorded {
+        /// The worker.
+        node: SpiffeId,
+        /// Their number.
+        withdrawals: u64,
+    },
     /// An admin has ended the suspension after a restore.
     RestoreApproved,
     /// A restore was made a drill.
@@ -148,7 +155,7 @@ pub enum LifeCycleEvent {
         /// The operator who has restored it.
         except: Option<SpiffeId>,
     },
-    /// An admin who waited after a restore was confirmed.
+    /// An admin from before a restore was confirmed.
     AdminConfirmed {
         /// That admin.
         node: SpiffeId,

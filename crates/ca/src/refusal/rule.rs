@@ -80,6 +80,12 @@ pub enum RuleRefusal {
         /// The time of the restore.
         since: UnixTime,
     },
+    /// An admin from before a restore needs a confirmation.
+    #[error("the managers were restored: {} has only the grant operate until another admin confirms the grant admin", .admin.id)]
+    Unconfirmed {
+        /// That admin.
+        admin: SpiffeId,
+    },
     /// A certificate that is not on record is shorter than the cluster's, and nothing says why.
     #[error("the origin of this short certificate of {} is not known", .node.id)]
     OriginUnknown {
@@ -94,6 +100,7 @@ impl RuleRefusal {
             RuleRefusal::Unknown { .. } => error_code::UNKNOWN_RULE,
             RuleRefusal::Exists { .. } => error_code::ALREADY_EXISTS,
             RuleRefusal::Outdated | RuleRefusal::AwaitsApproval { .. } => error_code::UNAVAILABLE,
+            RuleRefusal::Unconfirmed { .. } => error_code::RESTORE_WAITS,
             RuleRefusal::OriginUnknown { .. } => error_code::PERMISSION_DENIED,
             RuleRefusal::Suspended { .. } | RuleRefusal::NeedsToken { .. } => error_code::NO_RULE_ADMITS,
             RuleRefusal::TokenUsed => error_code::TOKEN_USED_UP,
@@ -134,6 +141,10 @@ impl RuleRefusal {
                 open.iter().fold(new, fact).hint("name it by --incident NUMBER, with the time at which that intrusion can have begun")
             }
             RuleRefusal::AwaitsApproval { since } => new.fact("restored", since).hint("an admin runs: certus approve --restored"),
+            RuleRefusal::Unconfirmed { admin } => new.hint(format!(
+                "the operator who ran the restore runs: certus cluster operators grant {} admin. So can a new admin: certus cluster operators create, on a manager's machine",
+                admin.id
+            )),
             RuleRefusal::OriginUnknown { node } => new.hint(format!(
                 "if a rule has admitted it, it joins or logs in again; if not: certus token create --role {} --id {} --replace",
                 node.role, node.id

@@ -153,6 +153,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
             LifeCycleCommand::BeginGeneration(_)
             | LifeCycleCommand::ConfirmKept { .. }
             | LifeCycleCommand::RecordWitness { .. }
+            | LifeCycleCommand::RecordReport { .. }
             | LifeCycleCommand::ApproveRestore { .. }
             | LifeCycleCommand::RecordChain { .. } => Place::Event(Event::Restore),
             LifeCycleCommand::RevokeChain { .. } => Place::Event(Event::Revoke),

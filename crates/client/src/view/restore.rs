@@ -27,7 +27,7 @@ pub fn waits(restore: &v1::RestoreState) -> Option<Diagnostic> {
     Some(Diagnostic::new(error_code::RESTORE_WAITS, message).hint("an admin runs: certus approve --restored"))
 }
 
-/// Explains the admins who only read after the approval too, if there are any.
+/// Explains the admins who need a confirmation, if there are any.
 pub fn held_admins(restore: &v1::RestoreState) -> Option<Diagnostic> {
     let some = |names: &Option<v1::Names>| {
         names.as_ref().filter(|names| names.count > 0).map(|names| listed_up_to(Some(names), usize::MAX))
@@ -40,22 +40,28 @@ pub fn held_admins(restore: &v1::RestoreState) -> Option<Diagnostic> {
     };
     let who: Vec<String> = some(&restore.held_admins)
         .into_iter()
-        .chain(rules.map(|rules| format!("whoever logs in by the rules {rules}")))
+        .chain(rules.map(|rules| format!("those from the admission rules {rules}")))
         .collect();
-    let why = match restore.earlier_gap {
-        Some(_) => "until they are confirmed, because an earlier restore may have lost their removal",
-        None if some(&restore.away).is_some() => {
-            "until they are confirmed, or the workers' journals cover all the time since the backup"
-        }
-        None => {
-            "until they are confirmed, because the workers' journals may not cover all the time since the backup"
-        }
-    };
-    let message = format!("these admins only read, {why}: {}", who.join(", and "));
+    let message = format!(
+        "these admins may have been removed after the backup, so they have only the grant operate until they are confirmed: {}",
+        who.join(", and ")
+    );
     let hint = format!(
         "remove those who have left, or whose key was replaced. Confirm each other one: certus cluster operators grant ID admin{whole_rule}"
     );
     (!who.is_empty()).then(|| Diagnostic::new(error_code::RESTORE_WAITS, message).hint(hint))
+}
+
+/// Explains the reported revocations that the approval does not record, if there are any.
+pub fn rejected(restore: &v1::RestoreState) -> Option<Diagnostic> {
+    let holders = listed_up_to(Some(restore.rejected.as_ref().filter(|names| names.count > 0)?), usize::MAX);
+    let message = format!(
+        "only workers that were removed or revoked have reported these revocations, so the approval takes them out of the lists: {holders}"
+    );
+    Some(
+        Diagnostic::new(error_code::RESTORE_WAITS, message)
+            .hint("if they are true, repeat them first: certus cert revoke NAME-OR-FILE"),
+    )
 }
 
 /// Explains a manager that has joined by the token of an operator whose rights were withdrawn.

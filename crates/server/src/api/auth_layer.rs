@@ -201,7 +201,7 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
                     && needed > Grant::Read
                     && unknown.is_none()
                     && let Some(record) = record.as_ref().filter(|record| record.grant >= needed)
-                    && let Some(why) = restored::hold_on(view, context, record, &peer.peer.cert)?
+                    && let Some(why) = restored::hold_on(view, context, record, &peer.peer.cert, needed)?
                 {
                     return Ok(Err(why));
                 }

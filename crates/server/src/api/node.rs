@@ -10,7 +10,7 @@ use std::time::Duration;
 use certus_ca::{Deltas, RenewRequest};
 use certus_pki::defaults::{HEARTBEAT, PROGRAMS_MAX};
 use certus_pki::{
-    Bundle, CertId, Change, Diagnostic, Epoch, Feature, Features, Peer, Role, SpiffeId, error_code,
+    Bundle, CertId, Change, Diagnostic, Epoch, Feature, Features, KeptTrust, Peer, Role, SpiffeId, error_code,
 };
 use certus_wire::rpc::{Incoming, Outgoing};
 use certus_wire::v1;
@@ -144,7 +144,7 @@ impl v1::node_server::Node for Node {
         let from = address.map(tracing::field::display);
         info!(%node, enforces = %node_epoch, from, "watch started");
         context.older_data.compare_epoch(&node, node_epoch);
-        note_kept(&context, &node, &first.kept.unwrap_or_default());
+        let kept = journal::note_kept(&context, &node, &first.kept.unwrap_or_default());
         let report_request = match address {
             Some(address) => context.copies.opened(&node, stream, &first.installation, address),
             None => Arc::default(),
@@ -162,21 +162,13 @@ impl v1::node_server::Node for Node {
                 journal: Mutex::new(journal),
                 updates,
             };
-            let why = watcher.run(node_epoch, reports).await;
+            let why = watcher.run(node_epoch, kept, reports).await;
             context.presence.left(&node, stream, context.state.now());
             context.reports.left(&node, stream, context.state.now());
             context.copies.closed(&node, stream);
             info!(%node, why, "watch ended");
         });
         Ok(Response::new(Box::pin(Updates(receiver))))
-    }
-}
-
-/// Notes the revocations and issuers that a node has kept across a restore.
-fn note_kept(context: &ManagerContext, node: &SpiffeId, kept: &v1::KeptTrust) {
-    let reports = &context.unknown_certificates.kept;
-    if reports.report(node, kept, context.state.now()) {
-        context.revocation_lists.reported.send_replace(reports.revocations());
     }
 }
 
@@ -210,8 +202,13 @@ struct Watcher<'a> {
 }
 
 impl Watcher<'_> {
-    /// Sends changes and receives reports until either side closes the stream; returns the reason.
-    async fn run(&self, mut sent: Epoch, mut reports: Incoming<v1::WatchReport>) -> &'static str {
+    /// Sends changes and receives reports until either side closes the stream; returns the reason. `unrecorded` is what the node has kept.
+    async fn run(
+        &self,
+        mut sent: Epoch,
+        mut unrecorded: KeptTrust,
+        mut reports: Incoming<v1::WatchReport>,
+    ) -> &'static str {
         let mut revision = self.context.state.replica.revision();
         let mut managers = self.context.managers.addresses.subscribe();
         if self.send_features(sent).await.is_err() {
@@ -257,6 +254,10 @@ impl Watcher<'_> {
                     return "the node disconnected";
                 }
             }
+            // After a failure, it is tried again in the next round.
+            if journal::record_kept(self.context, self.node, &unrecorded).await.is_ok() {
+                unrecorded = KeptTrust::default();
+            }
             tokio::select! {
                 changed = revision.changed() => {
                     if changed.is_err() {
@@ -276,7 +277,7 @@ impl Watcher<'_> {
                         self.context.presence.gaps_reported(self.node, self.stream, report.gaps);
                         self.context.presence.reported(self.node, self.stream, enforced, report.cut);
                         if let Some(kept) = &report.kept {
-                            note_kept(self.context, self.node, kept);
+                            unrecorded = journal::note_kept(self.context, self.node, kept);
                         }
                         if let Some(report) = report.dependents {
                             let certs = report.certs.iter().take(2 * PROGRAMS_MAX);

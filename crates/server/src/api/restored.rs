@@ -5,14 +5,16 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{BlockTarget, JournalEntry, NodeRecord, Restore, Withdrawal, Witness, journal};
+use certus_ca::{
+    BlockTarget, JournalEntry, NodeRecord, Refusal, Restore, RuleRefusal, Withdrawal, Witness, journal,
+};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Feature, KeptTrust, Reason, Role, SpiffeId, error_code};
+use certus_pki::{CertId, Feature, Grant, KeptTrust, Reason, Role, SpiffeId, error_code};
 use certus_wire::status::explanation_to_wire;
 use certus_wire::{cert_id_to_wire, kept_to_wire, names, v1};
 
 use crate::context::ManagerContext;
-use crate::issuing::kept_reports::holder_name;
+use crate::issuing::kept_reports::{holder_name, rejected};
 use crate::issuing::unknown_certificates::Seen;
 use crate::managers::former::recent_restores;
 
@@ -115,14 +117,14 @@ pub(super) fn state(
                 is_rotating,
             });
         }
-        let (admins, rules) = journal::held_admins(view, &restore)?;
-        if restore.is_pending || !admins.is_empty() || !rules.is_empty() {
+        let (admins, rules) = journal::unconfirmed_admins(view)?;
+        (state.held_admins, state.held_rules) = (Some(names(admins)), Some(names(rules)));
+        if restore.is_pending {
             let (connected, away): (Vec<_>, Vec<_>) =
                 journal::not_returned(view, &restore)?.into_iter().partition(&is_connected);
             (state.without_journal, state.away) = (Some(names(connected)), Some(names(away)));
-            (state.held_admins, state.held_rules) = (Some(names(admins)), Some(names(rules)));
-        }
-        if restore.is_pending {
+            let counted = context.unknown_certificates.kept.list(view, now)?;
+            state.rejected = Some(names(rejected(view, now, &counted)?));
             let waiting = journal::waiting(view, now)?;
             state.admission_rules = Some(names(waiting.admission_rules));
             state.workload_rules = Some(names(waiting.workload_rules));
@@ -143,12 +145,13 @@ pub(super) fn state(
     }))
 }
 
-/// Returns the refusal for an operator who must not change anything yet: a node may still say that she was removed after the backup.
+/// Returns the refusal for an operator who must not use the grant `needed` yet: a node may still say that she was removed after the backup.
 pub(super) fn hold_on(
     view: &dyn View,
     context: &ManagerContext,
     operator: &NodeRecord,
     cert: &CertId,
+    needed: Grant,
 ) -> Result<Option<Diagnostic>, StoreError> {
     let Some(restore) = journal::restore_of(view, context.publisher.current().epoch().generation)? else {
         return Ok(None);
@@ -162,23 +165,14 @@ pub(super) fn hold_on(
             "use the later one, or get an identity of your own: certus login URL --force --id NEW-ID",
         )));
     }
-    if !journal::holds(view, &restore, operator)? {
-        return Ok(None);
+    if journal::holds(&restore, operator) {
+        let message = "the managers were restored: operators may have been removed after the backup, and change nothing until the restore is approved";
+        return Ok(Some(Diagnostic::new(error_code::RESTORE_WAITS, message).hint(
+            "the operator who ran the restore, or a new admin, runs: certus approve --restored. For a new admin: certus cluster operators create --data-dir DIR on a manager's machine, or request an operator's token in Kubernetes",
+        )));
     }
-    let (until, command) = match restore.is_pending {
-        true => ("the restore is approved", "certus approve --restored".to_owned()),
-        false => (
-            "an admin has confirmed them",
-            format!("certus cluster operators grant {} admin", operator.identity.id),
-        ),
-    };
-    let who = if restore.is_pending { "operators" } else { "admins" };
-    let message = format!(
-        "the managers were restored: {who} may have been removed after the backup, and change nothing until {until}"
-    );
-    Ok(Some(Diagnostic::new(error_code::RESTORE_WAITS, message).hint(format!(
-        "the operator who ran the restore, or a new admin, runs: {command}. For a new admin: certus cluster operators create --data-dir DIR on a manager's machine, or request an operator's token in Kubernetes"
-    ))))
+    let refusal = || Refusal::from(RuleRefusal::Unconfirmed { admin: operator.identity.clone() }).explain();
+    Ok((needed == Grant::Admin && journal::is_unconfirmed(view, operator)?).then(refusal))
 }
 
 /// Returns what nodes have returned since the last approval: the revocations and issuers as reports, and the entries for all but revocations.

@@ -65,6 +65,8 @@ impl RevocationLists {
     ) -> Result<Vec<v1::UnlistedRevocations>, MaintenanceError> {
         let (catalogue, state) = (self.catalogue()?, &self.managers.state);
         let mut all = BTreeMap::<&SpiffeId, (Vec<v1::Issuer>, Vec<String>, UnixTime)>::new();
+        let reported = state.read(|view| certus_ca::journal::listed_by_report(view, state.now()));
+        let reported = reported.map_err(MaintenanceError::State)?;
         for ca in self.outdated(&catalogue) {
             let manager = ca.manager.as_ref().filter(|manager| lost.contains(manager));
             // Programs refuse every certificate of an issuer that has no list.
@@ -78,8 +80,7 @@ impl RevocationLists {
                 let found =
                     state.read(|view| Ok((certus_ca::revocation(view, &id)?, holder_name(view, &id)?)));
                 let (revocation, holder) = found.map_err(MaintenanceError::State)?;
-                let revocation =
-                    revocation.or_else(|| self.reported.borrow().iter().find(|one| one.cert == id).copied());
+                let revocation = revocation.or_else(|| reported.iter().find(|one| one.cert == id).copied());
                 let holder = holder.unwrap_or_else(|| id.serial.to_string());
                 // The restore itself revokes the lost managers, and nobody has their keys.
                 let is_lost = revoked.reason == Reason::CessationOfOperation
@@ -153,6 +154,7 @@ impl RevocationLists {
         let key_to_certify = if is_manager { &request.ocsp_key[..] } else { &[] };
         Ok(v1::RevocationListSet {
             generation: catalogue.cluster().epoch.generation,
+            revision: catalogue.cluster().epoch.revision,
             lists: lists.map(|list| self.to_wire(&list, is_manager)).collect(),
             incomplete: incomplete.collect(),
             ocsp_certificates: self.certify_requested(&catalogue, key_to_certify),

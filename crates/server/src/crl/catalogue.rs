@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{ClusterState, IssuerView, ListingCa, RootRecord};
-use certus_pki::{Revocation, RevokedCert, Sha256, UnixTime};
+use certus_pki::{Sha256, UnixTime};
 use parking_lot::{Mutex, RwLock};
 
 use super::RevocationLists;
@@ -33,8 +33,6 @@ struct Source {
     cluster: ClusterState,
     roots: Vec<RootRecord>,
     issuers: Vec<IssuerView>,
-    /// The revocations that only nodes know, while a restore waits for its approval.
-    reported: Vec<Revocation>,
 }
 
 /// The last catalogue.
@@ -69,13 +67,11 @@ impl Catalogue {
 }
 
 impl Source {
-    fn read(view: &dyn View, now: UnixTime, reported: &[Revocation]) -> Result<Option<Source>, StoreError> {
+    fn read(view: &dyn View, now: UnixTime) -> Result<Option<Source>, StoreError> {
         let Some(cluster) = certus_ca::cluster(view)? else { return Ok(None) };
         // Ignore `last_at`, which changes with every command.
         let cluster = ClusterState { last_at: cluster.founded_at, ..cluster };
-        let is_pending = certus_ca::journal::last_restore(view)?.is_some_and(|restore| restore.is_pending);
         Ok(Some(Source {
-            reported: if is_pending { reported.to_vec() } else { Vec::new() },
             cluster,
             roots: certus_ca::roots(view)?,
             issuers: certus_ca::all_issuers(view, now)?,
@@ -89,9 +85,7 @@ impl RevocationLists {
         let _one_at_a_time = self.catalogue.reading.lock();
         let state = &self.managers.state;
         let now = state.now();
-        let source = state
-            .read(|view| Source::read(view, now, &self.reported.borrow()))
-            .map_err(MaintenanceError::State)?;
+        let source = state.read(|view| Source::read(view, now)).map_err(MaintenanceError::State)?;
         let source = source.ok_or(MaintenanceError::NoIdentity)?;
         let last = self.catalogue.last.read().clone();
         let is_fresh = |last: &&Arc<Catalogue>| {
@@ -101,18 +95,7 @@ impl RevocationLists {
             return Ok(last.clone());
         }
         // If the tables changed after `source` was read, the next call reads them again.
-        let mut cas =
-            state.scan(|view| certus_ca::listing_cas(view, now)).map_err(MaintenanceError::State)?;
-        for ca in cas.iter_mut().filter(|ca| !ca.is_root && !source.reported.is_empty()) {
-            let own = source.reported.iter().filter(|one| one.cert.issuer == ca.key_hash);
-            ca.revoked.extend(own.map(|one| RevokedCert {
-                serial: one.cert.serial,
-                at: one.at.min(now),
-                reason: one.reason,
-            }));
-            ca.revoked.sort_by_key(|revoked| revoked.serial);
-            ca.revoked.dedup_by_key(|revoked| revoked.serial);
-        }
+        let cas = state.scan(|view| certus_ca::listing_cas(view, now)).map_err(MaintenanceError::State)?;
         let responder_keys =
             ResponderKeys::derive(&self.dir, &source.cluster).map_err(MaintenanceError::Keys)?;
         let chains = state.read(|view| {

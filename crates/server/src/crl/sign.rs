@@ -31,7 +31,6 @@ impl RevocationLists {
     /// Signs each CRL that is due; runs until the manager stops.
     pub(crate) async fn keep(&self, contact: &Contact) {
         let mut applied = self.managers.state.replica.applied();
-        let mut reported = self.reported.subscribe();
         let mut failures = 0;
         loop {
             applied.mark_unchanged();
@@ -62,7 +61,6 @@ impl RevocationLists {
             };
             tokio::select! {
                 () = changed => {}
-                Ok(()) = reported.changed() => sleep(DEBOUNCE).await,
                 () = sleep(pause) => {}
             }
         }

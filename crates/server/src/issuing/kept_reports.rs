@@ -1,15 +1,16 @@
 //! The revocations and issuers that nodes report, and that the record has lost in a restore.
 //!
-//! Local to this manager: nodes repeat their reports when they connect. A worker can lie, so a report changes
-//! no record until an admin confirms it. Meanwhile a certificate that is reported as revoked gives no grant
-//! and no renewal.
+//! A worker can lie, so a report changes no record until an admin confirms it. Meanwhile a certificate that is reported as revoked
+//! gives no grant and no renewal. The journal has each withdrawal with its first reporter. This manager's memory has all reporters,
+//! the accepted issuers, and what the journal has no room for: nodes repeat their reports when they connect.
 
 use std::collections::BTreeSet;
 
-use certus_ca::NodeState;
+use certus_ca::journal::{self, RecordedReport};
 use certus_ca::store::{StoreError, View};
-use certus_pki::{KeptTrust, Revocation, SpiffeId, UnixTime};
-use certus_wire::{KEPT_AT_ONCE, kept_from_wire, kept_to_wire, v1};
+use certus_ca::{NodeState, Report};
+use certus_pki::{KeptTrust, SpiffeId, UnixTime};
+use certus_wire::{kept_from_wire, kept_to_wire, v1};
 use parking_lot::Mutex;
 
 /// The maximum number of distinct reports. Honest nodes differ only by when they were connected last, and
@@ -21,34 +22,26 @@ const REPORTS_MAX: usize = 256;
 pub(crate) struct KeptReports(Mutex<Vec<(KeptTrust, BTreeSet<SpiffeId>)>>);
 
 impl KeptReports {
-    /// Replaces the report of `node`. A malformed one counts as empty. Returns true if no other node has sent the same.
-    pub(crate) fn report(&self, node: &SpiffeId, kept: &v1::KeptTrust, now: UnixTime) -> bool {
-        let kept = kept_from_wire(kept).unwrap_or_default().live(now, KEPT_AT_ONCE);
+    /// Replaces the report of `node`.
+    pub(crate) fn report(&self, node: &SpiffeId, kept: &KeptTrust) {
         let mut reports = self.0.lock();
         reports.retain_mut(|(_, nodes)| {
             nodes.remove(node);
             !nodes.is_empty()
         });
-        if let Some((_, nodes)) = reports.iter_mut().find(|(known, _)| *known == kept) {
+        if let Some((_, nodes)) = reports.iter_mut().find(|(known, _)| known == kept) {
             nodes.insert(node.clone());
         } else if !kept.is_empty() && reports.len() < REPORTS_MAX {
-            reports.push((kept, BTreeSet::from([node.clone()])));
-            return true;
+            reports.push((kept.clone(), BTreeSet::from([node.clone()])));
         }
-        false
     }
 
-    /// Returns the revocations of all reports, each once.
-    pub(crate) fn revocations(&self) -> Vec<Revocation> {
-        let mut all: Vec<Revocation> =
-            self.0.lock().iter().flat_map(|(kept, _)| kept.revocations.clone()).collect();
-        all.sort_by_key(|revocation| revocation.cert);
-        all.dedup_by_key(|revocation| revocation.cert);
-        all
-    }
-
-    /// Returns true if an active node reports `cert` as revoked.
+    /// Returns true if a node that is not withdrawn reports `cert` as revoked.
     pub(crate) fn has_revoked(&self, view: &dyn View, cert: &certus_pki::CertId) -> Result<bool, StoreError> {
+        let names_it = |report: &Report| report.revocations.iter().any(|revocation| revocation.cert == *cert);
+        if journal::reports(view)?.iter().any(|one| one.counts && names_it(&one.report)) {
+            return Ok(true);
+        }
         let reports = self.0.lock();
         let naming = reports
             .iter()
@@ -61,10 +54,14 @@ impl KeptReports {
         Ok(false)
     }
 
-    /// Returns the reports of active nodes and of workers from after the backup, without what is on record by now.
+    /// Returns the reports that count, without what is on record by now.
     pub(crate) fn list(&self, view: &dyn View, now: UnixTime) -> Result<Vec<v1::KeptReport>, StoreError> {
-        let reports = self.0.lock().clone();
         let mut listed = Vec::new();
+        for RecordedReport { report, .. } in journal::reports(view)?.into_iter().filter(|one| one.counts) {
+            let kept = certus_ca::unconfirmed(view, now, &report.kept())?;
+            listed.extend(to_wire(view, &kept, vec![report.node.to_string()])?);
+        }
+        let reports = self.0.lock().clone();
         for (kept, reporters) in reports {
             let kept = certus_ca::unconfirmed(view, now, &kept)?;
             let mut nodes = Vec::new();
@@ -72,21 +69,43 @@ impl KeptReports {
                 let is_active =
                     certus_ca::node(view, node)?.is_some_and(|node| node.state == NodeState::Active);
                 nodes.extend(
-                    (is_active || certus_ca::journal::is_known_by_receipt(view, node)?)
-                        .then(|| node.to_string()),
+                    (is_active || journal::is_known_by_receipt(view, node)?).then(|| node.to_string()),
                 );
             }
-            if nodes.is_empty() {
-                continue;
-            }
-            let mut holders = Vec::new();
-            for revocation in &kept.revocations {
-                holders.push(holder_name(view, &revocation.cert)?.unwrap_or_default());
-            }
-            listed.push(v1::KeptReport { kept: Some(kept_to_wire(&kept)), holders, nodes });
+            listed.extend(to_wire(view, &kept, nodes)?);
         }
         Ok(listed)
     }
+}
+
+fn to_wire(
+    view: &dyn View,
+    kept: &KeptTrust,
+    nodes: Vec<String>,
+) -> Result<Option<v1::KeptReport>, StoreError> {
+    if kept.is_empty() || nodes.is_empty() {
+        return Ok(None);
+    }
+    let mut holders = Vec::new();
+    for revocation in &kept.revocations {
+        holders.push(holder_name(view, &revocation.cert)?.unwrap_or_default());
+    }
+    Ok(Some(v1::KeptReport { kept: Some(kept_to_wire(kept)), holders, nodes }))
+}
+
+/// Returns the holders whose revocations are in the CRLs now, and in none of the `counted` reports.
+pub(crate) fn rejected(
+    view: &dyn View,
+    now: UnixTime,
+    counted: &[v1::KeptReport],
+) -> Result<BTreeSet<String>, StoreError> {
+    let counted = counted.iter().filter_map(|report| kept_from_wire(report.kept.as_ref()?).ok());
+    let counted: BTreeSet<_> = counted.flat_map(|kept| kept.revocations).map(|one| one.cert).collect();
+    let mut holders = BTreeSet::new();
+    for one in journal::listed_by_report(view, now)?.iter().filter(|one| !counted.contains(&one.cert)) {
+        holders.insert(holder_name(view, &one.cert)?.unwrap_or_else(|| one.cert.serial.to_string()));
+    }
+    Ok(holders)
 }
 
 /// Returns the name of the holder of a certificate of any kind, if it is on record.

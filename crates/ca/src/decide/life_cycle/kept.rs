@@ -2,14 +2,36 @@
 
 use std::collections::BTreeSet;
 
-use certus_pki::{Change, Feature, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId};
+use certus_pki::{Change, Epoch, Feature, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId};
 
 use crate::decide::{ChangeSet, journal, withdraw};
 use crate::plan::{self, Abort, require_grant};
 use crate::read;
-use crate::record::{AdoptedCert, CertRecord, IssueReason, NodeRecord};
+use crate::record::{AdoptedCert, CertRecord, IssueReason, JournalEntry, NodeRecord, Withdrawal};
+use crate::refusal::Refusal;
 use crate::store::Table;
 use crate::tables::key;
+
+/// Adds a worker's report to the journal, so that it outlasts the worker, this manager and another restore.
+pub(super) fn record_report(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    revocations: &[Revocation],
+    distrusted: &[IssuerRef],
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    let (view, at) = (change_set.view, change_set.at);
+    let revocations = revocations.iter().map(|one| Revocation { at: one.at.min(at), ..*one }).collect();
+    let kept = KeptTrust::default().with_revocations(revocations).with_distrusted(distrusted.to_vec());
+    let new = read::journal::new_report(view, node, plan::unconfirmed(view, at, &kept)?)?;
+    let Some(((slot, report), head)) = new.zip(read::journal::head(view)?) else {
+        return Err(Refusal::AlreadyExists { what: "this report".to_owned() }.into());
+    };
+    let epoch = Epoch { revision: change_set.next_revision(), ..change_set.cluster.epoch };
+    let entry = JournalEntry { epoch, at, withdrawal: Withdrawal::Report { slot, report } };
+    Ok(journal::append(change_set, head, vec![(entry, None)])?)
+}
 
 /// Records what an admin has confirmed of the nodes' reports. Skips what is on record.
 pub(super) fn confirm(

@@ -42,7 +42,7 @@ pub(super) fn withdrawal(
     let lost_at = later.next().map_or(entry.at, |restore| restore.at);
     let mut needs_admin = false;
     match &entry.withdrawal {
-        Withdrawal::Block { block: None, .. } => {}
+        Withdrawal::Block { block: None, .. } | Withdrawal::Report { .. } => {}
         Withdrawal::Block { block: Some(block), .. } => {
             if matches!(&block.target, BlockTarget::Id(id) if id.role == Role::Manager && block.reason == Reason::KeyCompromise)
             {

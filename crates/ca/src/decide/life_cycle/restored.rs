@@ -97,9 +97,7 @@ pub(super) fn record_chain(
         der: leaf.der,
     };
     admit::issue(change_set, &record, &node);
-    if grant == Grant::Admin {
-        confirm_admin(change_set, &node.identity)?;
-    }
+    confirm_admin(change_set, &node)?;
     if let Some(admission) = admission {
         change_set.put(
             Table::Meta,
@@ -166,14 +164,7 @@ pub(super) fn record_witness(
             None => change_set.put(Table::Meta, key::receipt(&node, &cert), receipt),
         }
     }
-    if let Some((witness, mut restore)) = witness.zip(read::journal::last_restore(view)?) {
-        let is_awaited = match read::node(view, &witness.node)? {
-            Some(worker) => read::journal::is_awaited(view, &restore, &worker)?,
-            None => false,
-        };
-        if let Some(Hold { awaited: Some(awaited), .. }) = &mut restore.hold {
-            *awaited = awaited.saturating_sub(is_awaited.into());
-        }
+    if let Some((witness, restore)) = witness.zip(read::journal::last_restore(view)?) {
         change_set.mark(Table::Meta, key::returned(restore.generation, &witness.node));
         put_restore(change_set, &Restore { witnesses: restore.witnesses_with(witness), ..restore });
     }
@@ -183,9 +174,9 @@ pub(super) fn record_witness(
 /// Ends the suspension after a restore. Workers repeat their refused requests at the new revision.
 pub(super) fn approve(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
-    if let Some(restore) = read::journal::last_restore(change_set.view)? {
+    if let Some(mut restore) = read::journal::last_restore(change_set.view)? {
         change_set.wake_watchers();
-        let mut restore = read::journal::as_approved(change_set.view, &restore)?;
+        restore.is_pending = false;
         restore.approved_revision = change_set.next_revision();
         // Its operator could approve, so a manager stays until its removal.
         restore.misused_by.retain(|node| node.role == Role::Manager);
@@ -202,27 +193,24 @@ pub(super) fn hold_operators(
     change_set.require_manager(by)?;
     if let Some(restore) = read::journal::last_restore(change_set.view)? {
         let earlier_gap = restore.hold.as_ref().and_then(|inherited| inherited.earlier_gap);
-        let hold =
-            Some(Hold { since: restore.at, restored_by, awaited: None, earlier_gap, confirmed: Vec::new() });
+        let hold = Some(Hold { since: restore.at, restored_by, earlier_gap, confirmed: Vec::new() });
         put_restore(change_set, &Restore { hold, ..restore });
     }
     Ok(())
 }
 
-/// Ends the wait for the workers for one admin. Returns false if no admin waits.
+/// Confirms an admin from before the last restore. Returns false for any other operator.
 pub(in crate::decide) fn confirm_admin(
     change_set: &mut ChangeSet<'_>,
-    admin: &SpiffeId,
+    operator: &NodeRecord,
 ) -> Result<bool, Abort> {
-    let restore = read::journal::last_restore(change_set.view)?;
-    let Some((mut hold, restore)) = restore.as_ref().and_then(Restore::active_hold).cloned().zip(restore)
-    else {
-        return Ok(false);
-    };
-    if !hold.confirmed.contains(admin) {
-        hold.confirmed.push(admin.clone());
-        put_restore(change_set, &Restore { hold: Some(hold), ..restore });
+    let Some(mut restore) = read::journal::last_restore(change_set.view)? else { return Ok(false) };
+    let Some(hold) = &mut restore.hold else { return Ok(false) };
+    if !read::journal::is_unconfirmed(change_set.view, operator)? {
+        return Ok(operator.grant == Grant::Admin && hold.confirmed.contains(&operator.identity));
     }
+    hold.confirmed.push(operator.identity.clone());
+    put_restore(change_set, &restore);
     Ok(true)
 }
 

@@ -1,4 +1,4 @@
-//! Which operators wait after a restore, and what ends that.
+//! Which operators are held after a restore, and what ends that.
 
 use certus_pki::{Grant, Lifetime, Reason, Role};
 
@@ -7,7 +7,10 @@ use super::restored::restore;
 use super::rules::{join, rule, set, world};
 use crate::read::journal;
 use crate::tests::{World, identity, manager, operator, worker};
-use crate::{BeginGeneration, Command, JournalRow, LifeCycleCommand, Target, Withdrawal, Witness, read};
+use crate::{
+    BeginGeneration, BlockTarget, Command, CreateToken, JournalRow, LifeCycleCommand, RuleRefusal, Target,
+    Withdrawal, Witness, read,
+};
 
 /// Restores a cluster with the admins ann and bob, the operator cat, a rule for admins, and these workers.
 fn restored(workers: &[&str]) -> World {
@@ -34,41 +37,53 @@ fn returns(world: &mut World, id: &str, is_complete: bool) {
     run(world, LifeCycleCommand::RecordWitness { witness, receipts: Vec::new(), by: manager("m1") });
 }
 
+/// Returns the admins who act with a lower grant.
 fn held(world: &World) -> Vec<String> {
-    let restore = journal::last_restore(&world.store).unwrap().unwrap();
-    journal::held_operators(&world.store, &restore)
-        .unwrap()
-        .iter()
-        .map(|one| one.identity.id.to_string())
-        .collect()
+    let (admins, _) = journal::unconfirmed_admins(&world.store).unwrap();
+    assert!(admins.iter().all(|admin| journal::acting_grant(&world.store, admin) == Ok(Grant::Operate)));
+    admins.iter().map(|admin| admin.id.to_string()).collect()
 }
 
 #[test]
-fn i10_admins_wait_until_each_worker_has_returned() {
-    let mut world = restored(&["a", "b", "c"]);
+fn i10_no_report_of_a_worker_confirms_an_admin() {
+    let mut world = restored(&["a"]);
+    let reading = |world: &World| {
+        let restore = journal::last_restore(&world.store).unwrap().unwrap();
+        journal::held_operators(&world.store, &restore).unwrap().len()
+    };
     returns(&mut world, "a", true);
-    assert_eq!(held(&world), ["ann", "bob", "cat"]);
-    let restore = journal::last_restore(&world.store).unwrap().unwrap();
-    assert_eq!(journal::held_admins(&world.store, &restore).unwrap().0.len(), 2);
+    assert_eq!(reading(&world), 3);
     approve(&mut world);
     admit_admin(&mut world, 4, operator().id.as_str(), "new");
-    world.worker(20, "later");
-    for id in ["a", "b", "b", "later", "unknown"] {
-        returns(&mut world, id, true);
-        assert_eq!(held(&world), ["ann", "bob"], "after {id}");
-    }
-    returns(&mut world, "c", false);
-    assert!(held(&world).is_empty());
+    returns(&mut world, "later", true);
+    assert_eq!((reading(&world), held(&world)), (0, vec!["ann".into(), "bob".into()]));
 }
 
 #[test]
-fn i10_admins_wait_until_a_journal_reaches_back_to_the_backup() {
+fn i10_an_unconfirmed_admin_does_only_what_the_grant_operate_allows() {
     let mut world = restored(&["a"]);
-    returns(&mut world, "a", false);
     approve(&mut world);
-    assert_eq!(held(&world), ["ann", "bob"]);
-    returns(&mut world, "unknown", true);
-    assert!(held(&world).is_empty());
+    let by = identity(Role::Client, "ann");
+    let token = |role, secret| CreateToken { role, by: by.clone(), ..world.token(secret) };
+    let (for_worker, for_manager) = (token(Role::Worker, 30), token(Role::Manager, 31));
+    let of_admins: [Command; 4] = [
+        Command::CreateToken(for_manager),
+        LifeCycleCommand::ApproveRestore { by: by.clone() }.into(),
+        LifeCycleCommand::RemoveRule { name: "staff".parse().unwrap(), revoke: false, by: by.clone() }.into(),
+        LifeCycleCommand::Block {
+            target: BlockTarget::Id(identity(Role::Client, "bob")),
+            reason: Reason::PrivilegeWithdrawn,
+            message: String::new(),
+            by: by.clone(),
+        }
+        .into(),
+    ];
+    for command in &of_admins {
+        assert_eq!(world.apply(command), Err(RuleRefusal::Unconfirmed { admin: by.clone() }.into()));
+    }
+    assert!(world.create(for_worker).is_ok());
+    run(&mut world, grant("ann", Grant::Admin));
+    of_admins.into_iter().for_each(|command| drop(run(&mut world, command)));
 }
 
 #[test]
@@ -105,19 +120,17 @@ fn i10_admins_by_a_rule_wait_until_they_are_confirmed_or_their_rule_is_set_again
 }
 
 #[test]
-fn i10_a_removal_before_the_approval_and_a_second_restore_end_no_wait() {
+fn i10_a_second_restore_holds_admins_again_and_names_the_gap_of_the_first() {
     let mut world = restored(&["a", "b"]);
     returns(&mut world, "a", true);
     let known = journal::last_restore(&world.store).unwrap().unwrap().witnesses[0].heard_at;
-    let remove =
-        |node| Command::Revoke { target: Target::Node(node), reason: Reason::KeyCompromise, by: operator() };
-    run(&mut world, remove(worker("b")));
     approve(&mut world);
     assert_eq!(held(&world), ["ann", "bob"]);
     assert!(
         world.apply(&grant(operator().id.as_str(), Grant::Read)).is_err(),
         "the last admin who does not wait"
     );
+    run(&mut world, grant("bob", Grant::Admin));
 
     restore(&mut world);
     run(&mut world, LifeCycleCommand::HoldOperators { except: Some(operator()), by: manager("m1") });

@@ -6,7 +6,8 @@ use super::rotation::{audit, checked};
 use crate::command::{Command, LifeCycleCommand};
 use crate::record::{
     AccountId, Admission, Allowance, BlockTarget, CertOrigin, Event, Hold, JournalEntry, JournalHead,
-    JournalRow, LifeCycleEvent, Receipt, Remainder, Restore, Terms, TokenSubject, Withdrawal, Witness,
+    JournalRow, LifeCycleEvent, Receipt, Remainder, Report, Restore, Terms, TokenSubject, Withdrawal,
+    Witness,
 };
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::tests::{START, id, manager, operator, worker};
@@ -51,7 +52,6 @@ fn the_encodings_have_not_changed() {
         hold: Some(Hold {
             since: START,
             restored_by: Some(operator()),
-            awaited: Some(2),
             earlier_gap: Some(START),
             confirmed: vec![operator()],
         }),
@@ -63,6 +63,13 @@ fn the_encodings_have_not_changed() {
     let (recover_within, operator_lifetime) = (Lifetime::from_days(1), Lifetime::from_days(2));
     let revocation =
         Revocation { cert, at: START, reason: Reason::KeyCompromise, not_after: START.plus(hour) };
+    let distrusted = vec![IssuerRef { key_hash: hash, not_after: START }];
+    let report = Report {
+        node: node(),
+        revocations: vec![revocation],
+        distrusted: distrusted.clone(),
+        is_listed: true,
+    };
     let today = [
         withdrawal("id", Withdrawal::Block { target: BlockTarget::Id(node()), block: None }),
         withdrawal(
@@ -91,6 +98,17 @@ fn the_encodings_have_not_changed() {
         withdrawal("root-ended", Withdrawal::RootEnded { root: hash, is_stolen: true }),
         withdrawal("issuer", Withdrawal::Issuer { issuer: IssuerRef { key_hash: hash, not_after: START } }),
         withdrawal("revocations", Withdrawal::Revocations { slot: 1, revocations: vec![revocation] }),
+        withdrawal("report", Withdrawal::Report { slot: 1, report }),
+        command(
+            "record-report",
+            LifeCycleCommand::RecordReport {
+                node: node(),
+                revocations: vec![revocation],
+                distrusted,
+                by: by(),
+            },
+        ),
+        event("reported", LifeCycleEvent::ReportRecorded { node: node(), withdrawals: 2 }),
         checked("row", &JournalRow { entry: *keys(), position: 5, returned_by: Some(node()) }),
         checked("head", &JournalHead { bytes: 6, complete_from: epoch, revocations: 7 }),
         checked("restore", &restore),
@@ -122,6 +140,7 @@ fn the_encodings_have_not_changed() {
         event("approved", LifeCycleEvent::RestoreApproved),
         event("drilled", LifeCycleEvent::DrillBegun),
         checked("awaits", &Refusal::Rule(RuleRefusal::AwaitsApproval { since: START })),
+        checked("unconfirmed", &Refusal::Rule(RuleRefusal::Unconfirmed { admin: operator() })),
         checked("origin", &Refusal::Rule(RuleRefusal::OriginUnknown { node: node() })),
     ]
     .concat();

@@ -1,26 +1,32 @@
-//! Decides which operators only read after a restore.
-
-use std::collections::BTreeSet;
+//! Decides what the operators of a backup may do after a restore: see [`Hold`].
 
 use certus_pki::{CertId, Grant, NodeId, Role, SpiffeId};
 
-use super::{after, has_returned, not_returned};
+use super::last_restore;
 use crate::read::{
-    active_of_role, admission, admission_rule, admission_rules, cert, live_certs, node, revocation,
+    active_of_role, admission, admission_rule, admission_rules, cert, grant_of, live_certs, node, revocation,
 };
-use crate::record::{BlockTarget, CertRecord, IssueReason, JournalRow, NodeRecord, Restore, Withdrawal};
+use crate::record::{CertRecord, Hold, IssueReason, NodeRecord, Restore};
 use crate::store::{StoreError, View};
 
-/// Returns true if `operator` only reads because of `restore`: see [`Hold`](crate::Hold).
-pub fn holds(view: &dyn View, restore: &Restore, operator: &NodeRecord) -> Result<bool, StoreError> {
-    let hold = restore.active_hold().filter(|hold| hold.restored_by.as_ref() != Some(&operator.identity));
-    let Some(hold) = hold else { return Ok(false) };
-    if restore.is_pending {
-        return Ok(operator.grant > Grant::Read && operator.admitted_at < hold.since);
-    }
-    if operator.grant < Grant::Admin || hold.confirmed.contains(&operator.identity) {
+fn hold_of<'a>(restore: &'a Restore, operator: &NodeRecord) -> Option<&'a Hold> {
+    restore.hold.as_ref().filter(|hold| hold.restored_by.as_ref() != Some(&operator.identity))
+}
+
+/// Returns true if `operator` only reads until `restore` is approved.
+pub fn holds(restore: &Restore, operator: &NodeRecord) -> bool {
+    restore.is_pending
+        && operator.grant > Grant::Read
+        && hold_of(restore, operator).is_some_and(|hold| operator.admitted_at < hold.since)
+}
+
+/// Returns true for an admin from before the last restore whom no other admin has confirmed.
+pub fn is_unconfirmed(view: &dyn View, operator: &NodeRecord) -> Result<bool, StoreError> {
+    let restore = if operator.grant == Grant::Admin { last_restore(view)? } else { None };
+    let hold = restore.as_ref().and_then(|restore| hold_of(restore, operator));
+    let Some(hold) = hold.filter(|hold| !hold.confirmed.contains(&operator.identity)) else {
         return Ok(false);
-    }
+    };
     // A person by a rule can log in anew, so the time of her rule counts.
     let Some(admission) = admission(view, &operator.identity)? else {
         return Ok(operator.admitted_at < hold.since);
@@ -29,37 +35,30 @@ pub fn holds(view: &dyn View, restore: &Restore, operator: &NodeRecord) -> Resul
     Ok(rule.is_none_or(|rule| rule.set_at < hold.since))
 }
 
-/// Returns the operators that `restore` [`holds`], the highest grant first.
-pub fn held_operators(view: &dyn View, restore: &Restore) -> Result<Vec<NodeRecord>, StoreError> {
-    let mut held = Vec::new();
-    for operator in active_of_role(view, Role::Client)? {
-        if holds(view, restore, &operator)? && revocation(view, &operator.newest)?.is_none() {
-            held.push(operator);
-        }
+/// Returns the grant with which `identity` acts now. That of an admin who [`is_unconfirmed`] is `operate`.
+pub fn acting_grant(view: &dyn View, identity: &SpiffeId) -> Result<Grant, StoreError> {
+    let grant = grant_of(view, identity)?;
+    match node(view, identity)? {
+        Some(record) if is_unconfirmed(view, &record)? => Ok(grant.min(Grant::Operate)),
+        _ => Ok(grant),
     }
-    held.sort_by_key(|operator| std::cmp::Reverse(operator.grant));
-    Ok(held)
 }
 
-/// Returns `restore` with the suspension ended, and with the number of workers that admins then wait for.
-pub(crate) fn as_approved(view: &dyn View, restore: &Restore) -> Result<Restore, StoreError> {
-    let mut approved = Restore { is_pending: false, ..restore.clone() };
-    let Some(hold) = approved.hold.as_mut().filter(|_| restore.is_pending) else { return Ok(approved) };
-    let mut away: BTreeSet<SpiffeId> = not_returned(view, restore)?.into_iter().collect();
-    // A worker that was removed since the restore may know more too.
-    for JournalRow { entry, .. } in after(view, restore.approved_revision)? {
-        if let Withdrawal::Keys { node: id } | Withdrawal::Block { target: BlockTarget::Id(id), .. } =
-            entry.withdrawal
-            && entry.epoch.generation == restore.generation
-            && node(view, &id)?
-                .is_some_and(|own| id.role == Role::Worker && own.admitted_at <= restore.data_at)
-            && !has_returned(view, &id, restore.generation)?
-        {
-            away.insert(id);
-        }
+/// Returns the operators whose newest certificate is not revoked.
+fn operators(view: &dyn View) -> Result<Vec<NodeRecord>, StoreError> {
+    let mut all = Vec::new();
+    for operator in active_of_role(view, Role::Client)? {
+        all.extend(revocation(view, &operator.newest)?.is_none().then_some(operator));
     }
-    hold.awaited = Some(away.len() as u64);
-    Ok(approved)
+    Ok(all)
+}
+
+/// Returns the operators that `restore` [`holds`], the highest grant first.
+pub fn held_operators(view: &dyn View, restore: &Restore) -> Result<Vec<NodeRecord>, StoreError> {
+    let mut held = operators(view)?;
+    held.retain(|operator| holds(restore, operator));
+    held.sort_by_key(|operator| std::cmp::Reverse(operator.grant));
+    Ok(held)
 }
 
 /// Returns true for an operator's certificate from before the one that an admin has recorded after a restore. A lost command may have
@@ -78,13 +77,17 @@ pub fn is_before_recorded(view: &dyn View, operator: &NodeRecord, id: &CertId) -
     Ok(live_certs(view, &operator.identity, own.issued_at)?.iter().any(is_later))
 }
 
-/// Returns the admins and the rules for admins that `restore` holds beyond an approval now.
-pub fn held_admins(view: &dyn View, restore: &Restore) -> Result<(Vec<SpiffeId>, Vec<NodeId>), StoreError> {
-    let approved = as_approved(view, restore)?;
-    let Some(hold) = approved.active_hold() else { return Ok(Default::default()) };
+/// Returns each admin who [`is_unconfirmed`], and the admission rules that admit such admins.
+pub fn unconfirmed_admins(view: &dyn View) -> Result<(Vec<SpiffeId>, Vec<NodeId>), StoreError> {
+    let Some(hold) = last_restore(view)?.and_then(|restore| restore.hold) else {
+        return Ok(Default::default());
+    };
+    let mut admins = Vec::new();
+    for operator in operators(view)? {
+        admins.extend(is_unconfirmed(view, &operator)?.then_some(operator.identity));
+    }
     let rules = admission_rules(view)?
         .into_iter()
         .filter(|record| record.rule.grant == Grant::Admin && record.set_at < hold.since);
-    let admins = held_operators(view, &approved)?.into_iter().map(|admin| admin.identity);
-    Ok((admins.collect(), rules.map(|record| record.rule.name).collect()))
+    Ok((admins, rules.map(|record| record.rule.name).collect()))
 }

@@ -9,7 +9,7 @@ use certus_client::api::Api;
 use certus_pki::backoff::Backoff;
 use certus_pki::defaults::CALL_TIMEOUT;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Bundle, CertId, Crl, Sha256, UnixTime, error_code};
+use certus_pki::{Bundle, CertId, Crl, Epoch, Sha256, UnixTime, error_code};
 use certus_runtime::clock::duration;
 use certus_tls::Credentials;
 use certus_wire::status::is_passing;
@@ -22,6 +22,8 @@ use crate::member::kept_file::KeptFile;
 
 /// The timeout of the long poll. A manager responds at once if it has a newer CRL.
 const WAIT: Duration = Duration::from_secs(30);
+/// How long new lists wait for the watch to bring their revocations: more than its longest pause.
+const WATCH_WAIT: Duration = Duration::from_secs(35);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The CRLs that a manager has sent last.
@@ -62,18 +64,13 @@ async fn run(
     let mut held: ByCa = stored.lists.iter().filter_map(|list| parse(list).ok()).collect();
     let mut failures = 0;
     loop {
-        match next(api, &mut have, &held).await {
+        match next(api, credentials, &mut have, &held).await {
             Ok(newest) => {
                 failures = 0;
-                let crls = newest.map(|(newest, generation)| {
+                let crls = newest.map(|newest| {
                     let conflict;
-                    (held, conflict) = without_loss(
-                        newest,
-                        generation,
-                        &held,
-                        credentials.current().bundle(),
-                        credentials.now(),
-                    );
+                    (held, conflict) =
+                        without_loss(newest, &held, credentials.current().bundle(), credentials.now());
                     let cas = held.iter().filter_map(|(_, crl)| crl.authority_key_id.clone()).collect();
                     reporter.set(
                         InForce { lists: conflict.is_some().then_some(cas), ..InForce::default() },
@@ -127,13 +124,12 @@ type ByCa = Vec<(Sha256, Crl)>;
 /// list is right, and the second value says so.
 fn without_loss(
     newest: ByCa,
-    generation: u64,
     held: &[(Sha256, Crl)],
     bundle: &Bundle,
     now: UnixTime,
 ) -> (ByCa, Option<Diagnostic>) {
     let mut missing = 0;
-    let may_lack_issuers = bundle.epoch().generation < generation || !bundle.kept().distrusted.is_empty();
+    let may_lack_issuers = !bundle.kept().distrusted.is_empty();
     let choose = |(ca, new): (Sha256, Crl)| {
         let Some((_, former)) = held.iter().find(|(own, _)| *own == ca) else { return (ca, new) };
         // A root lists issuers, which a bundle knows only by their keys.
@@ -159,16 +155,29 @@ fn without_loss(
     (lists, conflict)
 }
 
-/// Waits for a newer CRL than those in `have`, and returns all of them with their generation; `None` if there is none within [`WAIT`].
+/// Waits for a newer CRL than those in `have`, and returns all of them; `None` if there is none within [`WAIT`].
 async fn next(
     api: &Api,
+    credentials: &Credentials,
     have: &mut Vec<v1::RevocationListNumber>,
     held: &[(Sha256, Crl)],
-) -> Result<Option<(ByCa, u64)>, Diagnostic> {
+) -> Result<Option<ByCa>, Diagnostic> {
     if !have.is_empty() && fetch(api, have.clone(), WAIT).await?.lists.is_empty() {
         return Ok(None);
     }
+    let followed = credentials.current().bundle().epoch().generation;
     let answer = fetch(api, Vec::new(), Duration::ZERO).await?;
+    // These lists may lack what this node's journal has.
+    if followed < answer.generation {
+        let message = "the managers were restored, and this node has not yet returned what it knows";
+        return Err(Diagnostic::new(error_code::UNAVAILABLE, message));
+    }
+    // The watch may reconnect later than this poll. After a restore, a list would lose what only the list has.
+    let (epoch, mut credentials) =
+        (Epoch { generation: answer.generation, revision: answer.revision }, credentials.clone());
+    let reached =
+        async { while credentials.current().bundle().epoch() < epoch && credentials.changed().await {} };
+    let _ = tokio::time::timeout(WATCH_WAIT, reached).await;
     if answer.lists.is_empty() || answer.incomplete.iter().any(|ca| ca.manager.is_empty() && ca.missing) {
         let message = "the cluster's root has not signed a revocation list yet";
         return Err(Diagnostic::new(error_code::UNAVAILABLE, message)
@@ -183,7 +192,7 @@ async fn next(
         .into_iter()
         .map(|list| v1::RevocationListNumber { ca: list.ca, number: list.number })
         .collect();
-    Ok(Some((crls, answer.generation)))
+    Ok(Some(crls))
 }
 
 fn parse(list: &v1::RevocationList) -> Result<(Sha256, Crl), Diagnostic> {

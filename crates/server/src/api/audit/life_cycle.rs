@@ -21,6 +21,10 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
         LifeCycleEvent::WitnessRecorded { node, receipts } => {
             ("journal_returned", [fact("node", node), vec![("receipts", receipts.to_string())]].concat())
         }
+        LifeCycleEvent::ReportRecorded { node, withdrawals } => (
+            "withdrawals_reported",
+            vec![("node", node.to_string()), ("withdrawals", withdrawals.to_string())],
+        ),
         LifeCycleEvent::RestoreApproved => ("restore_approved", Vec::new()),
         LifeCycleEvent::OperatorsHeld { except } => {
             ("operators_held", except.iter().map(|one| ("except", one.to_string())).collect())

@@ -76,10 +76,19 @@ impl Cluster {
         Ok(v1::PreviewReply { effects: wire, connections })
     }
 
+    /// Returns the grant with which an operator acts; none for other callers.
+    pub(super) fn grant_of(&self, by: &SpiffeId) -> Result<Grant, Status> {
+        if by.role != certus_pki::Role::Client {
+            return Ok(Grant::None);
+        }
+        self.context
+            .state
+            .read(|view| certus_ca::journal::acting_grant(view, by))
+            .map_err(|error| refuse(&error))
+    }
+
     fn require_admin(&self, by: &SpiffeId) -> Result<(), Status> {
-        let caller =
-            self.context.state.read(|view| certus_ca::node(view, by)).map_err(|error| refuse(&error))?;
-        match caller.map_or(Grant::None, |caller| caller.grant) {
+        match self.grant_of(by)? {
             Grant::Admin => Ok(()),
             has => Err(refuse(
                 &Diagnostic::new(error_code::PERMISSION_DENIED, format!("{by} may not do this"))

@@ -6,7 +6,7 @@ use certus_ca::{
     BlockTarget, Command, LifeCycleCommand, NodeRecord, Outcome, Reply, ServiceReply, Subject, Target,
 };
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Feature, Grant, Reason, Serial, SpiffeId, error_code};
+use certus_pki::{Feature, Reason, Serial, SpiffeId, error_code};
 use certus_wire::{cert_id_to_wire, epoch_to_wire, v1};
 use futures_util::future::join_all;
 use tonic::Status;
@@ -236,8 +236,7 @@ impl Cluster {
 
     /// Refuses to revoke an operator who may do more than the caller.
     fn refuse_stronger(&self, node: &NodeRecord, by: &SpiffeId) -> Result<(), Status> {
-        let caller = self.context.state.read(|view| certus_ca::node(view, by));
-        let has = caller.map_err(|error| refuse(&error))?.map_or(Grant::None, |caller| caller.grant);
+        let has = self.grant_of(by)?;
         if node.grant <= has {
             return Ok(());
         }

@@ -5,9 +5,11 @@
 use std::collections::BTreeSet;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{JournalEntry, LifeCycleCommand, Refusal, Witness, journal};
-use certus_pki::{CertId, Diagnostic, Epoch, Explain, Sha256, SpiffeId, UnixTime, error_code};
-use certus_wire::{epoch, epoch_to_wire, v1};
+use certus_ca::{JournalEntry, LifeCycleCommand, Refusal, Report, Witness, journal};
+use certus_pki::{
+    CertId, Diagnostic, Epoch, Explain, KeptTrust, Role, Sha256, SpiffeId, UnixTime, error_code,
+};
+use certus_wire::{KEPT_AT_ONCE, epoch, epoch_to_wire, kept_from_wire, v1};
 use tracing::warn;
 
 use crate::context::ManagerContext;
@@ -56,7 +58,7 @@ pub(super) async fn take_back(
     if let Some(revoked) = &request.kept
         && read(context, |view| journal::is_known_by_receipt(view, &node))?
     {
-        super::note_kept(context, &node, revoked);
+        record_kept(context, &node, &note_kept(context, &node, revoked)).await?;
     }
     let kept = request.journal.unwrap_or_default();
     if !is_wanted(context, &kept).await? {
@@ -157,6 +159,38 @@ async fn recover(
         }
     }
     Ok(())
+}
+
+/// Notes and returns the revocations and issuers that a node has kept across a restore. A malformed report counts as empty.
+pub(super) fn note_kept(context: &ManagerContext, node: &SpiffeId, kept: &v1::KeptTrust) -> KeptTrust {
+    let kept = kept_from_wire(kept).unwrap_or_default().live(context.state.now(), KEPT_AT_ONCE);
+    context.unknown_certificates.kept.report(node, &kept);
+    kept
+}
+
+/// Puts the withdrawals of a worker's report into the journal, if it lacks them and has room.
+pub(super) async fn record_kept(
+    context: &ManagerContext,
+    node: &SpiffeId,
+    kept: &KeptTrust,
+) -> Result<(), Diagnostic> {
+    let new = || {
+        read(context, |view| {
+            journal::new_report(view, node, certus_ca::unconfirmed(view, context.state.now(), kept)?)
+        })
+    };
+    if kept.is_empty() || node.role != Role::Worker || new()?.is_none() {
+        return Ok(());
+    }
+    // All workers report the same at once.
+    let _one_at_a_time = context.recovering.lock().await;
+    let Some((_, Report { node, revocations, distrusted, .. })) = new()? else { return Ok(()) };
+    let command =
+        LifeCycleCommand::RecordReport { node, revocations, distrusted, by: context.identity.clone() };
+    match context.state.propose(&command.into()).await {
+        Ok(_) | Err(StateError::Refused(Refusal::AlreadyExists { .. })) => Ok(()),
+        Err(error) => Err(error.explain()),
+    }
 }
 
 /// What one watch stream has sent of the journal.

@@ -1,7 +1,7 @@
 //! Shows the last restore: what nodes have returned, what is suspended, and what remains.
 
 use certus_client::view::restore::{
-    former, held_admins, knowledge, listed, listed_up_to, returned_root, suspect_manager, unlisted,
+    former, held_admins, knowledge, listed, listed_up_to, rejected, returned_root, suspect_manager, unlisted,
 };
 use certus_pki::{Diagnostic, escape};
 use certus_wire::v1;
@@ -24,13 +24,15 @@ pub(crate) struct RestoreData {
     earlier_gap_since: Option<String>,
     /// The lost withdrawals that came on record since the last approval.
     withdrawals: Vec<WithdrawalData>,
-    /// The first workers that have returned no journal, while anything waits for them.
+    /// The first workers that have returned no journal, until the approval.
     not_returned: Vec<String>,
     /// The first operators who only read until the approval, each as `ID (GRANT)`.
     held_operators: Vec<String>,
-    /// The first admins who only read after the approval too, and the admission rules whose admins do.
+    /// The first admins who need a confirmation, and the admission rules whose admins do.
     held_admins: Vec<String>,
     held_rules: Vec<String>,
+    /// The first holders or serials whose revocations only withdrawn workers have reported.
+    rejected: Vec<String>,
     unlisted: Vec<UnlistedData>,
     former_managers: Vec<FormerData>,
     /// The roots that had ended after the backup, and are trusted again.
@@ -104,6 +106,7 @@ impl RestoreData {
             held_operators: state.held_operators.clone().unwrap_or_default().names,
             held_admins: state.held_admins.clone().unwrap_or_default().names,
             held_rules: state.held_rules.clone().unwrap_or_default().names,
+            rejected: state.rejected.clone().unwrap_or_default().names,
             unlisted: state.unlisted.iter().map(unlisted).collect(),
             returned_roots: state
                 .roots
@@ -201,6 +204,7 @@ pub(super) fn left(state: &v1::RestoreState, revoked: &[String]) -> Vec<String> 
         lines.extend([line(label, why.message), line("  to do", why.hint.unwrap_or_default())])
     };
     held_admins(state).into_iter().for_each(|why| add("held", why));
+    rejected(state).into_iter().for_each(|why| add("rejected", why));
     state.suspect_managers.iter().for_each(|one| add("misused", suspect_manager(one)));
     state.roots.iter().for_each(|one| add("root", returned_root(one)));
     state.unlisted.iter().for_each(|one| add("unlisted", unlisted(one)));

@@ -70,8 +70,18 @@ fn i10_without_an_identity_at_the_restore_only_a_new_admin_approves() {
     world.line("approve --restored --yes --home ann").failed(1, "CT-4143");
     world.line("cluster operators create --data-dir m1 --id new --home new").ok();
     let said = world.line("approve --restored --yes --home new").ok().stdout;
-    assert!(said.contains("ann (admin)") && !said.contains("new (admin)"), "{said}");
+    assert!(said.contains("confirmed: ann, ") && !said.contains("new,") && !said.contains("new\n"), "{said}");
     world.line("token create --home ann").ok();
+    // Only a worker that has joined after the backup may know of her removal, and the cluster does not know that worker.
+    for command in [
+        "token create --role manager --id m2",
+        "cluster operators grant ann admin",
+        "node remove client/new --yes",
+    ] {
+        assert_eq!(world.line(&format!("{command} --home ann")).code, 1, "{command}");
+    }
+    world.line("cluster operators grant ann admin --home new").ok();
+    world.line("token create --role manager --id m2 --home ann").ok();
 }
 
 #[test]
@@ -181,7 +191,7 @@ fn i10_a_worker_from_between_two_restores_of_one_backup_is_recorded_only_by_name
 }
 
 #[test]
-fn i10_admins_wait_for_the_workers_and_a_removed_worker_returns_its_revocations() {
+fn i10_admins_wait_for_a_confirmation_and_a_removed_worker_returns_its_revocations() {
     let world = World::new();
     let manager = world.manager();
     let [web, stale] = ["web", "stale"].map(|id| worker(&world, id, &world.manager_address(), ""));
@@ -205,10 +215,7 @@ fn i10_admins_wait_for_the_workers_and_a_removed_worker_returns_its_revocations(
     let manager = lose(&world, manager, &[]);
     let _stale = world.daemon(&["worker", "start", "--data-dir", "stale", "--config", "stale.yaml"]);
     let said = world.line("approve --restored --yes").ok().stdout;
-    assert!(
-        said.contains("operators: cat (operate)\n") && said.contains("since the backup: ann, bob\n"),
-        "{said}"
-    );
+    assert!(said.contains("operators: cat (operate)\n") && said.contains("confirmed: ann, bob\n"), "{said}");
     world.line("node remove web --yes --home cat").ok();
     world.line("approve --restored --yes").ok();
     let takeover = |id: &str| world.line(&format!("token create --role manager --id m2 --home {id}"));
@@ -262,7 +269,7 @@ fn i10_a_recorded_key_gives_no_grant_to_the_key_that_it_has_replaced() {
     assert!(
         ["cluster operators", "cluster status"]
             .iter()
-            .all(|line| world.line(line).stdout.contains("only read"))
+            .all(|line| world.line(line).stdout.contains("only the grant operate"))
     );
     let said = world.line("node list --home later").stderr;
     let key = &said.split("--key ").nth(1).unwrap()[..8];

@@ -1,0 +1,101 @@
+//! Reads what workers have reported after a restore, and what of a new report must go on record.
+
+use certus_pki::{CertId, Epoch, KeptTrust, Revocation, SpiffeId, UnixTime};
+
+use super::{about, last_restore};
+use crate::limits::{REPORTED_AT_ONCE, REPORTED_MAX, REPORTS_MAX, REPORTS_PER_WORKER};
+use crate::read::{block, cert, manager, revocation};
+use crate::record::{BlockTarget, Report, Withdrawal};
+use crate::store::{StoreError, View};
+
+/// A report on record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RecordedReport {
+    /// The report.
+    pub report: Report,
+    /// False if its worker was removed, replaced or revoked since. That is how an admin rejects a report.
+    pub counts: bool,
+    slot: u64,
+    epoch: Epoch,
+}
+
+/// Returns the reports of all generations, with what has been confirmed or has expired since.
+pub fn reports(view: &dyn View) -> Result<Vec<RecordedReport>, StoreError> {
+    let mut all = Vec::new();
+    for slot in 0..REPORTS_MAX {
+        let entries = about(view, &Report::subject(slot))?;
+        if entries.is_empty() {
+            break;
+        }
+        for entry in entries {
+            if let Withdrawal::Report { report, .. } = entry.withdrawal {
+                let counts = !is_withdrawn(view, &report.node, entry.epoch)?;
+                all.push(RecordedReport { report, counts, slot, epoch: entry.epoch });
+            }
+        }
+    }
+    Ok(all)
+}
+
+/// Returns true if a command has withdrawn `worker` after `epoch`. A worker by a rule that only ends is not withdrawn.
+fn is_withdrawn(view: &dyn View, worker: &SpiffeId, epoch: Epoch) -> Result<bool, StoreError> {
+    let target = BlockTarget::Id(worker.clone());
+    let is_blocked = block(view, &target)?.is_some();
+    let mut entries = about(view, &Withdrawal::Keys { node: worker.clone() }.subject())?;
+    entries.extend(about(view, &Withdrawal::Block { target, block: None }.subject())?);
+    Ok(is_blocked || entries.iter().any(|entry| epoch < entry.epoch))
+}
+
+/// Returns true unless the revocation is on record, or concerns a present manager, which only a removal ends.
+pub(crate) fn is_unconfirmed_revocation(view: &dyn View, id: &CertId) -> Result<bool, StoreError> {
+    if revocation(view, id)?.is_some() {
+        return Ok(false);
+    }
+    match cert(view, id)? {
+        Some(record) => Ok(manager(view, &record.node)?.is_none()),
+        None => Ok(true),
+    }
+}
+
+/// Returns the revocations that the CRLs have only because of a report. Until the approval, also those of removed workers: other
+/// workers may have reported the same.
+pub fn listed_by_report(view: &dyn View, now: UnixTime) -> Result<Vec<Revocation>, StoreError> {
+    let Some(restore) = last_restore(view)? else { return Ok(Vec::new()) };
+    let mut listed = Vec::new();
+    for RecordedReport { report, counts, .. } in reports(view)? {
+        for one in report.revocations.iter().filter(|_| report.is_listed && (counts || restore.is_pending)) {
+            if now <= one.not_after && is_unconfirmed_revocation(view, &one.cert)? {
+                listed.push(*one);
+            }
+        }
+    }
+    Ok(listed)
+}
+
+/// Returns the next slot, and the report of those `unconfirmed` withdrawals that no other report has; `None` without such
+/// withdrawals, and without room.
+pub fn new_report(
+    view: &dyn View,
+    worker: &SpiffeId,
+    unconfirmed: KeptTrust,
+) -> Result<Option<(u64, Report)>, StoreError> {
+    let Some(restore) = last_restore(view)? else {
+        return Ok(None);
+    };
+    let (all, is_listed) = (reports(view)?, restore.is_pending);
+    let KeptTrust { mut revocations, mut distrusted, .. } = unconfirmed;
+    for known in all.iter().filter(|known| known.counts && (known.report.is_listed || !is_listed)) {
+        revocations.retain(|new| known.report.revocations.iter().all(|one| one.cert != new.cert));
+        distrusted.retain(|new| known.report.distrusted.iter().all(|one| one.key_hash != new.key_hash));
+    }
+    revocations.truncate(REPORTED_AT_ONCE);
+    distrusted.truncate(REPORTED_AT_ONCE - revocations.len());
+    let report = Report { node: worker.clone(), revocations, distrusted, is_listed };
+    let own = || all.iter().filter(|known| known.epoch.generation == restore.generation);
+    let slot = own().map(|known| known.slot + 1).max().unwrap_or(0);
+    let has_room = slot < REPORTS_MAX
+        && own().filter(|known| known.report.node == *worker).count() < REPORTS_PER_WORKER
+        && own().map(|known| known.report.count()).sum::<usize>() + report.count() <= REPORTED_MAX;
+    let is_blocked = block(view, &BlockTarget::Id(worker.clone()))?.is_some();
+    Ok((report.count() > 0 && has_room && !is_blocked).then_some((slot, report)))
+}
