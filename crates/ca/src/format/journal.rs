@@ -39,7 +39,7 @@ persist_struct! {
     JournalHead { bytes, complete_from, revocations }
     Receipt { node, cert, issued_at, not_after, origin, generation }
     Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, hold, salted, misused_by }
-    Hold { since, restored_by, earlier_gap, confirmed }
+    Hold { since, restored_by, earlier_gap, confirmed, confirmed_rules }
     Witness { node, heard_at, is_complete }
 }
 

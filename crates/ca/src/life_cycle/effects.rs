@@ -164,6 +164,16 @@ impl Comparison<'_> {
             .collect()
     }
 
+    /// Returns the admins that were confirmed after a restore.
+    fn confirmed_admins(&self) -> Result<Vec<SpiffeId>, StoreError> {
+        let of = |view: &dyn View| {
+            let hold = read::journal::last_restore(view)?.and_then(|restore| restore.hold);
+            Ok::<_, StoreError>(hold.map(|hold| hold.confirmed).unwrap_or_default())
+        };
+        let before = of(self.before)?;
+        Ok(of(self.after)?.into_iter().filter(|admin| !before.contains(admin)).collect())
+    }
+
     /// Returns the holders whose rows were written, as they were before.
     fn written_holders(&self) -> Result<Vec<Holder>, StoreError> {
         let mut nodes: BTreeSet<SpiffeId> =
@@ -171,6 +181,7 @@ impl Comparison<'_> {
         nodes.extend(
             self.written::<crate::record::CertRecord>(Table::Certs, &[])?.into_iter().map(|cert| cert.node),
         );
+        nodes.extend(self.confirmed_admins()?);
         let mut holders = Vec::new();
         for node in nodes {
             holders.extend(read::node_holder(self.before, &node)?);
@@ -193,6 +204,7 @@ impl Comparison<'_> {
     ) -> Result<(), StoreError> {
         let before = Standings::read(self.before, self.now)?;
         let after = Standings::read(self.after, self.now)?;
+        let confirmed = self.confirmed_admins()?;
         let has_new_roots = self.after.written(Table::Roots, &[]).next().is_some();
         let is_about_roots = self.after.written(Table::Meta, META_ROOT_ROTATION).next().is_some();
         for holder in holders {
@@ -211,7 +223,9 @@ impl Comparison<'_> {
                 // The holder has a newer certificate, so only its revocation is of interest.
                 (outcome, ..) if is_replaced => outcome.filter(|outcome| *outcome == Outcome::Revoked),
                 (Some(outcome), ..) => Some(outcome),
-                (None, Holder::Node(_, was), Holder::Node(_, is)) if was.grant != is.grant => {
+                (None, Holder::Node(_, was), Holder::Node(_, is))
+                    if was.grant != is.grant || confirmed.contains(&is.identity) =>
+                {
                     Some(Outcome::GrantChanged)
                 }
                 _ if directed.is_some_and(|selection| holder.is_selected(selection)) => Some(Outcome::Renews),

@@ -133,6 +133,21 @@ pub(super) fn check_operator(
     if read::journal::acting_grant(view, operator)? == Grant::Admin {
         return Ok(longest);
     }
+    let checked = check_below_admin(view, of_cluster, operator, subject, request, planned_at);
+    if checked.is_err() && read::grant_of(view, operator)? == Grant::Admin {
+        require_grant(view, operator, Grant::Admin)?;
+    }
+    checked
+}
+
+fn check_below_admin(
+    view: &dyn View,
+    of_cluster: Lifetime,
+    operator: &SpiffeId,
+    subject: &Subject,
+    request: &ServiceRequest,
+    planned_at: UnixTime,
+) -> Result<Lifetime, Abort> {
     if request.not_after > Some(planned_at.plus(of_cluster)) {
         let why = format!("a lifetime above the cluster's {of_cluster} takes the grant admin");
         return Err(Refusal::NotPermitted { by: operator.clone(), why }.into());

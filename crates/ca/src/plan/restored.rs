@@ -3,13 +3,15 @@
 use certus_pki::defaults::BACKDATE;
 use certus_pki::verify::CHAIN_MAX;
 use certus_pki::{
-    CertId, Certificate, Issuer, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId, UnixTime,
+    CertId, Certificate, Feature, Issuer, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId, UnixTime,
 };
 
 use super::{Abort, check_key_not_revoked, initialised_cluster, separate_refusal};
 use crate::command::{Command, LifeCycleCommand};
 use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
-use crate::record::{BlockTarget, CertOrigin, ClusterState, NodeRecord, NodeState, Receipt, Withdrawal};
+use crate::record::{
+    BlockTarget, CertOrigin, ClusterState, IssueReason, NodeRecord, NodeState, Receipt, Withdrawal,
+};
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::{StoreError, View};
 
@@ -236,7 +238,16 @@ pub(crate) fn recordable(
     let newest = read::cert(view, &record.newest)?;
     let is_later =
         |der: &[u8]| Certificate::from_der(der).is_ok_and(|newest| newest.not_before > found.leaf.not_before);
-    if let Some(newest) = newest.filter(|newest| is_later(&newest.der)) {
+    // An operator's key may have been replaced after the backup, and renews until an admin has recorded the later one.
+    let is_renewal = node.role == Role::Client
+        && read::uses(view, Feature::Journal)?
+        && read::admission(view, &node)?.is_none()
+        && record.admitted_at < issued_at
+        && read::live_certs(view, &node, at)?
+            .iter()
+            .all(|own| own.how == IssueReason::Renewed || !is_later(&own.der))
+        && read::revocation(view, &record.newest)?.is_none();
+    if let Some(newest) = newest.filter(|newest| is_later(&newest.der) && !is_renewal) {
         return Err(Refusal::IdInUse { node, since: newest.issued_at, key: newest.key_hash }.into());
     }
     Ok((found, node, Some(record)))

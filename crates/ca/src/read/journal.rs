@@ -6,6 +6,7 @@ mod reports;
 use certus_pki::defaults::BACKDATE;
 use certus_pki::{CertId, Certificate, Epoch, NodeId, Role, Sha256, SpiffeId, UnixTime};
 
+pub(crate) use self::hold::unconfirmed_rules;
 pub use self::hold::{
     acting_grant, held_operators, holds, is_before_recorded, is_unconfirmed, unconfirmed_admins,
 };

@@ -211,7 +211,7 @@ pub struct Report {
     pub revocations: Vec<Revocation>,
     /// The issuers.
     pub distrusted: Vec<IssuerRef>,
-    /// True if it came before the approval. Then the CRLs have its revocations.
+    /// True if it came before the approval, or within one certificate lifetime of the restore. Then the CRLs have its revocations.
     pub is_listed: bool,
 }
 
@@ -372,6 +372,8 @@ pub struct Hold {
     pub earlier_gap: Option<UnixTime>,
     /// The admins whose grant an admin has confirmed.
     pub confirmed: Vec<SpiffeId>,
+    /// The admission rules with admins that were set again, each with the first such time. A later login confirms its admin.
+    pub confirmed_rules: Vec<(NodeId, UnixTime)>,
 }
 
 /// A node that has returned its journal.

@@ -215,7 +215,7 @@ impl RestorePlan {
             .filter(|_| cert.is_origin_unknown)
             .map(|hint| format!("; {hint}"))
             .unwrap_or_default();
-        Some(format!("{}{other}; to end it: certus cert revoke {}", refused.message, id.serial))
+        Some(format!("{}{other}; to end this certificate: certus cert revoke {}", refused.message, id.serial))
     }
 }
 

@@ -34,13 +34,13 @@ pub fn held_admins(restore: &v1::RestoreState) -> Option<Diagnostic> {
     };
     let rules = some(&restore.held_rules);
     let whole_rule = if rules.is_some() {
-        ". For all by a rule: its whole certus admit add command again, with --replace"
+        ". For all by a rule: its whole certus admit add command again, with --replace; each one then logs in again"
     } else {
         ""
     };
     let who: Vec<String> = some(&restore.held_admins)
         .into_iter()
-        .chain(rules.map(|rules| format!("those from the admission rules {rules}")))
+        .chain(rules.map(|rules| format!("every admin by the rules {rules}")))
         .collect();
     let message = format!(
         "these admins may have been removed after the backup, so they have only the grant operate until they are confirmed: {}",

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use certus_client::api::Api;
-use certus_pki::{CertId, Diagnostic};
+use certus_pki::{CertId, Crl, Diagnostic};
 use certus_runtime::metrics::Metrics;
 use certus_tls::Credentials;
 use certus_wire::v1;
@@ -48,6 +48,8 @@ struct Shared {
     connected: watch::Sender<()>,
     lists: OnceLock<watch::Receiver<Lists>>,
     lists_file: KeptFile,
+    /// The CRLs that programs had at the start. Older versions kept no others.
+    staged_lists: Arc<OnceLock<Arc<[Crl]>>>,
 }
 
 /// One part of the worker's report. Dropping it removes that part.
@@ -76,6 +78,7 @@ impl Dependents {
             connected: watch::Sender::default(),
             lists: OnceLock::new(),
             lists_file,
+            staged_lists: Arc::default(),
         }))
     }
 
@@ -105,18 +108,23 @@ impl Dependents {
             .lists
             .get_or_init(|| {
                 let connected = self.0.connected.subscribe();
-                let Shared { api, credentials, lists_file, stop, .. } = &*self.0;
+                let Shared { api, credentials, lists_file, staged_lists, stop, .. } = &*self.0;
                 let reporter = self.reporter("revocation lists".to_owned());
                 lists::follow(
                     api.clone(),
                     credentials.clone(),
-                    lists_file.clone(),
+                    (lists_file.clone(), staged_lists.clone()),
                     reporter,
                     connected,
                     stop.clone(),
                 )
             })
             .clone()
+    }
+
+    /// Notes the CRLs that programs have. New ones must not lose a revocation of these.
+    pub(crate) fn note_staged(&self, crls: &Arc<[Crl]>) {
+        self.0.staged_lists.get_or_init(|| crls.clone());
     }
 
     /// Subscribes to the changes of [`report`](Self::report).

@@ -219,6 +219,7 @@ impl Session<'_> {
         });
         let Ok((stored, crls, last)) = read.await else { return };
         self.staged_crls = crls.into();
+        keeper.dependents.note_staged(&self.staged_crls);
         // A changed entry stays in the report until its successor is there.
         let mut former = std::mem::take(&mut self.entries);
         for ((file, spec), stored) in files.into_iter().zip(specs).zip(stored) {

@@ -11,7 +11,7 @@ use certus_ca::{
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{CertId, Feature, Grant, KeptTrust, Reason, Role, SpiffeId, error_code};
 use certus_wire::status::explanation_to_wire;
-use certus_wire::{cert_id_to_wire, kept_to_wire, names, v1};
+use certus_wire::{cert_id_to_wire, kept_from_wire, kept_to_wire, names, v1};
 
 use crate::context::ManagerContext;
 use crate::issuing::kept_reports::{holder_name, rejected};
@@ -268,11 +268,17 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
     Ok(v1::RecoveredWithdrawal { at: entry.at.secs(), text: entry.withdrawal.to_string(), remedy })
 }
 
-/// Returns true if nodes report revocations that this manager's lists lack. Until the approval, the lists have them.
+/// Returns true if nodes report revocations that this manager's lists lack.
 pub(super) fn holds_lists_back(context: &ManagerContext) -> bool {
+    let now = context.state.now();
     let read = context.state.read(|view| {
-        let is_pending = journal::last_restore(view)?.is_some_and(|restore| restore.is_pending);
-        Ok(!is_pending && count_kept(&context.unknown_certificates.kept.list(view, context.state.now())?) > 0)
+        let listed: HashSet<CertId> =
+            journal::listed_by_report(view, now)?.iter().map(|one| one.cert).collect();
+        let reports = context.unknown_certificates.kept.list(view, now)?;
+        let mut reports = reports.iter().filter_map(|report| kept_from_wire(report.kept.as_ref()?).ok());
+        Ok(reports.any(|kept| {
+            !kept.distrusted.is_empty() || kept.revocations.iter().any(|one| !listed.contains(&one.cert))
+        }))
     });
     read.unwrap_or(false)
 }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{ClusterState, IssuerView, ListingCa, RootRecord};
-use certus_pki::{Sha256, UnixTime};
+use certus_pki::{CertId, Sha256, UnixTime};
 use parking_lot::{Mutex, RwLock};
 
 use super::RevocationLists;
@@ -23,6 +23,8 @@ pub(crate) struct Catalogue {
     pub(super) responder_keys: ResponderKeys,
     /// For each issuer's key hash, the chain from its OCSP responder to the roots.
     pub(super) chains: HashMap<Sha256, Vec<Vec<u8>>>,
+    /// The certificates in the reports that an admin has rejected.
+    pub(super) rejected: Vec<CertId>,
     source: Source,
     read_at: UnixTime,
 }
@@ -96,6 +98,10 @@ impl RevocationLists {
         }
         // If the tables changed after `source` was read, the next call reads them again.
         let cas = state.scan(|view| certus_ca::listing_cas(view, now)).map_err(MaintenanceError::State)?;
+        let reports =
+            state.read(|view| certus_ca::journal::reports(view)).map_err(MaintenanceError::State)?;
+        let rejected = reports.iter().filter(|one| !one.counts).flat_map(|one| &one.report.revocations);
+        let rejected = rejected.map(|one| one.cert).collect();
         let responder_keys =
             ResponderKeys::derive(&self.dir, &source.cluster).map_err(MaintenanceError::Keys)?;
         let chains = state.read(|view| {
@@ -104,7 +110,7 @@ impl RevocationLists {
             cas.iter().filter(|ca| !ca.is_root).map(chain).collect()
         });
         let chains = chains.map_err(MaintenanceError::State)?;
-        let catalogue = Arc::new(Catalogue { cas, responder_keys, chains, source, read_at: now });
+        let catalogue = Arc::new(Catalogue { cas, responder_keys, chains, rejected, source, read_at: now });
         *self.catalogue.last.write() = Some(catalogue.clone());
         if last.is_none_or(|last| last.cas != catalogue.cas) {
             self.changes.send_modify(|count| *count += 1);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use certus_ca::{ClusterState, IssuerPurpose, ListingCa};
 use certus_pki::backoff::Backoff;
 use certus_pki::diagnostic::Explain;
-use certus_pki::{Crl, CrlPlan, Issuer, UnixTime};
+use certus_pki::{CertId, Crl, CrlPlan, Issuer, UnixTime};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::catalogue::Catalogue;
@@ -89,7 +89,13 @@ impl RevocationLists {
 
     fn is_due(&self, catalogue: &Catalogue, ca: &ListingCa, now: UnixTime) -> bool {
         let Some(last) = self.store.list(&ca.key_hash) else { return true };
+        let is_surplus = |id: &CertId| {
+            id.issuer == ca.key_hash
+                && last.long.entry(&id.serial).is_some()
+                && ca.revoked.iter().all(|revoked| revoked.serial != id.serial)
+        };
         last.is_from_disk
+            || catalogue.rejected.iter().any(is_surplus)
             || last.short.is_none()
             || self.lacks_responder(catalogue, ca, now)
             || certus_ca::list_is_due(ca, catalogue.cluster(), &last.long, now)

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use certus_ca::UnrecordedCert;
 use certus_ca::store::{StoreError, View};
-use certus_pki::{CertId, Lifetime, Peer, Serial, Sha256, UnixTime};
+use certus_ca::{IssueReason, UnrecordedCert};
+use certus_pki::{CertId, Lifetime, Peer, Role, Serial, Sha256, UnixTime};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::kept_reports::KeptReports;
@@ -114,8 +114,14 @@ impl UnknownCertificates {
         let mut left = Vec::new();
         for seen in all {
             // Its holder has joined again, and calls with the new certificate.
+            // An operator's renewal may be from the key that this one has replaced.
+            let may_have_joined = certus_ca::node(view, &seen.cert.node)?.is_none_or(|record| {
+                record.identity.role != Role::Client || seen.first_seen < record.admitted_at
+            });
             let is_replaced = certus_ca::latest_cert(view, &seen.cert.node)?.is_some_and(|newest| {
-                seen.first_seen < newest.issued_at && seen.last_seen <= newest.issued_at.plus(CALLS_UNDER_WAY)
+                (may_have_joined || newest.how != IssueReason::Renewed)
+                    && seen.first_seen < newest.issued_at
+                    && seen.last_seen <= newest.issued_at.plus(CALLS_UNDER_WAY)
             });
             let is_over =
                 seen.cert.not_after < now || certus_ca::revocation(view, &seen.cert.cert)?.is_some();

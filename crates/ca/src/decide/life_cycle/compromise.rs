@@ -274,6 +274,12 @@ impl Traces {
                 Event::GrantChanged { node, .. } if node != *reporter => {
                     traces.nodes.insert(node);
                 }
+                // After misuse, such an admin only needs another confirmation.
+                Event::LifeCycle(LifeCycleEvent::AdminConfirmed { node })
+                    if left.is_none() && node != *reporter =>
+                {
+                    traces.nodes.insert(node);
+                }
                 Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. }) => {
                     if let Some(node) =
                         subject.parse::<SpiffeId>().ok().filter(|node| node.role == Role::Client)

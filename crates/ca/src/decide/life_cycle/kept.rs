@@ -24,7 +24,7 @@ pub(super) fn record_report(
     let (view, at) = (change_set.view, change_set.at);
     let revocations = revocations.iter().map(|one| Revocation { at: one.at.min(at), ..*one }).collect();
     let kept = KeptTrust::default().with_revocations(revocations).with_distrusted(distrusted.to_vec());
-    let new = read::journal::new_report(view, node, plan::unconfirmed(view, at, &kept)?)?;
+    let new = read::journal::new_report(view, node, plan::unconfirmed(view, at, &kept)?, at)?;
     let Some(((slot, report), head)) = new.zip(read::journal::head(view)?) else {
         return Err(Refusal::AlreadyExists { what: "this report".to_owned() }.into());
     };

@@ -39,8 +39,13 @@ pub(super) fn undo_changes<'a>(
     }
     if !operators.is_empty() {
         // The admins whom she has confirmed wait again. The record does not say which those are.
+        let mut was_admin = false;
+        for operator in &operators {
+            was_admin |= read::journal::acting_grant(change_set.view, operator)? == Grant::Admin;
+        }
         if let Some(hold) = &mut restore.hold
-            && hold.confirmed.iter().chain(&hold.restored_by).any(|admin| operators.contains(admin))
+            && (was_admin
+                || hold.confirmed.iter().chain(&hold.restored_by).any(|admin| operators.contains(admin)))
         {
             hold.confirmed.clear();
         }

@@ -2,7 +2,7 @@
 
 use certus_pki::defaults::BACKDATE;
 use certus_pki::renewal::overdue_at;
-use certus_pki::{Change, Grant, Reason, Revocation, Role, SpiffeId, TokenId};
+use certus_pki::{Change, Grant, NodeId, Reason, Revocation, Role, SpiffeId, TokenId};
 
 use crate::command::UnrecordedCert;
 use crate::decide::{ChangeSet, admit, block, genesis, journal, restore, withdraw};
@@ -193,7 +193,13 @@ pub(super) fn hold_operators(
     change_set.require_manager(by)?;
     if let Some(restore) = read::journal::last_restore(change_set.view)? {
         let earlier_gap = restore.hold.as_ref().and_then(|inherited| inherited.earlier_gap);
-        let hold = Some(Hold { since: restore.at, restored_by, earlier_gap, confirmed: Vec::new() });
+        let hold = Some(Hold {
+            since: restore.at,
+            restored_by,
+            earlier_gap,
+            confirmed: Vec::new(),
+            confirmed_rules: Vec::new(),
+        });
         put_restore(change_set, &Restore { hold, ..restore });
     }
     Ok(())
@@ -212,6 +218,23 @@ pub(in crate::decide) fn confirm_admin(
     hold.confirmed.push(operator.identity.clone());
     put_restore(change_set, &restore);
     Ok(true)
+}
+
+/// Lets the next login by the rule `name` confirm its admin. Those who are logged in may be the ones whom its new text refuses.
+pub(super) fn confirm_rule(
+    change_set: &mut ChangeSet<'_>,
+    name: &NodeId,
+    holders: &[NodeRecord],
+) -> Result<(), Abort> {
+    let Some(mut restore) = read::journal::last_restore(change_set.view)? else { return Ok(()) };
+    let Some(hold) = &mut restore.hold else { return Ok(()) };
+    let is_held = read::journal::unconfirmed_rules(change_set.view, hold)?.contains(name);
+    let has_admins = holders.iter().any(|holder| holder.grant == Grant::Admin);
+    if (is_held || has_admins) && hold.confirmed_rules.iter().all(|(known, _)| known != name) {
+        hold.confirmed_rules.push((name.clone(), change_set.at));
+        put_restore(change_set, &restore);
+    }
+    Ok(())
 }
 
 pub(super) fn begin_drill(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(), Abort> {

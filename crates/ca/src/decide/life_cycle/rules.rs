@@ -74,6 +74,7 @@ pub(super) fn set(
         suspended_at: None,
     };
     change_set.put_rule(&record);
+    super::restored::confirm_rule(change_set, &rule.name, &nodes)?;
     incident::forget(change_set, credential(&rule.name))?;
     for node in nodes.into_iter().filter(|node| node.grant > rule.grant) {
         withdraw::tokens_above(change_set, &node.identity, rule.grant)?;

@@ -103,7 +103,7 @@ fn i10_neither_a_removal_nor_a_recovery_ends_the_wait_but_a_confirmation_does() 
 }
 
 #[test]
-fn i10_admins_by_a_rule_wait_until_they_are_confirmed_or_their_rule_is_set_again() {
+fn i10_admins_by_a_rule_wait_until_they_are_confirmed_or_log_in_after_their_rule_is_set_again() {
     let mut world = restored(&["a"]);
     approve(&mut world);
     let [eve, _] = ["eve", "fay"].map(|name| join(&mut world, "staff", name).unwrap().node);
@@ -111,6 +111,12 @@ fn i10_admins_by_a_rule_wait_until_they_are_confirmed_or_their_rule_is_set_again
     run(&mut world, grant(eve.id.as_str(), Grant::Admin));
     assert!(held(&world).len() == 3 && !held(&world).contains(&eve.id.to_string()));
     assert!(world.apply(&grant(eve.id.as_str(), Grant::Read)).is_err());
+    // The rule's new text may refuse her, so only her next login confirms her.
+    world.wait(Lifetime::from_secs(10));
+    set(&mut world, rule("staff", Role::Client, Grant::Admin));
+    assert_eq!(held(&world).len(), 3);
+    join(&mut world, "staff", "fay").unwrap();
+    run(&mut world, grant(eve.id.as_str(), Grant::Admin));
     set(&mut world, rule("staff", Role::Client, Grant::Admin));
     assert_eq!(held(&world), ["ann", "bob"]);
 
@@ -173,4 +179,15 @@ fn i10_a_confirmation_cancels_no_withdrawal_and_one_by_a_removed_admin_is_only_u
         };
         assert!(journal::after(&world.store, 0).unwrap().iter().any(is_shown));
     }
+}
+
+#[test]
+fn i10_the_admins_that_a_thief_has_confirmed_end_with_her() {
+    let mut world = restored(&[]);
+    approve(&mut world);
+    let [ann, bob] = ["ann", "bob"].map(|id| identity(Role::Client, id));
+    run(&mut world, grant("ann", Grant::Admin));
+    run(&mut world, Command::SetGrant { node: bob.clone(), grant: Grant::Admin, by: ann.clone() });
+    run(&mut world, LifeCycleCommand::ReportOperator { node: ann, by: operator() });
+    assert_eq!(read::grant_of(&world.store, &bob), Ok(Grant::None));
 }

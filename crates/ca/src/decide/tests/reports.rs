@@ -7,7 +7,7 @@ use super::restored::restore;
 use super::rules::world;
 use crate::limits::{REPORTED_AT_ONCE, REPORTED_MAX, REPORTS_PER_WORKER};
 use crate::read::journal;
-use crate::tests::{World, manager, operator, worker};
+use crate::tests::{World, manager, operator, settings, worker};
 use crate::{Command, LifeCycleCommand, listing_cas, read};
 
 /// Returns a revocation from the cluster's issuer for each number.
@@ -63,7 +63,7 @@ fn i10_a_report_stays_in_the_lists_until_it_is_confirmed_also_across_another_res
 }
 
 #[test]
-fn a_removed_workers_report_leaves_the_lists_at_the_approval_and_a_later_report_is_in_none() {
+fn a_removed_workers_report_leaves_the_lists_at_the_approval_and_a_much_later_report_is_in_none() {
     let mut world = world();
     world.worker(1, "liar");
     restore(&mut world);
@@ -77,9 +77,12 @@ fn a_removed_workers_report_leaves_the_lists_at_the_approval_and_a_later_report_
         LifeCycleCommand::Unblock { target: crate::BlockTarget::Id(worker("liar")), by: operator() },
     );
     assert!(report(&mut world, "late", [4]));
-    assert_eq!(listed(&world), [2]);
+    assert_eq!(listed(&world), [2, 4]);
+    world.wait(settings().leaf_lifetime);
+    assert!(report(&mut world, "late", [5]));
+    assert!(!listed(&world).contains(&5));
     let counts: Vec<bool> = journal::reports(&world.store).unwrap().iter().map(|one| one.counts).collect();
-    assert_eq!(counts, [false, true, true]);
+    assert_eq!(counts, [false, true, true, true]);
 }
 
 #[test]

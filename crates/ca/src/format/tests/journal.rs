@@ -54,6 +54,7 @@ fn the_encodings_have_not_changed() {
             restored_by: Some(operator()),
             earlier_gap: Some(START),
             confirmed: vec![operator()],
+            confirmed_rules: vec![(id("staff"), START)],
         }),
         misused_by: vec![operator()],
         former: vec![(manager("m2"), "m2:7443".into())],

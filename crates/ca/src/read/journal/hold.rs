@@ -32,7 +32,13 @@ pub fn is_unconfirmed(view: &dyn View, operator: &NodeRecord) -> Result<bool, St
         return Ok(operator.admitted_at < hold.since);
     };
     let rule = admission.rule.map(|name| admission_rule(view, &name)).transpose()?.flatten();
-    Ok(rule.is_none_or(|rule| rule.set_at < hold.since))
+    let Some(record) = rule.filter(|rule| hold.since <= rule.set_at) else { return Ok(true) };
+    let Some((_, since)) = hold.confirmed_rules.iter().find(|(name, _)| *name == record.rule.name) else {
+        return Ok(false);
+    };
+    // A suspension says that an intruder may have set it.
+    Ok(record.suspended_at.is_some()
+        || cert(view, &operator.newest)?.is_none_or(|newest| newest.issued_at < *since))
 }
 
 /// Returns the grant with which `identity` acts now. That of an admin who [`is_unconfirmed`] is `operate`.
@@ -86,8 +92,12 @@ pub fn unconfirmed_admins(view: &dyn View) -> Result<(Vec<SpiffeId>, Vec<NodeId>
     for operator in operators(view)? {
         admins.extend(is_unconfirmed(view, &operator)?.then_some(operator.identity));
     }
-    let rules = admission_rules(view)?
-        .into_iter()
-        .filter(|record| record.rule.grant == Grant::Admin && record.set_at < hold.since);
-    Ok((admins, rules.map(|record| record.rule.name).collect()))
+    Ok((admins, unconfirmed_rules(view, &hold)?))
+}
+
+/// Returns the admission rules for admins that were not set since the restore.
+pub(crate) fn unconfirmed_rules(view: &dyn View, hold: &Hold) -> Result<Vec<NodeId>, StoreError> {
+    let rules = admission_rules(view)?.into_iter();
+    let rules = rules.filter(|record| record.rule.grant == Grant::Admin && record.set_at < hold.since);
+    Ok(rules.map(|record| record.rule.name).collect())
 }

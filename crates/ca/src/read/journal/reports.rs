@@ -4,7 +4,7 @@ use certus_pki::{CertId, Epoch, KeptTrust, Revocation, SpiffeId, UnixTime};
 
 use super::{about, last_restore};
 use crate::limits::{REPORTED_AT_ONCE, REPORTED_MAX, REPORTS_MAX, REPORTS_PER_WORKER};
-use crate::read::{block, cert, manager, revocation};
+use crate::read::{block, cert, cluster, manager, revocation};
 use crate::record::{BlockTarget, Report, Withdrawal};
 use crate::store::{StoreError, View};
 
@@ -78,11 +78,15 @@ pub fn new_report(
     view: &dyn View,
     worker: &SpiffeId,
     unconfirmed: KeptTrust,
+    now: UnixTime,
 ) -> Result<Option<(u64, Report)>, StoreError> {
     let Some(restore) = last_restore(view)? else {
         return Ok(None);
     };
-    let (all, is_listed) = (reports(view)?, restore.is_pending);
+    // Later, no worker with a valid certificate is still to come back, and a lying one must not reach the CRLs.
+    let lifetime = cluster(view)?.map(|cluster| cluster.settings.leaf_lifetime);
+    let is_listed = restore.is_pending || lifetime.is_some_and(|lifetime| now <= restore.at.plus(lifetime));
+    let all = reports(view)?;
     let KeptTrust { mut revocations, mut distrusted, .. } = unconfirmed;
     for known in all.iter().filter(|known| known.counts && (known.report.is_listed || !is_listed)) {
         revocations.retain(|new| known.report.revocations.iter().all(|one| one.cert != new.cert));

@@ -23,7 +23,12 @@ pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagno
         // A manager without blocks would store the rule, and not enforce it.
         managers.blocks().await?;
     }
+    let restore = managers.restored().await.ok().and_then(|restored| restored.restore);
+    let held = restore.and_then(|state| state.held_rules).unwrap_or_default().names;
     let rule = managers.set_rule(v1::SetRuleRequest { rule: Some(rule), replace }).await?;
+    if held.contains(&rule.name) && rule.grant == Grant::Admin.to_string() {
+        context.terminal.note("this confirms the rule after the restore: each of its admins has the grant admin again at the next login");
+    }
     let url =
         managers.working().zip(managers.known_root()).and_then(|(address, root)| login_url(&address, &root));
     let url = url.unwrap_or_else(|| "certus://HOST:PORT#PIN".to_owned());

@@ -29,6 +29,8 @@ struct Entry {
     expires_at: Option<String>,
     /// The admission rule that has admitted the operator.
     rule: Option<String>,
+    /// True for an admin who has only the grant `operate` since a restore.
+    unconfirmed: bool,
 }
 
 #[derive(Serialize)]
@@ -57,8 +59,13 @@ pub(crate) async fn run(context: &Context, operators: Operators) -> Result<Exit,
                 grant: Some(grant.to_string()),
                 effects: effects::of(&reply.effects),
             };
-            let text =
-                || format!("changed   {}   it may {grant}{}", changed.node, effects::lines(&changed.effects));
+            let text = || {
+                format!(
+                    "changed   {}   it has the grant {grant}{}",
+                    changed.node,
+                    effects::lines(&changed.effects)
+                )
+            };
             context.terminal.report(&changed, text);
         }
         Some(OperatorsCommand::Remove { id, compromised, dry_run, .. }) => {
@@ -174,6 +181,9 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
             break;
         }
     }
+    // Older managers lack the call, and hold nobody.
+    let restore = managers.restored().await.ok().and_then(|restored| restored.restore);
+    let unconfirmed = restore.as_ref().and_then(|state| state.held_admins.clone()).unwrap_or_default().names;
     let now = format::now();
     let entry = |node: &v1::NodeRecord| Entry {
         id: format::short_node(&node.identity),
@@ -182,10 +192,9 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
         admitted_at: format::rfc3339(node.admitted_at),
         expires_at: node.newest.as_ref().map(|cert| format::rfc3339(cert.not_after)),
         rule: node.rule.clone(),
+        unconfirmed: unconfirmed.contains(&node.identity),
     };
     let report = List { operators: found.iter().map(entry).collect() };
-    // Older managers lack the call, and hold nobody.
-    let restore = managers.restored().await.ok().and_then(|restored| restored.restore);
     let held = restore.and_then(|state| {
         if state.is_pending {
             certus_client::view::restore::waits(&state)
@@ -196,11 +205,11 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<(), Diagnos
     context.terminal.report(&report, || {
         let rows = found.iter().map(|node| {
             let expires = node.newest.as_ref().map(|cert| format::at(cert.not_after).relative_to(now));
+            let rule = node.rule.as_ref().map(|rule| format!(", by the rule {rule}")).unwrap_or_default();
+            let held = if unconfirmed.contains(&node.identity) { ", unconfirmed" } else { "" };
             vec![
                 format::short_node(&node.identity),
-                node.rule
-                    .as_ref()
-                    .map_or_else(|| node.grant.clone(), |rule| format!("{}, by the rule {rule}", node.grant)),
+                format!("{}{rule}{held}", node.grant),
                 expires.unwrap_or_default(),
                 NodeState::of(node, now).as_str().to_owned(),
             ]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use certus_client::files::in_shell;
-use certus_pki::{Diagnostic, Explain, Grant, error_code};
+use certus_pki::{Diagnostic, Explain, Grant, NodeId, error_code};
 use certus_runtime::clock::system_clock;
 use certus_server::EffectReport;
 use certus_server::backup::{self, RestoreOptions, Restored, RootReplaced};
@@ -71,7 +71,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     options.listen = if args.drill { Some(drill_address(args.listen)?) } else { args.listen };
     options.is_drill = args.drill;
     options.generation = args.generation;
-    options.distrust = args.distrust;
+    options.distrust.clone_from(&args.distrust);
     options.dry_run_in = (args.verify || args.dry_run).then(std::env::temp_dir);
     if let Some(file) = &args.unlock_file {
         options.unlock = Some(Arc::new(secret::passphrase(file)?));
@@ -147,7 +147,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         let mark = data_dir.join(DRILL_MARK);
         std::fs::write(&mark, "").map_err(|error| crate::files::cannot_write(&mark, &error))?;
     }
-    let steps = if args.drill { drill_steps(&data_dir) } else { steps(&report, &restored) };
+    let steps = if args.drill { drill_steps(&data_dir) } else { steps(&report, &restored, &args.distrust) };
     let labels = std::iter::once("next").chain(std::iter::repeat("then"));
     context
         .terminal
@@ -179,7 +179,7 @@ fn drill_steps(data_dir: &Path) -> Vec<String> {
 }
 
 /// Returns the steps that this cluster needs after this restore.
-fn steps(report: &Report, restored: &Restored) -> Vec<String> {
+fn steps(report: &Report, restored: &Restored, distrusted: &[NodeId]) -> Vec<String> {
     let dir = in_shell(report.data_dir.as_ref());
     let mut steps = vec![format!("certus manager start --data-dir {dir}")];
     if let Some(listen) = restored.listen.filter(|_| restored.has_moved) {
@@ -210,6 +210,9 @@ fn steps(report: &Report, restored: &Restored) -> Vec<String> {
         steps.push("certus token create --id ID --replace   for each node that stays away. It reaches only those that have joined again".to_owned());
     }
     steps.push("certus approve --restored   shows what nodes know, and ends the suspension".to_owned());
+    for id in distrusted {
+        steps.push(format!("certus manager remove {id} --compromised   if it was stolen, and the approval has not listed that: ends what its thief may have made"));
+    }
     if report.root_replaced.is_some() && !report.has_rotation_ended {
         steps.push("certus cluster bundle --output ca.crt --force   for other programs: with only the later root they refuse the cluster".to_owned());
     }

@@ -103,7 +103,8 @@ fn a_refused_worker_reports_it_and_joins_again_with_a_token() {
         group.kill(id);
     }
     let restore = ["cluster", "restore", "b", "--data-dir", "m1r", "--passphrase-file", "pass"];
-    group.world.run(&[&restore[..], &["--distrust", "m2", "--distrust", "m3"]].concat()).ok();
+    let said = group.world.run(&[&restore[..], &["--distrust", "m2", "--distrust", "m3"]].concat()).ok();
+    assert!(said.stderr.contains("certus manager remove m3 --compromised"), "{}", said.stderr);
     let manager = group.world.daemon(&["manager", "start", "--data-dir", "m1r", "--listen", &address]);
     manager.ready(&group.world.path("m1r"));
 

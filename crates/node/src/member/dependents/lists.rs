@@ -2,7 +2,7 @@
 //!
 //! The node itself does not read them: managers push revocations to nodes.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use certus_client::api::Api;
@@ -35,18 +35,21 @@ pub(crate) struct Lists {
     pub(crate) failure: Option<Diagnostic>,
 }
 
+/// The file with the CRLs of the last run, and the staged ones, which count for a CA that the file lacks.
+type Former = (KeptFile, Arc<OnceLock<Arc<[Crl]>>>);
+
 /// Starts a task that follows the lists until `stop`. `connected` changes when a manager is back.
 pub(super) fn follow(
     api: Api,
     credentials: Credentials,
-    file: KeptFile,
+    former: Former,
     reporter: Reporter,
     connected: watch::Receiver<()>,
     stop: CancellationToken,
 ) -> watch::Receiver<Lists> {
     let (lists, receiver) = watch::channel(Lists::default());
     tokio::spawn(async move {
-        stop.run_until_cancelled(run(&api, &credentials, file, &reporter, connected, &lists)).await
+        stop.run_until_cancelled(run(&api, &credentials, former, &reporter, connected, &lists)).await
     });
     receiver
 }
@@ -54,7 +57,7 @@ pub(super) fn follow(
 async fn run(
     api: &Api,
     credentials: &Credentials,
-    mut file: KeptFile,
+    (mut file, staged): Former,
     reporter: &Reporter,
     mut connected: watch::Receiver<()>,
     lists: &watch::Sender<Lists>,
@@ -68,9 +71,11 @@ async fn run(
             Ok(newest) => {
                 failures = 0;
                 let crls = newest.map(|newest| {
+                    let staged = staged.get().into_iter().flat_map(|crls| crls.iter());
+                    let former: Vec<&Crl> = held.iter().map(|(_, crl)| crl).chain(staged).collect();
                     let conflict;
                     (held, conflict) =
-                        without_loss(newest, &held, credentials.current().bundle(), credentials.now());
+                        without_loss(newest, &former, credentials.current().bundle(), credentials.now());
                     let cas = held.iter().filter_map(|(_, crl)| crl.authority_key_id.clone()).collect();
                     reporter.set(
                         InForce { lists: conflict.is_some().then_some(cas), ..InForce::default() },
@@ -122,16 +127,13 @@ type ByCa = Vec<(Sha256, Crl)>;
 /// Returns the `newest` CRLs, except where one lacks a revocation that the one in `held` has, and that this node enforces.
 /// After a restore, the managers' lists may lack some until an admin has confirmed them. If the held list lacks one too, no
 /// list is right, and the second value says so.
-fn without_loss(
-    newest: ByCa,
-    held: &[(Sha256, Crl)],
-    bundle: &Bundle,
-    now: UnixTime,
-) -> (ByCa, Option<Diagnostic>) {
+fn without_loss(newest: ByCa, held: &[&Crl], bundle: &Bundle, now: UnixTime) -> (ByCa, Option<Diagnostic>) {
     let mut missing = 0;
     let may_lack_issuers = !bundle.kept().distrusted.is_empty();
     let choose = |(ca, new): (Sha256, Crl)| {
-        let Some((_, former)) = held.iter().find(|(own, _)| *own == ca) else { return (ca, new) };
+        let Some(&former) = held.iter().find(|own| own.authority_key_id == new.authority_key_id) else {
+            return (ca, new);
+        };
         // A root lists issuers, which a bundle knows only by their keys.
         let has_lost_issuer = (may_lack_issuers || new.this_update < former.this_update)
             && bundle.roots().iter().any(|root| root.key_hash() == ca);

@@ -76,19 +76,24 @@ impl Cluster {
         Ok(v1::PreviewReply { effects: wire, connections })
     }
 
-    /// Returns the grant with which an operator acts; none for other callers.
-    pub(super) fn grant_of(&self, by: &SpiffeId) -> Result<Grant, Status> {
-        if by.role != certus_pki::Role::Client {
-            return Ok(Grant::None);
+    /// Returns the grant of `by` on record. Refuses an admin who is unconfirmed since a restore, if the grant `admin` is `needed`.
+    pub(super) fn grant_of(&self, by: &SpiffeId, needed: Grant) -> Result<Grant, Status> {
+        let read = self.context.state.read(|view| match certus_ca::node(view, by)? {
+            Some(caller) => Ok((caller.grant, certus_ca::journal::is_unconfirmed(view, &caller)?)),
+            None => Ok((Grant::None, false)),
+        });
+        match read.map_err(|error| refuse(&error))? {
+            (_, true) if needed == Grant::Admin => {
+                Err(refuse(&certus_ca::Refusal::from(certus_ca::RuleRefusal::Unconfirmed {
+                    admin: by.clone(),
+                })))
+            }
+            (grant, _) => Ok(grant),
         }
-        self.context
-            .state
-            .read(|view| certus_ca::journal::acting_grant(view, by))
-            .map_err(|error| refuse(&error))
     }
 
     fn require_admin(&self, by: &SpiffeId) -> Result<(), Status> {
-        match self.grant_of(by)? {
+        match self.grant_of(by, Grant::Admin)? {
             Grant::Admin => Ok(()),
             has => Err(refuse(
                 &Diagnostic::new(error_code::PERMISSION_DENIED, format!("{by} may not do this"))
@@ -171,7 +176,7 @@ impl Cluster {
         let held = (!effects.revoked.is_empty() && restored::holds_lists_back(&self.context)).then(|| v1::Effect {
             subject: "verifier".to_owned(),
             outcome: "list_held".to_owned(),
-            text: "other programs: get no new list from their workers while it lacks the revocations from before the restore".to_owned(),
+            text: "other programs: the lists lack withdrawals from before the restore, so a worker that knows those delivers no new one".to_owned(),
             remedy: Some("put those on record: certus approve --restored".to_owned()),
             ..v1::Effect::default()
         });

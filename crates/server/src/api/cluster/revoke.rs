@@ -236,7 +236,7 @@ impl Cluster {
 
     /// Refuses to revoke an operator who may do more than the caller.
     fn refuse_stronger(&self, node: &NodeRecord, by: &SpiffeId) -> Result<(), Status> {
-        let has = self.grant_of(by)?;
+        let has = self.grant_of(by, node.grant)?;
         if node.grant <= has {
             return Ok(());
         }

@@ -176,7 +176,8 @@ pub(super) async fn record_kept(
 ) -> Result<(), Diagnostic> {
     let new = || {
         read(context, |view| {
-            journal::new_report(view, node, certus_ca::unconfirmed(view, context.state.now(), kept)?)
+            let now = context.state.now();
+            journal::new_report(view, node, certus_ca::unconfirmed(view, now, kept)?, now)
         })
     };
     if kept.is_empty() || node.role != Role::Worker || new()?.is_none() {

@@ -1,6 +1,7 @@
 //! The revocation lists that workers deliver to other programs lose nothing in a restore.
 
 use std::fs;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use test_requirements::has_program;
@@ -36,7 +37,7 @@ fn i10_a_delivered_list_never_loses_a_revocation() {
     let world = World::new();
     let manager = world.manager();
     let db = deliverer(&world);
-    for user in ["ann", "bob", "cat"] {
+    for user in ["ann", "bob", "cat", "dan"] {
         world.line(&format!("cert issue --cluster --role client {user}")).ok();
     }
     backup(&world);
@@ -51,10 +52,26 @@ fn i10_a_delivered_list_never_loses_a_revocation() {
     // The worker is off at this approval, so no list of the manager has ann and bob. Like one of an older version, it has no journal.
     assert_eq!(db.end(), 0);
     fs::remove_file(world.path("db/certs/worker-db/journal")).unwrap();
-    let _manager = lose(&world, manager, &[]);
+    let manager = lose(&world, manager, &[]);
+    world.line("approve --restored --yes").ok();
+    world.line("cert revoke dan").ok();
+    let start = || world.daemon(&["worker", "start", "--data-dir", "db", "--config", "db.yaml"]);
+    let db = start();
+    until("dan is listed without another approval", || is_listed(&world, "dan.crt"), || db.log());
+    assert!(is_listed(&world, "ann.crt") && is_listed(&world, "bob.crt"));
+
+    // A report that comes a certificate lifetime after the restore is in no list. The worker has the files of an older version.
+    assert_eq!(db.end(), 0);
+    for file in ["journal", "lists"] {
+        fs::remove_file(world.path(&format!("db/certs/worker-db/{file}"))).unwrap();
+    }
+    let _manager = lose(&world, manager, &["--generation", "9000000000"]);
+    let restored = Instant::now();
     world.line("approve --restored --yes").ok();
     world.line("cert revoke cat").ok();
-    let db = world.daemon(&["worker", "start", "--data-dir", "db", "--config", "db.yaml"]);
+    world.line("cluster set --leaf-lifetime 10s --operator-lifetime 1d").ok();
+    until("the lifetime has passed", || restored.elapsed() > Duration::from_secs(11), String::new);
+    let db = start();
     let names_it = || world.line("cluster status").stdout.contains("programs keep their list");
     until("the status names the list that is held back", names_it, || db.log());
     assert!(is_listed(&world, "ann.crt") && is_listed(&world, "bob.crt") && !is_listed(&world, "cat.crt"));
@@ -159,4 +176,6 @@ fn i10_a_reported_revocation_outlasts_its_worker_a_restart_and_another_restore()
     world.line("node remove web --yes").ok();
     let said = world.line("approve --restored --dry-run").ok().stdout;
     assert!(said.contains("out of the lists: ann") && !said.contains("revoke    ann"), "{said}");
+    world.line("approve --restored --yes").ok();
+    until("the rejected report has left the list", || !is_listed(&world, "ann.crt"), || db.log());
 }

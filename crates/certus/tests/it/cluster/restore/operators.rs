@@ -1,10 +1,16 @@
 //! Operators who were removed or lowered after the backup do not outlast a restore.
 
+use std::time::{SystemTime, UNIX_EPOCH};
+
 use rustix::process::Signal;
 
 use super::{backup, join, lose, restore, state, token_for, worker};
 use crate::support::approvals::login_url;
 use crate::support::harness::{World, port, until};
+
+fn now() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
+}
 
 /// Lets an admin log in with the home `id`. `options` are for the creation of her token.
 fn admin(world: &World, id: &str, options: &[&str]) {
@@ -77,9 +83,18 @@ fn i10_without_an_identity_at_the_restore_only_a_new_admin_approves() {
         "token create --role manager --id m2",
         "cluster operators grant ann admin",
         "node remove client/new --yes",
+        "cluster root rotate --dry-run",
+        "cert issue --cluster --role client postgres",
     ] {
-        assert_eq!(world.line(&format!("{command} --home ann")).code, 1, "{command}");
+        world.line(&format!("{command} --home ann")).failed(1, "CT-4143");
     }
+    let listed = world.line("cluster operators --json --home ann").ok().json();
+    assert!(
+        listed["operators"][0]["id"] == "ann" && listed["operators"][0]["unconfirmed"] == true,
+        "{listed}"
+    );
+    let planned = world.line("cluster operators grant ann admin --dry-run --json --home new").ok().json();
+    assert_eq!(planned["effects"][0]["outcome"], "grant_changed", "{planned}");
     world.line("cluster operators grant ann admin --home new").ok();
     world.line("token create --role manager --id m2 --home ann").ok();
 }
@@ -262,6 +277,8 @@ fn i10_a_recorded_key_gives_no_grant_to_the_key_that_it_has_replaced() {
     let manager = world.manager();
     admin(&world, "ann", &[]);
     backup(&world);
+    let admitted = now();
+    until("a second has passed", || now() > admitted, String::new);
     token_for(&world, "op.token", &["--role", "client", "--grant", "admin", "--id", "ann", "--replace"]);
     world.line(&format!("login {} --token-file op.token --home later", login_url(&world))).ok();
     let _manager = lose(&world, manager, &[]);
@@ -273,6 +290,10 @@ fn i10_a_recorded_key_gives_no_grant_to_the_key_that_it_has_replaced() {
     );
     let said = world.line("node list --home later").stderr;
     let key = &said.split("--key ").nth(1).unwrap()[..8];
+    // The replaced key has the newest certificate on record.
+    let called = now();
+    until("a second has passed", || now() > called, String::new);
+    world.line("cert rotate --home ann").ok();
     world.line(&format!("approve --restored ann --grant admin --key {key} --yes")).ok();
     world.line("token create --home later").ok();
     world.line("token create --home ann").failed(1, "CT-4143");
