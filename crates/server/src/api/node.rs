@@ -138,13 +138,14 @@ impl v1::node_server::Node for Node {
         let context = self.context.clone();
         let journal =
             journal::Sent::begin(&context, first.journal.as_ref()).await.map_err(|why| refuse(&why))?;
+        let kept = journal::note_kept(&context, &node, &first.kept.unwrap_or_default());
+        let kept = journal::left_to_record(&context, &node, kept).await;
         let understands = Features::of_names(&first.understands);
         let stream = context.presence.arrived(&node, context.state.now(), node_epoch, &understands);
         context.presence.gaps_reported(&node, stream, first.gaps);
         let from = address.map(tracing::field::display);
         info!(%node, enforces = %node_epoch, from, "watch started");
         context.older_data.compare_epoch(&node, node_epoch);
-        let kept = journal::note_kept(&context, &node, &first.kept.unwrap_or_default());
         let report_request = match address {
             Some(address) => context.copies.opened(&node, stream, &first.installation, address),
             None => Arc::default(),
@@ -202,7 +203,7 @@ struct Watcher<'a> {
 }
 
 impl Watcher<'_> {
-    /// Sends changes and receives reports until either side closes the stream; returns the reason. `unrecorded` is what the node has kept.
+    /// Sends changes and receives reports until either side closes the stream; returns the reason. `unrecorded` is left of its first report.
     async fn run(
         &self,
         mut sent: Epoch,
@@ -254,10 +255,7 @@ impl Watcher<'_> {
                     return "the node disconnected";
                 }
             }
-            // After a failure, it is tried again in the next round.
-            if journal::record_kept(self.context, self.node, &unrecorded).await.is_ok() {
-                unrecorded = KeptTrust::default();
-            }
+            unrecorded = journal::left_to_record(self.context, self.node, unrecorded).await;
             tokio::select! {
                 changed = revision.changed() => {
                     if changed.is_err() {
@@ -273,12 +271,13 @@ impl Watcher<'_> {
                 report = reports.next() => match report {
                     Some(Ok(report)) => {
                         let enforced = certus_wire::epoch(report.enforced.as_ref());
-                        // First, because the epoch ends the wait of a command.
+                        // First, because the epoch ends the wait of a command, and of a request for CRLs.
+                        if let Some(kept) = &report.kept {
+                            let kept = journal::note_kept(self.context, self.node, kept);
+                            unrecorded = journal::left_to_record(self.context, self.node, kept).await;
+                        }
                         self.context.presence.gaps_reported(self.node, self.stream, report.gaps);
                         self.context.presence.reported(self.node, self.stream, enforced, report.cut);
-                        if let Some(kept) = &report.kept {
-                            unrecorded = journal::note_kept(self.context, self.node, kept);
-                        }
                         if let Some(report) = report.dependents {
                             let certs = report.certs.iter().take(2 * PROGRAMS_MAX);
                             dependents = certs.filter_map(|cert| certus_wire::cert_id(Some(cert)).ok()).collect();

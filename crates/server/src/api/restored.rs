@@ -22,6 +22,8 @@ use crate::managers::former::recent_restores;
 const LISTED_MAX: usize = 1000;
 /// The time after its start in which every node that runs has called a manager again.
 const NODES_RETURN_WITHIN: Duration = Duration::from_secs(35);
+/// The time in which a worker that has started has reported what it has kept.
+const REPORTS_WITHIN: Duration = Duration::from_secs(3);
 
 /// Returns the unrecorded certificates and the nodes' reports that this manager has.
 pub(super) fn here(context: &ManagerContext) -> Result<v1::Restored, Diagnostic> {
@@ -266,6 +268,15 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
         _ => None,
     };
     Ok(v1::RecoveredWithdrawal { at: entry.at.secs(), text: entry.withdrawal.to_string(), remedy })
+}
+
+/// Lets a worker that starts after a restore report its revocations before it gets CRLs. One of an older version would deliver
+/// them without those.
+pub(super) async fn await_report(context: &ManagerContext, caller: &SpiffeId) {
+    let generation = context.publisher.current().epoch().generation;
+    if generation > 0 && caller.role == Role::Worker {
+        context.presence.wait_reached(caller, generation, REPORTS_WITHIN).await;
+    }
 }
 
 /// Returns true if nodes report revocations that this manager's lists lack.

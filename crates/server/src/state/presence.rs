@@ -308,6 +308,15 @@ impl Presence {
         }
     }
 
+    /// Waits until `node` is connected and has reached `generation`, for `timeout` at most.
+    pub(crate) async fn wait_reached(&self, node: &SpiffeId, generation: u64, timeout: Duration) {
+        let mut changes = self.changed.subscribe();
+        let has_reached =
+            || self.lock().connected.get(node).is_some_and(|one| generation <= one.enforced.generation);
+        let reached = async { while !has_reached() && changes.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(timeout, reached).await;
+    }
+
     /// Waits until every connected node enforces `epoch`, for `timeout` at most. Includes nodes that were
     /// reconnecting when it was committed.
     pub(crate) async fn wait_enforced(&self, epoch: Epoch, timeout: Duration) -> Enforcement {

@@ -167,13 +167,19 @@ async fn next(
     if !have.is_empty() && fetch(api, have.clone(), WAIT).await?.lists.is_empty() {
         return Ok(None);
     }
-    let followed = credentials.current().bundle().epoch().generation;
-    let answer = fetch(api, Vec::new(), Duration::ZERO).await?;
-    // These lists may lack what this node's journal has.
-    if followed < answer.generation {
-        let message = "the managers were restored, and this node has not yet returned what it knows";
-        return Err(Diagnostic::new(error_code::UNAVAILABLE, message));
-    }
+    let generation = || credentials.current().bundle().epoch().generation;
+    let answer = loop {
+        let followed = generation();
+        let answer = fetch(api, Vec::new(), Duration::ZERO).await?;
+        // Otherwise these lists may lack what this node's journal has.
+        if answer.generation <= followed {
+            break answer;
+        }
+        if generation() == followed {
+            let message = "the managers were restored, and this node has not yet returned what it knows";
+            return Err(Diagnostic::new(error_code::UNAVAILABLE, message));
+        }
+    };
     // The watch may reconnect later than this poll. After a restore, a list would lose what only the list has.
     let (epoch, mut credentials) =
         (Epoch { generation: answer.generation, revision: answer.revision }, credentials.clone());

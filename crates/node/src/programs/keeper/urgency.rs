@@ -55,6 +55,8 @@ impl Urgency {
             if new.entries().any(|entry| old.is_none_or(|old| old.entry(&entry.serial).is_none())) {
                 return Some(Urgency::Revocation);
             }
+            // An entry that is gone may have been a false report, which an admin has rejected.
+            is_due |= old.is_some_and(|old| old.entries().any(|entry| new.entry(&entry.serial).is_none()));
             is_due |= old.is_none_or(|old| is_outdated(validity(old), validity(new), now.secs(), jitter));
         }
         is_due.then_some(Urgency::Planned)

@@ -168,12 +168,13 @@ pub(super) fn note_kept(context: &ManagerContext, node: &SpiffeId, kept: &v1::Ke
     kept
 }
 
+/// Records a report. Returns it after a failure, and otherwise an empty one.
+pub(super) async fn left_to_record(context: &ManagerContext, node: &SpiffeId, kept: KeptTrust) -> KeptTrust {
+    if record_kept(context, node, &kept).await.is_ok() { KeptTrust::default() } else { kept }
+}
+
 /// Puts the withdrawals of a worker's report into the journal, if it lacks them and has room.
-pub(super) async fn record_kept(
-    context: &ManagerContext,
-    node: &SpiffeId,
-    kept: &KeptTrust,
-) -> Result<(), Diagnostic> {
+async fn record_kept(context: &ManagerContext, node: &SpiffeId, kept: &KeptTrust) -> Result<(), Diagnostic> {
     let new = || {
         read(context, |view| {
             let now = context.state.now();
