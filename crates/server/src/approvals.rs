@@ -315,6 +315,19 @@ fn token_for(
     if holder.is_some() && !waiting.known {
         return Err(id_in_use(node, waiting.older_key));
     }
+    // She would count as a new admin.
+    if let Some(holder) = holder.as_ref().filter(|_| grant == Grant::Admin)
+        && context
+            .state
+            .read(|view| certus_ca::journal::is_unconfirmed(view, holder))
+            .map_err(|error| error.explain())?
+    {
+        let refusal = certus_ca::Refusal::from(certus_ca::RuleRefusal::Unconfirmed { admin: node.clone() });
+        return Err(refusal.explain().hint(format!(
+            "unless this admin has left, or the key was replaced: certus cluster operators grant {} admin, then approve again",
+            node.id
+        )));
+    }
     let missing = || Diagnostic::new(error_code::NOT_FOUNDED, "the cluster is not initialised yet");
     let sans: Vec<San> = holder.as_ref().map_or_else(Vec::new, |holder| holder.sans.clone());
     Ok(CreateToken {

@@ -76,7 +76,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
             restored::record_chain(change_set, chain, *grant, by)?
         }
         LifeCycleCommand::RevokeChain { chain, reason, .. } => {
-            restored::revoke_chain(change_set, chain, *reason)?
+            restored::revoke_chain(change_set, chain, *reason, by)?
         }
         LifeCycleCommand::ConfirmKept { revocations, distrusted, .. } => {
             kept::confirm(change_set, revocations, distrusted, by)?

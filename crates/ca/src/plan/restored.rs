@@ -246,7 +246,7 @@ pub(crate) fn recordable(
         && read::live_certs(view, &node, at)?
             .iter()
             .all(|own| own.how == IssueReason::Renewed || !is_later(&own.der))
-        && read::revocation(view, &record.newest)?.is_none();
+        && read::revocation(view, &record.newest)?.is_none_or(|ended| ended.reason == Reason::Superseded);
     if let Some(newest) = newest.filter(|newest| is_later(&newest.der) && !is_renewal) {
         return Err(Refusal::IdInUse { node, since: newest.issued_at, key: newest.key_hash }.into());
     }

@@ -88,14 +88,14 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
 }
 
 /// Withdraws the rights that an operator has delegated since `since`, when her grant was only `left`. Spares `exempt`.
-/// Returns the managers that have joined by those rights: only a removal ends them.
+/// Returns the nodes that have got a right from her.
 pub(super) fn withdraw_delegated(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
     left: Grant,
     exempt: &SpiffeId,
     since: UnixTime,
-) -> Result<Vec<SpiffeId>, Abort> {
+) -> Result<BTreeSet<SpiffeId>, Abort> {
     incident::open(change_set, node)?;
     let traces = Traces::of(change_set.view, node, exempt, since, Some(left))?;
     let roles: &[Role] = if left < Grant::Operate { &[Role::Client, Role::Worker] } else { &[Role::Client] };
@@ -105,8 +105,7 @@ pub(super) fn withdraw_delegated(
     for (token, before) in &traces.changed_tokens {
         allowance::undo_change(change_set, token, before)?;
     }
-    let members = read::managers(change_set.view)?.into_iter().filter(|manager| manager.removed_at.is_none());
-    Ok(members.map(|manager| manager.node).filter(|manager| traces.nodes.contains(manager)).collect())
+    Ok(traces.nodes.into_iter().filter(|other| other != node).collect())
 }
 
 /// The records that an operator created or changed, directly or through other operators. An operator cannot
@@ -114,6 +113,8 @@ pub(super) fn withdraw_delegated(
 #[derive(Default)]
 struct Traces {
     nodes: BTreeSet<SpiffeId>,
+    /// The admins of a backup among them, whom misuse has only confirmed. They stay, and need another confirmation.
+    only_confirmed: BTreeSet<SpiffeId>,
     /// True if the operator's own id was admitted anew in one of these ways.
     has_readmitted_herself: bool,
     tokens: BTreeSet<TokenId>,
@@ -146,6 +147,7 @@ impl Traces {
         }
         others.extend(read::joining_managers(change_set.view)?);
         others.retain(|other| Some(&other.identity) != operator && self.nodes.contains(&other.identity));
+        others.retain(|other| !self.only_confirmed.contains(&other.identity));
         others.retain(|other| !change_set.revoked_nodes.contains(&other.identity));
         withdraw::nodes_without_blame(change_set, &others)
     }
@@ -199,6 +201,7 @@ impl Traces {
 
     fn admitted(&mut self, node: SpiffeId, operator: &SpiffeId, reporter: &SpiffeId) {
         self.has_readmitted_herself |= node == *operator;
+        self.only_confirmed.remove(&node);
         self.nodes.extend(Some(node).filter(|node| node != reporter));
     }
 
@@ -272,13 +275,12 @@ impl Traces {
                 // An operator whom she has only shut out has got nothing from her.
                 Event::GrantChanged { grant, .. } if left.is_some() && grant <= Grant::Read => {}
                 Event::GrantChanged { node, .. } if node != *reporter => {
+                    traces.only_confirmed.remove(&node);
                     traces.nodes.insert(node);
                 }
-                // After misuse, such an admin only needs another confirmation.
-                Event::LifeCycle(LifeCycleEvent::AdminConfirmed { node })
-                    if left.is_none() && node != *reporter =>
-                {
-                    traces.nodes.insert(node);
+                Event::LifeCycle(LifeCycleEvent::AdminConfirmed { node }) if node != *reporter => {
+                    let is_new = traces.nodes.insert(node.clone());
+                    traces.only_confirmed.extend((is_new && left.is_some()).then_some(node));
                 }
                 Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. }) => {
                     if let Some(node) =

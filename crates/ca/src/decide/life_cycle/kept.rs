@@ -150,6 +150,13 @@ fn with_renewals(
 ) -> Result<Vec<CertRecord>, Abort> {
     let mut later = read::live_certs(change_set.view, &record.node, change_set.at)?;
     later.retain(|later| later.cert != record.cert && later.issued_at >= record.issued_at);
+    // Within one second, the record has no order.
+    if read::uses(change_set.view, Feature::Journal)?
+        && later.iter().any(|later| later.how == IssueReason::Joined && later.issued_at > record.issued_at)
+        && let Some(node) = read::node(change_set.view, &record.node)?
+    {
+        later.retain(|later| later.cert != node.newest || later.how == IssueReason::Joined);
+    }
     // Any other certificate began another line of keys, or had replaced this one before its revocation.
     let is_renewal =
         |later: &CertRecord| later.how == IssueReason::Renewed && later.issued_at >= revocation.at;

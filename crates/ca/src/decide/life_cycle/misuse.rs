@@ -23,11 +23,11 @@ pub(super) fn undo_changes<'a>(
     period: RangeInclusive<UnixTime>,
 ) -> Result<Vec<SpiffeId>, Abort> {
     let Some(mut restore) = read::journal::last_restore(change_set.view)? else { return Ok(Vec::new()) };
-    let (mut operators, mut managers) = (Vec::new(), BTreeSet::new());
+    let (mut operators, mut delegates) = (Vec::new(), BTreeSet::new());
     for operator in nodes.into_iter().filter(|node| node.role == Role::Client) {
         if has_exceeded(change_set, operator, left, &period)? {
             let exempt = restore.hold.as_ref().and_then(|hold| hold.restored_by.as_ref()).unwrap_or(operator);
-            managers.extend(compromise::withdraw_delegated(
+            delegates.extend(compromise::withdraw_delegated(
                 change_set,
                 operator,
                 left,
@@ -38,17 +38,11 @@ pub(super) fn undo_changes<'a>(
         }
     }
     if !operators.is_empty() {
-        // The admins whom she has confirmed wait again. The record does not say which those are.
-        let mut was_admin = false;
-        for operator in &operators {
-            was_admin |= read::journal::acting_grant(change_set.view, operator)? == Grant::Admin;
-        }
-        if let Some(hold) = &mut restore.hold
-            && (was_admin
-                || hold.confirmed.iter().chain(&hold.restored_by).any(|admin| operators.contains(admin)))
-        {
-            hold.confirmed.clear();
-        }
+        restore.hold.iter_mut().for_each(|hold| hold.confirmed.retain(|admin| !delegates.contains(admin)));
+        // Only a removal ends a manager.
+        let members =
+            read::managers(change_set.view)?.into_iter().filter(|manager| manager.removed_at.is_none());
+        let managers = members.map(|manager| manager.node).filter(|manager| delegates.contains(manager));
         let new: Vec<SpiffeId> = operators.iter().cloned().chain(managers).collect();
         restore.misused_by.retain(|known| !new.contains(known));
         restore.misused_by.extend(new);

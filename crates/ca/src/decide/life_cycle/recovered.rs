@@ -187,7 +187,7 @@ fn end_keys(
     )?;
     let Some(record) = active(change_set, node)?.filter(|_| readmitted.is_none()) else { return Ok(()) };
     if let Some(recorded_at) = recorded_at {
-        for cert in certs.iter().filter(|cert| cert.issued_at <= recorded_at) {
+        for cert in certs.iter().filter(|cert| cert.issued_at <= recorded_at && cert.cert != record.newest) {
             change_set.revoke(cert, Reason::Superseded);
         }
         return Ok(());

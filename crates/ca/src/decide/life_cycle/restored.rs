@@ -2,7 +2,7 @@
 
 use certus_pki::defaults::BACKDATE;
 use certus_pki::renewal::overdue_at;
-use certus_pki::{Change, Grant, NodeId, Reason, Revocation, Role, SpiffeId, TokenId};
+use certus_pki::{Change, Feature, Grant, NodeId, Reason, Revocation, Role, SpiffeId, TokenId};
 
 use crate::command::UnrecordedCert;
 use crate::decide::{ChangeSet, admit, block, genesis, journal, restore, withdraw};
@@ -255,9 +255,15 @@ pub(super) fn revoke_chain(
     change_set: &mut ChangeSet<'_>,
     chain: &[Vec<u8>],
     reason: Reason,
+    by: &SpiffeId,
 ) -> Result<(), Abort> {
     let VerifiedUnrecorded { cert, leaf, node, .. } =
         plan::unrecorded(change_set.view, change_set.at, chain)?;
+    if let Some(node) = node.as_ref().filter(|node| node.role == Role::Client)
+        && read::uses(change_set.view, Feature::Journal)?
+    {
+        require_grant(change_set.view, by, read::grant_of(change_set.view, node)?)?;
+    }
     let key_hash = leaf.key_hash();
     let not_after = leaf.not_after;
     match node {

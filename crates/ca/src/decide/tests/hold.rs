@@ -165,6 +165,7 @@ fn i10_a_confirmation_cancels_no_withdrawal_and_one_by_a_removed_admin_is_only_u
     run(&mut world, grant("ann", Grant::Admin));
     run(&mut world, Command::SetGrant { node: identity(Role::Client, "bob"), grant: Grant::Admin, by: ann });
     assert!(held(&world).is_empty());
+    admit_admin(&mut world, 4, "bob", "pal");
     let before = world.store.clone();
 
     for (grant, stays) in [(Grant::Admin, false), (Grant::Operate, true)] {
@@ -172,6 +173,7 @@ fn i10_a_confirmation_cancels_no_withdrawal_and_one_by_a_removed_admin_is_only_u
         set(&mut world, rule("staff", Role::Client, grant));
         give_back(&mut world, &kept);
         assert_eq!(held(&world), ["bob"]);
+        assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "pal")), Ok(Grant::None));
         assert_eq!(read::admission_rule(&world.store, &staff).unwrap().is_some(), stays);
         let is_shown = |row: &JournalRow| {
             row.returned_by.is_some()

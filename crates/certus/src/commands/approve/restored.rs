@@ -145,6 +145,11 @@ fn select(
         cert.node.ends_with(&format!("/{name}")) || serial_of(cert).eq_ignore_ascii_case(name)
     };
     let mut named: Vec<_> = certs.into_iter().filter(is_named).collect();
+    let has_key =
+        |cert: &v1::UnrecordedCert| key.is_some_and(|key| compare_key(key, &hex(&cert.key_hash)).is_ok());
+    if named.iter().any(has_key) {
+        named.retain(has_key);
+    }
     let unknown = |message| {
         Diagnostic::new(error_code::UNKNOWN_NODE, message)
             .hint("certus cert list --unknown shows the serials; after a restart of the manager, its holder must call again")

@@ -49,6 +49,9 @@ pub(crate) async fn run(context: &Context, operators: Operators) -> Result<Exit,
         Some(OperatorsCommand::Grant { id, grant, dry_run }) => {
             let managers = context.managers().await?;
             let grant = grant.grant();
+            if grant == certus_pki::Grant::Admin {
+                refuse_second_key(&managers, &id).await?;
+            }
             if dry_run {
                 let request = v1::SetGrantRequest { name: id, grant: grant.to_string() };
                 return effects::dry_run(context, &managers, Kind::SetGrant(request)).await;
@@ -106,6 +109,24 @@ async fn remove_person(
     // Nobody was removed, although the operator expects that.
     let is_unknown = reply.certs.is_empty() && note_unknown(context, managers, &target, false).await;
     Ok(if is_unknown { Exit::Problems } else { Exit::Done })
+}
+
+/// Refuses to confirm an admin after a restore while another key calls with her id: it may have replaced the one on record.
+async fn refuse_second_key(managers: &ManagerClient, id: &str) -> Result<(), Diagnostic> {
+    // Older managers lack the call, and hold nobody.
+    let Ok(v1::Restored { certs, restore: Some(restore), .. }) = managers.restored().await else {
+        return Ok(());
+    };
+    let held = restore.held_admins.unwrap_or_default().names;
+    let is_hers = |cert: &&v1::UnrecordedCert| {
+        held.contains(&cert.node) && (cert.node == id || cert.node.ends_with(&format!("/{id}")))
+    };
+    let Some(cert) = certs.iter().find(is_hers) else { return Ok(()) };
+    let (id, serial) = (format::short_node(&cert.node), certus_client::operator::restored::serial_of(cert));
+    let message = format!("{id} has a key from after the backup, which may have replaced the one on record");
+    Err(Diagnostic::new(error_code::RESTORE_WAITS, message).hint(format!(
+        "ask {id} for the digits in that key's error, and run: certus approve --restored {id} --grant admin --key DIGITS. If it is a stranger's: certus cert revoke {serial}"
+    )))
 }
 
 fn report_removal(context: &Context, word: &str, node: String, effects: &[v1::Effect]) {

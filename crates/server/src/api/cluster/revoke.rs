@@ -133,6 +133,11 @@ impl Cluster {
         let Some(first) = seen.first().filter(|first| seen.iter().all(|cert| cert.node == first.node)) else {
             return Ok(vec![on_record?]);
         };
+        // It may be the later key of an operator on record.
+        let holder = first.node.parse().ok().map(|node| state.read(|view| certus_ca::node(view, &node)));
+        if let Some(holder) = holder.transpose().map_err(|error| refuse(&error))?.flatten() {
+            self.refuse_stronger(&holder, by)?;
+        }
         let is_serial = name.parse::<Serial>().is_ok() && !first.node.ends_with(&format!("/{name}"));
         let main = match (&node, &on_record, first.node.parse()) {
             (Some(_), Ok(command), _) => Some(command.clone()),

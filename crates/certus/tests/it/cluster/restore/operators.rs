@@ -294,6 +294,9 @@ fn i10_a_recorded_key_gives_no_grant_to_the_key_that_it_has_replaced() {
     let called = now();
     until("a second has passed", || now() > called, String::new);
     world.line("cert rotate --home ann").ok();
+    let refused = world.line("cluster operators grant ann admin").failed(1, "CT-4143");
+    let serial = refused.stderr.split("cert revoke ").nth(1).unwrap().trim();
+    world.line(&format!("cert revoke {serial} --home ann")).failed(1, "CT-4143");
     world.line(&format!("approve --restored ann --grant admin --key {key} --yes")).ok();
     world.line("token create --home later").ok();
     world.line("token create --home ann").failed(1, "CT-4143");
