@@ -2293,9 +2293,11 @@ pub struct RevocationListSet {
     /// The manager's generation. A node that has not reached it cannot tell yet what a restore has lost.
     #[prost(uint64, tag = "4")]
     pub generation: u64,
-    /// The manager's revision. A node takes the lists when it has reached that, so that it can return their revocations after a restore.
-    #[prost(uint64, tag = "5")]
-    pub revision: u64,
+    /// The time of which recent restores have lost the revocations: from the first backup to the last restore. Both are 0 without one.
+    #[prost(int64, tag = "5")]
+    pub lost_from: i64,
+    #[prost(int64, tag = "6")]
+    pub lost_until: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevocationList {

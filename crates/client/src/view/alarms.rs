@@ -392,7 +392,8 @@ impl Found<'_> {
         );
         let lost = (status.kept > 0).then(|| {
             let message = format!(
-                "nodes report {} that the managers have lost",
+                "nodes report {}{} that the managers have lost",
+                if status.kept as usize >= certus_wire::KEPT_AT_ONCE { "at least " } else { "" },
                 count(status.kept.into(), "revocation")
             );
             Diagnostic::new(error_code::UNRECORDED_REVOCATIONS, message).hint(hint)

@@ -47,9 +47,7 @@ struct Shared {
     /// Changes when a watch stream opens.
     connected: watch::Sender<()>,
     lists: OnceLock<watch::Receiver<Lists>>,
-    lists_file: KeptFile,
-    /// The CRLs that programs had at the start. Older versions kept no others.
-    staged_lists: Arc<OnceLock<Arc<[Crl]>>>,
+    former_lists: lists::Former,
 }
 
 /// One part of the worker's report. Dropping it removes that part.
@@ -77,8 +75,11 @@ impl Dependents {
             to_renew: watch::Sender::default(),
             connected: watch::Sender::default(),
             lists: OnceLock::new(),
-            lists_file,
-            staged_lists: Arc::default(),
+            former_lists: lists::Former {
+                file: lists_file,
+                staged: Arc::default(),
+                only_listed: watch::Sender::default(),
+            },
         }))
     }
 
@@ -108,12 +109,12 @@ impl Dependents {
             .lists
             .get_or_init(|| {
                 let connected = self.0.connected.subscribe();
-                let Shared { api, credentials, lists_file, staged_lists, stop, .. } = &*self.0;
+                let Shared { api, credentials, former_lists, stop, .. } = &*self.0;
                 let reporter = self.reporter("revocation lists".to_owned());
                 lists::follow(
                     api.clone(),
                     credentials.clone(),
-                    (lists_file.clone(), staged_lists.clone()),
+                    former_lists.clone(),
                     reporter,
                     connected,
                     stop.clone(),
@@ -124,7 +125,12 @@ impl Dependents {
 
     /// Notes the CRLs that programs have. New ones must not lose a revocation of these.
     pub(crate) fn note_staged(&self, crls: &Arc<[Crl]>) {
-        self.0.staged_lists.get_or_init(|| crls.clone());
+        self.0.former_lists.staged.get_or_init(|| crls.clone());
+    }
+
+    /// Subscribes to the revocations that a restore has lost, and that this worker has only in its CRLs.
+    pub(super) fn only_listed(&self) -> watch::Receiver<Vec<certus_pki::Revocation>> {
+        self.0.former_lists.only_listed.subscribe()
     }
 
     /// Subscribes to the changes of [`report`](Self::report).

@@ -192,7 +192,20 @@ async fn watch_once(
         installation: installation.clone(),
         ..v1::WatchReport::default()
     };
-    let kept_now = || credentials.current().bundle().kept().live(credentials.now(), KEPT_AT_ONCE);
+    let (only_listed, mut listed_changes) = (dependents.only_listed(), dependents.only_listed());
+    let kept_now = || {
+        let snapshot = credentials.current();
+        let mut kept = snapshot.bundle().kept().live(credentials.now(), KEPT_AT_ONCE);
+        kept.revocations.extend(
+            only_listed
+                .borrow()
+                .iter()
+                .filter(|one| snapshot.bundle().revocation(&one.cert).is_none())
+                .take(KEPT_AT_ONCE),
+        );
+        kept.revocations.truncate(KEPT_AT_ONCE);
+        kept
+    };
     let mut reported_kept = kept_now();
     let kept = (!reported_kept.is_empty()).then(|| kept_to_wire(&reported_kept));
     let mut reported_gaps = gaps::report(credentials, state);
@@ -259,6 +272,12 @@ async fn watch_once(
             Ok(()) = dependent_changes.changed(), if knows_dependents => {
                 let dependents = Some(dependents.report());
                 if reports.send(v1::WatchReport { dependents, ..report(reported.epoch, 0) }).await.is_err() {
+                    return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
+                }
+            }
+            Ok(()) = listed_changes.changed() => {
+                let kept = changed(&mut reported_kept, kept_now()).as_ref().map(kept_to_wire);
+                if kept.is_some() && reports.send(v1::WatchReport { kept, ..report(reported.epoch, 0) }).await.is_err() {
                     return StreamEnd::Failed(unavailable("the manager accepts no more reports"));
                 }
             }

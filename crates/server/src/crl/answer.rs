@@ -13,6 +13,7 @@ use super::catalogue::Catalogue;
 use super::store::SignedList;
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::kept_reports::holder_name;
+use crate::managers::former::recent_restores;
 
 /// How long to wait for a CRL that is being signed or copied. That takes less than a second.
 const SETTLED_WITHIN: Duration = Duration::from_secs(2);
@@ -151,10 +152,14 @@ impl RevocationLists {
             missing: self.store.list(&ca.key_hash).is_none(),
             retiring: ca.is_frozen,
         });
+        let state = &self.managers.state;
+        let restores =
+            state.read(|view| recent_restores(view, state.now())).map_err(MaintenanceError::State)?;
         let key_to_certify = if is_manager { &request.ocsp_key[..] } else { &[] };
         Ok(v1::RevocationListSet {
             generation: catalogue.cluster().epoch.generation,
-            revision: catalogue.cluster().epoch.revision,
+            lost_from: restores.iter().map(|restore| restore.data_at.secs()).min().unwrap_or(0),
+            lost_until: restores.last().map_or(0, |restore| restore.at.secs()),
             lists: lists.map(|list| self.to_wire(&list, is_manager)).collect(),
             incomplete: incomplete.collect(),
             ocsp_certificates: self.certify_requested(&catalogue, key_to_certify),

@@ -345,7 +345,11 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     }
     if status.kept > 0 {
         let kept = count(status.kept.into(), "revocation");
-        line("alert", format!("nodes report {kept} that the managers have lost: certus approve --restored"));
+        let at_least = if status.kept as usize >= certus_wire::KEPT_AT_ONCE { "at least " } else { "" };
+        line(
+            "alert",
+            format!("nodes report {at_least}{kept} that the managers have lost: certus approve --restored"),
+        );
     }
     lines.join("\n")
 }

@@ -2,14 +2,15 @@
 //!
 //! The node itself does not read them: managers push revocations to nodes.
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use certus_client::api::Api;
 use certus_pki::backoff::Backoff;
-use certus_pki::defaults::CALL_TIMEOUT;
+use certus_pki::defaults::{BACKDATE, CALL_TIMEOUT};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Bundle, CertId, Crl, Epoch, Sha256, UnixTime, error_code};
+use certus_pki::{Bundle, CertId, Crl, Revocation, Sha256, UnixTime, error_code};
 use certus_runtime::clock::duration;
 use certus_tls::Credentials;
 use certus_wire::status::is_passing;
@@ -22,8 +23,6 @@ use crate::member::kept_file::KeptFile;
 
 /// The timeout of the long poll. A manager responds at once if it has a newer CRL.
 const WAIT: Duration = Duration::from_secs(30);
-/// How long new lists wait for the watch to bring their revocations: more than its longest pause.
-const WATCH_WAIT: Duration = Duration::from_secs(35);
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 
 /// The CRLs that a manager has sent last.
@@ -35,8 +34,16 @@ pub(crate) struct Lists {
     pub(crate) failure: Option<Diagnostic>,
 }
 
-/// The file with the CRLs of the last run, and the staged ones, which count for a CA that the file lacks.
-type Former = (KeptFile, Arc<OnceLock<Arc<[Crl]>>>);
+/// What a worker knows from the CRLs that it had before.
+#[derive(Clone)]
+pub(super) struct Former {
+    /// The file with the CRLs of the last run.
+    pub(super) file: KeptFile,
+    /// The CRLs that programs had at the start. They count for a CA that the file lacks: older versions kept no others.
+    pub(super) staged: Arc<OnceLock<Arc<[Crl]>>>,
+    /// The revocations that a restore has lost, and that only these CRLs have.
+    pub(super) only_listed: watch::Sender<Vec<Revocation>>,
+}
 
 /// Starts a task that follows the lists until `stop`. `connected` changes when a manager is back.
 pub(super) fn follow(
@@ -57,7 +64,7 @@ pub(super) fn follow(
 async fn run(
     api: &Api,
     credentials: &Credentials,
-    (mut file, staged): Former,
+    Former { mut file, staged, only_listed }: Former,
     reporter: &Reporter,
     mut connected: watch::Receiver<()>,
     lists: &watch::Sender<Lists>,
@@ -73,9 +80,12 @@ async fn run(
                 let crls = newest.map(|newest| {
                     let staged = staged.get().into_iter().flat_map(|crls| crls.iter());
                     let former: Vec<&Crl> = held.iter().map(|(_, crl)| crl).chain(staged).collect();
-                    let conflict;
-                    (held, conflict) =
+                    let choice =
                         without_loss(newest, &former, credentials.current().bundle(), credentials.now());
+                    let conflict = (choice.missing > 0).then(|| conflict(choice.missing));
+                    held = choice.lists;
+                    only_listed
+                        .send_if_modified(|known| std::mem::replace(known, choice.only_listed) != *known);
                     let cas = held.iter().filter_map(|(_, crl)| crl.authority_key_id.clone()).collect();
                     reporter.set(
                         InForce { lists: conflict.is_some().then_some(cas), ..InForce::default() },
@@ -124,37 +134,91 @@ async fn run(
 /// CRLs, each with the key of its CA.
 type ByCa = Vec<(Sha256, Crl)>;
 
-/// Returns the `newest` CRLs, except where one lacks a revocation that the one in `held` has, and that this node enforces.
-/// After a restore, the managers' lists may lack some until an admin has confirmed them. If the held list lacks one too, no
-/// list is right, and the second value says so.
-fn without_loss(newest: ByCa, held: &[&Crl], bundle: &Bundle, now: UnixTime) -> (ByCa, Option<Diagnostic>) {
-    let mut missing = 0;
-    let may_lack_issuers = !bundle.kept().distrusted.is_empty();
-    let choose = |(ca, new): (Sha256, Crl)| {
+/// Returns the revocations of the `lost` time that `former` has, and that neither `new` nor the bundle has. A list can be ahead
+/// of the bundle, which gets revocations one by one.
+fn only_listed(
+    ca: Sha256,
+    former: &Crl,
+    new: &Crl,
+    bundle: &Bundle,
+    lost: &RangeInclusive<UnixTime>,
+) -> Vec<Revocation> {
+    let signed_at = former.this_update.plus(BACKDATE);
+    // A list does not say when a certificate expires, but it outlives them all.
+    let Some(not_after) = former.next_update.filter(|_| lost.contains(&signed_at)) else {
+        return Vec::new();
+    };
+    // The bundle has had the earlier ones, so those have expired.
+    let times = bundle.revocations().map(|known| known.at).filter(|at| *at <= signed_at && at < lost.end());
+    let since = times.fold(*lost.start(), UnixTime::max);
+    let entries = former.entries().filter(|entry| since <= entry.at && new.entry(&entry.serial).is_none());
+    let revocations = entries.map(|entry| Revocation {
+        cert: CertId { issuer: ca, serial: entry.serial },
+        at: entry.at,
+        reason: entry.reason,
+        not_after,
+    });
+    revocations.filter(|one| bundle.revocation(&one.cert).is_none()).collect()
+}
+
+/// The CRLs to deliver.
+#[derive(Default)]
+struct Choice {
+    lists: ByCa,
+    /// The revocations that this node must report, beside those of its bundle.
+    only_listed: Vec<Revocation>,
+    /// The number of new entries that the kept lists lack.
+    missing: usize,
+}
+
+/// Chooses the `newest` CRLs, except where one lacks a revocation that the one in `held` has, and that is still in force.
+/// After a restore, the managers' lists may lack some until an admin has confirmed them.
+fn without_loss(newest: Newest, held: &[&Crl], bundle: &Bundle, now: UnixTime) -> Choice {
+    let mut choice = Choice::default();
+    for (ca, new) in newest.lists {
         let Some(&former) = held.iter().find(|own| own.authority_key_id == new.authority_key_id) else {
-            return (ca, new);
+            choice.lists.push((ca, new));
+            continue;
         };
+        let is_root = bundle.roots().iter().any(|root| root.key_hash() == ca);
         // A root lists issuers, which a bundle knows only by their keys.
-        let has_lost_issuer = (may_lack_issuers || new.this_update < former.this_update)
-            && bundle.roots().iter().any(|root| root.key_hash() == ca);
+        let has_lost_issuer =
+            is_root && (!bundle.kept().distrusted.is_empty() || new.this_update < former.this_update);
         let is_enforced = |serial| {
             has_lost_issuer
                 || bundle
                     .revocation(&CertId { issuer: ca, serial })
                     .is_some_and(|revoked| now <= revoked.not_after)
         };
-        if !former.entries().any(|entry| new.entry(&entry.serial).is_none() && is_enforced(entry.serial)) {
-            return (ca, new);
+        let mut unknown =
+            if is_root { Vec::new() } else { only_listed(ca, former, &new, bundle, &newest.lost) };
+        unknown.retain(|one| now <= one.not_after);
+        if unknown.is_empty()
+            && !former.entries().any(|entry| new.entry(&entry.serial).is_none() && is_enforced(entry.serial))
+        {
+            choice.lists.push((ca, new));
+            continue;
         }
-        missing += new.entries().filter(|entry| former.entry(&entry.serial).is_none()).count();
-        (ca, former.clone())
-    };
-    let lists = newest.into_iter().map(choose).collect();
-    let conflict = (missing > 0).then(|| {
-        let message = "the restored managers' list lacks earlier revocations, so programs keep their list, which lacks the newest";
-        Diagnostic::new(error_code::UNRECORDED_REVOCATIONS, message).fact("not delivered", missing).hint("an admin runs: certus approve --restored")
-    });
-    (lists, conflict)
+        choice.only_listed.append(&mut unknown);
+        choice.missing += new.entries().filter(|entry| former.entry(&entry.serial).is_none()).count();
+        choice.lists.push((ca, former.clone()));
+    }
+    choice
+}
+
+/// Explains that no list is right: the kept one lacks `missing` revocations.
+fn conflict(missing: usize) -> Diagnostic {
+    let message = "the restored managers' list lacks earlier revocations, so programs keep their list, which lacks the newest";
+    Diagnostic::new(error_code::UNRECORDED_REVOCATIONS, message)
+        .fact("not delivered", missing)
+        .hint("an admin runs: certus approve --restored")
+}
+
+/// A manager's CRLs.
+struct Newest {
+    lists: ByCa,
+    /// The time of which restores have lost the revocations.
+    lost: RangeInclusive<UnixTime>,
 }
 
 /// Waits for a newer CRL than those in `have`, and returns all of them; `None` if there is none within [`WAIT`].
@@ -163,7 +227,7 @@ async fn next(
     credentials: &Credentials,
     have: &mut Vec<v1::RevocationListNumber>,
     held: &[(Sha256, Crl)],
-) -> Result<Option<ByCa>, Diagnostic> {
+) -> Result<Option<Newest>, Diagnostic> {
     if !have.is_empty() && fetch(api, have.clone(), WAIT).await?.lists.is_empty() {
         return Ok(None);
     }
@@ -180,12 +244,6 @@ async fn next(
             return Err(Diagnostic::new(error_code::UNAVAILABLE, message));
         }
     };
-    // The watch may reconnect later than this poll. After a restore, a list would lose what only the list has.
-    let (epoch, mut credentials) =
-        (Epoch { generation: answer.generation, revision: answer.revision }, credentials.clone());
-    let reached =
-        async { while credentials.current().bundle().epoch() < epoch && credentials.changed().await {} };
-    let _ = tokio::time::timeout(WATCH_WAIT, reached).await;
     if answer.lists.is_empty() || answer.incomplete.iter().any(|ca| ca.manager.is_empty() && ca.missing) {
         let message = "the cluster's root has not signed a revocation list yet";
         return Err(Diagnostic::new(error_code::UNAVAILABLE, message)
@@ -200,7 +258,8 @@ async fn next(
         .into_iter()
         .map(|list| v1::RevocationListNumber { ca: list.ca, number: list.number })
         .collect();
-    Ok(Some(crls))
+    let lost = UnixTime::from_secs(answer.lost_from)..=UnixTime::from_secs(answer.lost_until);
+    Ok(Some(Newest { lists: crls, lost }))
 }
 
 fn parse(list: &v1::RevocationList) -> Result<(Sha256, Crl), Diagnostic> {

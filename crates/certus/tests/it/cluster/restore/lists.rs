@@ -179,3 +179,35 @@ fn i10_a_reported_revocation_outlasts_its_worker_a_restart_and_another_restore()
     world.line("approve --restored --yes").ok();
     until("the rejected report has left the list", || !is_listed(&world, "ann.crt"), || db.log());
 }
+
+#[test]
+fn i10_a_revocation_that_only_a_delivered_list_has_comes_back() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let manager = world.manager();
+    let db = deliverer(&world);
+    for user in ["ann", "bob"] {
+        world.line(&format!("cert issue --cluster --role client {user}")).ok();
+    }
+    backup(&world);
+    assert_eq!(db.end(), 0);
+    world.shell("cp -a db/certs/worker-db before && rm -f before/lists").ok();
+    let start = || world.daemon(&["worker", "start", "--data-dir", "db", "--config", "db.yaml"]);
+    let db = start();
+    world.line("cert revoke ann").ok();
+    until("ann is listed", || is_listed(&world, "ann.crt"), || db.log());
+    assert_eq!(db.end(), 0);
+    // The list came before the revocation itself.
+    world.shell("cp -a before/. db/certs/worker-db").ok();
+
+    let _manager = lose(&world, manager, &[]);
+    world.line("cert revoke bob").ok();
+    let db = start();
+    until("bob is listed", || is_listed(&world, "bob.crt"), || db.log());
+    assert!(is_listed(&world, "ann.crt"));
+    waiting(&world, &[("revocations", 1)]);
+    world.line("approve --restored --yes").ok();
+    world.line("cert revoke ann.crt").failed(1, "CT-2214");
+}
