@@ -2298,6 +2298,9 @@ pub struct RevocationListSet {
     pub lost_from: i64,
     #[prost(int64, tag = "6")]
     pub lost_until: i64,
+    /// The manager's revision. Until a node has reached it, the lists may have revocations that the node lacks.
+    #[prost(uint64, tag = "7")]
+    pub revision: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevocationList {

@@ -3,7 +3,7 @@
 mod hold;
 mod reports;
 
-use certus_pki::defaults::BACKDATE;
+use certus_pki::defaults::{BACKDATE, MANUAL_LIFETIME_MAX};
 use certus_pki::{CertId, Certificate, Epoch, NodeId, Role, Sha256, SpiffeId, UnixTime};
 
 pub(crate) use self::hold::unconfirmed_rules;
@@ -97,6 +97,18 @@ pub fn restores(view: &dyn View) -> Result<Vec<Restore>, StoreError> {
         Ok(true)
     })?;
     Ok(all)
+}
+
+/// Returns the restores and recoveries from before which a certificate can still be valid, oldest first.
+pub fn recent_restores(view: &dyn View, now: UnixTime) -> Result<Vec<Restore>, StoreError> {
+    let mut restores = restores(view)?;
+    if let Some(cluster) = super::cluster(view)? {
+        let longest = cluster.longest_lifetime().max(MANUAL_LIFETIME_MAX);
+        let is_waiting =
+            |restore: &Restore| restore.is_pending && restore.generation == cluster.epoch.generation;
+        restores.retain(|restore| is_waiting(restore) || now <= restore.at.plus(longest));
+    }
+    Ok(restores)
 }
 
 /// Returns the restore or recovery that began `generation`.

@@ -64,6 +64,7 @@ impl Dependents {
         lists_file: KeptFile,
         stop: CancellationToken,
     ) -> Dependents {
+        let started_at = credentials.current().bundle().epoch();
         Dependents(Arc::new(Shared {
             api,
             credentials,
@@ -77,6 +78,7 @@ impl Dependents {
             lists: OnceLock::new(),
             former_lists: lists::Former {
                 file: lists_file,
+                started_at,
                 staged: Arc::default(),
                 only_listed: watch::Sender::default(),
             },

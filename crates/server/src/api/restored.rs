@@ -16,7 +16,6 @@ use certus_wire::{cert_id_to_wire, kept_from_wire, kept_to_wire, names, v1};
 use crate::context::ManagerContext;
 use crate::issuing::kept_reports::{holder_name, rejected};
 use crate::issuing::unknown_certificates::Seen;
-use crate::managers::former::recent_restores;
 
 /// Certificates that one manager lists: each costs the check of a signature.
 const LISTED_MAX: usize = 1000;
@@ -77,7 +76,7 @@ pub(super) fn state(
 ) -> Result<Option<v1::RestoreState>, Diagnostic> {
     let now = context.state.now();
     let read = context.state.scan(|view| {
-        let mut restores = recent_restores(view, now)?;
+        let mut restores = journal::recent_restores(view, now)?;
         let lost: Vec<SpiffeId> =
             restores.iter().flat_map(|restore| &restore.former).map(|(node, _)| node.clone()).collect();
         let Some(restore) = restores.pop() else { return Ok(None) };

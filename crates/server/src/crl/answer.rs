@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_ca::ListingCa;
+use certus_ca::journal::recent_restores;
 use certus_pki::{CertId, Reason, SpiffeId, UnixTime};
 use certus_wire::v1;
 
@@ -13,7 +14,6 @@ use super::catalogue::Catalogue;
 use super::store::SignedList;
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::kept_reports::holder_name;
-use crate::managers::former::recent_restores;
 
 /// How long to wait for a CRL that is being signed or copied. That takes less than a second.
 const SETTLED_WITHIN: Duration = Duration::from_secs(2);
@@ -158,6 +158,7 @@ impl RevocationLists {
         let key_to_certify = if is_manager { &request.ocsp_key[..] } else { &[] };
         Ok(v1::RevocationListSet {
             generation: catalogue.cluster().epoch.generation,
+            revision: catalogue.cluster().epoch.revision,
             lost_from: restores.iter().map(|restore| restore.data_at.secs()).min().unwrap_or(0),
             lost_until: restores.last().map_or(0, |restore| restore.at.secs()),
             lists: lists.map(|list| self.to_wire(&list, is_manager)).collect(),

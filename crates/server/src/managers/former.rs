@@ -113,7 +113,7 @@ impl FormerManagers {
         let state = &self.managers.state;
         let present = self.managers.present()?;
         state.read(|view| {
-            let mut restores = recent_restores(view, state.now())?;
+            let mut restores = journal::recent_restores(view, state.now())?;
             let mut lost: Vec<_> = restores.iter().flat_map(|restore| restore.former.clone()).collect();
             lost.retain(|(_, address)| present.iter().all(|manager| manager.address != *address));
             lost.sort_by(|one, other| one.1.cmp(&other.1));
@@ -175,21 +175,6 @@ impl FormerManagers {
              it from starting again (systemctl disable certus-manager), or let it join anew",
         )
     }
-}
-
-/// Returns the restores and recoveries from before which a certificate can still be valid, oldest first.
-pub(crate) fn recent_restores(
-    view: &dyn certus_ca::store::View,
-    now: UnixTime,
-) -> Result<Vec<Restore>, certus_ca::store::StoreError> {
-    let mut restores = journal::restores(view)?;
-    if let Some(cluster) = certus_ca::cluster(view)? {
-        let longest = cluster.longest_lifetime().max(certus_pki::defaults::MANUAL_LIFETIME_MAX);
-        let is_waiting =
-            |restore: &Restore| restore.is_pending && restore.generation == cluster.epoch.generation;
-        restores.retain(|restore| is_waiting(restore) || now <= restore.at.plus(longest));
-    }
-    Ok(restores)
 }
 
 /// A lost manager and its address.

@@ -201,7 +201,13 @@ fn steps(report: &Report, restored: &Restored, distrusted: &[NodeId]) -> Vec<Str
         None if restored.had_journal => Some("for an admin who can approve"),
         None => Some("only if no admin has a certificate that is older than the backup"),
     };
-    steps.extend(why.map(|why| format!("certus cluster operators create --data-dir {dir}   {why}")));
+    // The default id may be that of another admin, whose key it would replace.
+    let own = restored
+        .operator
+        .as_ref()
+        .filter(|own| own.admitted_by.is_some() && report.own_certificate == Some(false));
+    let id = own.map(|own| format!(" --id {}", own.identity.id)).unwrap_or_default();
+    steps.extend(why.map(|why| format!("certus cluster operators create --data-dir {dir}{id}   {why}")));
     if report.root_replaced == Some(RootReplaced::NodesRefuse) {
         steps.push(
             "certus cluster root rotate --compromised --yes   before any node joins, if the root's key was stolen"

@@ -10,7 +10,7 @@ use certus_client::api::Api;
 use certus_pki::backoff::Backoff;
 use certus_pki::defaults::{BACKDATE, CALL_TIMEOUT};
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Bundle, CertId, Crl, Revocation, Sha256, UnixTime, error_code};
+use certus_pki::{Bundle, CertId, Crl, Epoch, Revocation, Sha256, UnixTime, error_code};
 use certus_runtime::clock::duration;
 use certus_tls::Credentials;
 use certus_wire::status::is_passing;
@@ -39,6 +39,8 @@ pub(crate) struct Lists {
 pub(super) struct Former {
     /// The file with the CRLs of the last run.
     pub(super) file: KeptFile,
+    /// The epoch of the bundle at the start.
+    pub(super) started_at: Epoch,
     /// The CRLs that programs had at the start. They count for a CA that the file lacks: older versions kept no others.
     pub(super) staged: Arc<OnceLock<Arc<[Crl]>>>,
     /// The revocations that a restore has lost, and that only these CRLs have.
@@ -64,7 +66,7 @@ pub(super) fn follow(
 async fn run(
     api: &Api,
     credentials: &Credentials,
-    Former { mut file, staged, only_listed }: Former,
+    Former { mut file, started_at, staged, only_listed }: Former,
     reporter: &Reporter,
     mut connected: watch::Receiver<()>,
     lists: &watch::Sender<Lists>,
@@ -72,18 +74,31 @@ async fn run(
     let mut have = Vec::new();
     let stored: v1::RevocationListSet = file.load().await;
     let mut held: ByCa = stored.lists.iter().filter_map(|list| parse(list).ok()).collect();
+    // The epoch of the held lists, and true until the bundle has reached it. That of staged lists is not known.
+    let mut epoch = Epoch {
+        generation: if held.is_empty() { u64::MAX } else { stored.generation },
+        revision: stored.revision,
+    };
+    let lags = |bundle: Epoch, lists: Epoch| bundle.generation != lists.generation || bundle < lists;
+    let mut is_ahead = lags(started_at, epoch);
     let mut failures = 0;
     loop {
+        is_ahead &= lags(credentials.current().bundle().epoch(), epoch);
         match next(api, credentials, &mut have, &held).await {
             Ok(newest) => {
                 failures = 0;
-                let crls = newest.map(|newest| {
+                let crls = newest.map(|mut newest| {
+                    newest.lost.take_if(|_| !is_ahead || epoch.generation == newest.epoch.generation);
+                    let newest_epoch = newest.epoch;
                     let staged = staged.get().into_iter().flat_map(|crls| crls.iter());
                     let former: Vec<&Crl> = held.iter().map(|(_, crl)| crl).chain(staged).collect();
                     let choice =
                         without_loss(newest, &former, credentials.current().bundle(), credentials.now());
                     let conflict = (choice.missing > 0).then(|| conflict(choice.missing));
                     held = choice.lists;
+                    if choice.only_listed.is_empty() {
+                        (epoch, is_ahead) = (newest_epoch, true);
+                    }
                     only_listed
                         .send_if_modified(|known| std::mem::replace(known, choice.only_listed) != *known);
                     let cas = held.iter().filter_map(|(_, crl)| crl.authority_key_id.clone()).collect();
@@ -102,6 +117,8 @@ async fn run(
                 if file.is_outdated {
                     file.save(&v1::RevocationListSet {
                         lists: held.iter().map(list).collect(),
+                        generation: epoch.generation,
+                        revision: epoch.revision,
                         ..Default::default()
                     })
                     .await;
@@ -190,8 +207,8 @@ fn without_loss(newest: Newest, held: &[&Crl], bundle: &Bundle, now: UnixTime) -
                     .revocation(&CertId { issuer: ca, serial })
                     .is_some_and(|revoked| now <= revoked.not_after)
         };
-        let mut unknown =
-            if is_root { Vec::new() } else { only_listed(ca, former, &new, bundle, &newest.lost) };
+        let lost = newest.lost.as_ref().filter(|_| !is_root);
+        let mut unknown = lost.map(|lost| only_listed(ca, former, &new, bundle, lost)).unwrap_or_default();
         unknown.retain(|one| now <= one.not_after);
         if unknown.is_empty()
             && !former.entries().any(|entry| new.entry(&entry.serial).is_none() && is_enforced(entry.serial))
@@ -217,8 +234,9 @@ fn conflict(missing: usize) -> Diagnostic {
 /// A manager's CRLs.
 struct Newest {
     lists: ByCa,
-    /// The time of which restores have lost the revocations.
-    lost: RangeInclusive<UnixTime>,
+    epoch: Epoch,
+    /// The time of which restores have lost the revocations; `None` if the bundle has had all those of the held lists.
+    lost: Option<RangeInclusive<UnixTime>>,
 }
 
 /// Waits for a newer CRL than those in `have`, and returns all of them; `None` if there is none within [`WAIT`].
@@ -259,7 +277,11 @@ async fn next(
         .map(|list| v1::RevocationListNumber { ca: list.ca, number: list.number })
         .collect();
     let lost = UnixTime::from_secs(answer.lost_from)..=UnixTime::from_secs(answer.lost_until);
-    Ok(Some(Newest { lists: crls, lost }))
+    Ok(Some(Newest {
+        lists: crls,
+        epoch: Epoch { generation: answer.generation, revision: answer.revision },
+        lost: Some(lost),
+    }))
 }
 
 fn parse(list: &v1::RevocationList) -> Result<(Sha256, Crl), Diagnostic> {
