@@ -39,7 +39,7 @@ fn four_cas_sign_the_root_with_their_defaults() {
     }
     complete("pki/issued/prod.crt --root pki/ca.crt", "pki/ca.crt");
 
-    let bao = Bao::at(&world, port());
+    let bao = Bao::start(&world);
     bao.run(&["secrets", "enable", "-max-lease-ttl=87600h", "pki"]);
     let certificate = |words: &[&str]| bao.run(&[&["write", "-field=certificate"], words].concat());
     world.write("bao.pem", &certificate(&["pki/root/generate/internal", "common_name=bao", "ttl=87600h"]));
