@@ -3,6 +3,8 @@
 use serde_saphyr::budget::BudgetBreach;
 use serde_saphyr::{DefaultMessageFormatter, Error, MessageFormatter};
 
+const SEVERAL_DOCUMENTS: &str = "the file has several YAML documents: remove the line `---` between them";
+
 /// Returns the error without the wrappers that add a snippet or the place of an alias.
 pub(crate) fn cause(error: &Error) -> &Error {
     match error.without_snippet() {
@@ -23,6 +25,7 @@ pub(crate) fn own_message(error: &Error) -> Option<&'static str> {
             "keys with values are expected here: `key: value`"
         }
         Error::Unexpected { expected: "string scalar", .. } => "a single value is expected here",
+        Error::MultipleDocuments { .. } => SEVERAL_DOCUMENTS,
         Error::Budget { breach: BudgetBreach::Depth { .. }, .. }
         | Error::AliasReplayStackDepthExceeded { .. } => "the document is nested too deeply",
         Error::Budget { .. }
@@ -41,6 +44,7 @@ pub(crate) fn parser_message(error: &Error) -> String {
         // The parser would advise to change its options.
         Error::DuplicateMappingKey { key: Some(key), .. } => format!("duplicate mapping key: {key}"),
         Error::DuplicateMappingKey { key: None, .. } => "duplicate mapping key".to_owned(),
+        Error::MultipleDocuments { .. } => SEVERAL_DOCUMENTS.to_owned(),
         error => DefaultMessageFormatter.format_message(error).into_owned(),
     };
     certus_pki::escape::line(message.trim_end_matches(['.', ':'])).into_owned()

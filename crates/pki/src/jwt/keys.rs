@@ -144,6 +144,9 @@ impl JwtKeys {
             } else {
                 JwtKeys::from_jwks(&[object.into()])
             }
+        } else if text.contains("\"kty\"") && !text.contains("-----BEGIN") {
+            // JSON has no comments.
+            return Err(JwtKeyError::NotASet);
         } else {
             let mut read = JwtKeys::from_pem(text)?;
             if let [only] = &mut read.keys[..] {
@@ -270,7 +273,7 @@ pub enum JwtKeyError {
         came: String,
     },
     /// The JSON is not a JWK set.
-    #[error("the JSON is not a JWK set")]
+    #[error("the text is not a JWK set: one JSON object, without comments")]
     NotASet,
     /// There is no usable key.
     #[error("there is no public key of a supported type")]

@@ -100,7 +100,11 @@ impl FromStr for Reason {
     type Err = ReasonError;
 
     fn from_str(text: &str) -> Result<Reason, ReasonError> {
-        let found = Reason::ALL.into_iter().find(|reason| reason.as_str() == text);
+        // OpenSSL and easy-rsa write `keyCompromise`, as RFC 5280 does.
+        let is_it = |reason: &Reason| {
+            reason.as_str() == text || reason.as_str().replace('-', "").eq_ignore_ascii_case(text)
+        };
+        let found = Reason::ALL.into_iter().find(is_it);
         found.ok_or_else(|| ReasonError(shorten(text, 40)))
     }
 }
