@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 use certus_pki::{AltName, KeyType, Lifetime};
 
-pub use export::{Export, ExportRequest, ExportedCertificate};
+pub use export::{Export, ExportRequest, ExportedCertificate, MountSigner};
 pub use source::VaultSource;
 pub use store::revocations_beside;
 

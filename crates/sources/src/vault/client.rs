@@ -55,6 +55,8 @@ pub(super) enum Reason {
     KeyAlgorithm(KeyType),
     /// The role requires a key of at least this many bits.
     KeyBits(u32),
+    /// The issuer has no CRL, because the mount lacks its key or the issuer may not sign one.
+    NoCrl,
     Other,
 }
 
@@ -68,6 +70,7 @@ impl Reason {
             (Some("rsa"), _) => Reason::KeyAlgorithm(KeyType::Rsa(2048)),
             (Some("ed25519"), _) => Reason::KeyAlgorithm(KeyType::Ed25519),
             (None, Some(bits)) => Reason::KeyBits(bits),
+            _ if text.contains("unable to find CRL for issuer") => Reason::NoCrl,
             _ if text.is_empty() => Reason::None,
             _ => Reason::Other,
         }
@@ -78,6 +81,7 @@ impl VaultError {
     /// Returns whether the same request may succeed a little later: the server is not reached, or not ready.
     pub(super) fn is_transient(&self) -> bool {
         match self.status {
+            Some(_) if self.reason == Reason::NoCrl => false,
             // 412: a replica lags behind. 472 and 473: a standby.
             Some(status) => matches!(status.as_u16(), 408 | 412 | 425 | 429 | 472 | 473 | 500..),
             None => matches!(self.why.code, error_code::UNREACHABLE | error_code::HANDSHAKE_TIMEOUT),
@@ -234,7 +238,10 @@ impl Session<'_> {
         // Without a requested TTL, a warning that the TTL was capped is expected.
         let asks_for_ttl = body.as_ref().is_some_and(|body| !body["ttl"].is_null());
         let body = body.map(|body| Bytes::from(body.to_string())).unwrap_or_default();
-        let answer = serde_json::from_slice(&self.fetch(method, path, body).await?).unwrap_or_default();
+        let answer = match &self.fetch(method, path, body).await?[..] {
+            [] => Value::Null,
+            json => serde_json::from_slice(json).map_err(|_| unlike_vault(path))?,
+        };
         // The CSR and the fields of the request both have the names, so Vault warns that the role ignores one of the
         // two.
         let is_expected =
@@ -322,6 +329,10 @@ fn body_of(url: &Uri, response: Response<Bytes>) -> Result<Bytes, VaultError> {
     let secs = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
     let retry_after = Duration::from_secs(secs.unwrap_or(0).min(RETRY_AFTER_SECS_MAX));
     Err(VaultError { why: Box::new(why), status: Some(status), reason: Reason::of(&error_text), retry_after })
+}
+
+pub(super) fn unlike_vault(path: &str) -> Diagnostic {
+    refused("the server does not answer like Vault").fact("path", path)
 }
 
 fn invalid(what: &str) -> Diagnostic {

@@ -1,5 +1,8 @@
 //! Reads everything that the PKI mounts of a server have issued and revoked. It changes nothing there.
 
+mod listing;
+
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -12,7 +15,7 @@ use http::{Method, StatusCode};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use super::client::{Reason, Session, VaultClient, VaultError, refused};
+use super::client::{Reason, Session, VaultClient, VaultError, refused, unlike_vault};
 use super::sign::certificates;
 use super::{VaultAuth, VaultSecret, VaultSpec};
 
@@ -33,7 +36,7 @@ pub struct ExportRequest {
     pub namespace: Option<String>,
     /// A token that may list `MOUNT/certs`.
     pub token: Option<Zeroizing<String>>,
-    /// The mount. `None` reads all PKI mounts that the token can see.
+    /// The mount. The mounts of the CAs above and below it are read too. `None` reads all PKI mounts that the token can see.
     pub mount: Option<String>,
 }
 
@@ -45,10 +48,32 @@ pub struct Export {
     pub mounts: Vec<String>,
     /// The issuers, and the CAs above them.
     pub issuers: Vec<Certificate>,
+    /// The issuers whose keys a mount has. That mount has their revocations.
+    pub signers: Vec<MountSigner>,
     /// The CRLs of the issuers, each with its path.
     pub lists: Vec<(String, Crl)>,
     /// The stored certificates. Roles with `no_store` have none.
     pub certificates: Vec<ExportedCertificate>,
+}
+
+/// An issuer with its key in a mount.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct MountSigner {
+    /// The issuer.
+    pub issuer: Certificate,
+    /// The mount.
+    pub mount: String,
+    /// The reason why the mount's certificates were not read.
+    pub failure: Option<String>,
+}
+
+/// An issuer of a mount.
+struct MountIssuer {
+    id: String,
+    certificate: Certificate,
+    chain: Vec<Certificate>,
+    has_key: bool,
 }
 
 /// A certificate that a mount has stored.
@@ -65,7 +90,8 @@ impl ExportRequest {
     /// Reads the mounts. `progress` receives the number of certificates read from a mount, and their total.
     ///
     /// # Errors
-    /// A request fails. An export is never partial, because it would lack revocations.
+    /// A request fails. An export is never partial, because it would lack revocations. Only a mount that was not named may
+    /// be forbidden, which [`MountSigner::failure`] then says.
     pub async fn read(self, mut progress: impl FnMut(usize, usize)) -> Result<Export, Diagnostic> {
         let secret =
             VaultSecret::Pki { mount: String::new(), role: String::new(), names: Vec::new(), ttl: None };
@@ -75,16 +101,19 @@ impl ExportRequest {
         let client = VaultClient::new(spec, Path::new(""), system_clock());
         let read = async {
             let session = client.anonymous()?.with_token(self.token, CRL_BYTES_MAX);
-            let mounts = match self.mount {
-                Some(mount) => vec![mount],
-                None => session.pki_mounts().await?,
-            };
             let mut export = Export::default();
-            for mount in &mounts {
-                session.export_issuers(mount, &mut export).await?;
-                session.export_certificates(mount, &mut export, &mut progress).await?;
+            let visible = session.pki_mounts().await;
+            let (named, others) = match self.mount {
+                // The import stops later if it lacks the mount of a CA.
+                Some(mount) => (vec![mount], visible.unwrap_or_default()),
+                None => (visible?, Vec::new()),
+            };
+            for mount in named {
+                let issuers = session.issuers(&mount).await?;
+                session.export_mount(&mount, issuers, true, &mut export, &mut progress).await?;
             }
-            Ok::<_, VaultError>(Export { mounts, ..export })
+            session.export_related(others, &mut export, &mut progress).await?;
+            Ok::<_, VaultError>(export)
         };
         read.await.map_err(|error| *error.why)
     }
@@ -106,67 +135,173 @@ impl Session<'_> {
         Ok(mounts)
     }
 
-    async fn export_issuers(&self, mount: &str, export: &mut Export) -> Result<(), VaultError> {
-        for id in self.keys(&format!("{mount}/issuers")).await? {
-            let answer = self.get_json(&format!("{mount}/issuer/{id}/json")).await?;
-            export.issuers.extend(
-                ["certificate", "ca_chain"].iter().flat_map(|field| certificates(&answer["data"][field])),
-            );
-            let path = format!("{mount}/issuer/{id}/crl/der");
-            match self.fetch(Method::GET, &path, Bytes::new()).await {
-                Ok(der) if !der.is_empty() => {
-                    let list = Crl::from_der(&der).map_err(|error| error.explain().fact("path", &path))?;
-                    export.lists.push((path, list));
-                }
-                Err(error) if error.status.is_none() => return Err(error),
-                // An issuer without its key has no CRL. The records of the certificates have every revocation too.
-                _ => {}
-            }
+    /// Reads those of `mounts` that have the key of a CA in the export, or of one above or below it.
+    async fn export_related(
+        &self,
+        mounts: Vec<String>,
+        export: &mut Export,
+        progress: &mut impl FnMut(usize, usize),
+    ) -> Result<(), VaultError> {
+        let mut left = Vec::new();
+        for mount in mounts.into_iter().filter(|mount| !export.mounts.contains(mount)) {
+            left.push((self.issuers(&mount).await?, mount));
+        }
+        let has_signed = |above: &Certificate, below: &Certificate| {
+            above.subject_der == below.issuer_der && below.verify_signed_by(above)
+        };
+        let is_related = |one: &Certificate, other: &Certificate| {
+            one.public_key == other.public_key || has_signed(one, other) || has_signed(other, one)
+        };
+        while let Some(position) = left.iter().position(|(issuers, _)| {
+            let mut signers = issuers.iter().filter(|issuer| issuer.has_key);
+            signers.any(|issuer| export.issuers.iter().any(|known| is_related(known, &issuer.certificate)))
+        }) {
+            let (issuers, mount) = left.remove(position);
+            self.export_mount(&mount, issuers, false, export, progress).await?;
         }
         Ok(())
+    }
+
+    /// Returns the issuers of a mount. This needs no token, so no policy cuts the listing.
+    async fn issuers(&self, mount: &str) -> Result<Vec<MountIssuer>, VaultError> {
+        let Some(page) = self.page(&format!("{mount}/issuers?list=true")).await? else {
+            return Ok(Vec::new());
+        };
+        let mut issuers = Vec::new();
+        for id in page.keys {
+            let path = format!("{mount}/issuer/{id}/json");
+            let answer = self.get_json(&path).await?;
+            let certificate =
+                certificates(&answer["data"]["certificate"]).into_iter().next().ok_or_else(|| {
+                    refused("an issuer of the mount cannot be read, or has a key of an unsupported type")
+                        .fact("path", &path)
+                })?;
+            let has_key = page.info[&id]["key_id"] != "";
+            issuers.push(MountIssuer {
+                id,
+                certificate,
+                chain: certificates(&answer["data"]["ca_chain"]),
+                has_key,
+            });
+        }
+        Ok(issuers)
+    }
+
+    async fn export_mount(
+        &self,
+        mount: &str,
+        issuers: Vec<MountIssuer>,
+        is_named: bool,
+        export: &mut Export,
+        progress: &mut impl FnMut(usize, usize),
+    ) -> Result<(), VaultError> {
+        let mut listed: HashSet<_> = issuers.iter().map(|issuer| issuer.certificate.serial).collect();
+        for issuer in &issuers {
+            let lists = self.lists(&format!("{mount}/issuer/{}", issuer.id)).await?;
+            listed.extend(lists.iter().flat_map(|(_, list)| list.entries()).map(|entry| entry.serial));
+            export.lists.extend(lists);
+            export.certificates.extend(self.revoked_issuer(mount, issuer).await?);
+        }
+        let failure = match self.serials(mount, &listed).await {
+            Err(error) if !is_named && error.status == Some(StatusCode::FORBIDDEN) => {
+                Some(format!("the token may not list {mount}/certs"))
+            }
+            serials => self.export_certificates(mount, &serials?, export, progress).await.map(|()| None)?,
+        };
+        for MountIssuer { certificate, chain, has_key, .. } in issuers {
+            let signer = MountSigner {
+                issuer: certificate.clone(),
+                mount: mount.to_owned(),
+                failure: failure.clone(),
+            };
+            export.signers.extend(has_key.then_some(signer));
+            export.issuers.extend(chain.into_iter().chain([certificate]));
+        }
+        export.mounts.push(mount.to_owned());
+        Ok(())
+    }
+
+    /// Returns the CRLs of an issuer, each with its path. Only the unified ones of Vault Enterprise have the revocations
+    /// of its other clusters.
+    async fn lists(&self, issuer: &str) -> Result<Vec<(String, Crl)>, VaultError> {
+        let mut lists = Vec::new();
+        for (name, is_optional) in [("crl", false), ("unified-crl", true), ("unified-crl/delta", true)] {
+            let path = format!("{issuer}/{name}/der");
+            match self.get(&path).await {
+                Ok(der) if der.is_empty() => {}
+                Ok(der) => {
+                    let list = Crl::from_der(&der).map_err(|error| error.explain().fact("path", &path))?;
+                    lists.push((path, list));
+                }
+                Err(VaultError { reason: Reason::NoCrl, .. }) => {}
+                Err(error) if is_optional && error.status.is_some() && !error.is_transient() => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(lists)
+    }
+
+    /// Returns an issuer that `issuer/ID/revoke` has revoked. If another mount has signed it, no record and no CRL shows that.
+    async fn revoked_issuer(
+        &self,
+        mount: &str,
+        issuer: &MountIssuer,
+    ) -> Result<Option<ExportedCertificate>, VaultError> {
+        let answer = match self.get_json(&format!("{mount}/issuer/{}", issuer.id)).await {
+            Err(VaultError { status: Some(StatusCode::FORBIDDEN), .. }) => return Ok(None),
+            answer => answer?,
+        };
+        let at = answer["data"]["revocation_time"].as_i64().filter(|_| answer["data"]["revoked"] == true);
+        Ok(at.map(|at| ExportedCertificate {
+            der: issuer.certificate.der.clone(),
+            revoked_at: Some(UnixTime::from_secs(at)),
+        }))
     }
 
     async fn export_certificates(
         &self,
         mount: &str,
+        serials: &[String],
         export: &mut Export,
         progress: &mut impl FnMut(usize, usize),
     ) -> Result<(), VaultError> {
-        let serials = self.keys(&format!("{mount}/certs")).await?;
-        let paths = serials.iter().map(|serial| format!("{mount}/cert/{}", serial.replace(':', "-")));
+        let mut gone = Vec::new();
+        let paths = serials.iter().map(|serial| format!("{mount}/cert/{serial}"));
         let answers = stream::iter(paths).map(async |path| self.get_json(&path).await);
         let mut answers = std::pin::pin!(answers.buffered(REQUESTS_AT_ONCE).enumerate());
         while let Some((done, answer)) = answers.next().await {
             progress(done, serials.len());
             let answer = match answer {
                 // `tidy` has removed an expired certificate since the listing.
-                Err(VaultError { status: Some(StatusCode::NOT_FOUND), .. }) => continue,
+                Err(VaultError { status: Some(StatusCode::NOT_FOUND), reason: Reason::None, .. }) => {
+                    gone.push(&serials[done]);
+                    continue;
+                }
                 answer => answer?,
             };
             let blocks = pem::decode(answer["data"]["certificate"].as_str().unwrap_or_default());
             let block = blocks.ok().and_then(|blocks| blocks.into_iter().next());
             let block = block
                 .ok_or_else(|| refused("Vault's answer has no certificate").fact("serial", &serials[done]))?;
-            let revoked_at = answer["data"]["revocation_time"].as_i64().filter(|time| *time > 0);
-            let revoked_at = revoked_at.map(UnixTime::from_secs);
+            let revoked_at = answer["data"]["revocation_time"].as_i64();
+            let revoked_at =
+                revoked_at.ok_or_else(|| unlike_vault(&format!("{mount}/cert/{}", serials[done])))?;
+            let revoked_at = (revoked_at > 0).then(|| UnixTime::from_secs(revoked_at));
             export.certificates.push(ExportedCertificate { der: block.der.to_vec(), revoked_at });
         }
-        Ok(())
-    }
-
-    /// Lists a path. Vault answers 404 if it is empty.
-    async fn keys(&self, path: &str) -> Result<Vec<String>, VaultError> {
-        let answer = match self.get_json(&format!("{path}?list=true")).await {
-            Err(VaultError { status: Some(StatusCode::NOT_FOUND), reason: Reason::None, .. }) => Value::Null,
-            answer => answer?,
-        };
-        let keys = answer["data"]["keys"].as_array().into_iter().flatten();
-        Ok(keys.filter_map(Value::as_str).map(str::to_owned).collect())
+        let still_listed =
+            if gone.is_empty() { Vec::new() } else { self.serials(mount, &HashSet::new()).await? };
+        match gone.into_iter().find(|serial| still_listed.binary_search(serial).is_ok()) {
+            Some(serial) => {
+                Err(refused("Vault lists a certificate that it does not send").fact("serial", serial).into())
+            }
+            None => Ok(()),
+        }
     }
 
     async fn get_json(&self, path: &str) -> Result<Value, VaultError> {
         let answer = serde_json::from_slice(&self.get(path).await?);
-        answer.map_err(|_| refused("the server does not answer like Vault").fact("path", path).into())
+        answer.map_err(|_| unlike_vault(path).into())
     }
 
     async fn get(&self, path: &str) -> Result<Bytes, VaultError> {

@@ -7,10 +7,10 @@ use certus_pki::{CertId, Certificate, Crl, Revocation, Root, Sha256, UnixTime};
 use http::Method;
 use serde_json::Value;
 
-use super::client::{Session, VaultError, refused};
+use super::client::{Reason, Session, VaultError, refused};
 use super::sign::{certificates, is_root};
 
-/// Vault's manual advises fewer than 100 issuers in a mount. Each takes three requests.
+/// Vault's manual advises fewer than 100 issuers in a mount. Each takes four requests.
 const ISSUERS_MAX: usize = 100;
 
 /// The roots and revocations that the issuers of a mount publish.
@@ -46,7 +46,7 @@ impl Session<'_> {
             let chain =
                 [certificates(&answer["data"]["certificate"]), certificates(&answer["data"]["ca_chain"])];
             if let Some(issuer) = chain[0].first() {
-                match self.revocations(&format!("{mount}/issuer/{id}/crl/der"), issuer).await {
+                match self.revocations(&format!("{mount}/issuer/{id}"), issuer).await {
                     Ok(list) => published.revocations.extend(list.map(|list| (issuer.key_hash(), list))),
                     Err(error) => published.failure = Some(error),
                 }
@@ -68,10 +68,26 @@ impl Session<'_> {
         path: &str,
         issuer: &Certificate,
     ) -> Result<Option<Vec<Revocation>>, VaultError> {
+        // With `auto_rebuild`, the delta CRL has what was revoked since the last full one. It is read first, so that a
+        // rebuild between the requests loses nothing.
+        let delta = match self.entries(&format!("{path}/crl/delta/der"), issuer).await {
+            Err(error) if error.status.is_some() && !error.is_transient() => None,
+            delta => delta?,
+        };
+        let mut full = self.entries(&format!("{path}/crl/der"), issuer).await?;
+        if let Some((full, delta)) = full.as_mut().zip(delta) {
+            full.extend(delta);
+            full.sort_by_key(|revocation| revocation.cert);
+            full.dedup_by_key(|revocation| revocation.cert);
+        }
+        Ok(full)
+    }
+
+    async fn entries(&self, path: &str, issuer: &Certificate) -> Result<Option<Vec<Revocation>>, VaultError> {
         let der = match self.fetch(Method::GET, path, Bytes::new()).await {
-            Ok(der) if !der.is_empty() => der,
-            Err(error) if error.status.is_none() => return Err(error),
-            _ => return Ok(None),
+            Ok(der) if der.is_empty() => return Ok(None),
+            Err(VaultError { reason: Reason::NoCrl, .. }) => return Ok(None),
+            der => der?,
         };
         let list = Crl::from_der(&der).and_then(|list| list.check_signed_by(issuer).map(|()| list));
         let list =
