@@ -13,7 +13,7 @@ use certus_pki::{
     Reason, Role, San, Sha256, SpiffeId, TokenId, UnixTime,
 };
 
-use crate::record::{AdoptedCert, Policy};
+use crate::record::{AdoptedCert, AdoptedIssuer, Policy};
 
 pub use crate::record::settings::Settings;
 pub use life_cycle::{BeginGeneration, LifeCycleCommand, RuleRequest};
@@ -147,6 +147,13 @@ pub enum Command {
     /// Accepts certificates of a CA outside the cluster, and records those that it issued. Repeated for more
     /// certificates than fit into one command.
     AdoptCa(AdoptCa),
+    /// Publishes the CRL of the adopted root, or of a CA below it.
+    AdoptIssuer {
+        /// The CA.
+        issuer: AdoptedIssuer,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
     /// Ends the trust in the adopted CA.
     DistrustAdoptedCa {
         /// The requesting identity.
@@ -236,6 +243,7 @@ impl Command {
             | Command::FinishRootRotation { .. }
             | Command::UndoRootRotation { .. } => Some(Feature::RootRotation),
             Command::AdoptCa(_) | Command::DistrustAdoptedCa { .. } => Some(Feature::AdoptedCa),
+            Command::AdoptIssuer { .. } => Some(Feature::AdoptedLists),
             Command::SetPolicy { .. } | Command::SetGrant { .. } => Some(Feature::ClusterPolicy),
             Command::SetPublicUrl { .. } => Some(Feature::PublicUrl),
             Command::Service(command) => Some(command.feature()),

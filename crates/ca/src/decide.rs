@@ -174,6 +174,7 @@ pub(crate) fn execute(
         Command::FinishRootRotation { signing, by } => root_rotation::finish(&mut change_set, signing, by)?,
         Command::UndoRootRotation { signing, by } => root_rotation::undo(&mut change_set, signing, by)?,
         Command::AdoptCa(adopt) => adopt::adopt(&mut change_set, adopt)?,
+        Command::AdoptIssuer { issuer, by } => adopt::adopt_issuer(&mut change_set, issuer, by)?,
         Command::DistrustAdoptedCa { by } => adopt::distrust(&mut change_set, by)?,
         Command::SetPolicy { policy, by } => policy::set(&mut change_set, *policy, by)?,
         Command::SetPublicUrl { url, by } => policy::set_public_url(&mut change_set, url.as_ref(), by)?,
@@ -187,6 +188,7 @@ pub(crate) fn execute(
         }
         Command::Service(command) => service::execute(&mut change_set, command)?,
     };
+    adopt::distrust_if_exposed(&mut change_set, command)?;
     if !repeats_history(command) {
         journal::note_withdrawals(&mut change_set)?;
     }
@@ -255,6 +257,7 @@ fn audit_refusal(
         Command::FinishRootRotation { signing, .. } => Event::RootRotationFinished { root: *signing },
         Command::UndoRootRotation { signing, .. } => Event::RootRotationUndone { root: *signing },
         Command::AdoptCa(adopt) => adopt::adoption_event(adopt),
+        Command::AdoptIssuer { issuer, .. } => adopt::issuer_event(issuer),
         Command::DistrustAdoptedCa { .. } => Event::AdoptedCaDistrusted { root: None },
         Command::SetPolicy { policy, .. } => policy::change_event(*policy),
         Command::SetPublicUrl { url, .. } => Event::PublicUrlChanged { url: url.clone() },

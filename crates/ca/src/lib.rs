@@ -56,13 +56,13 @@ pub use read::{
 };
 pub use read::{
     CertFilter, CertOrder, Cursor, Deltas, ListingCa, NodeFilter, Page, RestoredCopy, Successor,
-    active_issuers, active_nodes, adopted_ca, adopted_cert, adopted_certs, after_audit_record, audit,
-    audit_end, audit_hash, before_last, bundle, cert, certs, certs_by_serial, certs_like, cluster,
-    deltas_since, due, epoch, features, find_adopted_certs, find_node, is_forgotten, issuer, issuer_chain,
-    issuers, last_backup, last_certs, latest_cert, listing_cas, live_certs, manager, managers, node, nodes,
-    outdated_tokens, policy, public_url, recovery_window, restored_copy, revision, revocation, root,
-    root_place, root_rotation, roots, roots_changed_since, signing_root, state_hash, successor, token,
-    tokens, tokens_before_revocation, webhook,
+    active_issuers, active_nodes, adopted_ca, adopted_cert, adopted_certs, adopted_issuer, adopted_issuers,
+    after_audit_record, audit, audit_end, audit_hash, before_last, bundle, cert, certs, certs_by_serial,
+    certs_like, cluster, deltas_since, due, epoch, features, find_adopted_certs, find_node, is_forgotten,
+    issuer, issuer_chain, issuers, last_backup, last_certs, latest_cert, listing_cas, live_certs, manager,
+    managers, node, nodes, outdated_tokens, policy, public_url, recovery_window, restored_copy, revision,
+    revocation, root, root_place, root_rotation, roots, roots_changed_since, signing_root, state_hash,
+    successor, token, tokens, tokens_before_revocation, webhook,
 };
 pub use read::{
     ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,
@@ -82,8 +82,9 @@ pub use record::{
 };
 pub use record::{Admission, AdmissionRule, Login, RuleRecord, TokenSubject};
 pub use record::{
-    AdoptedCa, AdoptedCert, AuditRecord, CertRecord, ClusterState, DueNode, Event, IssueReason, IssuerRecord,
-    ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
+    AdoptedCa, AdoptedCert, AdoptedIssuer, AuditRecord, CertRecord, ClusterState, DueNode, Event,
+    IssueReason, IssuerRecord, ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord,
+    RootRotation, TokenRecord,
 };
 pub use record::{
     Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore, Withdrawal,

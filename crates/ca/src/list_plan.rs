@@ -34,6 +34,7 @@ pub fn plan_lists(ca: &ListingCa, cluster: &ClusterState, previous: Option<u64>,
         // The root's key may go offline, or be replaced.
         true => ca.certificate.not_after.max(now),
     };
+    let previous = previous.max(ca.adopted_after);
     // RFC 5280 5.2.3: CRL numbers only grow. The time ensures that after a restore, which has lost the last number.
     let number = u64::try_from(now.secs()).unwrap_or(0).max(previous.map_or(0, |previous| previous + 1));
     let short = CrlPlan {

@@ -10,6 +10,7 @@ use certus_pki::{
 use crate::command::Settings;
 
 mod admission;
+mod adopted;
 mod authorization;
 mod company;
 mod journal;
@@ -23,6 +24,7 @@ mod workload;
 
 pub(crate) use admission::UsedToken;
 pub use admission::{Admission, AdmissionRule, Login, RuleRecord, TokenSubject};
+pub use adopted::{AdoptedCa, AdoptedCert, AdoptedIssuer};
 pub use authorization::{AuthorizationId, AuthorizationOutcome};
 pub use company::RootSignature;
 pub(crate) use company::RootSignatures;
@@ -324,32 +326,6 @@ impl Default for Policy {
     }
 }
 
-/// A CA outside the cluster whose certificates nodes accept by their names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AdoptedCa {
-    /// The adopted CA's root certificate.
-    pub root_der: Vec<u8>,
-    /// The time at which the CA was adopted.
-    pub adopted_at: UnixTime,
-}
-
-/// A certificate that an adopted CA issued before its adoption.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AdoptedCert {
-    /// The certificate's issuer and serial.
-    pub cert: CertId,
-    /// The certificate's common name.
-    pub name: String,
-    /// The certificate's alternative names, as `dns:db.example.org`.
-    pub names: Vec<String>,
-    /// The time at which the certificate was issued.
-    pub issued_at: UnixTime,
-    /// The end of the validity period.
-    pub not_after: UnixTime,
-    /// The time and reason of the certificate's revocation.
-    pub revoked: Option<(UnixTime, Reason)>,
-}
-
 /// A node and its renewal deadline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DueNode {
@@ -515,6 +491,13 @@ pub enum Event {
         root: Sha256,
         /// The number of its certificates on record.
         certs: u64,
+    },
+    /// The cluster publishes the CRL of an adopted CA.
+    AdoptedListPublished {
+        /// The CA's key.
+        ca: Sha256,
+        /// True if the cluster has that key.
+        has_key: bool,
     },
     /// Certificates of the adopted CA are no longer accepted.
     AdoptedCaDistrusted {

@@ -21,6 +21,8 @@ pub(crate) const META_PUBLIC_URLS: &[u8] = b"public urls";
 pub(crate) const META_ADOPTED_CA: &[u8] = b"adopted ca";
 /// Followed by the issuer and serial of a certificate of the adopted CA.
 pub(crate) const META_ADOPTED_CERT: &[u8] = b"adopted cert/";
+/// Followed by the key hash of an adopted CA whose CRL the cluster publishes.
+pub(crate) const META_ADOPTED_ISSUER: &[u8] = b"adopted issuer/";
 /// Followed by the revision at which a single manager continued; the value is the counters before that.
 pub(crate) const META_RESUMED: &[u8] = b"resumed/";
 /// Followed by a node that the managers removed by the cluster's policy.
@@ -179,6 +181,10 @@ pub(crate) mod key {
 
     pub(crate) fn cert(cert: &CertId) -> Vec<u8> {
         [&cert.issuer.as_bytes()[..], cert.serial.as_bytes()].concat()
+    }
+
+    pub(crate) fn adopted_issuer(key_hash: &Sha256) -> Vec<u8> {
+        [super::META_ADOPTED_ISSUER, key_hash.as_bytes()].concat()
     }
 
     pub(crate) fn adopted_cert(cert: &CertId) -> Vec<u8> {

@@ -251,6 +251,15 @@ impl CaDir {
         Err(CaDirError::NoIssuer { path: self.path().to_owned(), why })
     }
 
+    /// Returns the CA of the directory whose certificate is in `file`.
+    pub fn signing_in(&self, file: &str, secrets: &Secrets) -> Result<Signing, CaDirError> {
+        let key = self.cas().into_iter().find(|files| files.cert == file).map(|files| files.key);
+        let key = key.ok_or_else(|| CaDirError::NoCa { path: self.file(file) })?;
+        let mut signing = Signing::of_files(&self.file(file), &self.file(&key), secrets)?;
+        signing.chain.extend(self.cross_certificate()?);
+        Ok(signing)
+    }
+
     /// Returns the root, to sign CAs.
     ///
     /// # Errors

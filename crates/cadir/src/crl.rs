@@ -1,5 +1,7 @@
 //! CRLs. Verifiers need a current CRL from every CA in a chain, also of a root whose key is offline.
 
+pub(crate) mod handover;
+
 use certus_hsm::CaKey;
 use certus_pki::crl::{Crl, CrlError, CrlPlan, RevokedCert};
 use certus_pki::diagnostic::in_shell;
@@ -291,7 +293,7 @@ impl CaDir {
             lists.gaps.push(ListGap { why: why.hint(hint), stops_all: is_root && current.is_none(), is_new });
         }
         lists.kept.extend(current.map(|crl| IssuedCrl {
-            number: crate::unrecorded::number_of(&crl).unwrap_or(0),
+            number: crate::other_tools::number_of(&crl).unwrap_or(0),
             crl,
             ca,
             file,

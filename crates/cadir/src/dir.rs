@@ -39,6 +39,8 @@ pub struct CaDir {
     begun: bool,
     /// The directories that were created to open it, innermost first.
     made: Vec<PathBuf>,
+    /// Directories elsewhere in which OpenSSL keeps the records of this CA.
+    pub(crate) other_homes: Vec<PathBuf>,
 }
 
 /// The kind of access to a directory.
@@ -116,7 +118,12 @@ impl CaDir {
         let layout = first.or(new).unwrap_or_else(|| detected_layout(&path));
         let root = layout.root();
         let begun = first.is_some();
-        Ok(CaDir { path, layout, root, access, ledger, disk, begun, made })
+        Ok(CaDir { path, layout, root, access, ledger, disk, begun, made, other_homes: Vec::new() })
+    }
+
+    /// Lets the guard for other tools' revocations also search around a certificate or a key of this CA, behind any link.
+    pub fn search_around(&mut self, file: &Path) {
+        self.other_homes.extend(other_tools::openssl_home_of(file));
     }
 
     /// Returns the path.

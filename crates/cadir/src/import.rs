@@ -1,17 +1,19 @@
 //! Imports the CA of another tool: its certificates, revocations and keys. The source is only read.
 //!
 //! `source` finds the files, `authorities` the CAs in them, and `history` what these CAs have issued and
-//! revoked. `write` adds the missing parts to a CA directory.
+//! revoked. `write` adds the missing parts to a CA directory, unless an `origin` has a gap.
 
 mod authorities;
 mod history;
+pub(crate) mod origin;
 mod source;
 mod write;
 
 use certus_pki::{Certificate, Diagnostic, UnixTime, error_code};
 
 pub use history::History;
-pub use source::{Source, Tool};
+pub use origin::{Gap, Origin};
+pub use source::Source;
 
 use crate::ledger::Issued;
 
@@ -44,6 +46,20 @@ pub struct Imported {
     pub without_names: usize,
     /// The first few of those certificates.
     pub first_without_names: Vec<Issued>,
+    /// The number of valid certificates that share their issuer and serial number with another.
+    pub sharing_serial: usize,
+    /// The first few of those certificates.
+    pub first_sharing_serial: Vec<Issued>,
+    /// The number of serial numbers without a certificate that count for several CAs.
+    pub at_several_cas: usize,
+    /// The first few certificates that an earlier import has revoked, and the source has not.
+    pub wrongly_revoked: Vec<String>,
+    /// The first few revocations that only an earlier version of a database has.
+    pub only_in_copies: Vec<String>,
+    /// The first few certificates that were renewed here, and are revoked because their predecessors are.
+    pub revoked_renewals: Vec<String>,
+    /// The origin of the revocations of each CA.
+    pub origins: Vec<Origin>,
     /// thisUpdate and nextUpdate of the source's longest-lived CRL.
     pub longest_list: Option<(UnixTime, UnixTime)>,
     /// True if the directory could sign before.
@@ -62,7 +78,9 @@ pub struct ImportedCa {
     pub file: String,
     /// The state of the CA's key.
     pub key: KeyState,
-    /// True if the import created this CA, because the source's issuer expires soon.
+    /// True if the source has revoked this CA.
+    pub is_revoked: bool,
+    /// True if the import created this CA, because the source's issuer is short-lived.
     pub is_created: bool,
 }
 

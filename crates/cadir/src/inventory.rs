@@ -1,14 +1,12 @@
 //! The certificates of the ledger with their status: current, revoked, expired, due for renewal.
 
+mod lookup;
 mod path_check;
 
 use std::collections::{HashMap, HashSet};
 
-use certus_pki::escape::shorten;
 use certus_pki::renewal::overdue_at;
-use certus_pki::{
-    Certificate, Diagnostic, Reason, Serial, SerialPart, Sha256, UnixTime, defaults, error_code,
-};
+use certus_pki::{Certificate, Diagnostic, Reason, Serial, Sha256, UnixTime, defaults, error_code};
 
 use crate::dir::CaDir;
 use crate::error::CaDirError;
@@ -27,6 +25,8 @@ pub struct Inventory {
     lists: HashMap<Sha256, LatestList>,
     /// The highest CRL number of each CA, also in files of other tools.
     list_numbers: HashMap<Sha256, u64>,
+    /// The revocations that are in files around the CA, but not in the ledger.
+    outside: HashSet<(Sha256, Serial)>,
     /// The error for revocations that are in files beside the CA, but not in the ledger.
     pub(crate) unrecorded: Option<Diagnostic>,
     /// True if such a file cannot be read, so that any certificate may be revoked.
@@ -53,6 +53,8 @@ struct Signers {
     present: HashSet<Sha256>,
     /// The keys below the root that is being replaced.
     old: HashSet<Sha256>,
+    /// The first expiry on the path from each key to its root. Other tools issue certificates that outlive their CA.
+    ends: HashMap<Sha256, UnixTime>,
     /// True if the ledger records a root. Certificates of unknown keys then belong to a replaced CA.
     is_known: bool,
 }
@@ -105,8 +107,22 @@ impl CaDir {
         if self.has_root() {
             self.add_unrecorded(&mut inventory)?;
             inventory.signers = self.signers(&inventory)?;
+            self.drop_rows_of_other_keys(&mut inventory);
         }
         Ok(inventory)
+    }
+
+    /// Drops the record of a database row if another key of the same CA has turned out to have signed its certificate.
+    fn drop_rows_of_other_keys(&self, inventory: &mut Inventory) {
+        let cas = self.cas().into_iter().filter_map(|files| self.first_in(&files.cert));
+        let subjects: HashMap<Sha256, String> = cas.map(|ca| (ca.key_hash(), ca.subject)).collect();
+        if subjects.values().collect::<HashSet<_>>().len() == subjects.len() {
+            return;
+        }
+        let row_of = |one: &Issued| (subjects.get(&one.issuer), one.serial, one.not_after, one.name.clone());
+        let with_file: HashSet<_> =
+            inventory.leaves.iter().filter(|one| !one.file.is_empty()).map(row_of).collect();
+        inventory.leaves.retain(|one| !one.file.is_empty() || !with_file.contains(&row_of(one)));
     }
 
     /// Returns the signing keys below the current root, and below the previous one.
@@ -123,13 +139,23 @@ impl CaDir {
             (inventory.phase() == Some(Phase::Activated) && self.has(&old)).then(|| self.first_in(&old));
         let old: Vec<Certificate> = old.flatten().into_iter().collect();
         let keys = |all: &[Certificate]| all.iter().map(Certificate::key_hash).collect();
-        let mut signers = Signers { present: keys(&present), old: keys(&old), is_known: true };
+        let ends = present.iter().map(|root| (root.key_hash(), root.not_after)).collect();
+        let mut signers = Signers { present: keys(&present), old: keys(&old), ends, is_known: true };
         for (_, files) in self.numbered_issuers() {
             let Ok(chain) = self.certificates(&files.cert) else { continue };
             let issuer = &chain[0];
             let is_below = |roots: &[Certificate]| roots.iter().any(|root| inventory.leads_to(&chain, root));
             if is_below(&present) {
                 signers.present.insert(issuer.key_hash());
+                let roots = present.iter().filter(|root| inventory.leads_to(&chain, root));
+                signers.ends.extend(
+                    chain
+                        .iter()
+                        .chain(roots)
+                        .map(|ca| ca.not_after)
+                        .min()
+                        .map(|end| (issuer.key_hash(), end)),
+                );
             } else if is_below(&old) {
                 signers.old.insert(issuer.key_hash());
             }
@@ -142,12 +168,16 @@ impl CaDir {
         let inventory = self.inventory()?;
         let mut transaction = Transaction::default();
         let recorded = inventory.authorities.iter().chain(&inventory.leaves);
-        let recorded: HashSet<_> = recorded.map(|issued| (issued.issuer, issued.serial)).collect();
+        let mut ends: HashMap<_, Vec<UnixTime>> = HashMap::new();
+        recorded.for_each(|one| ends.entry((one.issuer, one.serial)).or_default().push(one.not_after));
         for issued in certs {
             let Issued { serial, issuer, not_after, .. } = *issued;
-            if !recorded.contains(&(issuer, serial)) {
+            let ends = ends.get(&(issuer, serial)).map_or(&[][..], Vec::as_slice);
+            if !ends.contains(&not_after) {
                 transaction.record(Record::Leaf(issued.clone()));
             }
+            // The revocation ends all certificates with this serial number.
+            let not_after = ends.iter().copied().fold(not_after, UnixTime::max);
             transaction.record(Record::Revoked(Revoked { at, serial, issuer, reason, not_after }));
         }
         self.commit(transaction, at)
@@ -167,8 +197,12 @@ impl CaDir {
             issued.serial == cert.serial
                 && signer.map_or(!inventory.is_current(&issued.issuer), |signer| signer == issued.issuer)
         };
-        let recorded = inventory.leaves.iter().chain(&inventory.authorities).find(is_same);
-        recorded.cloned().or_else(|| Some(Issued::of(cert, signer?))).ok_or_else(|| {
+        // They may also repeat a serial number.
+        let recorded = inventory.leaves.iter().chain(&inventory.authorities).filter(is_same);
+        let recorded: Vec<&Issued> = recorded.filter(|one| one.not_after == cert.not_after).collect();
+        let recorded =
+            recorded.iter().find(|one| one.is_same(&Issued::of(cert, one.issuer))).or(recorded.first());
+        recorded.map(|one| (*one).clone()).or_else(|| Some(Issued::of(cert, signer?))).ok_or_else(|| {
             let message = format!("{} was not signed by this certificate authority", cert.subject);
             let why =
                 Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, message).fact("its issuer", &cert.issuer);
@@ -189,9 +223,10 @@ impl Inventory {
                 Record::Authority(issued) => inventory.authorities.push(issued),
                 Record::Leaf(issued) => {
                     // A later import has found the certificate that only a database named before.
-                    superseded.extend(without_file.remove(&(issued.issuer, issued.serial)));
+                    superseded.extend(without_file.remove(&(issued.issuer, issued.serial, issued.not_after)));
                     if issued.file.is_empty() {
-                        without_file.insert((issued.issuer, issued.serial), inventory.leaves.len());
+                        without_file
+                            .insert((issued.issuer, issued.serial, issued.not_after), inventory.leaves.len());
                     }
                     inventory.leaves.push(issued);
                 }
@@ -215,6 +250,28 @@ impl Inventory {
         let before = self.revoked.len();
         self.revoked.entry((revoked.issuer, revoked.serial)).or_insert(revoked);
         self.revoked.len() > before
+    }
+
+    /// Adds a revocation from a file around the CA. Returns false if the certificate has one already.
+    pub(crate) fn add_unrecorded_revocation(&mut self, revoked: Revoked) -> bool {
+        self.add_revocation(revoked) && self.outside.insert((revoked.issuer, revoked.serial))
+    }
+
+    /// Returns a revocation if the ledger has it.
+    pub(crate) fn recorded_revocation(&self, issuer: Sha256, serial: Serial) -> Option<&Revoked> {
+        self.revocation_of(issuer, serial).filter(|_| !self.outside.contains(&(issuer, serial)))
+    }
+
+    /// Makes a revocation, if there is one, last at least until `not_after`.
+    pub(crate) fn extend_revocation(&mut self, issuer: Sha256, serial: Serial, not_after: UnixTime) {
+        if let Some(revoked) = self.revoked.get_mut(&(issuer, serial)) {
+            revoked.not_after = revoked.not_after.max(not_after);
+        }
+    }
+
+    /// Returns true if Certus has made the key of this CA.
+    pub(crate) fn has_made(&self, ca: &Certificate) -> bool {
+        self.authorities.iter().any(|one| one.is_creation_of(ca))
     }
 
     pub(crate) fn add_list_number(&mut self, issuer: Sha256, number: Option<u64>) {
@@ -273,6 +330,14 @@ impl Inventory {
     /// Returns the revocation of a certificate.
     pub fn revocation(&self, issued: &Issued) -> Option<&Revoked> {
         self.revocation_of(issued.issuer, issued.serial)
+    }
+
+    /// Returns the other valid certificates with the issuer and the serial number of one of `certs`. One revocation ends them all.
+    pub fn sharing_serial(&self, certs: &[Issued], at: UnixTime) -> Vec<&Issued> {
+        let ids: HashSet<_> = certs.iter().map(|one| (one.issuer, one.serial)).collect();
+        let same =
+            self.leaves.iter().chain(&self.authorities).filter(|one| ids.contains(&(one.issuer, one.serial)));
+        same.filter(|one| one.not_after >= at && !certs.iter().any(|cert| cert.is_same(one))).collect()
     }
 
     /// Returns all revocations of certificates of one issuer, ordered by serial number.
@@ -364,6 +429,8 @@ impl Inventory {
                 CertStatus::Revoked
             } else if issued.not_after < at {
                 if newest { CertStatus::Expired } else { CertStatus::Replaced }
+            } else if newest && self.signers.ends.get(&issued.issuer).is_some_and(|end| *end < at) {
+                CertStatus::Expired
             } else if newest {
                 self.status_by_signer(&issued.issuer)
             } else {
@@ -373,87 +440,5 @@ impl Inventory {
         }
         all.reverse();
         all
-    }
-
-    /// Finds leaves of any status: by serial number, by file, by name, or by the abbreviated serial number
-    /// that listings show.
-    ///
-    /// # Errors
-    /// There is none.
-    pub fn known(&self, object: &str, at: UnixTime) -> Result<Vec<(&Issued, CertStatus)>, CaDirError> {
-        let serial = object.parse::<Serial>().ok();
-        let part = SerialPart::read(object);
-        let all = self.statuses(at);
-        let those = |meant: &dyn Fn(&Issued) -> bool| {
-            all.iter().filter(|(issued, _)| meant(issued)).copied().collect::<Vec<_>>()
-        };
-        let mut found = those(&|issued| Some(issued.serial) == serial);
-        let named = those(&|issued| issued.name == object || issued.file == object);
-        if found.is_empty() {
-            found = named;
-        } else if found.len() > 1 || named.iter().any(|(issued, _)| Some(issued.serial) != serial) {
-            // Other tools use sequential serial numbers, so `db01` may be a serial number, and two CAs may
-            // share it.
-            let why =
-                Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, format!("`{object}` has several matches"));
-            let matches = found.iter().chain(&named);
-            let why = matches.fold(why, |why, (one, _)| {
-                why.fact("match", format!("{} {} {}", one.serial, one.name, one.file))
-            });
-            return Err(why
-                .hint("name the certificate's file; or, to mean the serial number and no name, write 0x before it")
-                .into());
-        }
-        if found.is_empty() {
-            let decimal = Serial::from_decimal(object);
-            found = those(&|issued| Some(issued.serial) == decimal);
-        }
-        if found.is_empty() {
-            found = those(&|issued| part.as_ref().is_some_and(|part| part.is_of(&issued.serial)));
-            // A name may select several certificates. An abbreviated serial number must select one.
-            found.truncate(if found.len() > 1 { 0 } else { 1 });
-        }
-        match found.is_empty() {
-            true => Err(CaDirError::Unknown { came: shorten(object, 80) }),
-            false => Ok(found),
-        }
-    }
-
-    /// Returns a certificate to revoke.
-    ///
-    /// # Errors
-    /// It is revoked already, or it is a root.
-    pub fn revocable(&self, issued: Issued) -> Result<Vec<Issued>, CaDirError> {
-        match self.revocation(&issued) {
-            Some(revoked) => Err(CaDirError::AlreadyRevoked { serial: issued.serial, at: revoked.at }),
-            None if issued.role == Role::Root => Err(CaDirError::Order {
-                what: "no list can revoke a root",
-                hint: "certus ca rotate --compromised --yes replaces it",
-            }),
-            None => Ok(vec![issued]),
-        }
-    }
-
-    /// Finds leaves to revoke. Revoked ones are left out if there are others.
-    ///
-    /// # Errors
-    /// There is none, or all are already revoked.
-    pub fn find(&self, object: &str, at: UnixTime) -> Result<Vec<Issued>, CaDirError> {
-        let found = self.known(object, at)?;
-        let can = |status: CertStatus| status.is_in_use() || status == CertStatus::Replaced;
-        let alive: Vec<Issued> = found
-            .iter()
-            .filter(|(issued, status)| can(*status) && issued.not_after >= at)
-            .map(|(issued, _)| (*issued).clone())
-            .collect();
-        match (alive.is_empty(), found.first()) {
-            (false, _) => Ok(alive),
-            (true, Some((issued, CertStatus::Revoked))) => {
-                let since = self.revocation(issued).map_or(at, |revoked| revoked.at);
-                Err(CaDirError::AlreadyRevoked { serial: issued.serial, at: since })
-            }
-            (true, Some((issued, _))) => Ok(vec![(*issued).clone()]),
-            (true, None) => Ok(Vec::new()),
-        }
     }
 }

@@ -72,6 +72,8 @@ pub enum Output {
     File(PathBuf),
     /// These files, which belong to the certificate that it renews.
     Files(Pair),
+    /// A container that the caller writes. The ledger records its path.
+    Container(PathBuf),
     /// No file: the leaf is only returned to the caller.
     Nowhere,
 }
@@ -222,7 +224,10 @@ impl CaDir {
             let is_der = leaf.predecessor.as_ref().map_or_else(|| is_der_name(path), |old| old.is_der);
             transaction.public(path.clone(), if is_der { der.as_slice() } else { chain.as_bytes() });
         }
-        let file = cert.as_deref().map_or_else(String::new, |path| self.relative_path(path));
+        let file = match &leaf.place {
+            Output::Container(path) => self.recorded_path(path),
+            _ => cert.as_deref().map_or_else(String::new, |path| self.relative_path(path)),
+        };
         transaction.record(Record::Leaf(Issued {
             at,
             serial,
@@ -255,7 +260,7 @@ impl CaDir {
         let absolute =
             |path: &Path| std::path::absolute(path).map_err(|error| CaDirError::io("find", path, error));
         Ok(match &leaf.place {
-            Output::Nowhere => None,
+            Output::Nowhere | Output::Container(_) => None,
             Output::File(path) => Some((absolute(path)?, None)),
             Output::Files(pair) => Some(in_dir(self.path(), pair.clone())),
             Output::Dir(dir, name) => {

@@ -50,6 +50,8 @@ pub struct Pair {
     pub key: String,
 }
 
+/// The directory of the certificates that an import has taken.
+pub(crate) const IMPORTED: &str = "imported/";
 /// The ledger's file in every layout.
 pub const LEDGER: &str = "ca.ledger";
 /// The file with all revocation lists that a verifier needs.

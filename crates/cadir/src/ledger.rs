@@ -201,6 +201,18 @@ impl Issued {
         }
     }
 
+    /// Returns true if both records describe one certificate. Other tools may repeat a serial number.
+    pub fn is_same(&self, other: &Issued) -> bool {
+        (self.issuer, self.serial, self.not_after, &self.name, &self.names)
+            == (other.issuer, other.serial, other.not_after, &other.name, &other.names)
+    }
+
+    /// Returns true if this is the record of `ca`, and Certus has made its key. The record of another tool's CA has the time
+    /// of notBefore, which Certus backdates.
+    pub(crate) fn is_creation_of(&self, ca: &Certificate) -> bool {
+        (self.serial, self.not_after) == (ca.serial, ca.not_after) && self.at != ca.not_before
+    }
+
     fn write(&self, kind: &str, line: &mut String) {
         let Issued { at, serial, issuer, role, not_after, name, names, file } = self;
         let names: Vec<String> = names.iter().map(|name| escaped(name)).collect();

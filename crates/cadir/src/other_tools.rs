@@ -1,5 +1,10 @@
 //! The file names of other tools: for the certificate of a CA, the key of a certificate, lists and databases.
 
+mod config;
+mod lists;
+mod search;
+mod tool;
+
 use std::path::{Path, PathBuf};
 
 use certus_pki::{Certificate, Diagnostic, error_code, reader};
@@ -8,6 +13,9 @@ use crate::error::CaDirError;
 use crate::index::{DamagedRow, IndexRow, is_index, read_index};
 use crate::layout::{LEDGER, Pair};
 use crate::read::{read_bytes, read_certificates, read_large};
+pub(crate) use lists::{is_list_of, number_of, revocations_in};
+pub(crate) use search::{Found, Scope};
+pub use tool::Tool;
 
 /// The names of CA certificates in cfssl, mkcert, minica, and in openssl's scripts and guides.
 const CA_NAMES: [&str; 7] =
@@ -15,6 +23,9 @@ const CA_NAMES: [&str; 7] =
 
 /// The directory to which easy-rsa moves revoked certificates.
 pub(crate) const REVOKED_FILES: &str = "revoked/certs_by_serial";
+
+/// The names of the directory below a CA in which guides for OpenSSL keep its database.
+pub(crate) const DATABASE_DIRS: [&str; 3] = ["db", "database", "data"];
 
 /// Returns the files of the CA in a directory without a layout of ours.
 pub(crate) fn root_in(dir: &Path) -> Option<Pair> {
@@ -57,6 +68,8 @@ pub(crate) fn key_names(cert: &str) -> Vec<String> {
     names.extend([format!("{bare}.key.pem"), format!("{bare}_key")]);
     // easy-rsa, and the scripts of openssl.
     names.extend([format!("private/{bare}.key"), format!("private/{bare}.key.pem")]);
+    // The OpenSSL PKI tutorial has a directory beside each certificate.
+    names.push(format!("{bare}/private/{bare}.key"));
     match bare {
         "cacert" => names.push("private/cakey.pem".to_owned()),
         // minica and certbot have a directory for each name.
@@ -70,7 +83,7 @@ pub(crate) fn key_names(cert: &str) -> Vec<String> {
 /// keep that in `certs`.
 pub(crate) fn home_of(dir: &Path) -> &Path {
     let is_home =
-        |home: &&Path| ["index.txt", "private", "secrets"].iter().any(|name| home.join(name).exists());
+        |home: &&Path| ["index.txt", "private", "secrets", "db"].iter().any(|name| home.join(name).exists());
     dir.parent()
         .filter(|_| dir.ends_with("certs") && !dir.join("ca.key").exists())
         .filter(is_home)
@@ -81,7 +94,32 @@ pub(crate) fn home_of(dir: &Path) -> &Path {
 pub fn is_at_home(cert: &Path) -> bool {
     let cert = std::path::absolute(cert).unwrap_or_else(|_| cert.to_owned());
     let home = home_of(cert.parent().unwrap_or(&cert));
-    key_beside(&cert).exists() || cert.with_file_name(LEDGER).exists() || home.join("index.txt").exists()
+    key_beside(&cert).exists()
+        || cert.with_file_name(LEDGER).exists()
+        || has_used_openssl(home)
+        || openssl_home_of(&cert).is_some()
+}
+
+/// Returns the directory of `openssl ca` or easy-rsa that has a file, as `pki` for `pki/private/ca.key`.
+pub(crate) fn openssl_home_of(file: &Path) -> Option<PathBuf> {
+    let file = file.canonicalize().ok()?;
+    let dir = file.parent()?;
+    let above = dir.parent().filter(|_| ["private", "certs"].iter().any(|name| dir.ends_with(name)));
+    [dir].into_iter().chain(above).find(|home| has_used_openssl(home)).map(Path::to_owned)
+}
+
+/// Returns true if `openssl ca` or easy-rsa has run in this directory, so that there was a database.
+pub(crate) fn has_used_openssl(home: &Path) -> bool {
+    let signs = [
+        "index.txt",
+        "index.txt.attr",
+        "index.txt.old",
+        "serial.old",
+        "newcerts",
+        "certs_by_serial",
+        "db/serial",
+    ];
+    signs.iter().any(|name| home.join(name).exists())
 }
 
 /// Returns the paths of a directory's entries in order.
@@ -98,13 +136,6 @@ pub(crate) fn is_list_name(path: &Path) -> bool {
     let stem = [".pem", ".der", ".b64"].iter().find_map(|ending| name.strip_suffix(ending)).unwrap_or(&name);
     let is_list = stem == "crl" || [".crl", "-crl", "_crl"].iter().any(|ending| stem.ends_with(ending));
     is_list && !name.starts_with('.')
-}
-
-/// Returns true for the name of a database of openssl. It has any name, and its attributes are beside it.
-pub(crate) fn is_index_name(path: &Path) -> bool {
-    let is_other =
-        path.extension().is_some_and(|ending| ["crt", "key", "pem"].iter().any(|other| ending == *other));
-    path.ends_with("index.txt") || !is_other && has_attributes(path)
 }
 
 fn has_attributes(index: &Path) -> bool {

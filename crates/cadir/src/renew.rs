@@ -2,6 +2,8 @@
 //! elsewhere.
 
 pub(crate) mod plan;
+pub(crate) mod signers;
+mod withdrawn;
 
 use std::path::Path;
 
@@ -51,6 +53,17 @@ pub enum RenewalError {
     /// The certificate's file is a container, which would become PEM.
     #[error("its file is a container: certus cert export --format pem converts it")]
     Container,
+    /// The certificate was issued into a PKCS#12 file, together with its key.
+    #[error("it was issued as a PKCS#12 file: repeat that command with --force")]
+    Pkcs12,
+    /// The certificate would keep a key for which another one was revoked as compromised.
+    #[error(
+        "its key is compromised, as another revocation says: certus cert issue or certus cert sign certifies a new one"
+    )]
+    KeyCompromised,
+    /// The holder of an imported certificate got a later one, which was revoked.
+    #[error("a later certificate with its name is revoked: revoke this one too, or renew it by name")]
+    LaterRevoked,
     /// Another type of key was requested, but the key cannot be replaced for this reason.
     #[error(
         "--key-type needs a new key, but {0}: certus cert issue --force replaces the certificate and the key"
@@ -96,6 +109,9 @@ impl CaDir {
         }
         if old.file.is_empty() {
             return Err(RenewalError::NotKept);
+        }
+        if [".p12", ".pfx"].iter().any(|ending| old.file.to_ascii_lowercase().ends_with(ending)) {
+            return Err(RenewalError::Pkcs12);
         }
         let cert = self.file(&old.file);
         let (current, predecessor) =
@@ -207,7 +223,7 @@ impl CaDir {
 fn own_key(cert: &Path, current: &Certificate) -> (Option<String>, Option<&'static str>) {
     let dir = cert.parent().unwrap_or(Path::new("."));
     let name = cert.file_name().unwrap_or_default().to_string_lossy();
-    let mut why = "its key is missing";
+    let mut why = "its private key is not beside it";
     for key in other_tools::key_names(&name).into_iter().map(|key| dir.join(key)).filter(|key| key.is_file())
     {
         let Ok(bytes) = read_bytes(&key) else { continue };

@@ -106,6 +106,11 @@ pub(crate) fn check_time(ca: &Certificate, at: UnixTime) -> Result<(), CaDirErro
 }
 
 impl SigningPath {
+    /// Returns the CA that signs.
+    pub fn signer(&self) -> &Certificate {
+        &self.cas[0]
+    }
+
     /// Returns the CA that expires first. If several expire together, returns the one nearest to the root.
     pub fn first_to_end(&self) -> &Certificate {
         self.cas.iter().rev().min_by_key(|ca| ca.not_after).unwrap_or(&self.cas[0])

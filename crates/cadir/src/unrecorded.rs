@@ -1,159 +1,252 @@
-//! Finds revocations that the ledger lacks: in the database of another tool, and in the CRLs beside the CA.
+//! The guard for a CA of another tool that is used without an import: finds revocations that the ledger lacks, as an
+//! import would.
 //!
 //! They count like the ledger's revocations. Commands that publish all revocations refuse to run, because more
 //! may exist elsewhere.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use certus_pki::diagnostic::in_shell;
-use certus_pki::{Certificate, Crl, Diagnostic, Explain, Reason, error_code};
+use certus_pki::{Certificate, Crl, Diagnostic, Explain, Reason, Sha256, UnixTime, error_code};
 
 use crate::dir::CaDir;
 use crate::error::CaDirError;
+use crate::import::origin::{GapKind, ORIGINS, Origin};
+use crate::import::{History, Source};
 use crate::inventory::Inventory;
-use crate::layout::ALL_LISTS;
+use crate::layout::{ALL_LISTS, LEDGER, Layout};
 use crate::ledger::Revoked;
-use crate::other_tools::REVOKED_FILES;
-use crate::other_tools::{files_in, home_of, index_in, is_index_name, is_list_name, last_list_number};
+use crate::other_tools::{
+    Found, REVOKED_FILES, Scope, Tool, files_in, has_used_openssl, home_of, is_list_of, number_of,
+    revocations_in,
+};
 use crate::read::read_lists;
 
-const INDEX: &str = "index.txt";
-
 impl CaDir {
-    /// Adds the revocations and CRL numbers in the files beside the CA.
+    /// Adds the revocations and CRL numbers in the files around the CA.
     pub(crate) fn add_unrecorded(&self, inventory: &mut Inventory) -> Result<(), CaDirError> {
         // The other tool knows no root that was made here.
         let root = self.first_in(&self.layout().old_root().cert).map_or_else(|| self.root(), Ok)?;
         let cas: Vec<Certificate> =
             self.cas().iter().filter_map(|files| self.first_in(&files.cert)).collect();
         let home = home_of(self.path());
-        let mut dirs = vec![self.path().to_owned(), home.to_owned(), home.join("crl")];
-        dirs.dedup();
-        // A directory may allow to open its files without listing them.
-        let list =
-            |dir: &PathBuf| files_in(dir).unwrap_or_else(|_| vec![dir.join(INDEX), dir.join("crl.pem")]);
-        let files = dirs.iter().flat_map(list).filter(|file| is_index_name(file) || is_list_name(file));
-        for file in files.filter(|file| file.is_file()).chain([home.join(REVOKED_FILES)]) {
-            let lacking = if file.ends_with(REVOKED_FILES) {
-                Ok(add_moved(inventory, &root, &file))
-            } else if is_index_name(&file) {
-                add_index(inventory, &root, &file)
-            } else {
-                read_lists(&file).map(|lists| add_lists(inventory, &cas, &lists))
-            };
-            let why = match lacking {
-                Ok(0) => continue,
-                Ok(_) => self.unrecorded_error(&file, None),
-                // The next CRL replaces one that was signed here, and the ledger has its entries.
-                Err(_) if self.is_own_list(inventory, &file) => continue,
-                Err(error) => {
-                    inventory.is_undecided = true;
-                    self.unrecorded_error(&file, Some(&error))
-                }
-            };
-            inventory.unrecorded.get_or_insert(why);
+        let found = self.search(inventory, &root);
+        let has_records = !found.indexes.is_empty()
+            || !found.lost_indexes.is_empty()
+            || has_used_openssl(home)
+            || !self.other_homes.is_empty()
+            || !found.databases.is_empty() && matches!(found.tool(), Tool::StepCa | Tool::Cfssl);
+        let lists = self.read_lists_around(inventory, &found);
+        let has_other_list = lists.iter().any(|(_, list)| !cas.iter().any(|ca| list.names(ca)));
+        if has_records || has_other_list && found.scope == Scope::Tree {
+            // The guard has no clock. Every certificate counts as valid.
+            let now = root.not_before;
+            match History::gather(Source::around(root.clone(), found, lists.clone()), now, &mut |_, _, _| {})
+            {
+                Ok(history) => self.add_history(inventory, &history, &cas, now),
+                Err(error) => self.note_undecided(inventory, home, &error),
+            }
+        }
+        for (file, list) in &lists {
+            if add_list(inventory, &cas, list) > 0 {
+                inventory.unrecorded.get_or_insert(self.unrecorded_error("has").fact("file", file));
+            }
+        }
+        let moved = home.join(REVOKED_FILES);
+        if add_moved(inventory, &root, &moved) > 0 {
+            inventory.unrecorded.get_or_insert(self.unrecorded_error("has").fact("file", moved.display()));
         }
         Ok(())
     }
 
     /// Checks that the ledger has all revocations below the root, also those of intermediates in directories of their own.
+    /// Returns the CAs whose revocations are unknown without a sign that they have any.
     ///
     /// # Errors
-    /// Those of [`Inventory::check_complete`], or a database in a directory below has revocations.
-    pub fn check_whole_tree(&self, inventory: &Inventory) -> Result<(), CaDirError> {
+    /// Those of [`Inventory::check_complete`], or an intermediate of another tool has other or unknown revocations.
+    pub fn check_whole_tree(&self, inventory: &Inventory, now: UnixTime) -> Result<Vec<String>, CaDirError> {
         inventory.check_complete()?;
-        let home = home_of(self.path());
-        let below = if home.join(INDEX).exists() { files_in(home).unwrap_or_default() } else { Vec::new() };
-        for index in below.iter().map(|dir| dir.join(INDEX)).filter(|index| index.is_file()) {
-            let rows = index_in(&index).map_err(|error| self.unrecorded_error(&index, Some(&error)))?;
-            if rows.iter().any(|row| row.revoked.is_some()) {
-                return Err(self.unrecorded_error(&index, None).into());
-            }
+        let root = self.root()?;
+        let found = self.search(inventory, &root);
+        // Earlier versions have imported without a record of origins.
+        let is_ours = found.scope == Scope::Near
+            || self.layout() == Layout::Private && self.has(LEDGER) && found.tool() == Tool::Files;
+        if is_ours {
+            return self.unknown_cas(inventory, now);
         }
-        Ok(())
+        let lists = found
+            .lists
+            .iter()
+            .flat_map(|file| with_origin(file, read_lists(file).unwrap_or_default()))
+            .collect();
+        let history = History::gather(Source::around(root.clone(), found, lists), now, &mut |_, _, _| {})?;
+        if history
+            .revoked
+            .revocations()
+            .any(|one| inventory.recorded_revocation(one.issuer, one.serial).is_none())
+        {
+            return Err(self.unrecorded_error("has").fact("revoked by", "an intermediate CA").into());
+        }
+        if let Some(stray) = history.stray_databases.first() {
+            return Err(self.unrecorded_error("may have").fact("because", &stray.message).into());
+        }
+        let (of_root, below): (Vec<Origin>, _) = history
+            .origins(now)
+            .into_iter()
+            .filter(|one| one.gap.is_some())
+            .partition(|one| one.key_hash == root.key_hash());
+        match below.first() {
+            Some(origin) => Err(self.gap_error(origin).into()),
+            None => Ok(of_root.into_iter().map(|origin| origin.subject).collect()),
+        }
     }
 
-    /// Returns the error for a file with unrecorded revocations, or one that cannot be read.
-    fn unrecorded_error(&self, file: &Path, unreadable: Option<&CaDirError>) -> Diagnostic {
-        let verb = if unreadable.is_some() { "may have" } else { "has" };
+    /// Checks that new CRLs have the entries of the `lists` in `file`, which they replace.
+    ///
+    /// # Errors
+    /// A CA of this directory has signed one with a revocation that the ledger lacks.
+    pub fn check_replaces(&self, file: &Path, lists: &[Crl]) -> Result<(), CaDirError> {
+        let mut inventory = self.inventory()?;
+        let cas: Vec<Certificate> =
+            self.cas().iter().filter_map(|files| self.first_in(&files.cert)).collect();
+        if lists.iter().all(|list| add_list(&mut inventory, &cas, list) == 0) {
+            return Ok(());
+        }
+        let file = in_shell(&file.to_string_lossy());
+        let hint =
+            format!("certus ca import DIR --crl {file} --output-dir NEW takes them over; then use --ca NEW");
+        Err(self.unrecorded_error("has").fact("file", file).hint(hint).into())
+    }
+
+    /// Returns the CAs with a gap that the user has accepted, and the intermediates that keep their records elsewhere.
+    fn unknown_cas(&self, inventory: &Inventory, now: UnixTime) -> Result<Vec<String>, CaDirError> {
+        let origins = self.origins()?;
+        let cas: Vec<Sha256> = self
+            .cas()
+            .iter()
+            .filter_map(|files| self.first_in(&files.cert))
+            .map(|ca| ca.key_hash())
+            .collect();
+        let is_known = |ca: &Certificate| {
+            cas.contains(&ca.key_hash()) || origins.iter().any(|one| one.key_hash == ca.key_hash())
+        };
+        let elsewhere = inventory.leaves.iter().filter(|one| {
+            one.role.is_ca()
+                && one.not_after >= now
+                && inventory.revocation(one).is_none()
+                && !self.first_in(&one.file).is_some_and(|ca| is_known(&ca))
+        });
+        let accepted = origins.iter().filter(|one| one.gap.is_some()).map(|one| one.subject.clone());
+        Ok(accepted.chain(elsewhere.map(|one| one.name.clone())).collect())
+    }
+
+    fn search(&self, inventory: &Inventory, root: &Certificate) -> Found {
+        let mut found = Found::default();
+        if inventory.has_made(root) || self.has(ORIGINS) {
+            found.scope = Scope::Near;
+        }
+        let home = home_of(self.path());
+        found.search(home);
+        // A CA that was replaced may have been put into a directory below its database.
+        let above = home.parent().filter(|above| {
+            found.scope == Scope::Tree && found.indexes.is_empty() && has_used_openssl(above)
+        });
+        above.iter().for_each(|above| found.search(above));
+        found.search(self.path());
+        self.other_homes.iter().for_each(|home| found.search(home));
+        found
+    }
+
+    /// Reads the CRLs. One that cannot be read leaves the inventory undecided, if it is where the CA keeps its own.
+    fn read_lists_around(&self, inventory: &mut Inventory, found: &Found) -> Vec<(String, Crl)> {
+        let home = home_of(self.path());
+        let near = [self.path(), home, &home.join("crl")].map(|dir| dir.canonicalize().ok());
+        let mut lists = Vec::new();
+        for file in &found.lists {
+            match read_lists(file) {
+                Ok(read) => lists.extend(with_origin(file, read)),
+                // The next CRL replaces one that was signed here, and the ledger has its entries.
+                Err(_)
+                    if self.is_own_list(inventory, file)
+                        || !near.contains(&file.parent().map(Path::to_owned)) => {}
+                Err(error) => self.note_undecided(inventory, file, &error),
+            }
+        }
+        lists
+    }
+
+    /// Adds what the other tool's databases say. `cas` are the CAs whose lists this directory signs.
+    fn add_history(&self, inventory: &mut Inventory, history: &History, cas: &[Certificate], now: UnixTime) {
+        let is_own = |key: Sha256| cas.iter().any(|ca| ca.key_hash() == key);
+        let origins = history.origins(now);
+        for revoked in history.revoked.revocations() {
+            if inventory.add_unrecorded_revocation(*revoked)
+                && is_own(revoked.issuer)
+                && inventory.unrecorded.is_none()
+            {
+                let from =
+                    origins.iter().filter(|one| one.key_hash == revoked.issuer).flat_map(|one| &one.from);
+                inventory.unrecorded =
+                    Some(from.fold(self.unrecorded_error("has"), |why, file| why.fact("file", file)));
+            }
+        }
+        for ca in cas {
+            inventory.add_list_number(ca.key_hash(), history.revoked.list_number(&ca.key_hash()));
+        }
+        let is_open = |one: &&Origin| {
+            is_own(one.key_hash) && one.gap.as_ref().is_some_and(|gap| gap.kind != GapKind::NoRecord)
+        };
+        if let Some(origin) = origins.iter().find(is_open) {
+            // The databases of other tools are never read, so only that of OpenSSL is missed.
+            let is_lost = origin.gap.as_ref().is_some_and(|gap| gap.kind == GapKind::MissingDatabase);
+            inventory.is_undecided |= is_lost && !matches!(history.tool(), Tool::StepCa | Tool::Cfssl);
+            inventory.unrecorded.get_or_insert(self.gap_error(origin));
+        }
+    }
+
+    fn note_undecided(&self, inventory: &mut Inventory, file: &Path, error: &CaDirError) {
+        inventory.is_undecided = true;
+        let why = self.unrecorded_error("may have").fact("file", file.display());
+        inventory.unrecorded.get_or_insert(why.fact("because", error.explain().message));
+    }
+
+    fn gap_error(&self, origin: &Origin) -> Diagnostic {
+        let why = self.unrecorded_error("may have").fact("CA", &origin.subject);
+        origin.gap.iter().fold(why, |why, gap| why.fact("because", &gap.why))
+    }
+
+    fn unrecorded_error(&self, verb: &str) -> Diagnostic {
         let message = format!("this CA {verb} revoked certificates that its ledger does not know");
-        let why = Diagnostic::new(error_code::UNRECORDED_REVOCATIONS, message).fact("file", file.display());
-        let why = unreadable.into_iter().fold(why, |why, error| why.fact("because", error.explain().message));
         let source = in_shell(&home_of(self.path()).to_string_lossy());
-        why.hint(format!("certus ca import {source} --output-dir DIR takes them over; then use --ca DIR"))
+        Diagnostic::new(error_code::UNRECORDED_REVOCATIONS, message)
+            .hint(format!("certus ca import {source} --output-dir DIR takes them over; then use --ca DIR"))
     }
 
     fn is_own_list(&self, inventory: &Inventory, file: &Path) -> bool {
-        self.latest_crls(inventory)
-            .iter()
-            .any(|list| self.file(&list.file) == file || self.file(ALL_LISTS) == file)
+        let is_it = |own: &str| self.file(own).canonicalize().ok() == file.canonicalize().ok();
+        self.latest_crls(inventory).iter().any(|list| is_it(&list.file) || is_it(ALL_LISTS))
     }
 }
 
-/// Adds the revocations of an openssl database, and returns how many were new.
-fn add_index(inventory: &mut Inventory, ca: &Certificate, file: &Path) -> Result<usize, CaDirError> {
-    let issuer = ca.key_hash();
-    let mut new = 0;
-    inventory.add_list_number(issuer, last_list_number(file));
-    for row in index_in(file)? {
-        let Some((at, reason)) = row.revoked else { continue };
-        let revoked = Revoked { at, serial: row.serial, issuer, reason, not_after: row.not_after };
-        new += usize::from(inventory.add_revocation(revoked));
-    }
-    Ok(new)
+fn with_origin(file: &Path, lists: Vec<Crl>) -> impl Iterator<Item = (String, Crl)> {
+    lists.into_iter().map(|list| (file.display().to_string(), list))
 }
 
 /// Returns how many of the certificates that easy-rsa has moved away were not known as revoked. Their names are their serials.
 fn add_moved(inventory: &mut Inventory, ca: &Certificate, dir: &Path) -> usize {
-    let revoked = |file: &PathBuf| {
-        let serial = file.file_stem()?.to_str()?.parse().ok()?;
-        Some(Revoked {
-            at: ca.not_before,
-            serial,
-            issuer: ca.key_hash(),
-            reason: Reason::Unspecified,
-            not_after: ca.not_after,
-        })
-    };
     let files = files_in(dir).unwrap_or_default();
-    files.iter().filter_map(revoked).map(|one| usize::from(inventory.add_revocation(one))).sum()
+    let serials = files.iter().filter_map(|file| file.file_stem()?.to_str()?.parse().ok());
+    let (at, issuer, reason, not_after) = (ca.not_before, ca.key_hash(), Reason::Unspecified, ca.not_after);
+    serials
+        .filter(|&serial| {
+            inventory.add_unrecorded_revocation(Revoked { at, serial, issuer, reason, not_after })
+        })
+        .count()
 }
 
-/// Adds the revocations of CRLs, and returns how many were new. Lists of other CAs are skipped.
-fn add_lists(inventory: &mut Inventory, cas: &[Certificate], lists: &[Crl]) -> usize {
-    let mut new = 0;
-    for list in lists {
-        let Some(ca) = cas.iter().find(|ca| is_list_of(list, ca)) else { continue };
-        inventory.add_list_number(ca.key_hash(), number_of(list));
-        for revoked in revocations_in(list, ca) {
-            new += usize::from(inventory.add_revocation(revoked));
-        }
-    }
-    new
-}
-
-/// Returns true if `ca` issued the CRL. A CRL that verifiers reject, for SHA-1 or a missing cRLSign, still
-/// says what the operator has revoked.
-pub(crate) fn is_list_of(list: &Crl, ca: &Certificate) -> bool {
-    use certus_pki::crl::CrlError::{Algorithm, MayNotSign};
-    matches!(list.check_signed_by(ca), Ok(()) | Err(Algorithm { .. } | MayNotSign { .. }))
-}
-
-/// Returns the entries of a CRL. A CRL does not say when its certificates expire, so the entries stay until the
-/// CA expires.
-pub(crate) fn revocations_in(list: &Crl, ca: &Certificate) -> impl Iterator<Item = Revoked> {
-    let issuer = ca.key_hash();
-    let not_after = ca.not_after;
-    list.entries().map(move |entry| Revoked {
-        at: entry.at,
-        serial: entry.serial,
-        issuer,
-        reason: entry.reason,
-        not_after,
-    })
-}
-
-/// Returns the CRL number, if there is one that the ledger can continue.
-pub(crate) fn number_of(list: &Crl) -> Option<u64> {
-    u64::from_str_radix(list.number.as_deref()?, 16).ok().filter(|number| *number < u64::MAX / 2)
+/// Adds the revocations of a CRL, and returns how many were new. A list of another CA has none.
+fn add_list(inventory: &mut Inventory, cas: &[Certificate], list: &Crl) -> usize {
+    let Some(ca) = cas.iter().find(|ca| is_list_of(list, ca)) else { return 0 };
+    inventory.add_list_number(ca.key_hash(), number_of(list));
+    revocations_in(list, ca).filter(|revoked| inventory.add_unrecorded_revocation(*revoked)).count()
 }

@@ -18,7 +18,11 @@ use crate::input::{contents, display_path, is_stdio, read};
 
 /// Returns the certificates in a file of any supported format, at least one.
 pub(crate) fn certificates(path: &Path) -> Result<Vec<certus_pki::Certificate>, Diagnostic> {
-    let all = contents(path, None)?.certificates();
+    let is_locked = |why: &Diagnostic| why.code == error_code::PASSPHRASE_NEEDED;
+    let convert = "use its certificate alone: certus cert export FILE --output NAME.crt";
+    let all = contents(path, None)
+        .map_err(|why| if is_locked(&why) { why.hint(convert) } else { why })?
+        .certificates();
     all.map_err(|error| error.explain().fact("file", display_path(path)))
 }
 

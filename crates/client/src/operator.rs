@@ -180,6 +180,12 @@ impl ManagerClient {
         self.explain_result(self.api.cluster(async |mut c| c.revocation_lists(request).await).await)
     }
 
+    /// Publishes newer lists of adopted CAs. Each is DER.
+    pub async fn add_revocation_lists(&self, lists: Vec<Vec<u8>>) -> CallResult<v1::AddRevocationListsReply> {
+        let request = v1::AddRevocationListsRequest { lists };
+        self.explain_result(self.api.cluster(async |mut c| c.add_revocation_lists(request).await).await)
+    }
+
     /// Creates a join token.
     pub async fn create_token(&self, request: v1::CreateTokenRequest) -> CallResult<v1::CreateTokenReply> {
         let answer = self.api.cluster(async |mut c| c.create_token(request).await).await;

@@ -79,6 +79,8 @@ pub struct ProgramSpec {
     pub password_file: Option<PathBuf>,
     /// True if the program gets the CRLs.
     pub has_crl: bool,
+    /// True if the program also trusts the root that the cluster has adopted.
+    pub trusts_adopted: bool,
     /// A shell command that makes the program read the files again.
     pub then: Option<String>,
     /// The time after which that command is killed.
@@ -102,6 +104,7 @@ impl ProgramSpec {
             also: Vec::new(),
             password_file: None,
             has_crl: true,
+            trusts_adopted: false,
             then: None,
             then_timeout: THEN_TIMEOUT,
             check: None,

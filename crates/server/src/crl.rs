@@ -4,6 +4,7 @@
 //! other's CRLs, so that each has them all. Nodes do not use them, because managers push revocations to
 //! nodes.
 
+mod adopted;
 pub(crate) mod answer;
 pub(crate) mod catalogue;
 mod copy;

@@ -8,6 +8,7 @@
 pub(crate) mod cluster_keys;
 mod issuer_files;
 pub(crate) mod key_wrap;
+pub(crate) mod list_files;
 mod root_data_key;
 pub(crate) mod sealing;
 pub(crate) mod signing_key;

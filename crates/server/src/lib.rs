@@ -43,8 +43,8 @@ pub use issuing::admission::service_accounts::{
     AdmittedAccount, AdmittedAccountError, ServiceAccountOptions,
 };
 pub use issuing::init::{
-    CaInFiles, CrossSign, InitError, InitOptions, InitResult, OperatorIdentity, discard_cluster,
-    init_cluster, init_cluster_with, refuse_existing_manager,
+    AdoptedList, CaInFiles, CrossSign, InitError, InitOptions, InitResult, ListSource, OperatorIdentity,
+    discard_cluster, init_cluster, init_cluster_with, refuse_existing_manager,
 };
 pub use keys::KeysError;
 pub use keys::key_wrap::{LockError, fresh_unlock_key};

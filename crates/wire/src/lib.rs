@@ -136,6 +136,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/SetTerms",
     "/certus.v1.Cluster/SetGrant",
     "/certus.v1.Cluster/RevocationLists",
+    "/certus.v1.Cluster/AddRevocationLists",
     "/certus.v1.Cluster/CreateServiceToken",
     "/certus.v1.Cluster/ListAccounts",
     "/certus.v1.Cluster/DeactivateAccount",

@@ -150,7 +150,7 @@ pub struct SignRequest {
     /// A distinguished name, DER; empty for none.
     #[prost(bytes = "vec", tag = "2")]
     pub subject: ::prost::alloc::vec::Vec<u8>,
-    /// DNS names and IP addresses.
+    /// DNS names, IP addresses, and e-mail addresses as `email:ADDRESS`.
     #[prost(string, repeated, tag = "3")]
     pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// server, client or mutual.
@@ -757,6 +757,9 @@ pub struct Outstanding {
     /// The programs of workers that are not connected. They get no CRL of a new issuer or root.
     #[prost(message, optional, tag = "41")]
     pub programs_away: ::core::option::Option<Names>,
+    /// The adopted CAs without their keys whose list is missing, lacks a revocation, or expires soon.
+    #[prost(message, optional, tag = "42")]
+    pub adopted_lists_due: ::core::option::Option<Names>,
 }
 /// A number, and the first names.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2273,6 +2276,24 @@ pub struct RevocationListsRequest {
     pub ocsp_key: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddRevocationListsRequest {
+    /// DER. Lists of other CAs are skipped.
+    #[prost(bytes = "vec", repeated, tag = "1")]
+    pub lists: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AddRevocationListsReply {
+    /// The subjects of the CAs whose lists are published now.
+    #[prost(string, repeated, tag = "1")]
+    pub cas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of certificates that nodes refuse from now on.
+    #[prost(uint64, tag = "2")]
+    pub revoked: u64,
+    /// The number of entries whose certificates are not on record. Nodes do not refuse them.
+    #[prost(uint64, tag = "3")]
+    pub unknown: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevocationListNumber {
     /// SHA-256 of the public key of the CA.
     #[prost(bytes = "vec", tag = "1")]
@@ -2293,7 +2314,7 @@ pub struct RevocationListSet {
     /// The manager's generation. A node that has not reached it cannot tell yet what a restore has lost.
     #[prost(uint64, tag = "4")]
     pub generation: u64,
-    /// The time of which recent restores have lost the revocations: from the first backup to the last restore. Both are 0 without one.
+    /// The period whose revocations recent restores have lost: from the first backup to the last restore. Both are 0 without one.
     #[prost(int64, tag = "5")]
     pub lost_from: i64,
     #[prost(int64, tag = "6")]
@@ -3951,6 +3972,13 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::RevocationListSet> {
             self.0.unary("/certus.v1.Cluster/RevocationLists", request.into_request())
         }
+        /// Publishes newer lists of the adopted CAs whose keys the cluster lacks, and revokes what they name.
+        pub fn add_revocation_lists(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AddRevocationListsRequest>,
+        ) -> rpc::Reply<'_, super::AddRevocationListsReply> {
+            self.0.unary("/certus.v1.Cluster/AddRevocationLists", request.into_request())
+        }
         /// Creates a token with which an ACME client gets certificates for a service.
         pub fn create_service_token(
             &mut self,
@@ -4200,6 +4228,11 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::RevocationListsRequest>,
         ) -> Result<tonic::Response<super::RevocationListSet>, tonic::Status>;
+        /// Publishes newer lists of the adopted CAs whose keys the cluster lacks, and revokes what they name.
+        async fn add_revocation_lists(
+            &self,
+            request: tonic::Request<super::AddRevocationListsRequest>,
+        ) -> Result<tonic::Response<super::AddRevocationListsReply>, tonic::Status>;
         /// Creates a token with which an ACME client gets certificates for a service.
         async fn create_service_token(
             &self,
@@ -4412,6 +4445,12 @@ pub mod cluster_server {
                     call.unary(
                         service,
                         |service, request| service.revocation_lists(request),
+                    )
+                }
+                "/certus.v1.Cluster/AddRevocationLists" => {
+                    call.unary(
+                        service,
+                        |service, request| service.add_revocation_lists(request),
                     )
                 }
                 "/certus.v1.Cluster/CreateServiceToken" => {

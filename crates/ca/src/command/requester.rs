@@ -28,6 +28,7 @@ impl Command {
             | Command::FinishRootRotation { by, .. }
             | Command::UndoRootRotation { by, .. }
             | Command::AdoptCa(AdoptCa { by, .. })
+            | Command::AdoptIssuer { by, .. }
             | Command::DistrustAdoptedCa { by }
             | Command::SetPolicy { by, .. }
             | Command::SetPublicUrl { by, .. }

@@ -136,6 +136,9 @@ impl ServiceCommand {
             ServiceCommand::Issue { request, .. } if matches!(request.holder, ServiceHolder::Pod { .. }) => {
                 Feature::PodCertificates
             }
+            ServiceCommand::Issue { request, .. } if !request.holder.emails().is_empty() => {
+                Feature::EmailNames
+            }
             ServiceCommand::Issue { request, .. } if request.holder.requester().is_some() => {
                 Feature::OtherPrograms
             }

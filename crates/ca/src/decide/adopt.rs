@@ -3,21 +3,19 @@
 //! Others may have its key. So its certificates never identify a node (`pki/src/trust/verify/adopted.rs`), and it signs
 //! no issuer.
 
-use std::ops::Bound;
-
 use certus_pki::{CertId, Certificate, Change, Reason, Revocation, Root, Sha256, SpiffeId, TrustedRoots};
 
 use super::ChangeSet;
 use super::admit::parse_certificate;
 use super::root_rotation::put_rotation;
-use crate::command::{AdoptCa, Reply};
-use crate::limits::{ADOPTED_CERTS_AT_ONCE, CHUNK};
+use crate::command::{AdoptCa, Command, LifeCycleCommand, Reply};
+use crate::limits::ADOPTED_CERTS_AT_ONCE;
 use crate::plan::Abort;
 use crate::read;
-use crate::record::{AdoptedCa, AdoptedCert, Event, RootRecord, RootRotation};
+use crate::record::{AdoptedCa, AdoptedCert, AdoptedIssuer, Event, RootRecord, RootRotation};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table};
-use crate::tables::{META_ADOPTED_CA, META_ADOPTED_CERT, key, walk};
+use crate::tables::{META_ADOPTED_CA, META_ADOPTED_CERT, key, walk_meta};
 
 pub(super) fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<Reply, Abort> {
     change_set.require_active(&adopt.by)?;
@@ -60,6 +58,29 @@ pub(super) fn adopt(change_set: &mut ChangeSet<'_>, adopt: &AdoptCa) -> Result<R
     Ok(Reply::RootsReplaced { signing: signing.key_hash, revision: change_set.next_revision(), tokens: 0 })
 }
 
+/// Records a CA whose CRL the managers publish.
+pub(super) fn adopt_issuer(
+    change_set: &mut ChangeSet<'_>,
+    issuer: &AdoptedIssuer,
+    by: &SpiffeId,
+) -> Result<Reply, Abort> {
+    change_set.require_active(by)?;
+    read::adopted_ca(change_set.view)?.ok_or_else(none_adopted)?;
+    let key_hash = parse_certificate("CA", &issuer.der)?.key_hash();
+    change_set.put(Table::Meta, key::adopted_issuer(&key_hash), issuer);
+    change_set.audit(Some(by.clone()), issuer_event(issuer), None);
+    Ok(Reply::Done { revision: change_set.next_revision() })
+}
+
+pub(super) fn issuer_event(issuer: &AdoptedIssuer) -> Event {
+    let ca = Certificate::from_der(&issuer.der).map_or_else(|_| Sha256::of(&issuer.der), |ca| ca.key_hash());
+    Event::AdoptedListPublished { ca, has_key: !issuer.key_sealed.is_empty() }
+}
+
+fn none_adopted() -> Refusal {
+    Refusal::RotationState { expected: "an adopted CA".to_owned(), actual: "none".to_owned() }
+}
+
 /// Distrusts the adopted CA: its certificates are rejected from now on, and nodes no longer present the
 /// cross-certificate that it signed.
 pub(super) fn distrust(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<Reply, Abort> {
@@ -70,22 +91,53 @@ pub(super) fn distrust(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<
     Ok(Reply::RootsReplaced { signing: signing.key_hash, revision: change_set.next_revision(), tokens: 0 })
 }
 
-/// Deletes the adopted CA with its certificates, and returns its key.
-pub(super) fn end_trust(change_set: &mut ChangeSet<'_>) -> Result<Sha256, Abort> {
-    let none = || Refusal::RotationState { expected: "an adopted CA".to_owned(), actual: "none".to_owned() };
-    let adopted = read::adopted_ca(change_set.view)?.ok_or_else(none)?;
+/// Ends the trust in an adopted CA if `command` reports a theft by which its certificates can be forged: that of its key, which
+/// the managers have, or that of a root which it has signed and cannot revoke.
+pub(super) fn distrust_if_exposed(change_set: &mut ChangeSet<'_>, command: &Command) -> Result<(), Abort> {
+    let is_of_root = match command {
+        Command::RemoveManager { compromised: true, .. }
+        | Command::LifeCycle(LifeCycleCommand::ReportCompromise { .. }) => false,
+        Command::RotateRoot(rotate) if rotate.cross.is_none() => true,
+        _ => return Ok(()),
+    };
+    let Some(adopted) = read::adopted_ca(change_set.view)? else { return Ok(()) };
+    let root = parse_certificate("root", &adopted.root_der)?;
+    let issuers = read::adopted_issuers(change_set.view)?;
+    let chains = read::root_rotation(change_set.view)?
+        .map(|rotation| rotation.trusted.intermediates)
+        .unwrap_or_default();
+    // Workers deliver the adopted root only if the cluster publishes its list.
+    let vouches = is_of_root && !issuers.is_empty() && chains.iter().any(|ca| ca.verify_signed_by(&root));
+    if vouches || issuers.iter().any(|one| !one.key_sealed.is_empty()) {
+        let root = delete(change_set)?.key_hash();
+        change_set.audit(command.requester().cloned(), Event::AdoptedCaDistrusted { root: Some(root) }, None);
+    }
+    Ok(())
+}
+
+/// Deletes the adopted CA with its certificates and private keys, and returns its root.
+fn delete(change_set: &mut ChangeSet<'_>) -> Result<Certificate, Abort> {
+    let adopted = read::adopted_ca(change_set.view)?.ok_or_else(none_adopted)?;
     let root = parse_certificate("root", &adopted.root_der)?;
     let mut rows = Vec::new();
-    let to = key::after_prefix(META_ADOPTED_CERT);
-    let from = Bound::Included(META_ADOPTED_CERT);
-    let to = Bound::Excluded(&to[..]);
-    walk(change_set.view, Table::Meta, from, to, CHUNK, |(row, _)| {
+    walk_meta(change_set.view, META_ADOPTED_CERT, &[], |(row, _)| {
         rows.push(row);
         Ok(true)
     })?;
+    // The last lists stay, for programs with their own copy of the root. Some accept every certificate of a CA without one.
+    for issuer in read::adopted_issuers(change_set.view)? {
+        let row = key::adopted_issuer(&parse_certificate("CA", &issuer.der)?.key_hash());
+        change_set.put(Table::Meta, row, &AdoptedIssuer { key_sealed: Vec::new(), ..issuer });
+    }
     rows.into_iter().for_each(|row| change_set.delete(Table::Meta, row));
     change_set.delete(Table::Meta, META_ADOPTED_CA.to_vec());
     change_set.change(Change::AdoptedRoots(Vec::new()));
+    Ok(root)
+}
+
+/// Deletes the adopted CA and its cross-certificate, and returns the hash of its root's key.
+pub(super) fn end_trust(change_set: &mut ChangeSet<'_>) -> Result<Sha256, Abort> {
+    let root = delete(change_set)?;
     if let Some(mut rotation) = read::root_rotation(change_set.view)? {
         let others = |ca: &Certificate| ca.issuer_der != root.subject_der || !ca.verify_signed_by(&root);
         rotation.trusted.intermediates.retain(others);

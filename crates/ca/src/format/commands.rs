@@ -35,6 +35,7 @@ persist_enum!(Command, "command" {
     51 = Recover { by };
     52 = RevokeUnrecorded { cert, reason, by };
     53 = Resume { by };
+    54 = AdoptIssuer { issuer, by };
     60 = UseFeature { feature, members, by };
     61 = RegisterManagerWithFeatures { registration, features };
     80 = Service(command);

@@ -8,8 +8,8 @@ use certus_pki::{
 use super::{Document, Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::record::meta::{AuditHead, ClusterConstants, Counters, FeaturesInUse};
 use crate::record::{
-    AdoptedCa, AdoptedCert, CertRecord, Event, IssueReason, IssuerRecord, ManagerRecord, NodeRecord,
-    NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
+    AdoptedCa, AdoptedCert, AdoptedIssuer, CertRecord, Event, IssueReason, IssuerRecord, ManagerRecord,
+    NodeRecord, NodeState, Policy, PublicUrls, RootRecord, RootRotation, TokenRecord,
 };
 
 persist_struct! {
@@ -32,6 +32,7 @@ persist_struct! {
     Policy { recover_within, forget_after }
     PublicUrls { current, former }
     AdoptedCa { root_der, adopted_at }
+    AdoptedIssuer { der, key_sealed, list_number }
     AdoptedCert { cert, name, names, issued_at, not_after, revoked }
     Delta { epoch, changes }
     Revocation { cert, at, reason, not_after }
@@ -71,6 +72,7 @@ persist_enum!(Event, "event" {
     40 = RootReplaced { from, to, compromised };
     41 = RootRotationFinished { root };
     42 = RootRotationUndone { root };
+    44 = AdoptedListPublished { ca, has_key };
     45 = CaAdopted { root, certs };
     46 = AdoptedCaDistrusted { root };
     47 = RenewedAfterExpiry { from, cert, expired_at };
@@ -162,4 +164,5 @@ documents! {
     AdoptedCert = 0x22;
     Policy = 0x23;
     PublicUrls = 0x24;
+    AdoptedIssuer = 0x25;
 }

@@ -54,14 +54,50 @@ persist_enum!(AuthorizationOutcome, "outcome of an authorization" {
     3 = Deactivated;
 });
 persist_enum!(ServiceProfile, "profile" { 1 = Server; 2 = Mutual; 3 = Short; 4 = Client; });
-persist_enum!(ServiceHolder, "holder" {
-    1 = Account { account, order };
-    2 = Manager(manager);
-    3 = Pod { pod, service_account };
-    4 = Program { node, entry };
-    5 = Workload { node, workload };
-    6 = Manual { operator, subject };
-});
+
+/// A holder without e-mail addresses keeps the tag that earlier versions read.
+impl Persist for ServiceHolder {
+    fn write(&self, out: &mut Writer) {
+        let (tag, fields): (u8, &[Field<'_>]) = match self {
+            ServiceHolder::Account { account, order } => (1, &[&field(account), &field(order)]),
+            ServiceHolder::Manager(manager) => (2, &[&field(manager)]),
+            ServiceHolder::Pod { pod, service_account } => (3, &[&field(pod), &field(service_account)]),
+            ServiceHolder::Program { node, entry } => (4, &[&field(node), &field(entry)]),
+            ServiceHolder::Workload { node, workload } => (5, &[&field(node), &field(workload)]),
+            ServiceHolder::Manual { operator, subject, emails } if emails.is_empty() => {
+                (6, &[&field(operator), &field(subject)])
+            }
+            ServiceHolder::Manual { operator, subject, emails } => {
+                (7, &[&field(operator), &field(subject), &field(emails)])
+            }
+        };
+        out.byte(tag);
+        fields.iter().for_each(|write| write(out));
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        Ok(match from.byte("holder")? {
+            1 => ServiceHolder::Account { account: Persist::read(from)?, order: Persist::read(from)? },
+            2 => ServiceHolder::Manager(Persist::read(from)?),
+            3 => ServiceHolder::Pod { pod: Persist::read(from)?, service_account: Persist::read(from)? },
+            4 => ServiceHolder::Program { node: Persist::read(from)?, entry: Persist::read(from)? },
+            5 => ServiceHolder::Workload { node: Persist::read(from)?, workload: Persist::read(from)? },
+            tag @ (6 | 7) => ServiceHolder::Manual {
+                operator: Persist::read(from)?,
+                subject: Persist::read(from)?,
+                emails: if tag == 7 { Persist::read(from)? } else { Vec::new() },
+            },
+            actual => return Err(Malformed::UnknownTag { what: "holder", actual }),
+        })
+    }
+}
+
+/// Writes one field.
+type Field<'a> = &'a dyn Fn(&mut Writer);
+
+fn field(value: &impl Persist) -> impl Fn(&mut Writer) {
+    |out| value.write(out)
+}
 
 persist_enum!(ServiceReply, "reply about services" {
     1 = TokenCreated { token, expires_at };

@@ -1,5 +1,6 @@
 //! Finds the effects of commands by comparing the state before and after them. No event has reporting code of its own.
 
+mod adopted;
 mod leftovers;
 mod withdrawals;
 
@@ -58,6 +59,8 @@ struct Suspects {
     since: Option<UnixTime>,
     /// Holders that these operators admitted are suspect.
     operators: BTreeSet<SpiffeId>,
+    /// True if a manager's keys may have leaked.
+    has_manager: bool,
     /// True if the keys of these operators may have leaked.
     is_compromise: bool,
     /// The nodes that were admitted by a rule as a compromised operator had set it.
@@ -128,8 +131,10 @@ impl Comparison<'_> {
             match command {
                 Command::RemoveManager { compromised: true, .. }
                 | Command::LifeCycle(LifeCycleCommand::ReportCompromise { .. }) => {
-                    suspects.since = Some(UnixTime::from_secs(i64::MIN))
+                    suspects.since = Some(UnixTime::from_secs(i64::MIN));
+                    suspects.has_manager = true;
                 }
+                Command::RotateRoot(rotate) => suspects.has_manager |= rotate.cross.is_none(),
                 Command::LifeCycle(LifeCycleCommand::ReportOperator { node, .. }) => {
                     suspects.operators.insert(node.clone());
                     suspects.is_compromise = true;
@@ -428,16 +433,7 @@ impl Comparison<'_> {
         for unknown in self.written::<certus_pki::IssuerRef>(Table::Meta, META_UNRECORDED_DISTRUSTED)? {
             self.report.add(Subject::Issuer, Outcome::Distrusted, unknown.key_hash.short(), self.now);
         }
-        if let Some(adopted) = read::adopted_ca(self.after)?
-            .filter(|ca| suspects.since.is_some_and(|since| ca.adopted_at >= since))
-        {
-            self.report.add(
-                Subject::AdoptedCa,
-                Outcome::Listed,
-                format!("adopted {}", adopted.adopted_at),
-                adopted.adopted_at,
-            );
-        }
+        let ends_adopted = self.adopted_ca(suspects)?;
         for revocation in self.written::<Revocation>(Table::Revoked, &[])? {
             self.report.add(
                 Subject::Certificate,
@@ -452,12 +448,13 @@ impl Comparison<'_> {
                 _ if issuer.is_some_and(|issuer| issuer.signs_lists) => Some(Outcome::Revoked),
                 Some(IssuerState::Retiring { .. }) => Some(Outcome::ListCannotGrow),
                 Some(IssuerState::Retired | IssuerState::Distrusted) => None,
+                None if self.signs_adopted_list(&revocation.cert.issuer)? => Some(Outcome::Revoked),
                 None => Some(Outcome::NoList),
             });
         }
         verifiers.extend(self.after_new_roots()?);
         self.lost_roots()?;
-        if verifiers.is_empty() && concerns_all {
+        if verifiers.is_empty() && concerns_all && !ends_adopted {
             verifiers.insert(Outcome::Unchanged);
         }
         verifiers.into_iter().for_each(|outcome| self.report.note(Subject::Verifier, outcome));

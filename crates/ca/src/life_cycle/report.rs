@@ -152,7 +152,7 @@ pub enum Outcome {
     RootOffline,
     /// A verifier learns of a revocation by OCSP only: the issuer's manager was removed.
     ListCannotGrow,
-    /// A verifier does not learn of a revocation: the cluster has no list of the adopted CA.
+    /// A verifier does not learn of a revocation: the cluster lacks the key of the adopted CA.
     NoList,
     /// A verifier refuses the certificates below a new CA, until it has the CRL of that CA.
     LacksList,

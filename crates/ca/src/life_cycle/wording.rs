@@ -6,6 +6,8 @@ use crate::read::HolderKind;
 const RENEW_SERVICES: &str = "run each ACME client with its option to force a renewal, unless it reads ARI";
 const RESTART_PODS: &str =
     "restart these pods, so that they get new certificates: kubectl delete pod -n NAMESPACE NAME";
+const WITHOUT_ADOPTED: &str = "workers take its root out of the entries with `adopted_ca`, and its lists stop growing. Remove that root \
+                               from all other programs, and give its holders new certificates";
 const SIGN_AGAIN: &str = "for certificates by hand, issue each again, and install it: certus cert sign --cluster, or certus cert issue --cluster";
 const NEW_ROOT_FILE: &str =
     "give other programs the current roots: certus cluster bundle --output ca.crt --force";
@@ -171,9 +173,12 @@ fn describe_verifier(outcome: Outcome) -> Description {
         Outcome::LosesRoot => {
             ("refuse the cluster if they have only one of these roots", Some(NEW_ROOT_FILE))
         }
-        Outcome::NoList => {
-            ("are not told: the cluster has no list of an adopted CA or of a lost issuer", None)
-        }
+        Outcome::NoList => (
+            "are not told: the cluster lacks the key that signs the list",
+            Some(
+                "for an adopted CA, revoke it there too, and publish the new list: certus cluster crl --add FILE",
+            ),
+        ),
         Outcome::LacksList => (
             "refuse chains below a newer CA if they check lists, until their workers deliver its list",
             Some("start the workers that are away, and mend the entries that fail: certus cluster status"),
@@ -188,6 +193,11 @@ fn describe_verifier(outcome: Outcome) -> Description {
 
 fn describe_other(subject: Subject, outcome: Outcome) -> Description {
     match (subject, outcome) {
+        (Subject::AdoptedCa, Outcome::Distrusted) => (
+            "distrusted, because the managers had its key, or it has signed the stolen root",
+            Some(WITHOUT_ADOPTED),
+        ),
+        (Subject::AdoptedCa, Outcome::Closed) => ("no longer trusted", Some(WITHOUT_ADOPTED)),
         (_, Outcome::Closed) => ("closed: they admit nobody new", None),
         (Subject::Block, Outcome::Blocked) => {
             ("set: they stay out until you let them back (certus block remove)", None)

@@ -152,6 +152,10 @@ fn check_below_admin(
         let why = format!("a lifetime above the cluster's {of_cluster} takes the grant admin");
         return Err(Refusal::NotPermitted { by: operator.clone(), why }.into());
     }
+    // No token permits an e-mail address.
+    if let Some(email) = request.holder.emails().first() {
+        return Err(ServiceRefusal::NameNeedsAdmin { name: email.clone() }.into());
+    }
     let mut unpermitted: Vec<San> = request.names.clone();
     // Programs take users and groups from the subject, so it may be one permitted name at most.
     if !subject.is_empty() {

@@ -135,11 +135,24 @@ pub(crate) fn service(
         _ => None,
     };
     let names = identity.into_iter().chain(request.names.iter().cloned().map(AltName::from));
+    let names = names.chain(emails(view, at, request)?);
     let names = Names::new(names).map_err(|many| Refusal::out_of_bounds("number of names", "100", many))?;
     Ok(PlannedService::New {
         plan: CertPlan::new(subject(cluster, request)?, names, usage, validity),
         counted,
     })
+}
+
+/// Returns the e-mail addresses of a request, if the company's CA permits them.
+fn emails(view: &dyn View, at: UnixTime, request: &ServiceRequest) -> Result<Vec<AltName>, Abort> {
+    let mut names = Vec::new();
+    for email in request.holder.emails() {
+        let name =
+            AltName::email(email).map_err(|error| Refusal::mismatch("name", "an e-mail address", error))?;
+        read::company::name_limits(view, at)?.check_alt_name(&name)?;
+        names.push(name);
+    }
+    Ok(names)
 }
 
 /// Returns the common name if verifiers compare it with name constraints. Without a DNS name, OpenSSL does so if it has

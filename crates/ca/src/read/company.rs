@@ -197,10 +197,12 @@ impl NameLimits {
     /// # Errors
     /// A CA excludes it.
     pub fn check(&self, name: &San) -> Result<(), Refusal> {
-        let checked =
-            self.0.iter().try_for_each(|constraints| constraints.check(&AltName::from(name.clone())));
-        checked
-            .map_err(|outside| Refusal::OutsideCompany { name: name.to_string(), expected: outside.expected })
+        self.check_alt_name(&name.clone().into())
+    }
+
+    pub(crate) fn check_alt_name(&self, name: &AltName) -> Result<(), Refusal> {
+        let checked = self.0.iter().try_for_each(|constraints| constraints.check(name));
+        checked.map_err(|outside| Refusal::OutsideCompany { name: name.value(), expected: outside.expected })
     }
 }
 

@@ -4,7 +4,10 @@ use certus_pki::cert::CertificateError;
 use certus_pki::{CertId, Certificate, Reason, Revocation, RevokedCert, Root, Sha256, SpiffeId, UnixTime};
 
 use super::issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, further_certs};
-use super::{cluster, company, revocations_from, root_rotation, roots, signing_root, trusted_roots};
+use super::{
+    adopted_cert, adopted_issuers, cluster, company, revocations_from, root_rotation, roots, signing_root,
+    trusted_roots,
+};
 use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::record::{ChainRoot, RootRecord};
 use crate::store::{StoreError, Table, View};
@@ -26,8 +29,10 @@ pub struct ListingCa {
     /// True if no manager has the CA's key any more, so that its last CRL is final: a former root or a
     /// retiring issuer.
     pub is_frozen: bool,
-    /// True if the CA is a root.
+    /// True if the CA is a root, or an adopted CA. The leader signs its CRLs, which last as long as the CA.
     pub is_root: bool,
+    /// For an adopted CA, the highest CRL number from before the adoption.
+    pub adopted_after: Option<u64>,
     /// The latest expiry of the CA's valid certificates that may outlive those of nodes.
     pub signed_until: Option<UnixTime>,
 }
@@ -44,7 +49,8 @@ pub fn revocation(view: &dyn View, cert: &CertId) -> Result<Option<Revocation>, 
 }
 
 /// Returns the CAs that need a CRL at `at`: the trusted roots, the former roots that external clients may
-/// still trust, and the issuers whose certificates are accepted. Empty before the cluster is initialised.
+/// still trust, the issuers whose certificates are accepted, and the adopted CAs.
+/// Empty before the cluster is initialised.
 pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, StoreError> {
     let Some(cluster) = cluster(view)? else { return Ok(Vec::new()) };
     let issuers = all_issuers(view, at)?;
@@ -65,6 +71,7 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
             revoked,
             is_frozen,
             is_root: true,
+            adopted_after: None,
             signed_until: None,
         });
     }
@@ -72,11 +79,7 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
     revocations.extend(super::journal::listed_by_report(view, at)?);
     for issuer in issuers.into_iter().filter(|issuer| issuer.state.is_trusted()) {
         let of_issuer = revocations.iter().filter(|revocation| revocation.cert.issuer == issuer.key_hash);
-        let listed =
-            |one: &Revocation| RevokedCert { serial: one.cert.serial, at: one.at, reason: one.reason };
-        let mut revoked: Vec<RevokedCert> = of_issuer.map(listed).collect();
-        revoked.sort_by_key(|revoked| revoked.serial);
-        revoked.dedup_by_key(|revoked| revoked.serial);
+        let revoked = entries(of_issuer);
         cas.push(ListingCa {
             key_hash: issuer.key_hash,
             certificate: parse(Table::Issuers, &issuer.der)?,
@@ -85,8 +88,48 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
             revoked,
             is_frozen: !issuer.signs_lists,
             is_root: false,
+            adopted_after: None,
             signed_until: issuer.signed_until.filter(|latest| *latest >= at),
         });
+    }
+    cas.extend(adopted_cas(view, &revocations, at)?);
+    Ok(cas)
+}
+
+fn entries<'a>(revocations: impl Iterator<Item = &'a Revocation>) -> Vec<RevokedCert> {
+    let listed = |one: &Revocation| RevokedCert { serial: one.cert.serial, at: one.at, reason: one.reason };
+    let mut revoked: Vec<RevokedCert> = revocations.map(listed).collect();
+    revoked.sort_by_key(|revoked| revoked.serial);
+    revoked.dedup_by_key(|revoked| revoked.serial);
+    revoked
+}
+
+/// Returns the adopted CAs that have a CRL.
+fn adopted_cas(
+    view: &dyn View,
+    revocations: &[Revocation],
+    at: UnixTime,
+) -> Result<Vec<ListingCa>, StoreError> {
+    let mut cas = Vec::new();
+    for issuer in adopted_issuers(view)? {
+        let certificate = parse(Table::Meta, &issuer.der)?;
+        let key_hash = certificate.key_hash();
+        let mut listed = Vec::new();
+        for revocation in revocations.iter().filter(|one| one.cert.issuer == key_hash) {
+            // The cross-certificate has no record. It is revoked for nodes only: other programs build chains with it.
+            listed.extend(adopted_cert(view, &revocation.cert)?.map(|_| revocation));
+        }
+        cas.extend((certificate.not_after >= at).then(|| ListingCa {
+            key_hash,
+            certificate,
+            manager: None,
+            for_services: false,
+            revoked: entries(listed.into_iter()),
+            is_frozen: issuer.key_sealed.is_empty(),
+            is_root: true,
+            adopted_after: Some(issuer.list_number),
+            signed_until: None,
+        }));
     }
     Ok(cas)
 }

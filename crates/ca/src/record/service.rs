@@ -206,6 +206,8 @@ pub enum ServiceHolder {
         operator: SpiffeId,
         /// The certificate's subject as DER.
         subject: Vec<u8>,
+        /// The certificate's e-mail addresses.
+        emails: Vec<String>,
     },
 }
 
@@ -244,6 +246,14 @@ impl ServiceHolder {
                 certus_pki::Subject::from_der(subject).ok()?.first_common_name()
             }
             _ => None,
+        }
+    }
+
+    /// Returns the e-mail addresses that an operator chose.
+    pub fn emails(&self) -> &[String] {
+        match self {
+            ServiceHolder::Manual { emails, .. } => emails,
+            _ => &[],
         }
     }
 
@@ -292,9 +302,12 @@ pub struct ServiceCert {
 }
 
 impl ServiceCert {
-    /// Returns the certificate's DNS names and addresses, then [`ServiceHolder::own_name`].
+    /// Returns the certificate's DNS names and addresses, then [`ServiceHolder::own_name`] and its e-mail addresses.
     pub fn all_names(&self) -> impl Iterator<Item = String> {
-        self.names.iter().map(San::to_string).chain(self.holder.own_name())
+        let own = self.holder.own_name();
+        let emails: Vec<String> =
+            self.holder.emails().iter().filter(|email| own.as_ref() != Some(email)).cloned().collect();
+        self.names.iter().map(San::to_string).chain(own).chain(emails)
     }
 
     /// Returns the time from which the certificate is overdue. The stored `renew_by` of a short certificate by hand is

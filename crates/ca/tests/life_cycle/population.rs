@@ -336,6 +336,7 @@ impl World {
             }
             // The admin renews what others have requested.
             _ if party.slot.kind == Kind::Manual => ServiceHolder::Manual {
+                emails: Vec::new(),
                 operator: self.identity_of(if self.model.holding.contains_key(name) {
                     ADMIN
                 } else {

@@ -109,6 +109,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
         | Command::Renew { .. }
         | Command::Direct { .. }
         | Command::AddIssuer { .. }
+        | Command::AdoptIssuer { .. }
         | Command::AdoptCa(_) => Place::Routine,
         Command::RegisterManagerWithFeatures { .. } => Place::Event(Event::JoinManager),
         Command::RemoveManager { compromised: false, .. } => Place::Event(Event::RemoveManager),

@@ -21,6 +21,21 @@ pub(super) struct Authority {
     pub(super) files: Vec<PathBuf>,
     /// The files that may have its key.
     pub(super) keys: Vec<PathBuf>,
+    /// The other certificates of its key.
+    pub(super) renewed: Vec<Certificate>,
+}
+
+impl Authority {
+    /// Returns all certificates of the key. They may have different names.
+    pub(super) fn certificates(&self) -> impl Iterator<Item = &Certificate> {
+        [&self.certificate].into_iter().chain(&self.renewed)
+    }
+
+    /// Returns the certificate of this CA that is above `certificate`.
+    pub(super) fn signer_of(&self, certificate: &Certificate) -> Option<&Certificate> {
+        let named = self.certificates().find(|ca| ca.subject_der == certificate.issuer_der);
+        named.filter(|ca| certificate.verify_signed_by(ca))
+    }
 }
 
 /// The CAs of a source.
@@ -53,6 +68,10 @@ impl Authorities {
             }
         }
         source.issuers.iter().for_each(|issuer| add(&mut all, issuer.clone(), None));
+        for ca in all.values_mut() {
+            let configured = source.found.keys.iter().filter(|(file, _)| ca.files.contains(file));
+            ca.keys.extend(configured.map(|(_, key)| key.clone()).collect::<Vec<_>>());
+        }
         // A CA from outside counts only if it is above a CA of the source.
         let mut above: Vec<&Certificate> = source.above.iter().filter(|ca| ca.is_ca).collect();
         while let Some(position) = above.iter().position(|ca| {
@@ -85,14 +104,32 @@ impl Authorities {
 
     /// Returns the position of the CA that has signed a certificate.
     pub(super) fn signer_of(&self, certificate: &Certificate) -> Option<usize> {
-        self.own.iter().position(|ca| is_below(certificate, &ca.certificate))
+        self.own.iter().position(|ca| ca.signer_of(certificate).is_some())
+    }
+
+    /// Lets a certificate that `is_usable` represent each intermediate whose first choice is not.
+    pub(super) fn prefer(&mut self, is_usable: impl Fn(Sha256, &Certificate) -> bool) {
+        for position in 1..self.own.len() {
+            let ca = &self.own[position];
+            let is_alike = |other: &Certificate| self.signer_of(other) == self.signer_of(&ca.certificate);
+            let better = ca.renewed.iter().position(|other| is_alike(other) && is_usable(ca.issuer, other));
+            let Some(better) = better.filter(|_| !is_usable(ca.issuer, &ca.certificate)) else { continue };
+            let Authority { certificate, renewed, .. } = &mut self.own[position];
+            std::mem::swap(certificate, &mut renewed[better]);
+            let chosen = certificate.clone();
+            let copies = self.own.iter_mut().flat_map(|below| &mut below.above);
+            copies
+                .filter(|above| above.public_key == chosen.public_key)
+                .for_each(|above| above.clone_from(&chosen));
+        }
     }
 }
 
 fn add(all: &mut BTreeMap<Sha256, Authority>, certificate: Certificate, file: Option<&Path>) {
     let known = all.entry(certificate.fingerprint()).or_insert_with(|| {
         let issuer = certificate.key_hash();
-        Authority { certificate, issuer, above: Vec::new(), files: Vec::new(), keys: Vec::new() }
+        let (above, files, keys, renewed) = Default::default();
+        Authority { certificate, issuer, above, files, keys, renewed }
     });
     known.keys.extend(file.map(keys_beside).unwrap_or_default());
     known.files.extend(file.map(Path::to_owned));
@@ -104,6 +141,7 @@ fn take(all: &mut Vec<Authority>, position: usize) -> Authority {
     for same in all.extract_if(.., |other| other.certificate.public_key == taken.certificate.public_key) {
         taken.files.extend(same.files);
         taken.keys.extend(same.keys);
+        taken.renewed.push(same.certificate);
     }
     taken
 }
@@ -111,16 +149,16 @@ fn take(all: &mut Vec<Authority>, position: usize) -> Authority {
 /// Returns the positions of a CA in `others`, and of the CA in `own` that signed it.
 fn next_below(own: &[Authority], others: &[Authority]) -> Option<(usize, usize)> {
     others.iter().enumerate().find_map(|(position, below)| {
-        Some((position, own.iter().position(|above| is_below(&below.certificate, &above.certificate))?))
+        Some((position, own.iter().position(|above| above.signer_of(&below.certificate).is_some())?))
     })
 }
 
-fn is_below(certificate: &Certificate, ca: &Certificate) -> bool {
+pub(super) fn is_below(certificate: &Certificate, ca: &Certificate) -> bool {
     certificate.issuer_der == ca.subject_der && certificate.verify_signed_by(ca)
 }
 
 /// Returns the existing files that may have the key of a certificate file.
-fn keys_beside(file: &Path) -> Vec<PathBuf> {
+pub(super) fn keys_beside(file: &Path) -> Vec<PathBuf> {
     let dir = file.parent().unwrap_or(Path::new(""));
     let names = key_names(&file.file_name().unwrap_or_default().to_string_lossy());
     let home = home_of(dir);
@@ -134,6 +172,12 @@ fn keys_beside(file: &Path) -> Vec<PathBuf> {
 /// Returns the position of the root: the one that the user has named, or the only one that has a key itself or below it, or the
 /// only one at all.
 fn choose_root(source: &Source, all: &[Authority], problem: Option<String>) -> Result<usize, CaDirError> {
+    // An intermediate that is used where it is stands for the root.
+    if let Some(top) = source.root.as_ref().filter(|top| !is_self_signed(top))
+        && let Some(position) = all.iter().position(|one| one.certificate.der == top.der)
+    {
+        return Ok(position);
+    }
     let mut roots: Vec<usize> = Vec::new();
     for (position, one) in all.iter().enumerate().filter(|(_, one)| is_self_signed(&one.certificate)) {
         let is_wanted = source.root.as_ref().is_none_or(|root| root.der == one.certificate.der);
@@ -166,13 +210,15 @@ fn choose_root(source: &Source, all: &[Authority], problem: Option<String>) -> R
             .fact("intermediate", described(ca))
             .fact("its issuer", &ca.certificate.issuer)
             .hint("add --root FILE with the root, and with the CAs between them if there are any"),
-        ([], None) => {
-            let why = unusable(format!("there is no certificate authority in {}", source.name));
-            problem.iter().fold(why, |why, problem| why.fact("not read", problem)).hint(
+        ([], None) => match problem {
+            Some(problem) => unusable(format!("{} has no certificate authority that can be imported", source.name))
+                .fact("not read", problem)
+                .hint("if that is the CA, keep its tool for its certificates, and create another CA with certus ca init"),
+            None => unusable(format!("there is no certificate authority in {}", source.name)).hint(
                 "name the directory of easy-rsa (pki), openssl ca, cfssl, mkcert (mkcert -CAROOT), step-ca (step path) or \
                  Caddy, or the URL of Vault",
-            )
-        }
+            ),
+        },
         (several, _) => {
             let why =
                 unusable(format!("{} has {} roots, and a CA directory has one", source.name, several.len()));

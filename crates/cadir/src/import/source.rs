@@ -2,75 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use certus_pki::{Certificate, Crl, UnixTime, pem, reader};
+use certus_pki::cert::CertificateError;
+use certus_pki::inspect::Details;
+use certus_pki::{Certificate, Crl, Sha256, UnixTime, pem, reader};
 
 use super::unusable;
 use crate::error::CaDirError;
-use crate::layout::{LEDGER, Layout};
-use crate::other_tools::{files_in, home_of, is_index_name, is_list_name};
+use crate::layout::Layout;
+use crate::other_tools::{Found, Tool, home_of};
 use crate::read::{read_bytes, read_certificates, read_lists};
 
-/// The depth limit of the directory search. Caddy has its files four directories deep.
-const DEPTH_MAX: usize = 8;
-/// The limit on certificate files, above the number of certificates in a ledger.
-const FILES_MAX: usize = 5_000_000;
-
-/// The tool that has made a CA.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Tool {
-    /// easy-rsa.
-    EasyRsa,
-    /// `openssl ca`.
-    Openssl,
-    /// cfssl.
-    Cfssl,
-    /// mkcert.
-    Mkcert,
-    /// step-ca.
-    StepCa,
-    /// Caddy's local CA.
-    Caddy,
-    /// Vault or OpenBao.
-    Vault,
-    /// Any other.
-    #[default]
-    Files,
-}
-
-impl Tool {
-    /// The files by which a tool is recognised, the most specific first.
-    const SIGNS: [(&str, Tool); 8] = [
-        ("openssl-easyrsa.cnf", Tool::EasyRsa),
-        ("certs_by_serial", Tool::EasyRsa),
-        ("root_ca.crt", Tool::StepCa),
-        ("root.crt", Tool::Caddy),
-        ("rootCA.pem", Tool::Mkcert),
-        ("index.txt", Tool::Openssl),
-        ("newcerts", Tool::Openssl),
-        ("ca-key.pem", Tool::Cfssl),
-    ];
-
-    /// Returns the tool's name.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            Tool::EasyRsa => "easy-rsa",
-            Tool::Openssl => "openssl",
-            Tool::Cfssl => "cfssl",
-            Tool::Mkcert => "mkcert",
-            Tool::StepCa => "step-ca",
-            Tool::Caddy => "caddy",
-            Tool::Vault => "vault",
-            Tool::Files => "files",
-        }
-    }
-
-    fn of(path: &Path) -> Option<usize> {
-        let is_caddy = || path.ancestors().nth(2).is_some_and(|dir| dir.ends_with("authorities"));
-        Tool::SIGNS
-            .iter()
-            .position(|(name, tool)| path.ends_with(name) && (*tool != Tool::Caddy || is_caddy()))
-    }
-}
+const KEY_TYPES: &str = "P-256, P-384, Ed25519, and RSA from 2048 bits";
 
 /// A source of certificates.
 pub(super) enum Item {
@@ -91,21 +33,20 @@ pub struct Source {
     pub(super) items: Vec<Item>,
     /// The CRLs, each with its origin.
     pub(super) lists: Vec<(String, Crl)>,
-    pub(super) indexes: Vec<PathBuf>,
-    /// The ledgers that Certus has kept beside the other tool.
-    pub(super) ledgers: Vec<PathBuf>,
-    /// The databases that are not read.
-    pub(super) databases: Vec<PathBuf>,
+    /// The databases, and the other files that are no items.
+    pub(super) found: Found,
     /// The root that the user has named.
     pub(super) root: Option<Certificate>,
     /// CAs from outside the source that may have signed its CA.
     pub(super) above: Vec<Certificate>,
-    /// The skipped files, each with the reason.
-    pub(super) skipped: Vec<String>,
     /// The issuers of a server.
     pub(super) issuers: Vec<Certificate>,
-    /// The directory that is written, which may be inside the source.
-    output: Option<PathBuf>,
+    /// The mounts of a server by the keys that they have, each with the reason if it could not be read.
+    pub(super) mounts: Vec<(Sha256, String, Option<String>)>,
+    /// The databases that the user has named.
+    pub(super) named_indexes: Vec<PathBuf>,
+    /// True if the user accepts CAs whose revocations are unknown.
+    pub(super) accepts_unknown: bool,
 }
 
 impl Source {
@@ -129,15 +70,22 @@ impl Source {
             return Err(why.hint("name a directory outside it with --output-dir").into());
         }
         let name = path.display().to_string();
-        let mut source = Source { name, output, ..Source::default() };
+        let mut source = Source { name, ..Source::default() };
+        source.found.excluded = output;
         if !whole.is_dir() {
             source.items.push(Item::File(whole.clone()));
             source.root = read_certificates(&whole)?.into_iter().next().filter(is_self_signed);
         }
-        let mut sign = None;
-        source.walk(dir, 0, &mut sign)?;
-        source.tool = sign.map_or(Tool::Files, |sign: usize| Tool::SIGNS[sign].1);
+        source.search(dir)?;
+        source.tool = source.found.tool();
         Ok(source)
+    }
+
+    /// Creates the source for a CA that is used where it is. `ca` need not be a root.
+    pub(crate) fn around(ca: Certificate, mut found: Found, lists: Vec<(String, Crl)>) -> Source {
+        let items = found.certificates.drain(..).map(Item::File).collect();
+        let tool = found.tool();
+        Source { tool, items, lists, found, issuers: vec![ca.clone()], root: Some(ca), ..Source::default() }
     }
 
     /// Begins the source for a Vault server.
@@ -155,6 +103,16 @@ impl Source {
         self.items.push(Item::Sent { der, revoked });
     }
 
+    /// Records that a mount has the key of `ca`, and so its revocations. `failure` says why they could not be read.
+    pub fn add_mount(&mut self, ca: &Certificate, mount: &str, failure: Option<String>) {
+        self.mounts.push((ca.key_hash(), mount.to_owned(), failure));
+    }
+
+    /// Lets the import go on without the revocations that the source does not show.
+    pub fn accept_unknown_revocations(&mut self) {
+        self.accepts_unknown = true;
+    }
+
     /// Adds a CRL that comes from `origin`.
     pub fn add_list(&mut self, origin: &str, list: Crl) {
         self.lists.push((origin.to_owned(), list));
@@ -163,7 +121,7 @@ impl Source {
     /// Adds the certificates in a file or below a directory.
     pub fn add_certificates(&mut self, path: &Path) -> Result<(), CaDirError> {
         if path.is_dir() {
-            return self.walk(path, 0, &mut None);
+            return self.search(path);
         }
         let contents =
             reader::read(&read_bytes(path)?, None).map_err(|error| CaDirError::pki_in(path, &error))?;
@@ -184,11 +142,8 @@ impl Source {
 
     /// Adds a database of `openssl ca`.
     pub fn add_index(&mut self, path: &Path) -> Result<(), CaDirError> {
-        let whole = path.canonicalize().map_err(|error| CaDirError::io("read", path, error))?;
-        if !self.indexes.contains(&whole) {
-            self.indexes.push(whole);
-        }
-        Ok(())
+        self.named_indexes.extend(path.canonicalize());
+        self.found.add_index(path).map(drop).map_err(|error| CaDirError::io("read", path, error))
     }
 
     /// Names the root. The file may have intermediates too. A key beside it is not taken.
@@ -206,49 +161,21 @@ impl Source {
     pub fn add_root_of(&mut self, output: &Path) {
         self.above.extend(read_certificates(&output.join(Layout::Private.root().cert)).unwrap_or_default());
     }
+
     fn read_lists(&mut self, path: &Path) -> Result<(), CaDirError> {
         self.lists.extend(read_lists(path)?.into_iter().map(|list| (path.display().to_string(), list)));
         Ok(())
     }
 
-    /// Sorts the files below `dir` by their names. `sign` becomes the most specific of [`Tool::SIGNS`] that it meets.
-    fn walk(&mut self, dir: &Path, depth: usize, sign: &mut Option<usize>) -> Result<(), CaDirError> {
+    /// Adds the files below a directory.
+    fn search(&mut self, dir: &Path) -> Result<(), CaDirError> {
+        self.found.search(dir);
         // A directory that is skipped may have revocations.
-        for path in files_in(dir).map_err(|error| CaDirError::io("read", dir, error))? {
-            let name = path.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
-            if name.starts_with('.') && name != ".step" || self.output.as_ref() == Some(&path) {
-                continue;
-            }
-            *sign = [*sign, Tool::of(&path)].into_iter().flatten().min();
-            let has_ending = |endings: &[&str]| endings.iter().any(|ending| name.ends_with(ending));
-            if path.is_dir() {
-                if path.join("MANIFEST").exists() {
-                    self.databases.push(path);
-                } else if depth < DEPTH_MAX && !path.is_symlink() {
-                    self.walk(&path, depth + 1, sign)?;
-                } else {
-                    self.skipped.push(format!("{}: a link, or too deep; --certs reads it", path.display()));
-                }
-            } else if !path.is_file() {
-                continue;
-            } else if is_list_name(&path) {
-                self.read_lists(&path)?;
-            } else if has_ending(&[".crt", ".pem", ".cer", ".cert", ".der", ".p7b"]) {
-                self.items.push(Item::File(path));
-            } else if is_index_name(&path) {
-                self.add_index(&path)?;
-            } else if name == LEDGER {
-                self.ledgers.push(path);
-            } else if has_ending(&[".db", ".sqlite", ".sqlite3"]) {
-                self.databases.push(path);
-            }
-            if self.items.len() > FILES_MAX {
-                return Err(
-                    unusable(format!("{} has more than {FILES_MAX} certificate files", self.name)).into()
-                );
-            }
+        if let Some((path, error)) = self.found.unreadable.pop() {
+            return Err(CaDirError::io("read", &path, error));
         }
-        Ok(())
+        self.items.extend(self.found.certificates.drain(..).map(Item::File));
+        std::mem::take(&mut self.found.lists).iter().try_for_each(|path| self.read_lists(path))
     }
 }
 
@@ -291,7 +218,13 @@ impl Item {
 
 impl Objects {
     fn add_certificate(&mut self, der: &[u8]) -> Result<(), String> {
-        self.certificates.push(Certificate::from_der(der).map_err(|error| error.to_string())?);
+        let explain = |error: CertificateError| match Details::read(der) {
+            Ok(Details { subject, key, .. }) if !key.is_accepted => {
+                format!("the key of {subject} is {}, and the supported types are {KEY_TYPES}", key.kind)
+            }
+            _ => error.to_string(),
+        };
+        self.certificates.push(Certificate::from_der(der).map_err(explain)?);
         Ok(())
     }
 

@@ -3,29 +3,31 @@
 //! A new directory is built under a hidden name, and then renamed. In an existing one the revocations come first and the
 //! CAs last, so that an interrupted import has made nothing valid, and the next one completes it.
 
+mod cas;
 mod files;
 mod keys;
+mod report;
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use certus_pki::{Certificate, Serial, Sha256, UnixTime};
+use certus_pki::{Certificate, Reason, Serial, Sha256, UnixTime};
 
 use self::files::FileNames;
 use self::keys::Keys;
 use super::authorities::Authority;
 use super::history::{History, Id};
-use super::{Imported, ImportedCa, KeyState, Progress, unusable};
+use super::origin::{self, Origin};
+use super::{Imported, KeyState, Progress, unusable};
 use crate::dir::{Access, CaDir};
 use crate::disk::Disk;
 use crate::error::CaDirError;
 use crate::inventory::Inventory;
 use crate::keys::Secrets;
-use crate::layout::{LEDGER, Layout, Pair, Role};
-use crate::ledger::{Issued, Record};
-use crate::other_tools::files_in;
-use crate::read::{is_encrypted, read_bytes};
+use crate::layout::{IMPORTED, LEDGER, Layout, Pair};
+use crate::ledger::{Issued, Record, Revoked};
+use crate::other_tools::{Tool, files_in};
 use crate::transaction::Transaction;
 
 const LAYOUT: Layout = Layout::Private;
@@ -48,6 +50,9 @@ struct Plan<'a> {
     known: Inventory,
     /// The positions of the new certificates in the history, oldest first.
     certs: Vec<usize>,
+    origins: Vec<Origin>,
+    /// The renewals of certificates that the source has revoked since, each with its name.
+    renewals: Vec<(String, Revoked)>,
 }
 
 impl History {
@@ -56,14 +61,14 @@ impl History {
         let dir = has_ledger(output)?
             .then(|| CaDir::at(output, Access::Read, None, Disk::default()))
             .transpose()?;
-        let plan = self.plan(dir.as_ref(), secrets)?;
+        let plan = self.plan(dir.as_ref(), secrets, at)?;
         Ok(self.report(&plan, dir.as_ref(), secrets, at))
     }
 
     /// Creates the CA directory `output`, or adds to it what is new. The keys get the passphrase of `secrets`.
     ///
     /// # Errors
-    /// `output` has other files or another root, or a key cannot be opened.
+    /// `output` has other files or another root, the revocations of a CA are unknown, or a key cannot be opened.
     pub fn write(
         &self,
         output: &Path,
@@ -100,42 +105,106 @@ impl History {
         serial: &mut dyn FnMut() -> Serial,
         progress: Progress<'_>,
     ) -> Result<Imported, CaDirError> {
-        let plan = self.plan(Some(dir), secrets)?;
+        let plan = self.plan(Some(dir), secrets, at)?;
         let mut imported = self.report(&plan, Some(dir), secrets, at);
         let mut revoked: Vec<_> = self.revoked.revocations().filter(|one| is_new(&plan.known, one)).collect();
         revoked.sort_by_key(|one| (one.at, one.serial));
+        // The renewals come first: the next import would not see their cause as new.
+        revoked.splice(..0, plan.renewals.iter().map(|(_, revoked)| revoked));
         for some in revoked.chunks(RECORDS_AT_ONCE) {
             let mut transaction = Transaction::default();
             some.iter().for_each(|one| transaction.record(Record::Revoked(**one)));
             dir.commit(transaction, at)?;
         }
         self.write_certificates(dir, &plan, at, progress)?;
-        dir.commit(self.authorities(dir, &plan, secrets, at)?, at)?;
+        dir.commit(self.record_cas(dir, &plan, secrets, at)?, at)?;
         if plan.targets.iter().any(|target| target.is_new) && dir.has(&dir.root_files().key) {
-            imported.authorities.extend(replace_short_issuer(dir, secrets, at, serial)?);
+            imported.authorities.extend(cas::replace_short_issuer(dir, secrets, at, serial)?);
         }
         Ok(imported)
     }
 
-    fn plan(&self, dir: Option<&CaDir>, secrets: &Secrets) -> Result<Plan<'_>, CaDirError> {
+    fn plan(&self, dir: Option<&CaDir>, secrets: &Secrets, at: UnixTime) -> Result<Plan<'_>, CaDirError> {
         let known = dir.map(|dir| dir.records()).transpose()?.map(Inventory::of).unwrap_or_default();
         let targets = self.targets(dir)?;
-        let cas: HashSet<Id> = targets.iter().map(|one| (one.ca.issuer, one.ca.certificate.serial)).collect();
-        let id = |issued: &Issued| (issued.issuer, issued.serial);
-        let recorded: HashSet<Id> = known.leaves.iter().chain(&known.authorities).map(id).collect();
-        let without_file: HashSet<Id> =
-            known.leaves.iter().filter(|one| one.file.is_empty()).map(id).collect();
+        let origins = self.accepted_origins(dir, &known, at)?;
+        let mut recorded: HashMap<Id, Vec<&Issued>> = HashMap::new();
+        for issued in known.leaves.iter().chain(&known.authorities) {
+            recorded.entry((issued.issuer, issued.serial)).or_default().push(issued);
+        }
         let is_wanted = |position: &usize| {
-            let id = id(&self.certs[*position]);
-            !cas.contains(&id)
-                && (!recorded.contains(&id) || *position < self.items.len() && without_file.contains(&id))
+            let cert = &self.certs[*position];
+            // A certificate takes the place of a record without a file.
+            let is_it = |one: &&Issued| match *position < self.items.len() {
+                true => {
+                    !one.file.is_empty()
+                        && (one.is_same(cert) || one.role.is_ca() && one.not_after == cert.not_after)
+                }
+                false => one.not_after == cert.not_after,
+            };
+            !is_target(&targets, cert)
+                && !recorded.get(&(cert.issuer, cert.serial)).is_some_and(|all| all.iter().any(is_it))
         };
         let mut certs: Vec<usize> = (0..self.certs.len()).filter(is_wanted).collect();
         certs.sort_by_key(|position| self.certs[*position].at);
         // A key that the directory lacks later was taken offline.
         let new: Vec<&Authority> = targets.iter().filter(|one| one.is_new).map(|one| one.ca).collect();
         let keys = Keys::open(&new, &self.cas.own, secrets)?;
-        Ok(Plan { targets, keys, known, certs })
+        let renewals = self.revoked_renewals(&known, at);
+        Ok(Plan { targets, keys, known, certs, origins, renewals })
+    }
+
+    /// Returns the revocations for what was renewed here, and revoked by the source meanwhile. A renewal has the key of its
+    /// predecessor. If the key is not compromised and the source has another valid certificate for the holder, it stays.
+    fn revoked_renewals(&self, known: &Inventory, at: UnixTime) -> Vec<(String, Revoked)> {
+        let is_valid = |cert: &&Issued| cert.not_after >= at && self.revoked.revocation(cert).is_none();
+        let holders: HashSet<&str> = self.certs.iter().filter(is_valid).map(|cert| &cert.name[..]).collect();
+        let of_source: HashSet<Id> = self.certs.iter().map(|cert| (cert.issuer, cert.serial)).collect();
+        let mut causes: HashMap<&str, Option<&Revoked>> = HashMap::new();
+        let mut renewals = Vec::new();
+        for leaf in known.leaves.iter().filter(|leaf| leaf.file.starts_with(IMPORTED)) {
+            let Issued { serial, issuer, not_after, .. } = *leaf;
+            if of_source.contains(&(issuer, serial)) {
+                let ends_holder =
+                    |one: &&Revoked| one.reason == Reason::KeyCompromise || !holders.contains(&leaf.name[..]);
+                causes.insert(
+                    &leaf.file,
+                    self.revoked
+                        .revocation(leaf)
+                        .filter(|_| known.revocation(leaf).is_none())
+                        .filter(ends_holder),
+                );
+            } else if let Some(Some(cause)) = causes.get(&leaf.file[..])
+                && known.revocation(leaf).is_none()
+                && not_after >= at
+            {
+                renewals.push((
+                    leaf.name.clone(),
+                    Revoked { at, serial, issuer, reason: cause.reason, not_after },
+                ));
+            }
+        }
+        renewals
+    }
+
+    /// Returns the origins of the revocations. Refuses a gap that the user has not accepted, now or at an earlier import.
+    fn accepted_origins(
+        &self,
+        dir: Option<&CaDir>,
+        known: &Inventory,
+        at: UnixTime,
+    ) -> Result<Vec<Origin>, CaDirError> {
+        let earlier = dir.map(CaDir::origins).transpose()?.unwrap_or_default();
+        // The source may have signed an issuer that was made here.
+        let made_here = self.cas.own.iter().map(|ca| &ca.certificate).filter(|ca| known.has_made(ca));
+        let made_here: Vec<Sha256> = made_here.map(Certificate::key_hash).collect();
+        let origins = self.origins(at).into_iter().filter(|one| !made_here.contains(&one.key_hash));
+        let origins: Vec<Origin> = origins.collect();
+        let open: Vec<&Origin> = origins.iter().filter(|one| one.has_new_gap(&earlier)).collect();
+        if !open.is_empty() && !self.source.accepts_unknown {
+            return Err(origin::unknown_error(&open, self.source.tool == Tool::Vault).into());
+        }
+        Ok(origins)
     }
 
     /// Returns the root, and the CAs below it that have a key or a history. Other CAs are imported like leaves.
@@ -177,51 +246,6 @@ impl History {
         Ok(std::iter::once(&self.cas.own[0]).chain(issuers).filter_map(target).collect())
     }
 
-    fn report(&self, plan: &Plan<'_>, dir: Option<&CaDir>, secrets: &Secrets, at: UnixTime) -> Imported {
-        let is_ca = |cert: &Issued| {
-            plan.targets
-                .iter()
-                .any(|one| (one.ca.issuer, one.ca.certificate.serial) == (cert.issuer, cert.serial))
-        };
-        let authority = |Target { ca, files, .. }: &Target<'_>| {
-            let stored = dir.and_then(|dir| read_bytes(&dir.file(&files.key)).ok());
-            let key = match (plan.keys.has(&ca.certificate.key_hash()), stored) {
-                (true, _) => key_state(secrets.passphrase.is_some()),
-                (false, stored) => stored.map_or(KeyState::Absent, |key| key_state(is_encrypted(&key))),
-            };
-            ImportedCa {
-                certificate: dir
-                    .and_then(|dir| dir.first_in(&files.cert))
-                    .unwrap_or_else(|| ca.certificate.clone()),
-                file: files.cert.clone(),
-                key,
-                is_created: false,
-            }
-        };
-        let mut imported = self.summary(is_ca, at);
-        imported.left_out.extend(plan.keys.left_out.clone());
-        for Target { ca, files, .. } in &plan.targets {
-            let end = ca.certificate.not_after;
-            let known = dir.and_then(|dir| dir.first_in(&files.cert));
-            if known.is_some_and(|known| known.not_after < end) {
-                let subject = &ca.certificate.subject;
-                let file = &files.cert;
-                imported.left_out.push(format!(
-                    "a later certificate of {subject}, until {}: copy it over {file} to use it",
-                    end.date()
-                ));
-            }
-        }
-        Imported {
-            authorities: plan.targets.iter().map(authority).collect(),
-            had_key: dir.is_some_and(|dir| dir.cas().iter().any(|files| dir.has(&files.key))),
-            is_adopted: plan.known.is_adopted(),
-            new_certificates: plan.certs.len(),
-            new_revoked: self.revoked.revocations().filter(|one| is_new(&plan.known, one)).count(),
-            ..imported
-        }
-    }
-
     /// Records the new certificates. The newest of each holder gets its file, like one that was renewed here.
     fn write_certificates(
         &self,
@@ -230,7 +254,7 @@ impl History {
         at: UnixTime,
         progress: Progress<'_>,
     ) -> Result<(), CaDirError> {
-        let mut names = FileNames::new(dir, &plan.known);
+        let mut names = FileNames::new(dir, &plan.known, self.cas.own.iter().map(|ca| &ca.certificate));
         let has_file = |position: &&usize| **position < self.items.len();
         // Valid certificates get the names without a number.
         for is_revoked in [false, true] {
@@ -276,71 +300,22 @@ impl History {
         }
         Ok(())
     }
-
-    /// Returns the transaction with the CAs, their keys and their CRLs.
-    fn authorities(
-        &self,
-        dir: &CaDir,
-        plan: &Plan<'_>,
-        secrets: &Secrets,
-        at: UnixTime,
-    ) -> Result<Transaction, CaDirError> {
-        let mut transaction = Transaction::default();
-        for Target { ca, files, is_new } in &plan.targets {
-            let certificate = &ca.certificate;
-            let key = ca.certificate.key_hash();
-            if *is_new {
-                let chain: String =
-                    std::iter::once(certificate).chain(&ca.above).map(Certificate::to_pem).collect();
-                transaction.public(dir.file(&files.cert), &chain);
-                let role = if ca.issuer == key { Role::Root } else { Role::Issuer };
-                transaction.record(Record::authority(
-                    role,
-                    certificate,
-                    ca.issuer,
-                    files,
-                    certificate.not_before,
-                ));
-            }
-            if let Some(key) = plan.keys.of(&key) {
-                transaction.secret(dir.file(&files.key), &secrets.close(key)?);
-            }
-            // The imported CRL is used while the key is offline. A CRL that was signed here has more
-            // revocations.
-            let last = plan.known.last_list(&key);
-            let lists = self
-                .lists
-                .iter()
-                .map(|(_, list)| list)
-                .filter(|list| list.check_signed_by(certificate).is_ok());
-            let newer = lists.max_by_key(|list| list.this_update).filter(|list| {
-                let has_all =
-                    plan.known.revocations_of(&key).iter().all(|one| list.entry(&one.serial).is_some());
-                last.is_none_or(|last| has_all && last.at <= list.this_update && !dir.has(&files.key))
-            });
-            let number = self.revoked.list_number(&key).max(plan.known.list_number(&key));
-            if let Some(list) = newer {
-                transaction.public(dir.file(&dir.layout().list(&files.cert)), &list.to_pem());
-            }
-            if newer.is_some() || number > plan.known.list_number(&key) {
-                let times = newer.map(|list| (list.this_update.min(at), list.next_update));
-                let times = times.or(last.map(|last| (last.at, Some(last.next_update))));
-                let (at, next_update) = times.unwrap_or((certificate.not_before, None));
-                let next_update = next_update.unwrap_or(certificate.not_after);
-                transaction.record(Record::List {
-                    at,
-                    issuer: key,
-                    number: number.unwrap_or(0),
-                    next_update,
-                });
-            }
-        }
-        Ok(transaction)
-    }
 }
 
-fn is_new(known: &Inventory, revoked: &crate::ledger::Revoked) -> bool {
-    known.revocation_of(revoked.issuer, revoked.serial).is_none()
+/// Returns true if the directory lacks a revocation, or keeps it for less time than a certificate with its serial is valid.
+fn is_new(known: &Inventory, revoked: &Revoked) -> bool {
+    known
+        .revocation_of(revoked.issuer, revoked.serial)
+        .is_none_or(|known| known.not_after < revoked.not_after)
+}
+
+/// Returns true if a certificate becomes a CA of the directory.
+fn is_target(targets: &[Target<'_>], cert: &Issued) -> bool {
+    targets.iter().map(|one| one.ca).any(|ca| {
+        (ca.issuer, ca.certificate.serial, ca.certificate.not_after)
+            == (cert.issuer, cert.serial, cert.not_after)
+            && cert.role.is_ca()
+    })
 }
 
 fn key_state(is_encrypted: bool) -> KeyState {
@@ -349,12 +324,11 @@ fn key_state(is_encrypted: bool) -> KeyState {
 
 /// Returns the text of a certificate's file: the certificate, which is one of `all`, and its issuers without the root.
 fn chain_of(all: &[Certificate], cert: &Issued, ca: &Authority) -> Option<String> {
-    let is_it = |one: &&Certificate| {
-        (one.serial, one.not_after) == (cert.serial, cert.not_after)
-            && one.issuer_der == ca.certificate.subject_der
-    };
-    let issuers = std::iter::once(&ca.certificate).chain(&ca.above).filter(|_| ca.issuer != cert.issuer);
-    Some(std::iter::once(all.iter().find(is_it)?).chain(issuers).map(Certificate::to_pem).collect())
+    let mut same =
+        all.iter().filter(|one| one.serial == cert.serial && Issued::of(one, cert.issuer).is_same(cert));
+    let (leaf, signer) = same.find_map(|one| Some((one, ca.signer_of(one)?)))?;
+    let issuers = std::iter::once(signer).chain(&ca.above).filter(|_| ca.issuer != cert.issuer);
+    Some(std::iter::once(leaf).chain(issuers).map(Certificate::to_pem).collect())
 }
 
 /// Returns true if `output` has a ledger, and false if it is missing or empty.
@@ -385,25 +359,4 @@ fn open_hidden(output: &Path) -> Result<(CaDir, PathBuf), CaDirError> {
         }
         fs::remove_dir_all(&hidden).map_err(|error| CaDirError::io("remove", &hidden, error))?;
     }
-}
-
-/// Creates an issuer if the current one expires so soon that it would shorten every certificate. Caddy's
-/// intermediate is valid for seven days.
-fn replace_short_issuer(
-    dir: &mut CaDir,
-    secrets: &Secrets,
-    at: UnixTime,
-    serial: &mut dyn FnMut() -> Serial,
-) -> Result<Option<ImportedCa>, CaDirError> {
-    let root = dir.root()?;
-    let soon = at.plus(LAYOUT.leaf_lifetime());
-    let Some((number, files)) = dir.issuers().pop() else { return Ok(None) };
-    let is_short = dir.first_in(&files.cert).is_some_and(|issuer| issuer.not_after < soon);
-    if !is_short || root.not_after < soon {
-        return Ok(None);
-    }
-    let own = Secrets { passphrase: secrets.passphrase.clone(), ca_key: None };
-    let made = dir.add_issuer(&dir.issuer_like(number, &root)?, &own, at, serial)?;
-    let key = key_state(secrets.passphrase.is_some());
-    Ok(Some(ImportedCa { certificate: made.certificate, file: made.files.cert, key, is_created: true }))
 }

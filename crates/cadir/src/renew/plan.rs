@@ -7,6 +7,7 @@ use certus_pki::diagnostic::in_shell;
 use certus_pki::renewal::overdue_at;
 use certus_pki::{Certificate, Diagnostic, Explain, Serial, UnixTime, error_code};
 
+use super::withdrawn::Withdrawn;
 use super::{Renewal, RenewalError, Renewed};
 use crate::authority::Signing;
 use crate::authority::certificate::is_due_for_replacement;
@@ -17,6 +18,7 @@ use crate::ledger::{Issued, Phase};
 use crate::signing_path::SigningPath;
 
 /// The certificates that the user wants renewed.
+#[derive(Clone)]
 pub enum Selection {
     /// All leaves, and the intermediate CAs of other tools that are due.
     All,
@@ -25,6 +27,9 @@ pub enum Selection {
     /// The certificates from [`CaDir::renewable_by_name`].
     Named(Vec<(Issued, CertStatus)>),
 }
+
+/// A filter on certificates.
+type IsMeant<'a> = &'a dyn Fn(&Issued) -> bool;
 
 /// The certificates to renew, and those that cannot be renewed.
 #[derive(Default)]
@@ -55,6 +60,8 @@ pub struct PlannedRenewal {
 pub enum SkipReason {
     /// A successor would not expire later, because it cannot outlive the CA.
     CaExpires,
+    /// Its issuer, which has this name, cannot sign, and no other CA is its successor.
+    NoIssuer(String),
     /// Its files do not allow a renewal.
     Files(RenewalError),
     /// The CA may not issue the successor, for example after a change of its name constraints.
@@ -94,29 +101,36 @@ impl CaReplacement {
 }
 
 impl CaDir {
-    /// Plans the renewal of `selection`. This does not need the CA's key.
+    /// Plans the renewal of the part of `selection` that `is_meant` gives to the CA with this `path`. This does not need
+    /// the CA's key.
     pub fn plan_renewals(
         &self,
         inventory: &Inventory,
         selection: Selection,
+        is_meant: IsMeant<'_>,
         changes: &Renewed,
         path: &SigningPath,
         now: UnixTime,
     ) -> RenewalPlan {
         let ca = path.first_to_end();
         let mut plan = RenewalPlan::default();
+        let withdrawn = Withdrawn::of(self, inventory);
+        let is_named = matches!(selection, Selection::Named(_));
         let selected = match selection {
             Selection::Named(mut named) => {
                 let mut seen = HashSet::new();
-                named.retain(|(issued, _)| seen.insert(issued.serial));
+                named.retain(|(issued, _)| {
+                    is_meant(issued) && seen.insert((issued.issuer, issued.serial, issued.file.clone()))
+                });
                 named
             }
-            Selection::All => plan.select(inventory, true, ca, now),
-            Selection::Due => plan.select(inventory, false, ca, now),
+            Selection::All => plan.select(inventory, is_meant, true, ca, now),
+            Selection::Due => plan.select(inventory, is_meant, false, ca, now),
         };
         plan.is_limited_by_ca = !plan.skipped.is_empty() || ca.not_after < now;
         for (old, status) in selected {
-            match self.renewal(inventory, &old, changes) {
+            let renewal = self.renewal(inventory, &old, changes);
+            match renewal.and_then(|renewal| withdrawn.check(&old, &renewal, is_named).map(|()| renewal)) {
                 Ok(renewal) => match path.check_names(&renewal.leaf.names) {
                     Ok(()) => plan.renewals.push(PlannedRenewal { old, status, renewal }),
                     Err(error) => plan.skipped.push((old, SkipReason::Refused(error))),
@@ -173,13 +187,14 @@ impl RenewalPlan {
     fn select(
         &mut self,
         inventory: &Inventory,
+        is_meant: IsMeant<'_>,
         is_all: bool,
         ca: &Certificate,
         now: UnixTime,
     ) -> Vec<(Issued, CertStatus)> {
         self.long_expired = inventory.long_expired(now).cloned().collect();
         let mut selected = Vec::new();
-        for (issued, status) in inventory.renewable(now) {
+        for (issued, status) in inventory.renewable(now).into_iter().filter(|(issued, _)| is_meant(issued)) {
             let is_due = Inventory::is_due(issued, status, now);
             let is_urgent = is_due || issued.not_after == ca.not_after && is_due_for_replacement(ca, now);
             let gains_nothing = issued.not_after >= ca.not_after && !status.is_dependent();
@@ -193,6 +208,13 @@ impl RenewalPlan {
             }
         }
         selected
+    }
+
+    /// Skips all renewals, because the issuer with this name cannot sign.
+    pub fn skip_without_issuer(&mut self, issuer: &str) {
+        let skipped =
+            self.renewals.drain(..).map(|planned| (planned.old, SkipReason::NoIssuer(issuer.to_owned())));
+        self.skipped.extend(skipped);
     }
 
     /// Skips the renewals that `signing` may not issue.

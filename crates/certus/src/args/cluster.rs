@@ -166,7 +166,9 @@ Examples:
   certus cluster crl --output /etc/nginx/certus.crl --force
       nginx: ssl_crl /etc/nginx/certus.crl;
   certus cluster crl | openssl crl -noout -text
-      the first list"
+      the first list
+  certus cluster crl --add root.crl
+      publishes a new list of an adopted CA whose key is not in the cluster"
 )]
 pub(crate) struct ClusterCrl {
     /// Write to this file instead of standard output
@@ -175,6 +177,9 @@ pub(crate) struct ClusterCrl {
     /// Replace an existing file
     #[arg(long)]
     pub(crate) force: bool,
+    /// Publish the lists in this file for adopted CAs whose keys the cluster lacks, and revoke what they name
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["output", "force"])]
+    pub(crate) add: Option<PathBuf>,
 }
 
 /// `certus cluster operators create`.
@@ -259,7 +264,7 @@ pub(crate) struct Init {
     /// Replace this user's identity for another cluster
     #[arg(long)]
     pub(crate) force: bool,
-    /// Adopt a CA in files: its certificates stay good, and its clients accept the cluster's nodes
+    /// Adopt a CA in files: its certificates stay good, its clients accept the cluster's nodes, and the cluster signs its revocation lists
     #[arg(long, value_name = "DIR|FILE")]
     pub(crate) from_ca: Option<PathBuf>,
     /// With --from-ca: key of that CA, if it is not in the CA directory
@@ -268,6 +273,9 @@ pub(crate) struct Init {
     /// With --from-ca: file with the passphrase of that key; `-` reads standard input
     #[arg(long, value_name = "FILE|-", requires = "from_ca")]
     pub(crate) ca_passphrase_file: Option<PathBuf>,
+    /// With --from-ca: keep that CA's keys out of the cluster, which then cannot add to its revocation lists
+    #[arg(long, requires = "from_ca")]
+    pub(crate) without_ca_keys: bool,
     /// Address of the managers for programs that check certificates, which all certificates contain
     #[arg(long, value_name = "http://HOST")]
     pub(crate) url: Option<PublicUrl>,

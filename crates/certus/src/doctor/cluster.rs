@@ -19,7 +19,8 @@ const BEHIND_ENTRIES: u64 = 1_000;
 /// Findings of one kind that are shown.
 pub(super) const NAMED_MAX: usize = 20;
 /// The alarms of the check `renewals`. Without a webhook that works, nobody may learn of the others.
-const RENEWALS: [Kind; 21] = [
+const RENEWALS: [Kind; 22] = [
+    Kind::AdoptedListDue,
     Kind::StolenRoot,
     Kind::FormerRoot,
     Kind::FormerManager,

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use aws_lc_rs::rand::{SecureRandom, SystemRandom};
-use certus_cadir::{Access, CaDir, CaDirError, Inventory, Issued, NewLeaf, Secrets, Signing};
+use certus_cadir::{Access, CaDir, CaDirError, Inventory, Issued, NewLeaf, Origin, Secrets, Signing};
 use certus_pki::key::Passphrase;
 use certus_pki::{AltName, Diagnostic, Explain, Names, Serial, UnixTime, error_code};
 
@@ -39,8 +39,12 @@ fn has_ca(dir: &Path) -> bool {
     ["ca.crt", "ca-cert.pem"].iter().any(|name| dir.join(name).exists())
 }
 
-fn open_at(path: &Path, access: Access) -> Result<CaDir, CaDirError> {
-    if path.is_file() { CaDir::open_by_file(path, access) } else { CaDir::open(path, access) }
+fn open_at(path: &Path, ca_args: &CaSelection, access: Access) -> Result<CaDir, CaDirError> {
+    let mut dir = if path.is_file() { CaDir::open_by_file(path, access) } else { CaDir::open(path, access) }?;
+    // The certificate may be a link or a copy, as OpenVPN has one.
+    let root = dir.file(&dir.root_files().cert);
+    ca_args.ca_key.iter().chain([&root]).for_each(|file| dir.search_around(file));
+    Ok(dir)
 }
 
 /// Opens the CA directory, and the CA in it that signs.
@@ -63,19 +67,31 @@ pub(crate) fn open_to_sign_with(
 ) -> Result<(CaDir, Signing), Diagnostic> {
     let ca_location = ca_path(ca_args, output);
     let (dir, signing) = with_secrets(context, ca_args, |secrets| {
-        let dir = open_at(&ca_location, access)?;
-        // If the file of an issuer is given, that issuer signs, even if it is not the newest.
-        let is_root = ca_location.file_name() == Some(dir.root_files().cert.as_ref());
-        let signing = if ca_location.is_file() && !is_root {
-            let key = secrets.ca_key.clone().unwrap_or_else(|| certus_cadir::key_beside(&ca_location));
-            Signing::of_files(&ca_location, &key, secrets)?
-        } else {
-            dir.signing(secrets, now)?
-        };
+        let dir = open_at(&ca_location, ca_args, access)?;
+        let signing = signing_at(&dir, &ca_location, secrets, now)?;
         Ok((dir, signing))
     })?;
     note_open_keys(context, &dir, ca_args);
     Ok((dir, signing))
+}
+
+/// Returns true if `--ca` names the file of an issuer. That issuer signs, even if it is not the newest.
+pub(crate) fn names_issuer(dir: &CaDir, ca_location: &Path) -> bool {
+    ca_location.is_file() && ca_location.file_name() != Some(dir.root_files().cert.as_ref())
+}
+
+/// Opens the CA that signs if the user names `ca_location`.
+pub(crate) fn signing_at(
+    dir: &CaDir,
+    ca_location: &Path,
+    secrets: &Secrets,
+    now: UnixTime,
+) -> Result<Signing, CaDirError> {
+    if !names_issuer(dir, ca_location) {
+        return dir.signing(secrets, now);
+    }
+    let key = secrets.ca_key.clone().unwrap_or_else(|| certus_cadir::key_beside(ca_location));
+    Signing::of_files(ca_location, &key, secrets)
 }
 
 /// Notes which keys of the CA others can read. They are accepted because they are encrypted.
@@ -93,6 +109,28 @@ pub(crate) fn note_open_keys(context: &Context, dir: &CaDir, ca_args: &CaSelecti
 pub(crate) fn note_unrecorded(context: &Context, inventory: &Inventory) {
     if let Err(error) = inventory.check_complete() {
         context.terminal.warning(&error.explain());
+    }
+}
+
+/// Notes the CAs that were imported without their revocations.
+pub(crate) fn note_unknown_revocations(context: &Context, dir: &CaDir) -> Result<(), Diagnostic> {
+    for Origin { subject, gap, .. } in dir.origins().map_err(|error| error.explain())? {
+        if let Some(gap) = gap {
+            context.terminal.note(&format!("{subject} was imported with unknown revocations: {}", gap.why));
+        }
+    }
+    Ok(())
+}
+
+/// Notes the valid certificates that a revocation of `certs` ends too.
+pub(crate) fn note_shared_serials(context: &Context, inventory: &Inventory, certs: &[Issued], now: UnixTime) {
+    let names: Vec<&str> =
+        inventory.sharing_serial(certs, now).iter().map(|cert| cert.name.as_str()).collect();
+    if !names.is_empty() {
+        context.terminal.note(&format!(
+            "the revocation also ends the certificates with the same serial number: {}",
+            names.join(", ")
+        ));
     }
 }
 
@@ -187,7 +225,7 @@ pub(crate) fn open(
     output: Option<&Path>,
     access: Access,
 ) -> Result<CaDir, Diagnostic> {
-    open_at(&ca_path(ca_args, output), access).map_err(|error| error.explain())
+    open_at(&ca_path(ca_args, output), ca_args, access).map_err(|error| error.explain())
 }
 
 /// If no CA was found, names the command that does the same in a cluster.

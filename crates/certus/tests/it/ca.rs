@@ -4,7 +4,7 @@ mod aliases;
 mod crash;
 mod crl;
 mod existing_files;
-mod import;
+pub(crate) mod import;
 mod input_checks;
 mod intermediates;
 mod life_cycle;

@@ -7,6 +7,7 @@ mod issuance;
 mod openssl_recipes;
 mod other_tools;
 mod outputs;
+mod person;
 mod renewal;
 mod servers;
 mod verify;

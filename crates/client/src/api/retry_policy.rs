@@ -65,6 +65,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/SetTerms", Repeat::Freely),
     ("/certus.v1.Cluster/SetGrant", Repeat::Freely),
     ("/certus.v1.Cluster/RevocationLists", Repeat::Freely),
+    ("/certus.v1.Cluster/AddRevocationLists", Repeat::Freely),
     // As with `CreateToken`, the first one is useless.
     ("/certus.v1.Cluster/CreateServiceToken", Repeat::Freely),
     ("/certus.v1.Cluster/ListAccounts", Repeat::Freely),

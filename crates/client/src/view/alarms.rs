@@ -358,6 +358,14 @@ impl Found<'_> {
             "renew these services and restart these pods, or break them: certus cluster root rotate --finish --force",
         );
         add(
+            Kind::AdoptedListDue,
+            outstanding.adopted_lists_due.as_ref(),
+            error_code::LIST_MISSING,
+            "CA",
+            "the list of an adopted CA is missing, lacks a revocation, or expires soon",
+            "let that CA sign a new list, then run `certus cluster crl --add FILE`",
+        );
+        add(
             Kind::ListsAwaited,
             outstanding.lists_awaited.as_ref(),
             error_code::DELIVERY,

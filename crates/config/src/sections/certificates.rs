@@ -71,6 +71,7 @@ impl Reader<'_> {
             return Err(why.hint("also: [pkcs12, truststore]"));
         }
         spec.has_crl = self.flag("crl", raw.crl.as_ref(), spec.has_crl)?;
+        spec.trusts_adopted = self.flag("adopted_ca", raw.adopted_ca.as_ref(), spec.trusts_adopted)?;
         spec.then = text(&raw.then)?;
         spec.then_timeout =
             self.optional("then_timeout", raw.then_timeout.as_ref())?.unwrap_or(spec.then_timeout);
@@ -165,6 +166,7 @@ pub(crate) fn shown(spec: &ProgramSpec) -> Doc {
         also: Some(Doc::texts(spec.also.iter().map(|format| word_for(&PROGRAM_FORMATS, format)))),
         password_file: spec.password_file.as_ref().map(|file| Doc::text(file.display())),
         crl: Some(Doc::Flag(spec.has_crl)),
+        adopted_ca: Some(Doc::Flag(spec.trusts_adopted)),
         then: spec.then.as_ref().map(Doc::text),
         then_timeout: Some(Doc::text(spec.then_timeout)),
         check: spec.check.as_ref().map(|spec| check(spec).into()),

@@ -126,6 +126,7 @@ fn place(kind: Kind) -> (&'static str, &'static str) {
         | Kind::TrustUnsaved
         | Kind::CertificateUnsaved
         | Kind::ListsAwaited
+        | Kind::AdoptedListDue
         | Kind::Unrecorded => ("Nodes", "/nodes"),
         Kind::ProgramFails | Kind::ServicesOverdue | Kind::DueByHand => {
             ("Certificates", "/certs?kind=services")

@@ -3,6 +3,8 @@
 //!
 //! Paths, owners and commands come from the plan only. It calls no manager, and writes nothing where the worker stages.
 
+mod trust;
+
 use std::fs::{File, TryLockError};
 use std::io::Read;
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -13,11 +15,12 @@ use std::time::Duration;
 use certus_os::files::directory::{Access, Directory};
 use certus_os::files::replace::SECRET_MODE;
 use certus_os::files::{FileError, data_file, names};
-use certus_pki::{Certificate, Crl, Diagnostic, Explain, Lifetime, error_code};
+use certus_pki::{Diagnostic, Explain, Lifetime, error_code};
 use tokio::time::{Instant, sleep};
 
+use self::trust::{Lists, Trust};
 use super::job::Job;
-use super::outcome::{Files, Leaf, Outcome, digest, name_of};
+use super::outcome::{Files, Leaf, Outcome, name_of};
 use super::reload::Reloads;
 use super::staging::{Source, Staged};
 use super::writes::{Permit, Write, Writes, interrupted};
@@ -52,21 +55,6 @@ struct Locked {
     access: Access,
     is_worker: bool,
     _lock: File,
-}
-
-/// The staged roots and CRLs.
-struct Trust {
-    roots: Result<Option<Vec<Certificate>>, Diagnostic>,
-    lists: Result<Option<Lists>, Diagnostic>,
-}
-
-/// The staged CRLs.
-struct Lists {
-    /// Encoded anew.
-    pem: String,
-    key_ids: Vec<Vec<u8>>,
-    /// The digest of their entries.
-    revoked: String,
 }
 
 impl Delivery {
@@ -207,8 +195,7 @@ impl Locked {
 
     /// Reads the roots and CRLs, and returns the write of each entry.
     fn writes(self: &Arc<Self>, plan: Plan, has_publish: bool) -> Vec<Write> {
-        let lists = self.staged.lists().map(|crls| crls.map(Lists::of));
-        let trust = Arc::new(Trust { roots: self.staged.roots(), lists });
+        let trust = Arc::new(Trust::read(&self.staged));
         let mut writes = Vec::new();
         for spec in plan.certificates {
             let (locked, trust, name) = (self.clone(), trust.clone(), spec.name());
@@ -251,8 +238,12 @@ impl Locked {
         }
         let Some(roots) = trust.roots.as_ref().map_err(Clone::clone)? else { return Ok(None) };
         let lists = if spec.has_crl { trust.lists.as_ref().map_err(Clone::clone)?.as_ref() } else { None };
-        let material =
-            Material { certified: &certified, roots, lists: lists.map(|lists| lists.pem.as_str()) };
+        let all_roots = [roots.clone(), trust.adopted_for(spec)?].concat();
+        let material = Material {
+            certified: &certified,
+            roots: &all_roots,
+            lists: lists.map(|lists| lists.pem.as_str()),
+        };
         writing::entry(spec, &material, self.is_worker, permit, files)?;
         files.source = Some(source);
         let key_type = certified.leaf.public_key.key_type();
@@ -262,18 +253,6 @@ impl Locked {
             roots: Some(roots.iter().map(|root| root.key_hash().to_string()).collect()),
             ..job(spec.then.clone(), spec.then_timeout, lists)
         }))
-    }
-}
-
-impl Lists {
-    fn of(crls: Vec<Crl>) -> Lists {
-        let serials: String =
-            crls.iter().flat_map(Crl::entries).map(|entry| entry.serial.to_string()).collect();
-        Lists {
-            pem: crls.iter().map(Crl::to_pem).collect(),
-            revoked: digest(&[&serials]),
-            key_ids: crls.into_iter().filter_map(|crl| crl.authority_key_id).collect(),
-        }
     }
 }
 
@@ -293,7 +272,8 @@ fn write_trust(
 ) -> Result<Job, Diagnostic> {
     let (Ok(Some(roots)), Ok(lists)) = (&trust.roots, &trust.lists) else { return Err(fault) };
     let lists = lists.as_ref().filter(|_| spec.has_crl);
-    if !writing::only_trust(spec, roots, lists.map(|lists| lists.pem.as_str()), files) {
+    let roots = [roots.clone(), trust.adopted_for(spec).unwrap_or_default()].concat();
+    if !writing::only_trust(spec, &roots, lists.map(|lists| lists.pem.as_str()), files) {
         return Err(fault);
     }
     Ok(Job { fault: Some(fault), ..job(spec.then.clone(), spec.then_timeout, lists) })

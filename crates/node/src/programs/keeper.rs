@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use certus_os::files::directory::Directory;
 use certus_pki::backoff::Backoff;
-use certus_pki::{Certificate, Crl, Diagnostic, error_code};
+use certus_pki::{Certificate, Crl, Diagnostic, error_code, pem};
 use certus_runtime::clock::jitter;
 use certus_runtime::metrics::{Metrics, SideTask};
 use certus_runtime::ownership::Ownership;
@@ -67,6 +67,8 @@ struct Session<'a> {
     /// The plan of a worker that delivers.
     plan: watch::Sender<Plan>,
     roots: Vec<Certificate>,
+    /// The roots of an adopted CA, as PEM.
+    adopted: String,
     /// The key identifiers of the roots that are not staged yet.
     new_roots: Vec<Vec<u8>>,
     /// The number of distrusted issuers. It grows with a compromise.
@@ -124,6 +126,7 @@ impl Keeper {
             attempts,
             plan: watch::Sender::new(self.programs.plan.clone()),
             roots: self.roots(),
+            adopted: self.adopted(),
             new_roots: Vec::new(),
             distrusted: self.distrusted(),
             lists: None,
@@ -162,6 +165,16 @@ impl Keeper {
     fn roots(&self) -> Vec<Certificate> {
         let current = self.credentials.current();
         current.bundle().roots().iter().filter_map(|root| Certificate::from_der(root.der()).ok()).collect()
+    }
+
+    fn adopted(&self) -> String {
+        self.credentials
+            .current()
+            .bundle()
+            .adopted()
+            .iter()
+            .map(|root| pem::encode(pem::CERTIFICATE, root.der()))
+            .collect()
     }
 
     fn distrusted(&self) -> usize {
@@ -259,6 +272,11 @@ impl Session<'_> {
         let roots = self.keeper.roots();
         let distrusted = self.keeper.distrusted();
         let is_compromise = distrusted > std::mem::replace(&mut self.distrusted, distrusted);
+        let adopted = self.keeper.adopted();
+        if adopted != self.adopted {
+            self.adopted = adopted;
+            self.note_change(Urgency::Revocation);
+        }
         if roots != self.roots {
             let added = roots.iter().filter(|root| !self.roots.contains(root));
             self.new_roots.extend(added.filter_map(|root| root.subject_key_id.clone()));
@@ -334,6 +352,7 @@ impl Session<'_> {
         let changes = Changes {
             entries,
             roots: self.roots.iter().map(Certificate::to_pem).collect(),
+            adopted: self.adopted.clone(),
             lists: has_new_lists.then(|| self.crls.clone()),
         };
         self.staging_fault = self.keeper.write(move |dir| staging::stage(dir, &changes)).await.err();

@@ -18,6 +18,7 @@ use crate::member::dependents::Certified;
 /// The file whose change starts `certus deliver`. `certus-deliver.path` names it.
 const REQUEST: &str = "request";
 const ROOTS: &str = "roots.pem";
+const ADOPTED: &str = "adopted.pem";
 const LISTS: &str = "lists.pem";
 /// The prefix of the files with a key and its chain.
 const ENTRY_PREFIX: &str = "entry-";
@@ -64,6 +65,8 @@ pub(super) struct Changes {
     /// The files of all entries.
     pub(super) entries: Vec<(String, Option<Arc<Certified>>)>,
     pub(super) roots: String,
+    /// The roots of an adopted CA.
+    pub(super) adopted: String,
     pub(super) lists: Option<Arc<[Crl]>>,
 }
 
@@ -87,6 +90,9 @@ pub(super) fn stage(dir: &Path, changes: &Changes) -> Result<(), Diagnostic> {
     modes::make_own_dir(dir).map_err(|error| error.explain())?;
     // A delivery may run meanwhile. It must not find a certificate before its root.
     write(ROOTS, &changes.roots)?;
+    if !changes.adopted.is_empty() || dir.join(ADOPTED).exists() {
+        write(ADOPTED, &changes.adopted)?;
+    }
     if let Some(lists) = &changes.lists {
         write(LISTS, &lists.iter().map(Crl::to_pem).collect::<String>())?;
     }
@@ -158,6 +164,16 @@ impl Staged {
             let roots = certificates(&pem::decode(text).ok()?)?;
             (!roots.is_empty() && roots.iter().all(|root| root.is_ca)).then_some(roots)
         })
+    }
+
+    pub(super) fn adopted(&self) -> Result<Vec<Certificate>, Diagnostic> {
+        let roots = self.parse(ADOPTED, CERTIFICATES_BYTES_MAX, |text| match text {
+            "" => Some(Vec::new()),
+            text => {
+                certificates(&pem::decode(text).ok()?).filter(|roots| roots.iter().all(|root| root.is_ca))
+            }
+        });
+        roots.map(Option::unwrap_or_default)
     }
 
     pub(super) fn lists(&self) -> Result<Option<Vec<Crl>>, Diagnostic> {

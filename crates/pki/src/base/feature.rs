@@ -54,6 +54,10 @@ pub enum Feature {
     Withdrawals,
     /// Nodes keep a sealed journal of withdrawals, and receipts of their certificates. A restore waits for an approval.
     Journal,
+    /// Managers publish the CRLs of an adopted CA, and keep the keys that sign them.
+    AdoptedLists,
+    /// A certificate that an operator requests can have e-mail addresses.
+    EmailNames,
 }
 
 impl Feature {
@@ -79,6 +83,8 @@ impl Feature {
         Feature::GrantedNames,
         Feature::Withdrawals,
         Feature::Journal,
+        Feature::AdoptedLists,
+        Feature::EmailNames,
     ];
 
     /// Returns the name.
@@ -104,6 +110,8 @@ impl Feature {
             Feature::GrantedNames => "granted-names",
             Feature::Withdrawals => "withdrawals",
             Feature::Journal => "journal",
+            Feature::AdoptedLists => "adopted-lists",
+            Feature::EmailNames => "email-names",
         }
     }
 }

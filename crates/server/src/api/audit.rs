@@ -153,6 +153,10 @@ fn describe(event: &Event) -> (&'static str, Vec<(&'static str, String)>) {
         Event::CaAdopted { root, certs } => {
             ("ca_adopted", vec![("root", root.to_string()), ("certificates", certs.to_string())])
         }
+        Event::AdoptedListPublished { ca, has_key } => {
+            let key = if *has_key { "in the cluster" } else { "elsewhere" };
+            ("adopted_list_published", vec![("ca", ca.to_string()), ("key", key.to_owned())])
+        }
         Event::AdoptedCaDistrusted { root } => {
             ("adopted_ca_distrusted", root.iter().map(|root| ("root", root.to_string())).collect())
         }

@@ -68,6 +68,7 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/SetGrant", Requirement::Grant(Grant::Admin)),
     // CRLs are public. Nodes write them into files for external clients.
     ("/certus.v1.Cluster/RevocationLists", Requirement::Member),
+    ("/certus.v1.Cluster/AddRevocationLists", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Cluster/CreateServiceToken", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Cluster/ListAccounts", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/DeactivateAccount", Requirement::Grant(Grant::Operate)),

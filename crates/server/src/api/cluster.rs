@@ -1,5 +1,6 @@
 //! The `Cluster` service: status, tokens, nodes, certificates and managers.
 
+mod adopted_lists;
 pub(super) mod blocks;
 mod events;
 mod outlook;
@@ -232,6 +233,13 @@ impl v1::cluster_server::Cluster for Cluster {
         let answer = self.context.revocation_lists.answer(request.get_ref(), is_manager);
         let answer = super::unless_stopping(&self.context, answer).await?;
         answer.map(Response::new).map_err(|error| refuse(&error))
+    }
+
+    async fn add_revocation_lists(
+        &self,
+        request: Request<v1::AddRevocationListsRequest>,
+    ) -> Answer<v1::AddRevocationListsReply> {
+        self.add_adopted_lists(&request.get_ref().lists, caller_of(&request)?).await.map(Response::new)
     }
 
     async fn enforcement(&self, request: Request<v1::EnforcementRequest>) -> Answer<v1::EnforcementReply> {

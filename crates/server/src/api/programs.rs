@@ -14,6 +14,9 @@ use crate::issuing::issuance::IssueError;
 use crate::state::features::use_feature;
 use crate::state::replicated_state::StateError;
 
+/// The prefix of an e-mail address among the names of a request.
+const EMAIL: &str = "email:";
+
 /// Issues a certificate to the worker `node`, which has authenticated as `peer`.
 pub(super) async fn certify(
     context: &ManagerContext,
@@ -61,12 +64,17 @@ pub(super) async fn sign(
         [] => Subject::empty(),
         der => Subject::from_der(der).map_err(|error| error.explain())?,
     };
-    let holder = ServiceHolder::Manual { operator, subject: subject.der().to_vec() };
+    let (emails, names): (Vec<String>, _) =
+        request.names.iter().cloned().partition(|name| name.starts_with(EMAIL));
+    let emails: Vec<String> = emails.iter().map(|email| email[EMAIL.len()..].to_owned()).collect();
     use_features(context).await?;
+    if !emails.is_empty() {
+        use_feature(&context.managers, Feature::EmailNames).await.map_err(|error| error.explain())?;
+    }
+    let holder = ServiceHolder::Manual { operator, subject: subject.der().to_vec(), emails };
     let now = context.state.now();
     let not_after = end(now, request.lifetime_secs);
-    let request =
-        service_request(holder, profile(&request.profile)?, &request.csr, &request.names, not_after)?;
+    let request = service_request(holder, profile(&request.profile)?, &request.csr, &names, not_after)?;
     let chain = issue(context, now, request).await.map_err(|error| error.explain())?;
     Ok(v1::Certified { chain })
 }

@@ -33,7 +33,14 @@ impl Named {
         match self {
             Named::Node(node) => format!("{}/{}", node.identity.role, node.identity.id),
             Named::Cert(cert) => format!("{}, a certificate of {}", cert.cert.serial, cert.node.id),
-            Named::Adopted(cert) => format!("{}, a certificate of the adopted CA", cert.cert.serial),
+            Named::Adopted(cert) => {
+                let certus_pki::CertId { issuer, serial } = cert.cert;
+                format!(
+                    "{serial}, the certificate of `{}` from the adopted CA with the key {}",
+                    cert.name,
+                    issuer.short()
+                )
+            }
             Named::Service(cert) => format!("{}, a certificate of a service", cert.cert.serial),
         }
     }
@@ -113,8 +120,7 @@ pub(crate) fn same_name(view: &dyn View, name: &str, now: UnixTime) -> Result<Sa
     let mut services = certus_ca::service_certs_called(view, name, now)?;
     services.sort_by_key(|cert| (cert.replaced_by.is_some(), std::cmp::Reverse(cert.issued_at)));
     let mut adopted = certus_ca::find_adopted_certs(view, name, usize::MAX)?;
-    let has_name = |cert: &AdoptedCert| cert.name == name || cert.names.contains(&format!("dns:{name}"));
-    adopted.retain(|cert| has_name(cert) && cert.revoked.is_none() && now <= cert.not_after);
+    adopted.retain(|cert| cert.has_name(name) && cert.revoked.is_none() && now <= cert.not_after);
     Ok(SameName { services, adopted })
 }
 
@@ -147,7 +153,7 @@ pub(crate) fn find(view: &dyn View, name: &str) -> Result<Result<Named, Diagnost
     if found.len() > 1 {
         let several =
             Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, format!("`{shown}` has several matches"))
-                .hint("use ROLE/ID, a whole serial, or service/NAME for all certificates with that name");
+                .hint("use ROLE/ID, a whole serial, the certificate's file, or service/NAME for all certificates with that name");
         return Ok(Err(found.iter().fold(several, |several, one| several.fact("match", one.describe()))));
     }
     Ok(found.pop().ok_or_else(|| {

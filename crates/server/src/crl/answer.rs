@@ -30,9 +30,10 @@ pub(super) fn signer_of(ca: &ListingCa) -> String {
 }
 
 impl RevocationLists {
-    /// Returns the CRLs of the CAs in the catalogue.
-    pub(crate) fn served(&self, catalogue: &Catalogue) -> Vec<Arc<SignedList>> {
-        catalogue.cas.iter().filter_map(|ca| self.store.list(&ca.key_hash)).collect()
+    /// Returns the CRLs of the CAs in the catalogue. Only managers get those that are withheld.
+    pub(crate) fn served(&self, catalogue: &Catalogue, is_manager: bool) -> Vec<Arc<SignedList>> {
+        let cas = catalogue.cas.iter().filter(|ca| is_manager || !self.is_withheld(catalogue, ca));
+        cas.filter_map(|ca| self.store.list(&ca.key_hash)).collect()
     }
 
     /// Returns the CAs that can still sign, and whose CRL is missing, lacks a revocation, or ends before a certificate.
@@ -134,17 +135,21 @@ impl RevocationLists {
             let mut changes = self.changes.subscribe();
             // Managers of earlier versions discard the CRL of a former root, and would request it in a busy
             // loop.
-            let ends_wait = |ca: &ListingCa| {
-                let is_former_root = ca.is_frozen && ca.is_root;
-                !is_former_root && self.store.list(&ca.key_hash).is_some_and(|list| is_newer(&list))
+            let ends_wait = |catalogue: &Catalogue, ca: &ListingCa| {
+                let is_former_root = ca.is_frozen && ca.is_root && ca.adopted_after.is_none();
+                !is_former_root
+                    && (is_manager || !self.is_withheld(catalogue, ca))
+                    && self.store.list(&ca.key_hash).is_some_and(|list| is_newer(&list))
             };
-            let has_newer_list =
-                || self.last_catalogue().is_ok_and(|catalogue| catalogue.cas.iter().any(ends_wait));
+            let has_newer_list = || {
+                self.last_catalogue()
+                    .is_ok_and(|catalogue| catalogue.cas.iter().any(|ca| ends_wait(&catalogue, ca)))
+            };
             let newer_list = async { while !has_newer_list() && changes.changed().await.is_ok() {} };
             let _ = tokio::time::timeout(wait, newer_list).await;
         }
         let catalogue = self.catalogue()?;
-        let lists = self.served(&catalogue).into_iter().filter(is_newer);
+        let lists = self.served(&catalogue, is_manager).into_iter().filter(is_newer);
         let incomplete = self.awaited(&catalogue).chain(self.outdated(&catalogue));
         let incomplete = incomplete.map(|ca| v1::IncompleteRevocationList {
             ca: ca.key_hash.as_bytes().to_vec(),

@@ -100,6 +100,7 @@ impl RevocationLists {
             |node: &SpiffeId| others.iter().any(|one| one.node == *node && away.contains(&one.member));
         for ca in catalogue.cas.iter().filter(|ca| certs.iter().any(|cert| cert.issuer == ca.key_hash)) {
             let names = match &ca.manager {
+                _ if ca.adopted_after.is_some() => continue,
                 _ if ca.is_frozen => &mut without.removed,
                 Some(manager) if is_away(manager) => &mut without.away,
                 _ => continue,

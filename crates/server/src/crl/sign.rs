@@ -1,4 +1,4 @@
-//! Signs the CRLs of this manager's issuers and, on the leader, those of the root.
+//! Signs the CRLs of this manager's issuers and, on the leader, those of the root and of adopted CAs.
 //!
 //! `certus_ca::plan_lists` decides their content. A manager without contact to a majority signs nothing,
 //! because a new `thisUpdate` would claim that it knows the latest revocations.
@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_ca::{ClusterState, IssuerPurpose, ListingCa};
+use certus_hsm::CaKey;
 use certus_pki::backoff::Backoff;
 use certus_pki::diagnostic::Explain;
 use certus_pki::{CertId, Crl, CrlPlan, Issuer, UnixTime};
@@ -16,6 +17,7 @@ use super::catalogue::Catalogue;
 use super::store::SignedList;
 use super::{RevocationLists, responder};
 use crate::issuing::error::MaintenanceError;
+use crate::keys::sealing::Purpose;
 use crate::keys::signing_root::SigningRoot;
 use crate::keys::{IssuingKey, KeysError};
 use crate::state::contact::Contact;
@@ -168,6 +170,15 @@ impl RevocationLists {
         }
         if !self.managers.state.replica.leads() {
             return Ok(None);
+        }
+        if ca.adopted_after.is_some() {
+            let record = self.managers.state.read(|view| certus_ca::adopted_issuer(view, &ca.key_hash));
+            let Some(record) = record.map_err(MaintenanceError::State)? else { return Ok(None) };
+            let key = cluster_key.open(Purpose::AdoptedKey, &cluster.name, &ca.key_hash, &record.key_sealed);
+            let key = key
+                .map_err(KeysError::Seal)
+                .and_then(|key| CaKey::from_document(&key).map_err(KeysError::Explained));
+            return Ok(Some(IssuingKey { issuer, key: key.map_err(MaintenanceError::Keys)?.into() }));
         }
         let read = self.managers.state.read(|view| {
             let rotation = certus_ca::root_rotation(view)?;

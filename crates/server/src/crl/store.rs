@@ -1,26 +1,20 @@
 //! The CRLs and OCSP responder certificates of all CAs, in memory and in `manager/lists`.
 //!
 //! The files are durable and part of backups, because nobody can sign those of a removed manager or a former
-//! root again. Their names are the hash of the CA's key and an extension; their content is DER.
+//! root again.
 
 use std::collections::HashMap;
 use std::fs;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use certus_os::files::replace::{Replacement, SECRET_MODE};
 use certus_pki::{Certificate, Crl, Sha256};
 use certus_raft::storage::blocking;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::keys::ManagerDir;
-
-const DIR: &str = "lists";
-const LONG: &str = "crl";
-const SHORT: &str = "short";
-const RESPONDER: &str = "ocsp";
+use crate::keys::list_files::{self, DIR, LONG, RESPONDER, SHORT};
 
 /// The CRLs and responder certificates, by the hash of the CA's key.
 pub(crate) struct ListStore {
@@ -46,11 +40,12 @@ pub(crate) struct SignedList {
 }
 
 impl SignedList {
-    /// Returns `None` if the long-lived CRL has no usable CRL number. Ignores a short-lived CRL that was not
+    /// Returns `None` if the long-lived CRL has no usable CRL number; if that of an adopted CA has none at all, its time counts. Ignores a short-lived CRL that was not
     /// signed with it.
     pub(super) fn new(ca: Sha256, long: Crl, short: Option<Crl>) -> Option<SignedList> {
         let number_of = |crl: &Crl| u64::from_str_radix(crl.number.as_deref()?, 16).ok();
-        let number = number_of(&long)?;
+        let number =
+            if long.number.is_none() { long.this_update.secs().unsigned_abs() } else { number_of(&long)? };
         let short = short.filter(|short| number_of(short) == number.checked_sub(1));
         Some(SignedList { ca, number, long, short, is_from_disk: false })
     }
@@ -97,7 +92,7 @@ impl ListStore {
     }
 
     /// Stores a CRL if it is newer than the stored one.
-    pub(super) fn put_list(&self, list: SignedList) {
+    pub(crate) fn put_list(&self, list: SignedList) {
         let _one_at_a_time = self.writing.lock();
         if self.list(&list.ca).is_some_and(|present| present.rank() >= list.rank()) {
             return;
@@ -132,22 +127,14 @@ impl ListStore {
         self.responders.lock().remove(ca);
         for extension in [RESPONDER, SHORT, LONG] {
             // Ignore errors: a leftover file is not served, because its CA is not in the catalogue.
-            let _ = fs::remove_file(self.path_of(ca, extension));
+            let _ = fs::remove_file(list_files::path_of(&self.path, ca, extension));
         }
     }
 
     fn write(&self, ca: &Sha256, extension: &str, der: &[u8]) {
-        let write = || -> io::Result<()> {
-            fs::create_dir_all(&self.path)?;
-            Replacement::by_only_writer(&self.path_of(ca, extension)).write(der, SECRET_MODE)
-        };
-        if let Err(error) = blocking(write) {
+        if let Err(error) = blocking(|| list_files::write(&self.path, ca, extension, der)) {
             // The CRL is still served from memory.
             tracing::warn!(%error, "a revocation list could not be stored");
         }
-    }
-
-    fn path_of(&self, ca: &Sha256, extension: &str) -> PathBuf {
-        self.path.join(format!("{ca}.{extension}"))
     }
 }

@@ -3,13 +3,14 @@
 //! Everything is written to `manager.unfinished`, which a rename turns into `manager`. An interrupted
 //! initialisation leaves no directory that looks like a manager's.
 
+mod adopt;
+
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use certus_ca::limits::ADOPTED_CERTS_AT_ONCE;
-use certus_ca::{AdoptCa, AdoptedCert, Command, Genesis, Refusal, Reply, Settings};
+use certus_ca::{Command, Genesis, Refusal, Reply, Settings};
 use certus_client::files::{KeyLock, NewCredentials, NodeDir};
 use certus_hsm::{CaKey, KeyPlace};
 use certus_os::files::FileError;
@@ -18,14 +19,14 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::issue::IssueError;
 use certus_pki::key::{KeyError, Passphrase};
 use certus_pki::{
-    Bundle, CaPlan, Certificate, ClusterName, Feature, Issuer, KeyType, LeafPlan, Lifetime, NodeId,
-    NodeSubject, PrivateKey, PublicUrl, Role, Sha256, Signer, SpiffeId, Subject, UnixTime, Validity,
-    error_code,
+    Bundle, CaPlan, ClusterName, Feature, Issuer, KeyType, LeafPlan, Lifetime, NodeId, NodeSubject,
+    PrivateKey, PublicUrl, Role, Sha256, Signer, SpiffeId, Subject, UnixTime, Validity, error_code,
 };
 use certus_raft::storage::{Storage, StorageError};
 use certus_raft::{InitializeReplicaError, OpenError, Replica};
 use certus_tls::Clock;
 
+pub use self::adopt::{AdoptedList, CaInFiles, CrossSign, ListSource};
 use crate::keys::sealing::SealingKey;
 use crate::keys::signing_key::SigningKey;
 use crate::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
@@ -67,20 +68,6 @@ pub struct InitOptions {
     /// Where the cluster publishes its revocation lists. All certificates but the root contain this address.
     pub url: Option<PublicUrl>,
 }
-
-/// A CA in files that a new cluster adopts.
-#[derive(Clone)]
-pub struct CaInFiles {
-    /// Its root.
-    pub root: Certificate,
-    /// The certificates that it issued.
-    pub certs: Vec<AdoptedCert>,
-    /// Signs the cluster's root with the key of this CA.
-    pub cross_sign: CrossSign,
-}
-
-/// Signs the name and key of another root; `None` if the CA's key is not there or may not do that.
-pub type CrossSign = Arc<dyn Fn(&Certificate) -> Result<Option<Certificate>, Diagnostic> + Send + Sync>;
 
 impl InitOptions {
     /// Creates the options with the lifetimes of `pki::defaults`, and P-256 keys.
@@ -214,6 +201,7 @@ async fn init_cluster_boxed<'a>(
         .and_then(|()| unfinished.write_listen(options.listen))
         .and_then(|()| options.advertise.iter().try_for_each(|address| unfinished.write_advertise(address)))
         .map_err(InitError::Keys)?;
+    options.adopt.iter().try_for_each(|ca| ca.write_final_lists(&unfinished))?;
     let bundle = new.commit(&unfinished.store(), clock, options).await?;
     let manager = NewCredentials { key: &new.manager.key, chain: &new.manager.chain, bundle: &bundle };
     let lock = new.cluster_key.passphrase(&options.cluster);
@@ -357,27 +345,6 @@ impl NewCluster {
         let feature = feature.name().to_owned();
         let by = self.manager.plan.identity.clone();
         state.propose(&Command::UseFeature { feature, members: Vec::new(), by }).await.map(drop)
-    }
-
-    /// Records the CA in files and the certificates that it issued.
-    async fn adopt(&self, state: &ReplicatedState, ca: &CaInFiles) -> Result<(), StateError> {
-        let by = self.operator.plan.identity.clone();
-        let cross = (ca.cross_sign)(self.root.certificate()).map_err(StateError::Explained)?;
-        let mut adopt = AdoptCa {
-            root_der: ca.root.der.clone(),
-            cross: cross.map(|cross| cross.der),
-            certs: Vec::new(),
-            by,
-        };
-        let mut left = ca.certs.chunks(ADOPTED_CERTS_AT_ONCE);
-        adopt.certs = left.next().unwrap_or_default().to_vec();
-        state.propose(&Command::AdoptCa(adopt.clone())).await?;
-        adopt.cross = None;
-        for certs in left {
-            adopt.certs = certs.to_vec();
-            state.propose(&Command::AdoptCa(adopt.clone())).await?;
-        }
-        Ok(())
     }
 }
 

@@ -157,8 +157,11 @@ impl ListGate {
 
     /// Returns the ids of the workers that one of `cas` waits for, at any manager.
     pub(crate) async fn awaited(&self, connected: &Connected, cas: &[ListingCa]) -> Vec<String> {
-        let needed: Vec<Vec<u8>> =
-            cas.iter().filter(|ca| !ca.is_frozen).map(|ca| ca.certificate.key_id()).collect();
+        let needed: Vec<Vec<u8>> = cas
+            .iter()
+            .filter(|ca| !ca.is_frozen && ca.adopted_after.is_none())
+            .map(|ca| ca.certificate.key_id())
+            .collect();
         let mut workers: BTreeSet<SpiffeId> = lacking(connected, &needed).cloned().collect();
         // A look may wait for a manager that hangs.
         if let Ok(all) = tokio::time::timeout(LOOK_MIN, self.waiting.lock()).await {

@@ -37,6 +37,8 @@ pub enum Purpose {
     Webhook,
     /// The withdrawals and receipts that nodes keep.
     Journal,
+    /// The key of an adopted CA, which is replicated.
+    AdoptedKey,
 }
 
 impl Purpose {
@@ -50,6 +52,7 @@ impl Purpose {
             Purpose::ServiceIssuerKey => "certus service issuer key",
             Purpose::Webhook => "certus webhook",
             Purpose::Journal => "certus journal",
+            Purpose::AdoptedKey => "certus adopted key",
         }
     }
 }

@@ -97,7 +97,7 @@ impl RevocationLists {
         let mut cached = self.all.lock();
         if cached.as_ref().is_none_or(|all| all.changes < changes) {
             let catalogue = self.last_catalogue().ok()?;
-            let lists = self.served(&catalogue);
+            let lists = self.served(&catalogue, false);
             let has_roots =
                 self.awaited(&catalogue).all(|ca| !ca.is_root || self.store.list(&ca.key_hash).is_some());
             let pem: String = lists.iter().map(|list| list.long.to_pem()).collect();

@@ -173,3 +173,26 @@ fn only_a_sound_root_with_its_own_signature_is_adopted() {
     let other = OldCa::new(None).adoption(&world, Vec::new());
     assert!(matches!(world.apply(&Command::AdoptCa(other)), Err(Refusal::AlreadyExists { .. })));
 }
+
+#[test]
+fn a_compromised_manager_ends_the_trust_only_if_it_had_the_key() {
+    for (key_sealed, compromised, is_trusted) in
+        [("", true, true), ("key", false, true), ("key", true, false)]
+    {
+        let mut world = World::initialised();
+        world.second_manager(2);
+        let adoption = OldCa::new(None).adoption(&world, Vec::new());
+        let issuer = crate::AdoptedIssuer {
+            der: adoption.root_der.clone(),
+            key_sealed: key_sealed.into(),
+            list_number: 0,
+        };
+        world.apply(&Command::AdoptCa(adoption)).unwrap();
+        world.apply(&Command::AdoptIssuer { issuer, by: operator() }).unwrap();
+        world
+            .apply(&Command::RemoveManager { node: crate::tests::manager("m2"), compromised, by: operator() })
+            .unwrap();
+        assert_eq!(adopted_ca(&world.store).unwrap().is_some(), is_trusted);
+        assert!(is_trusted || crate::adopted_issuers(&world.store).unwrap()[0].key_sealed.is_empty());
+    }
+}

@@ -5,10 +5,41 @@ use certus_pki::{CertId, Change, Delta, Epoch, Reason, Serial};
 use super::examples::{AT, digest};
 use super::rotation::{audit, checked};
 use crate::command::{AdoptCa, Command, Reply};
-use crate::record::{AdoptedCa, AdoptedCert, Event};
+use crate::record::{AdoptedCa, AdoptedCert, AdoptedIssuer, Event, ServiceCert, ServiceHolder};
 use crate::tests::operator;
 
 const GOLDEN: &str = include_str!("../../../tests/golden/adoption.hex");
+
+#[test]
+fn the_encodings_for_lists_and_email_names_have_not_changed() {
+    let issuer = AdoptedIssuer { der: b"ca".to_vec(), key_sealed: b"key".to_vec(), list_number: 7 };
+    let emails = vec!["ann@example.org".to_owned()];
+    let holder = ServiceHolder::Manual { operator: operator(), subject: b"subject".to_vec(), emails };
+    let cert = ServiceCert {
+        cert: CertId { issuer: digest(1), serial: Serial::from_random([2; 16]) },
+        holder,
+        names: Vec::new(),
+        der: b"der".to_vec(),
+        issued_at: AT,
+        not_after: AT,
+        key_hash: digest(3),
+        renew_by: AT,
+        renewal_requested_at: None,
+        replaced_by: None,
+        revoked: None,
+    };
+    let today = [
+        checked("adopt-issuer", &Command::AdoptIssuer { issuer: issuer.clone(), by: operator() }),
+        checked("adopted-issuer", &issuer),
+        checked("audit-list-published", &audit(Event::AdoptedListPublished { ca: digest(1), has_key: true })),
+        checked("cert-with-email", &cert),
+    ]
+    .concat();
+    assert!(
+        today == include_str!("../../../tests/golden/adopted_lists.hex"),
+        "adopted_lists.hex would now be:\n{today}"
+    );
+}
 
 #[test]
 fn the_encodings_have_not_changed() {

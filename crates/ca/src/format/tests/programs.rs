@@ -59,7 +59,8 @@ fn commands() -> Vec<(&'static str, Command)> {
     };
     let program = ServiceHolder::Program { node: worker("web-1"), entry: "/etc/nginx/tls".to_owned() };
     let of_workload = ServiceHolder::Workload { node: worker("web-1"), workload: workload() };
-    let manual = ServiceHolder::Manual { operator: operator(), subject: b"subject".to_vec() };
+    let manual =
+        ServiceHolder::Manual { operator: operator(), subject: b"subject".to_vec(), emails: Vec::new() };
     let allow = ServiceCommand::AllowWorkload { workload: workload(), nodes: nodes(), by: operator() };
     let forbid = ServiceCommand::ForbidWorkload { workload: workload(), nodes: nodes(), by: operator() };
     let create = CreateServiceToken {

@@ -1,15 +1,16 @@
-//! Names the files of imported certificates. Certificates with the same role and names are those of one holder, and share one.
+//! Names the files of imported certificates. Certificates with the same role, names and name of the issuer are those of one
+//! holder, and share one.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
 
-use certus_pki::{Sha256, UnixTime};
+use certus_pki::{Certificate, Sha256, UnixTime};
 
 use crate::dir::CaDir;
 use crate::inventory::Inventory;
+use crate::layout::IMPORTED;
 use crate::ledger::Issued;
 
-const DIR: &str = "imported/";
 /// The length limit of a file stem. With a number and an ending, the name fits into the 255 bytes of a file
 /// name.
 const STEM_CHARS_MAX: usize = 56;
@@ -17,6 +18,8 @@ const STEM_CHARS_MAX: usize = 56;
 /// The files below `imported`.
 pub(super) struct FileNames {
     dir: PathBuf,
+    /// The subject of each CA. It stays when the CA gets a new key.
+    issuers: HashMap<Sha256, String>,
     files: Vec<File>,
     /// The position in `files` for each holder.
     holders: HashMap<Sha256, usize>,
@@ -36,17 +39,20 @@ struct File {
 
 impl FileNames {
     /// Begins with the files of earlier imports.
-    pub(super) fn new(dir: &CaDir, known: &Inventory) -> FileNames {
+    pub(super) fn new<'a>(
+        dir: &CaDir,
+        known: &Inventory,
+        cas: impl Iterator<Item = &'a Certificate>,
+    ) -> FileNames {
+        let issuers = cas.map(|ca| (ca.key_hash(), ca.subject.clone())).collect();
         let (files, holders, added, stems) = Default::default();
-        let mut names = FileNames { dir: dir.path().to_owned(), files, holders, added, stems };
+        let mut names = FileNames { dir: dir.path().to_owned(), issuers, files, holders, added, stems };
         let mut seen = std::collections::HashSet::new();
         for issued in
-            known.leaves.iter().rev().filter(|one| one.file.starts_with(DIR) && seen.insert(&one.file))
+            known.leaves.iter().rev().filter(|one| one.file.starts_with(IMPORTED) && seen.insert(&one.file))
         {
-            names
-                .holders
-                .entry(holder(issued, known.revocation(issued).is_some()))
-                .or_insert(names.files.len());
+            let holder = names.holder(issued, known.revocation(issued).is_some());
+            names.holders.entry(holder).or_insert(names.files.len());
             names.files.push(File { name: issued.file.clone(), at: issued.at, certs: Vec::new() });
             names.stems.insert(issued.file.trim_end_matches(".crt").to_lowercase(), 1);
         }
@@ -56,7 +62,7 @@ impl FileNames {
     /// Adds a certificate. It takes the file of its holder, unless that has a newer one. A revoked certificate
     /// replaces no valid one.
     pub(super) fn add(&mut self, position: usize, issued: &Issued, is_revoked: bool) {
-        let holder = holder(issued, is_revoked);
+        let holder = self.holder(issued, is_revoked);
         let known = self.holders.get(&holder).copied().filter(|file| self.files[*file].at <= issued.at);
         let file = known.unwrap_or_else(|| {
             let name = self.free_name(&issued.name);
@@ -88,7 +94,7 @@ impl FileNames {
         let safe = |c: char| if c.is_alphanumeric() || matches!(c, '.' | '-' | '@') { c } else { '_' };
         let stem: String = name.replace('*', "_wildcard").chars().map(safe).take(STEM_CHARS_MAX).collect();
         let stem = stem.trim_start_matches(['.', '-']);
-        let first = format!("{DIR}{}", if stem.is_empty() { "unnamed" } else { stem });
+        let first = format!("{IMPORTED}{}", if stem.is_empty() { "unnamed" } else { stem });
         loop {
             let uses = self.stems.entry(first.to_lowercase()).or_default();
             *uses += 1;
@@ -100,10 +106,13 @@ impl FileNames {
             }
         }
     }
-}
 
-fn holder(issued: &Issued, is_revoked: bool) -> Sha256 {
-    let mut names: Vec<&String> = issued.names.iter().collect();
-    names.sort();
-    Sha256::of(format!("{:?}", (issued.role.as_str(), &issued.name, names, is_revoked)).as_bytes())
+    fn holder(&self, issued: &Issued, is_revoked: bool) -> Sha256 {
+        let mut names: Vec<&String> = issued.names.iter().collect();
+        names.sort();
+        let issuer = self.issuers.get(&issued.issuer);
+        Sha256::of(
+            format!("{:?}", (issuer, issued.role.as_str(), &issued.name, names, is_revoked)).as_bytes(),
+        )
+    }
 }

@@ -6,14 +6,17 @@ use clap::Args;
 
 /// `certus ca import`.
 #[derive(Args)]
-#[command(after_help = "The source is only read. A second import into the same directory adds what is new.
+#[command(
+    after_help = "The source is only read. A second import into the same directory adds what is new. The import stops
+if it finds no record of the revocations of one of the CAs.
 
 Examples:
   certus ca import easy-rsa/pki --output-dir pki --dry-run
   certus ca import \"$(mkcert -CAROOT)\" --output-dir pki --certs ~/projects
   certus ca import ~/.step --output-dir pki --passphrase-file password.txt --crl step.crl
   certus ca import https://vault.example.com:8200/pki --output-dir pki
-  certus cluster init --name prod --from-ca pki")]
+  certus cluster init --name prod --from-ca pki"
+)]
 pub(crate) struct CaImport {
     /// Directory or certificate of a CA of easy-rsa, openssl, cfssl, mkcert, step-ca or Caddy; or URL of Vault or OpenBao
     #[arg(value_name = "SOURCE")]
@@ -33,6 +36,9 @@ pub(crate) struct CaImport {
     /// Database of `openssl ca`, if it is not in the source; may be repeated
     #[arg(long, value_name = "FILE")]
     pub(crate) index: Vec<PathBuf>,
+    /// Import CAs whose revocations the source does not show; what they have revoked becomes valid again
+    #[arg(long)]
+    pub(crate) accept_unknown_revocations: bool,
     /// Root certificate, if the source has none or several
     #[arg(long, value_name = "FILE")]
     pub(crate) root: Option<PathBuf>,

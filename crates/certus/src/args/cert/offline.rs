@@ -32,7 +32,9 @@ Examples:
   certus cert issue --role client ann --ca certs --lifetime 12h -o /run/ann
   certus cert issue --role server web-1 --ca /etc/pki/ca.crt --ca-key /media/usb/ca.key -o .
   certus cert issue --cluster --role client ann --lifetime 365d
-      the cluster signs: ann.crt and ann.key, for the database user ann")]
+      the cluster signs: ann.crt and ann.key, for the database user ann
+  certus cert issue --role client ann --email ann@example.com --ca certs -o ann.p12
+      one file for a browser, a phone or OpenVPN; it asks for the file's passphrase")]
 pub(crate) struct Issue {
     /// Purpose of the certificate
     #[arg(long)]
@@ -58,9 +60,15 @@ pub(crate) struct Issue {
     /// Key type: p256, p384, ed25519, rsa2048, rsa3072, rsa4096 [default: that of the CA; p256 with --cluster]
     #[arg(long, value_name = "TYPE")]
     pub(crate) key_type: Option<KeyType>,
-    /// Directory for NAME.crt and NAME.key [default: in the CA directory; `.` with --cluster]
-    #[arg(short = 'o', long, value_name = "DIR")]
+    /// Directory for NAME.crt and NAME.key, or a PKCS#12 file that ends with .p12 or .pfx [default: in the CA directory; `.` with --cluster]
+    #[arg(short = 'o', long, visible_alias = "output", value_name = "DIR")]
     pub(crate) output_dir: Option<PathBuf>,
+    /// File with the passphrase of the PKCS#12 file; `-` reads standard input [default: ask]
+    #[arg(long, value_name = "FILE|-", requires = "output_dir")]
+    pub(crate) p12_passphrase_file: Option<PathBuf>,
+    /// Encrypt the PKCS#12 file weakly, for older versions of macOS, iOS, Android and Windows
+    #[arg(long, requires = "output_dir")]
+    pub(crate) legacy: bool,
     /// URL of the CRL to put into the certificate, http://…
     #[arg(long, value_name = "URL", value_parser = crl_url)]
     pub(crate) crl_url: Vec<String>,

@@ -15,7 +15,8 @@ rotate`.
 The new certificate has the subject, names, role, extensions, lifetime and key type of the old one.
 Its files are replaced and keep their owner and mode. The key is new, unless it is encrypted or not
 beside the certificate: then the same key is signed again. The old certificate stays valid until it
-expires, unless --revoke is given.
+expires, unless --revoke is given. If several intermediates are in use, each renews its own
+certificates; --ca FILE names another one.
 
 Exits with 0 if everything was renewed or nothing was due, with 3 if a renewal failed. With --due it
 also exits with 3 if certificates end with their CA soon, and names the command that replaces it.

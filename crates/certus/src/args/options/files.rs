@@ -49,6 +49,9 @@ pub(crate) struct SanArgs {
     /// IP addresses
     #[arg(long, value_name = "IP,…", value_delimiter = ',')]
     pub(crate) ip: Vec<String>,
+    /// E-mail addresses
+    #[arg(long, value_name = "ADDRESS,…", value_delimiter = ',')]
+    pub(crate) email: Vec<String>,
 }
 
 impl SanArgs {
@@ -56,11 +59,12 @@ impl SanArgs {
     pub(crate) fn all(&self) -> Result<Vec<AltName>, certus_pki::alt_name::AltNameError> {
         let dns = self.dns.iter().map(|name| AltName::dns(name));
         let ip = self.ip.iter().map(|ip| AltName::ip(ip));
-        self.san.iter().cloned().map(Ok).chain(dns).chain(ip).collect()
+        let email = self.email.iter().map(|address| AltName::email(address));
+        self.san.iter().cloned().map(Ok).chain(dns).chain(ip).chain(email).collect()
     }
 
     /// Returns whether no name was given.
     pub(crate) fn is_empty(&self) -> bool {
-        self.san.is_empty() && self.dns.is_empty() && self.ip.is_empty()
+        self.san.is_empty() && self.dns.is_empty() && self.ip.is_empty() && self.email.is_empty()
     }
 }

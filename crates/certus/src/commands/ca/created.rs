@@ -57,8 +57,8 @@ pub(crate) fn created_leaf(leaf: &MadeLeaf, dir: &CaDir, named: &Path) -> Create
     created(&leaf.certificate, leaf.role, cert_file, leaf.key.as_ref().map(file))
 }
 
-/// Converts a certificate that a cluster signed to its report entry.
-pub(crate) fn created_by_cluster(
+/// Converts a certificate whose files are in no CA directory to its report entry.
+pub(crate) fn created_elsewhere(
     certificate: &Certificate,
     role: Role,
     file: Option<&Path>,
@@ -76,13 +76,17 @@ fn created(
 ) -> CreatedCertificate {
     // A name that is too long for a common name is only in the subject alternative names.
     let first = certificate.sans.first().filter(|_| certificate.subject.is_empty());
+    // Parsing again costs as much as a signature, and servers have no addresses.
+    let details = (role != Role::Server).then(|| certificate.details().ok()).flatten();
+    let names = details.map(|details| details.names).unwrap_or_default();
+    let emails = names.iter().filter_map(|name| name.strip_prefix("email:")).map(str::to_owned);
     CreatedCertificate {
         kind: role.as_str(),
         name: first.map_or_else(|| certificate.common_name().to_owned(), ToString::to_string),
         file,
         key_file,
         key_uri: None,
-        names: certificate.sans.iter().map(ToString::to_string).collect(),
+        names: certificate.sans.iter().map(ToString::to_string).chain(emails).collect(),
         key_type: certificate.public_key.key_type().to_string(),
         serial: certificate.serial.to_string(),
         expires_at: certificate.not_after.to_string(),

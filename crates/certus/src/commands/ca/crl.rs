@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use certus_cadir::{ALL_LISTS, Access, CaDir, IssuedCrl, LEDGER, ListLifetimes, Lists, Pair};
 use certus_client::files::in_shell;
 use certus_pki::reader::Contents;
-use certus_pki::{Diagnostic, Lifetime, error_code, pem};
+use certus_pki::{Diagnostic, Explain, Lifetime, error_code, pem};
 use serde::Serialize;
 
 use crate::args::CaCrl;
@@ -50,6 +50,13 @@ pub(crate) async fn run(context: &Context, crl: CaCrl) -> Result<Exit, Diagnosti
     let Lists { made, kept, without_key, gaps } =
         ca_dir::with_secrets(context, &crl.ca_args, |secrets| dir.issue_crls(secrets, lifetimes, now))?;
     ca_dir::note_open_keys(context, &dir, &crl.ca_args);
+    ca_dir::note_unknown_revocations(context, &dir)?;
+    if dir.inventory().is_ok_and(|inventory| inventory.is_adopted()) {
+        context.terminal.note(
+            "a cluster has adopted this CA, and these lists lack its revocations: use certus cluster crl. If the cluster lacks a key, \
+             certus cluster crl --add FILE publishes the list of that CA",
+        );
+    }
     if let Some((out, gap)) = crl.out.as_ref().zip(gaps.iter().find(|gap| gap.stops_all)) {
         let written: Vec<String> =
             made.iter().map(|list| named.join(&list.file).display().to_string()).collect();
@@ -121,6 +128,8 @@ fn check_out(out: &Path, dir: &CaDir, crl: &CaCrl) -> Result<(), Diagnostic> {
     {
         return Err(output_file::not_replaced(out, "it has something else than revocation lists"));
     }
+    let old = out.is_file().then(|| crate::input::contents(out, None).ok()?.lists().ok()).flatten();
+    dir.check_replaces(out, &old.unwrap_or_default()).map_err(|error| error.explain())?;
     if cas.len() > 1 && Ending::of(out) == Some(Ending::Der) {
         let why = Diagnostic::new(
             error_code::USAGE,

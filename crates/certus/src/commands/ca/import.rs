@@ -59,6 +59,9 @@ fn add_options(source: &mut Source, import: &CaImport) -> Result<(), CaDirError>
     import.certs.iter().try_for_each(|path| source.add_certificates(path))?;
     import.crl.iter().try_for_each(|path| source.add_lists(path))?;
     import.index.iter().try_for_each(|path| source.add_index(path))?;
+    if import.accept_unknown_revocations {
+        source.accept_unknown_revocations();
+    }
     source.add_root_of(&import.output_dir);
     import.root.iter().try_for_each(|path| source.set_root(path))
 }

@@ -61,6 +61,7 @@ pub(crate) async fn run(context: &Context, ca_args: CaSelection) -> Result<Exit,
     let dir = ca_dir::open(&ca_args, None, Access::Read)?;
     let inventory = dir.inventory().map_err(|error| error.explain())?;
     ca_dir::note_unrecorded(context, &inventory);
+    ca_dir::note_unknown_revocations(context, &dir)?;
     let layout = dir.layout();
     let pairs = [("root", dir.root_files())]
         .into_iter()

@@ -9,7 +9,7 @@ use certus_pki::{
 use certus_wire::v1;
 
 use crate::args::{CaSelection, CertificateUse};
-use crate::commands::ca::created::{CreatedCertificate, created_by_cluster, created_text, note_wildcard};
+use crate::commands::ca::created::{CreatedCertificate, created_elsewhere, created_text, note_wildcard};
 use crate::context::Context;
 use crate::files;
 use crate::output::format;
@@ -49,9 +49,10 @@ pub(super) async fn sign(
 ) -> Result<Signed, Diagnostic> {
     let name = |name: &AltName| match name {
         AltName::Dns(_) | AltName::Ip(_) => Ok(name.value()),
+        AltName::Email(_) => Ok(format!("email:{}", name.value())),
         _ => Err(Diagnostic::new(
             error_code::NAME_NOT_ALLOWED,
-            "a cluster signs only DNS names and IP addresses",
+            "a cluster signs only DNS names, IP addresses and e-mail addresses",
         )
         .fact("name", name)
         .hint("leave it out; for a SPIFFE ID see `certus workload --help`")),
@@ -104,7 +105,7 @@ impl Signed {
 
     /// Returns the report entry. `file` is `None` for standard output.
     pub(super) fn created(&self, file: Option<&Path>, key_file: Option<&Path>) -> CreatedCertificate {
-        created_by_cluster(&self.leaf, super::issue::role(self.role), file, key_file)
+        created_elsewhere(&self.leaf, super::issue::role(self.role), file, key_file)
     }
 
     /// Formats the files that were made, and the operator's next steps.

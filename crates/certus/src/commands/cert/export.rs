@@ -36,13 +36,25 @@ pub(crate) async fn run(context: &Context, mut export: Export) -> Result<Exit, D
     let passphrase = match (&export.passphrase_file, export.empty_passphrase) {
         (Some(file), _) => Some(secret::passphrase(file)?),
         (None, true) if form == ExportForm::Pkcs12 => Some(Passphrase::new(String::new())),
+        (None, _) if form == ExportForm::Pkcs12 && context.terminal.can_ask() => {
+            files::check_writable(&export.out, export.force)?;
+            let asked = secret::prompt(context, &format!("passphrase for {}", export.out.display()), true);
+            Some(asked.map_err(|why| why.hint("add --passphrase-file FILE, or --empty-passphrase"))?)
+        }
         (None, _) => None,
     };
     if form == ExportForm::Pkcs12 && passphrase.is_none() {
         let hint = "PKCS#12 needs a passphrase, or --empty-passphrase; --format pem writes text";
         return Err(missing("--passphrase-file").hint(hint));
     }
-    let mut material = read(&export, form, passphrase.as_ref())?;
+    let key_passphrase = export.key_passphrase_file.as_deref().map(secret::passphrase_to_open).transpose()?;
+    let mut material = match read(&export, form, key_passphrase.as_ref(), passphrase.as_ref()) {
+        Err(why) if is_locked(&why) && key_passphrase.is_none() && context.terminal.can_ask() => {
+            let asked = secret::prompt(context, "passphrase of the input", false).map_err(|_| why)?;
+            read(&export, form, Some(&asked), passphrase.as_ref())?
+        }
+        read => read?,
+    };
     let (content, has_key) = match form {
         ExportForm::Pkcs12 => pkcs12(&export, &material, passphrase.as_ref())?,
         ExportForm::Pem => (pem_text(&export, &material, passphrase.as_ref())?, material.key.is_some()),
@@ -123,14 +135,22 @@ fn has_certificates(path: &Path) -> bool {
             .is_ok_and(|all| all.labelled(pem::CERTIFICATE).next().is_none())
 }
 
+fn is_locked(why: &Diagnostic) -> bool {
+    matches!(why.code, error_code::PASSPHRASE_NEEDED | error_code::WRONG_PASSPHRASE)
+}
+
 fn missing(option: &str) -> Diagnostic {
     Diagnostic::new(error_code::USAGE, format!("{option} is missing"))
 }
 
 /// Reads the chain with the roots of `--ca`, and the key, which must belong to the first certificate.
-fn read(export: &Export, form: ExportForm, passphrase: Option<&Passphrase>) -> Result<Material, Diagnostic> {
-    let key_passphrase = export.key_passphrase_file.as_deref().map(secret::passphrase_to_open).transpose()?;
-    let input_passphrase = key_passphrase.as_ref().or(passphrase);
+fn read(
+    export: &Export,
+    form: ExportForm,
+    key_passphrase: Option<&Passphrase>,
+    passphrase: Option<&Passphrase>,
+) -> Result<Material, Diagnostic> {
+    let input_passphrase = key_passphrase.or(passphrase);
     let open = |path: &Path| {
         crate::input::contents(path, input_passphrase).map_err(|diagnostic| match diagnostic.code {
             error_code::PASSPHRASE_NEEDED => diagnostic.hint("add --key-passphrase-file FILE"),

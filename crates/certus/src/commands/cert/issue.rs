@@ -1,10 +1,13 @@
 //! `certus cert issue`: creates a key and a certificate, signed by a CA in files or by the cluster.
 
+mod pkcs12;
+
 use certus_cadir::{Existing, Layout, LeafKey, NewLeaf, Output, Role};
 use certus_client::home;
 use certus_pki::{Csr, Diagnostic, Explain, KeyType, Names, PrivateKey, Subject, Usage, error_code};
 use serde::Serialize;
 
+use self::pkcs12::Pkcs12;
 use crate::args::{CertificateUse, Issue};
 use crate::commands::ca::created::{CreatedCertificate, created_leaf, created_text, note_limits, note_order};
 use crate::commands::cert::by_cluster::{self, Order};
@@ -23,7 +26,6 @@ struct Report {
 pub(crate) async fn run(context: &Context, issue: Issue) -> Result<Exit, Diagnostic> {
     let now = format::now();
     note_order(context, issue.subject.as_ref());
-    let output = issue.output_dir.as_deref();
     let holder = holder_name(&issue)?;
     let others = Names::new(issue.names.all().map_err(|error| error.explain())?);
     let others = others.map_err(|error| error.explain())?;
@@ -32,6 +34,8 @@ pub(crate) async fn run(context: &Context, issue: Issue) -> Result<Exit, Diagnos
     if issue.cluster {
         return issue_by_cluster(context, &issue, &holder, named?).await;
     }
+    let container = Pkcs12::of(context, &issue)?;
+    let output = issue.output_dir.as_deref().filter(|_| container.is_none());
     let (mut dir, signing) = ca_dir::open_to_sign(context, &issue.ca_args, output, now)?;
     let names = match dir.layout() {
         Layout::Dev => names(&holder, with_local(others)?, issue.role)?,
@@ -53,6 +57,12 @@ pub(crate) async fn run(context: &Context, issue: Issue) -> Result<Exit, Diagnos
         crl_urls: issue.crl_url.clone(),
         predecessor: None,
     };
+    if let Some(container) = container {
+        let made = container.issue_in_files(context, &mut dir, &signing, leaf, now)?;
+        let report = Report { made: vec![made] };
+        context.terminal.report(&report, || created_text(&report.made));
+        return Ok(Exit::Done);
+    }
     if issue.force {
         ca_dir::keep_former_names(context, &dir, &mut leaf, issue.names.is_empty())?;
     }
@@ -77,16 +87,8 @@ async fn issue_by_cluster(
 ) -> Result<Exit, Diagnostic> {
     by_cluster::refuse_ca(&issue.ca_args)?;
     note_nameless(context, issue.role, &names);
-    let dir = issue.output_dir.clone().unwrap_or_default();
-    let pair = Layout::Mesh.leaf(role(issue.role), holder).map_err(|error| error.explain())?;
-    let cert_file = dir.join(pair.cert);
-    let key_file = dir.join(pair.key);
-    output_file::check(&cert_file, Ending::Certificate, &[])?;
-    output_file::check(&key_file, Ending::Key, &[])?;
-    std::fs::create_dir_all(&dir).map_err(|error| files::cannot_write(&dir, &error))?;
     let key =
         PrivateKey::generate(issue.key_type.unwrap_or(KeyType::P256)).map_err(|error| error.explain())?;
-    let key_pem = key.to_pem().map_err(|error| error.explain())?;
     let order = Order {
         role: issue.role,
         subject: subject(issue, holder, &names)?,
@@ -94,6 +96,20 @@ async fn issue_by_cluster(
         lifetime: issue.lifetime.given(),
         csr: Csr::make(&key, "certus").map_err(|error| error.explain())?,
     };
+    if let Some(container) = Pkcs12::of(context, issue)? {
+        let (signed, made) = container.issue_by_cluster(context, order, &key).await?;
+        let report = Report { made: vec![made] };
+        context.terminal.report(&report, || signed.text(context, &report.made));
+        return Ok(Exit::Done);
+    }
+    let dir = issue.output_dir.clone().unwrap_or_default();
+    let pair = Layout::Mesh.leaf(role(issue.role), holder).map_err(|error| error.explain())?;
+    let cert_file = dir.join(pair.cert);
+    let key_file = dir.join(pair.key);
+    output_file::check(&cert_file, Ending::Certificate, &[])?;
+    output_file::check(&key_file, Ending::Key, &[])?;
+    std::fs::create_dir_all(&dir).map_err(|error| files::cannot_write(&dir, &error))?;
+    let key_pem = key.to_pem().map_err(|error| error.explain())?;
     let signed = by_cluster::sign(context, order, &[&cert_file, &key_file], issue.force).await?;
     let saved =
         files::write(context, &key_file, key_pem.as_bytes(), files::SECRET, issue.force).and_then(|()| {

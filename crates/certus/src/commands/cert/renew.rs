@@ -1,10 +1,11 @@
 //! `certus cert renew`: renews certificates of a CA in files, with the same names and lifetime.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use certus_cadir::{
-    Access, CaDir, Existing, Issued, PlannedRenewal, Renewal, RenewalPlan, Renewed, Selection, Signing,
-    SkipReason,
+    Access, CaDir, Existing, Issued, PlannedRenewal, RenewalPlan, RenewalSigners, Renewed, RenewedBy,
+    Selection, Signing, SkipReason,
 };
 use certus_client::files::in_shell;
 use certus_pki::{Diagnostic, Explain, Reason, UnixTime, error_code};
@@ -19,8 +20,10 @@ use crate::output::format;
 use crate::output::terminal::{Exit, count, table};
 
 mod ca_expiry;
+mod notes;
 
 use ca_expiry::CaExpiry;
+use notes::{note_extensions, note_other_issuer, note_same_keys};
 
 #[derive(Serialize)]
 struct Report {
@@ -63,56 +66,105 @@ pub(crate) async fn run(context: &Context, renew: Renew) -> Result<Exit, Diagnos
     // On most days nothing is due, and then the CA's key is not needed.
     let dir = ca_dir::open(&renew.ca_args, None, Access::Read);
     let dir = dir.map_err(|why| ca_dir::with_cluster_command(why, "certus cert rotate"))?;
-    let (plan, expiry) = plan_renewals(&dir, &renew, None, now)?;
-    if !plan.long_expired.is_empty() {
-        let names = names(plan.long_expired.iter().map(|issued| issued.name.as_str()));
-        context.terminal.note(&format!("expired more than 30 days ago, and renewed only by name: {names}"));
+    let parts = plan_renewals(&dir, &renew, &BTreeMap::new(), now)?;
+    let long_expired = parts.iter().take(1).flat_map(|part| &part.plan.long_expired);
+    let long_expired = names(long_expired.map(|issued| issued.name.as_str()));
+    if !long_expired.is_empty() {
+        context
+            .terminal
+            .note(&format!("expired more than 30 days ago, and renewed only by name: {long_expired}"));
     }
-    if renew.dry_run || plan.renewals.is_empty() {
-        return Ok(report(context, &renew, &plan, &expiry, Vec::new(), now));
+    let signers: Vec<&RenewedBy> =
+        parts.iter().filter(|part| !part.plan.renewals.is_empty()).map(|part| &part.by).collect();
+    if renew.dry_run || signers.is_empty() {
+        parts.iter().for_each(|part| note_other_issuer(context, &dir, part));
+        return Ok(report(context, &renew, &parts, Vec::new(), now));
     }
     drop(dir);
-    let (mut dir, signing) = ca_dir::open_to_sign(context, &renew.ca_args, None, now)?;
+    let mut dir = ca_dir::open(&renew.ca_args, None, Access::Change)?;
+    let signings: BTreeMap<RenewedBy, Signing> = ca_dir::with_secrets(context, &renew.ca_args, |secrets| {
+        let open = |by: &RenewedBy| match by {
+            RenewedBy::Own(file) => dir.signing_in(file, secrets),
+            _ => ca_dir::signing_at(&dir, &ca_dir::ca_path(&renew.ca_args, None), secrets, now),
+        };
+        signers.iter().map(|&by| Ok((by.clone(), open(by)?))).collect()
+    })?;
+    ca_dir::note_open_keys(context, &dir, &renew.ca_args);
     // Another process may have renewed some of them before this one got the lock.
-    let (mut plan, expiry) = plan_renewals(&dir, &renew, Some(&signing), now)?;
-    plan.skip_refused(&dir, &signing, now, serials()()).map_err(|error| error.explain())?;
+    let mut parts = plan_renewals(&dir, &renew, &signings, now)?;
+    let mut made = Vec::new();
+    for part in &mut parts {
+        if let Some(signing) = signings.get(&part.by) {
+            made.extend(renew_part(context, &mut dir, &renew, part, signing, now)?);
+        }
+    }
+    Ok(report(context, &renew, &parts, made, now))
+}
+
+/// The renewals of one CA.
+struct Part {
+    by: RenewedBy,
+    plan: RenewalPlan,
+    expiry: CaExpiry,
+}
+
+fn renew_part(
+    context: &Context,
+    dir: &mut CaDir,
+    renew: &Renew,
+    part: &mut Part,
+    signing: &Signing,
+    now: UnixTime,
+) -> Result<Vec<CreatedCertificate>, Diagnostic> {
+    part.plan.skip_refused(dir, signing, now, serials()()).map_err(|error| error.explain())?;
+    note_other_issuer(context, dir, part);
+    let Part { plan, expiry, .. } = part;
     note_same_keys(context, &plan.renewals);
-    note_extensions(context, &plan.renewals, &signing);
+    note_extensions(context, &plan.renewals, signing);
     let (old, leaves): (Vec<Issued>, Vec<_>) =
         plan.renewals.drain(..).map(|planned| (planned.old, planned.renewal.leaf)).unzip();
     let made = dir
-        .issue(&signing, leaves, Existing::Replace, now, &mut serials())
+        .issue(signing, leaves, Existing::Replace, now, &mut serials())
         .map_err(|error| error.explain())?;
     note_limits(context, &made);
     plan.is_limited_by_ca |= renew.due && expiry.is_near(now) && made.iter().any(|leaf| leaf.shortened);
     if renew.revoke && !old.is_empty() {
         dir.revoke(&old, Reason::Superseded, now).map_err(|error| error.explain())?;
+        dir.inventory()
+            .iter()
+            .for_each(|inventory| ca_dir::note_shared_serials(context, inventory, &old, now));
     }
     let given_dir = ca_dir::given_dir(&renew.ca_args);
-    let made = made.iter().map(|leaf| created_leaf(leaf, &dir, &given_dir)).collect();
-    Ok(report(context, &renew, &plan, &expiry, made, now))
+    Ok(made.iter().map(|leaf| created_leaf(leaf, dir, &given_dir)).collect())
 }
 
+/// Plans the renewals of each CA. There is at least one part.
 fn plan_renewals(
     dir: &CaDir,
     renew: &Renew,
-    signing: Option<&Signing>,
+    signings: &BTreeMap<RenewedBy, Signing>,
     now: UnixTime,
-) -> Result<(RenewalPlan, CaExpiry), Diagnostic> {
+) -> Result<Vec<Part>, Diagnostic> {
     let inventory = dir.inventory().map_err(|error| error.explain())?;
     inventory.check_decided().map_err(|error| error.explain())?;
-    let expiry = CaExpiry::of(dir, &renew.ca_args, signing, inventory.phase(), now)?;
-    let selection = if renew.due {
-        Selection::Due
-    } else if renew.all {
-        Selection::All
-    } else {
-        let mut named = Vec::new();
-        for object in &renew.objects {
-            let in_file = ca_dir::record_in_file(object, dir, &inventory)?;
-            named.extend(dir.renewable_by_name(&inventory, object, in_file, now)?);
-        }
-        Selection::Named(named)
+    let is_named =
+        renew.ca_args.ca_key.is_some() || ca_dir::names_issuer(dir, &ca_dir::ca_path(&renew.ca_args, None));
+    let signers = if is_named { Ok(RenewalSigners::default()) } else { dir.renewal_signers(&inventory, now) };
+    let signers = signers.map_err(|error| error.explain())?;
+    let mut named = Vec::new();
+    for object in &renew.objects {
+        let in_file = ca_dir::record_in_file(object, dir, &inventory)?;
+        named.extend(dir.renewable_by_name(&inventory, object, in_file, now)?);
+    }
+    let mut cas: BTreeSet<RenewedBy> = match renew.due || renew.all {
+        true => inventory.renewable(now).into_iter().map(|(issued, _)| signers.of(issued)).collect(),
+        false => named.iter().map(|(issued, _)| signers.of(issued)).collect(),
+    };
+    cas.extend(cas.is_empty().then_some(RenewedBy::Usual));
+    let selection = match (renew.due, renew.all) {
+        (true, _) => Selection::Due,
+        (_, true) => Selection::All,
+        _ => Selection::Named(named),
     };
     let changes = Renewed {
         keep_key: renew.keep_key,
@@ -120,14 +172,23 @@ fn plan_renewals(
         lifetime: renew.lifetime.given(),
         more_names: renew.names.all().map_err(|error| error.explain())?,
     };
-    Ok((dir.plan_renewals(&inventory, selection, &changes, &expiry.path, now), expiry))
+    let part = |by: RenewedBy| {
+        let expiry = CaExpiry::of(dir, &renew.ca_args, &by, signings.get(&by), inventory.phase(), now)?;
+        let is_meant = |issued: &Issued| signers.of(issued) == by;
+        let mut plan =
+            dir.plan_renewals(&inventory, selection.clone(), &is_meant, &changes, &expiry.path, now);
+        if let RenewedBy::Nobody(issuer) = &by {
+            plan.skip_without_issuer(issuer);
+        }
+        Ok(Part { by, plan, expiry })
+    };
+    cas.into_iter().map(part).collect()
 }
 
 fn report(
     context: &Context,
     renew: &Renew,
-    plan: &RenewalPlan,
-    expiry: &CaExpiry,
+    parts: &[Part],
     made: Vec<CreatedCertificate>,
     now: UnixTime,
 ) -> Exit {
@@ -140,63 +201,41 @@ fn report(
         state: status.as_str(),
         not_after: old.not_after,
     };
-    let not_renewed = |(issued, reason): &(Issued, SkipReason)| NotRenewed {
+    let not_renewed = |(issued, reason): &(Issued, SkipReason), expiry: &CaExpiry| NotRenewed {
         name: issued.name.clone(),
         serial: issued.serial.to_string(),
         file: (!issued.file.is_empty()).then(|| issued.file.clone()),
         why: match reason {
             SkipReason::CaExpires => format!("its CA ends too soon: {}", expiry.next_step),
+            SkipReason::NoIssuer(issuer) => format!(
+                "its issuer {issuer} has expired, is revoked, or lacks its key: add --ca-key FILE, or name the file of another intermediate with --ca"
+            ),
             SkipReason::Files(error) => ca_dir::with_ca_option(&error.to_string(), &renew.ca_args),
             SkipReason::Refused(error) => error.explain().message,
         },
     };
+    let next_due = parts.iter().filter_map(|part| part.plan.next_due).min();
     let report = Report {
         made,
-        to_renew: renew.dry_run.then(|| plan.renewals.iter().map(old_certificate).collect()),
-        left: plan.skipped.iter().map(not_renewed).collect(),
-        next_due: plan.next_due.map(|due| due.to_string()),
+        to_renew: renew
+            .dry_run
+            .then(|| parts.iter().flat_map(|part| &part.plan.renewals).map(old_certificate).collect()),
+        left: parts
+            .iter()
+            .flat_map(|part| part.plan.skipped.iter().map(|one| not_renewed(one, &part.expiry)))
+            .collect(),
+        next_due: next_due.map(|due| due.to_string()),
     };
     let ca = ca_dir::ca_path(&renew.ca_args, None);
-    context.terminal.report(&report, || report_text(&report, renew, &ca, plan.next_due, now));
-    if plan.is_limited_by_ca || expiry.is_near(now) {
-        context.terminal.warning(&expiry.explain(now));
+    context.terminal.report(&report, || report_text(&report, renew, &ca, next_due, now));
+    for part in parts.iter().filter(|part| part.plan.is_limited_by_ca || part.expiry.is_near(now)) {
+        context.terminal.warning(&part.expiry.explain(now));
     }
-    if report.left.is_empty() && !plan.is_limited_by_ca { Exit::Done } else { Exit::Problems }
-}
-
-/// Prints one note for each reason.
-fn note_same_keys(context: &Context, renewals: &[PlannedRenewal]) {
-    let mut reasons: Vec<&str> = renewals.iter().filter_map(|planned| planned.renewal.same_key).collect();
-    reasons.sort_unstable();
-    reasons.dedup();
-    for reason in reasons {
-        let same = renewals.iter().filter(|planned| planned.renewal.same_key == Some(reason));
-        let names = names(same.map(|planned| planned.old.name.as_str()));
-        context.terminal.note(&format!("{names}: the key was not changed, because {reason}"));
+    if report.left.is_empty() && parts.iter().all(|part| !part.plan.is_limited_by_ca) {
+        Exit::Done
+    } else {
+        Exit::Problems
     }
-}
-
-/// Notes extensions that are unknown, or that may no longer be true.
-fn note_extensions(context: &Context, renewals: &[PlannedRenewal], signing: &Signing) {
-    let note = |concerns: &dyn Fn(&Issued, &Renewal) -> bool, text: &str| {
-        let concerned = renewals.iter().filter(|planned| concerns(&planned.old, &planned.renewal));
-        let names = names(concerned.map(|planned| planned.old.name.as_str()));
-        if !names.is_empty() {
-            context.terminal.note(&format!("{names}: {text}"));
-        }
-    };
-    note(
-        &|_, renewal| renewal.leaf.predecessor.is_none(),
-        "the file was missing, so the certificate has only the name, names and role of the ledger",
-    );
-    let signer = signing.certificate().key_hash();
-    note(
-        &|issued, renewal| {
-            let predecessor = renewal.leaf.predecessor.as_ref();
-            issued.issuer != signer && predecessor.is_some_and(|old| old.inherited.describes_issuer())
-        },
-        "another CA signs now; the URLs of the list, the issuer and OCSP are kept, and must serve this CA",
-    );
 }
 
 fn report_text(

@@ -1,15 +1,18 @@
 //! `certus cluster init --from-ca`: reads the CA directory that the new cluster adopts.
 
-use std::collections::HashSet;
+mod lists;
+mod records;
+
 use std::sync::Arc;
 
-use certus_cadir::{Access, CaDir, CaDirError, CertStatus, Inventory, Issued, Revoked, Role, Signing};
+use certus_cadir::{Access, CaDir, CaDirError, Signing};
 use certus_client::files::in_shell;
-use certus_pki::{CertId, Certificate, Diagnostic, Explain, UnixTime, error_code};
-use certus_server::{AdoptedCert, CaInFiles, CrossSign};
+use certus_pki::{Certificate, Diagnostic, Explain, UnixTime, error_code};
+use certus_server::{CaInFiles, CrossSign};
 use parking_lot::Mutex;
 use serde::Serialize;
 
+use self::lists::ListData;
 use crate::args::{CaSelection, Init};
 use crate::context::Context;
 use crate::files::ca_dir::{self, serials, with_secrets};
@@ -26,6 +29,10 @@ pub(super) struct AdoptedData {
     certificates: u64,
     /// True if programs that trust only this CA accept the cluster's nodes.
     leads_to_cluster: bool,
+    /// The state of the CRL of each of its CAs.
+    lists: Vec<ListData>,
+    /// The CAs whose revocations from before the adoption are unknown.
+    unknown_revocations: Vec<String>,
 }
 
 /// A CA that is about to be adopted.
@@ -34,10 +41,12 @@ pub(super) struct Adoption {
     /// The number of its valid certificates, without its intermediates.
     leaves: u64,
     is_cross_signed: Arc<Mutex<bool>>,
+    lists: Vec<ListData>,
+    unknown: Vec<String>,
 }
 
 impl Adoption {
-    /// Reads the CA that `--from-ca` names. Its key cross-signs the cluster's root in this process, and is not kept.
+    /// Reads the CA that `--from-ca` names. Its key cross-signs the cluster's root in this process.
     pub(super) fn of(context: &Context, init: &Init) -> Result<Option<Adoption>, Diagnostic> {
         let Some(path) = &init.from_ca else { return Ok(None) };
         let selection = CaSelection {
@@ -45,7 +54,7 @@ impl Adoption {
             ca_key: init.ca_key.clone(),
             passphrase_file: init.ca_passphrase_file.clone(),
         };
-        let dir = ca_dir::open(&selection, None, Access::Change)?;
+        let mut dir = ca_dir::open(&selection, None, Access::Change)?;
         let inventory = dir.inventory().map_err(|error| error.explain())?;
         if let Some(phase) = inventory.phase() {
             let message = "the root of this CA is being replaced";
@@ -55,7 +64,7 @@ impl Adoption {
         }
         let now = format::now();
         let root = dir.root().map_err(|error| error.explain())?;
-        dir.check_whole_tree(&inventory).map_err(|error| error.explain())?;
+        let unknown = dir.check_whole_tree(&inventory, now).map_err(|error| error.explain())?;
         if root.issuer_der != root.subject_der {
             let why = Diagnostic::new(
                 error_code::IMPORT,
@@ -76,27 +85,22 @@ impl Adoption {
             )
             .hint("add --root-key URI|file and --issuer-key URI|file"));
         }
-        let known = inventory.statuses(now);
-        let certs = known
-            .iter()
-            .filter(|(issued, status)| issued.not_after >= now && *status != CertStatus::Untrusted);
-        let certs = certs.map(|(issued, _)| adopted(issued, &inventory));
-        let mut certs: Vec<AdoptedCert> = certs.collect();
-        let leaves = certs.len() as u64;
-        let issuers =
-            inventory.authorities.iter().filter(|ca| ca.role == Role::Issuer && ca.not_after >= now);
-        certs.extend(issuers.filter(|ca| inventory.is_current(&ca.issuer)).map(|ca| adopted(ca, &inventory)));
-        certs.extend(other_revocations(&inventory, &certs, now));
+        let (certs, leaves) = records::of(&inventory, now);
         let allows_cross_sign = root.path_len.is_none_or(|path_len| path_len >= 2);
-        let signing = with_secrets(context, &selection, |secrets| match dir.root_signing(secrets) {
-            _ if !allows_cross_sign => Ok(None),
-            Err(CaDirError::KeyAbsent { .. }) => Ok(None),
-            signing => signing.map(Some),
+        let opened = with_secrets(context, &selection, |secrets| {
+            let signing = match dir.root_signing(secrets) {
+                _ if !allows_cross_sign => None,
+                Err(CaDirError::KeyAbsent { .. }) => None,
+                signing => Some(signing?),
+            };
+            let cannot_ask = !context.terminal.can_ask();
+            Ok((signing, dir.hand_over_lists(&inventory, secrets, !init.without_ca_keys, cannot_ask, now)?))
         });
-        let signing = match signing.map_err(|why| match why.code {
+        let (signing, handovers) = opened.map_err(|why| match why.code {
             error_code::PASSPHRASE_NEEDED => why.hint("add --ca-passphrase-file FILE"),
             _ => why,
-        })? {
+        })?;
+        let signing = match signing {
             Some(signing) => Some(signing),
             None if !allows_cross_sign => {
                 context.terminal.note(&format!(
@@ -117,10 +121,17 @@ impl Adoption {
         };
         let is_cross_signed = Arc::new(Mutex::new(false));
         let cross_sign = cross_sign(dir, signing, now, is_cross_signed.clone());
-        Ok(Some(Adoption { ca: CaInFiles { root, certs, cross_sign }, leaves, is_cross_signed }))
+        let lists = handovers.iter().map(ListData::of).collect();
+        let ca = CaInFiles {
+            root,
+            certs,
+            lists: handovers.into_iter().filter_map(lists::published).collect(),
+            cross_sign,
+        };
+        Ok(Some(Adoption { ca, leaves, is_cross_signed, lists, unknown }))
     }
 
-    /// Returns the part of the report, as data and as text. Releases the directory of the CA, and forgets its key.
+    /// Returns the part of the report, as data and as text. Releases the directory of the CA, and forgets its keys.
     pub(super) fn report(self) -> (AdoptedData, String) {
         (self.data(), self.text())
     }
@@ -132,6 +143,8 @@ impl Adoption {
             expires_at: self.ca.root.not_after.to_string(),
             certificates: self.leaves,
             leads_to_cluster: *self.is_cross_signed.lock(),
+            lists: self.lists.clone(),
+            unknown_revocations: self.unknown.clone(),
         }
     }
 
@@ -144,32 +157,11 @@ impl Adoption {
         if !*self.is_cross_signed.lock() {
             text += "\n          programs that trust only this CA do not accept the cluster's nodes";
         }
-        text
-    }
-}
-
-/// Returns the revocations that are not those of `certs`, such as serials that are known only from a CRL.
-fn other_revocations(inventory: &Inventory, certs: &[AdoptedCert], now: UnixTime) -> Vec<AdoptedCert> {
-    let taken: HashSet<CertId> = certs.iter().map(|one| one.cert).collect();
-    let adopted = |revoked: &Revoked| AdoptedCert {
-        cert: CertId { issuer: revoked.issuer, serial: revoked.serial },
-        name: String::new(),
-        names: Vec::new(),
-        issued_at: revoked.at,
-        not_after: revoked.not_after,
-        revoked: Some((revoked.at, revoked.reason)),
-    };
-    let others = inventory.revocations().map(adopted);
-    others.filter(|one| one.not_after >= now && !taken.contains(&one.cert)).collect()
-}
-fn adopted(issued: &Issued, inventory: &Inventory) -> AdoptedCert {
-    AdoptedCert {
-        cert: CertId { issuer: issued.issuer, serial: issued.serial },
-        name: issued.name.clone(),
-        names: issued.names.clone(),
-        issued_at: issued.at,
-        not_after: issued.not_after,
-        revoked: inventory.revocation(issued).map(|revoked| (revoked.at, revoked.reason)),
+        for ca in &self.unknown {
+            text +=
+                &format!("\n          what {ca} has revoked elsewhere is unknown here, and nodes accept it");
+        }
+        text + &lists::text(&self.lists)
     }
 }
 

@@ -1,6 +1,7 @@
 //! `certus cluster crl`: prints the cluster's CRLs, for external clients and servers.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use certus_pki::{Crl, Diagnostic, Explain, Sha256, error_code};
 use certus_wire::v1;
@@ -36,6 +37,9 @@ struct ListData {
 }
 
 pub(crate) async fn run(context: &Context, args: &ClusterCrl) -> Result<Exit, Diagnostic> {
+    if let Some(file) = &args.add {
+        return add(context, file).await;
+    }
     let answer = context.managers().await?.revocation_lists().await?;
     refuse_without_root(&answer)?;
     let lists: Vec<ListData> = answer.lists.iter().map(data).collect::<Result<_, _>>()?;
@@ -71,6 +75,45 @@ pub(crate) async fn run(context: &Context, args: &ClusterCrl) -> Result<Exit, Di
     }
     for manager in &report.removed {
         context.terminal.note(&final_list(manager));
+    }
+    Ok(Exit::Done)
+}
+
+#[derive(Serialize)]
+struct Added {
+    published: Vec<String>,
+    revoked: u64,
+    unknown: u64,
+}
+
+async fn add(context: &Context, file: &Path) -> Result<Exit, Diagnostic> {
+    let lists = crate::input::contents(file, None)?
+        .lists()
+        .map_err(|error| error.explain().fact("file", file.display()))?;
+    let reply = context
+        .managers()
+        .await?
+        .add_revocation_lists(lists.iter().map(|list| list.der.clone()).collect())
+        .await?;
+    let report = Added { published: reply.cas, revoked: reply.revoked, unknown: reply.unknown };
+    context.terminal.report(&report, || {
+        let line = |list: &Crl| {
+            let until =
+                list.next_update.map(|end| format!(", until {}: add the next one before then", end.date()));
+            format!("published  {}{}\n", list.issuer, until.unwrap_or_default())
+        };
+        let published = lists.iter().filter(|list| report.published.contains(&list.issuer.to_string()));
+        format!(
+            "{}revoked    {} more",
+            published.map(line).collect::<String>(),
+            count(report.revoked, "certificate")
+        )
+    });
+    if report.unknown > 0 {
+        let unknown = count(report.unknown, "certificate");
+        context.terminal.note(&format!(
+            "{unknown} on the lists had expired at the adoption, or came later: nodes do not refuse those"
+        ));
     }
     Ok(Exit::Done)
 }

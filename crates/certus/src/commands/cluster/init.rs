@@ -81,7 +81,7 @@ pub(crate) async fn run(context: &Context, init: Init) -> Result<Exit, Diagnosti
     let save_identity = |created: &InitResult| keep(home, &name, created, &address);
     let created = certus_server::init_cluster_with(&options, system_clock(), save_identity).await;
     let created = created.map_err(|error| error.explain())?;
-    // The manager runs in this process, and needs neither the adopted CA's key nor the lock of its directory.
+    // The manager runs in this process, and must not hold the lock of the adopted CA's directory.
     options.adopt = None;
     let (adopted, adopted_text) = adoption.map(Adoption::report).unzip();
 

@@ -1,7 +1,9 @@
 //! `certus ca import`, with CAs that the real tools have made.
 
 mod faults;
+mod issuers;
 mod other_tools;
+mod untidy;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,6 +16,45 @@ use crate::support::harness::World;
 use crate::support::openssl::{agrees, asked, mode, openssl};
 
 const EASY_RSA: &str = "/usr/share/easy-rsa/easyrsa";
+
+const ACCEPT: &str = "--accept-unknown-revocations";
+
+/// Shell functions for `openssl ca`. A CA is a directory, and its database is `$2` or `index.txt` there.
+pub(crate) const OPENSSL: &str = r#"
+KEY='-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes'
+place() {
+    db=${2:-$1/index.txt}; mkdir -p $1/private $1/newcerts $(dirname $db); : > $db; echo 1000 > $1/serial
+    printf '%s\n' '[ca]' default_ca=c '[c]' dir=$1 database=$db 'serial=$dir/serial' 'new_certs_dir=$dir/newcerts' \
+        'certificate=$dir/ca.crt' 'private_key=$dir/private/ca.key' default_md=sha256 default_days=365 default_crl_days=30 \
+        unique_subject=no policy=p '[p]' commonName=supplied '[client]' extendedKeyUsage=clientAuth authorityKeyIdentifier=keyid \
+        '[sub]' basicConstraints=critical,CA:true,pathlen:0 keyUsage=critical,keyCertSign,cRLSign subjectKeyIdentifier=hash > $1/openssl.cnf
+}
+root() { openssl req -x509 $KEY -keyout $1/private/ca.key -out $1/ca.crt -subj /CN=Root -days 7300 -addext keyUsage=critical,keyCertSign,cRLSign; }
+sub() {
+    openssl req $KEY -keyout $2/private/ca.key -subj /CN=$3 -out r.csr
+    openssl ca -batch -config $1/openssl.cnf -extensions sub -days 3650 -notext -in r.csr -out $2/ca.crt
+}
+rekey() { mv $2/ca.crt $2/ca-old.crt; mv $2/private/ca.key $2/private/ca-old.key; sub "$@"; }
+client() {
+    openssl req $KEY -keyout $2.key -subj /CN=$2 -out r.csr
+    openssl ca -batch -config $1/openssl.cnf -extensions client -notext -in r.csr -out $2.crt; cat $2.crt $1/ca.crt > $2.pem
+}
+twin() {
+    openssl req $KEY -keyout $2.key -subj /CN=$2 -out r.csr
+    openssl x509 -req -in r.csr -CA $1/ca.crt -CAkey $1/private/ca.key -set_serial 0x$3 -days 700 -extfile $1/openssl.cnf -extensions client -out $2.crt
+    cp $2.crt $1; cat $2.crt $1/ca.crt > $2.pem
+}
+revoke() { openssl ca -config $1/openssl.cnf -revoke $2.crt -crl_reason keyCompromise; }
+list() { openssl ca -config $1/openssl.cnf -gencrl -out $1/ca.crl; }
+"#;
+
+/// Runs a script that uses the functions of [`OPENSSL`].
+#[track_caller]
+pub(crate) fn with_openssl(script: &str) -> Option<World> {
+    let world = has_program("openssl").then(World::new)?;
+    shell(&world, &format!("{OPENSSL}{script}"));
+    Some(world)
+}
 
 /// Runs a shell script in the test's directory, and checks that it succeeds.
 #[track_caller]
@@ -171,12 +212,18 @@ fn no_command_undoes_the_revocations_of_a_ca_that_was_not_imported() {
 #[test]
 fn a_list_or_a_database_alone_keeps_a_revocation() {
     let Some(world) = with_easy_rsa() else { return };
-    shell(&world, "rm -r old/revoked old/issued old/certs_by_serial; mv old/index.txt .");
-    assert_eq!(figures(&import(&world, &[]), ["certificates", "revoked_without_certificate"]), [0, 1]);
+    shell(&world, "rm -r old/revoked old/issued old/certs_by_serial old/index.txt.old; mv old/index.txt .");
+    // The list lacks dave.
+    assert!(world.line("ca import old -o pki").failed(1, "CT-4109").stderr.contains(ACCEPT));
+    assert_eq!(figures(&import(&world, &[ACCEPT]), ["certificates", "revoked_without_certificate"]), [0, 1]);
+    assert!(import(&world, &[])["revocations_from"][0]["unknown"].is_string(), "the directory remembers it");
+    let is_unknown = || world.line("ca status --ca pki").ok().stderr.contains("unknown revocations");
+    assert!(is_unknown());
     assert_eq!(accepted(&world, &[], ["alice.crt", "bob.crt"]), [true, false]);
 
     shell(&world, r"sed 's/$/\r\n/' index.txt > old/index.txt");
     assert_eq!(figures(&import(&world, &[]), ["without_file", "new_revoked"]), [3, 1]);
+    assert!(!is_unknown());
     assert_eq!(listed(&world), ["alice ok", "bob revoked", "dave revoked"]);
 
     // The certificate takes the place of its row.

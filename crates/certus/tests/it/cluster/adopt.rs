@@ -1,5 +1,7 @@
 //! `certus cluster init --from-ca`: a CA in files goes on in a cluster.
 
+mod lists;
+
 use std::process::{Command, Stdio};
 
 use test_requirements::Bounded;

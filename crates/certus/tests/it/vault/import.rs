@@ -76,3 +76,76 @@ fn a_root_and_its_intermediate_are_imported_and_sign_the_next_issuer() {
     assert_eq!(files.map(|file| is_valid(&file)), [true, false, false]);
     assert!(is_valid("pki/server/d.internal.crt"));
 }
+
+/// The root is in `pki`, and the intermediate in `pki_int`, which has revoked all its certificates but the first.
+fn with_two_mounts(world: &World, count: usize) -> Bao<'_> {
+    let bao = Bao::start(world);
+    bao.pki();
+    let run = |line: &str| bao.run(&line.split(' ').collect::<Vec<_>>());
+    run("secrets enable -path=pki_int pki");
+    world.write(
+        "csr",
+        &run("write -field=csr pki_int/intermediate/generate/internal common_name=Staff key_type=ec"),
+    );
+    world.write(
+        "int.crt",
+        &run("write -field=certificate pki/root/sign-intermediate csr=@csr ttl=600h format=pem_bundle"),
+    );
+    run("write pki_int/intermediate/set-signed certificate=@int.crt");
+    run("write pki_int/roles/web allow_any_name=true key_type=ec ttl=1h");
+    // The list then lacks new revocations.
+    run("write pki_int/config/crl auto_rebuild=true");
+    for number in 0..count {
+        let serial =
+            run(&format!("write -field=serial_number pki_int/issue/web common_name=h{number}.internal"));
+        if number > 0 {
+            run(&format!("write pki_int/revoke serial_number={serial}"));
+        }
+    }
+    bao
+}
+
+#[test]
+fn the_mounts_of_all_cas_are_read_to_their_end_or_the_import_stops() {
+    if !has_program("bao") {
+        return;
+    }
+    let world = World::new();
+    let bao = with_two_mounts(&world, 8);
+    let import = |mount: &str, rules: &[(&str, &str)]| {
+        let policy: String = rules
+            .iter()
+            .map(|(path, more)| format!("path \"{path}\" {{\ncapabilities = [\"list\"]\n{more}\n}}\n"))
+            .collect();
+        world.write("policy.hcl", &policy);
+        bao.run(&["policy", "write", "import", "policy.hcl"]);
+        let url = format!("https://127.0.0.1:{}/{mount}", bao.port);
+        let mut command = world.command(&["ca", "import", &url, "-o", "pki", "--json", "--dry-run"]);
+        command.env("VAULT_TOKEN", bao.run(&["token", "create", "-policy=import", "-field=token"]));
+        command.env("VAULT_CACERT", "bao/vault-ca.pem");
+        world.run_with(command, "")
+    };
+    for mount in ["pki", "pki_int"] {
+        for limit in ["", "pagination_limit = 1", "pagination_limit = 3\nrequired_parameters = [\"limit\"]"] {
+            let report = import(mount, &[("pki/certs", limit), ("pki_int/certs", limit)]).ok().json();
+            assert_eq!([&report["certificates"], &report["revoked"]], [8, 7], "{mount} {limit}");
+        }
+    }
+    for (mount, rules, why) in [
+        ("pki", &[("pki/certs", "")][..], "CN=Staff"),
+        ("pki", &[("pki/certs", ""), ("pki_int/roles", "")], "may not list pki_int/certs"),
+        ("pki_int", &[("pki_int/certs", "")], "no mount that the token can see"),
+    ] {
+        let said = import(mount, rules).stderr;
+        assert!(said.contains(why) && said.contains("--accept-unknown-revocations"), "{said}");
+    }
+    // Its revoked certificates remain, and nothing shows the key that signed them.
+    bao.run(&["delete", "pki_int/issuer/default"]);
+    world.write("root.crt", &bao.run(&["read", "-field=certificate", "pki/cert/ca"]));
+    bao.run(&["secrets", "disable", "pki"]);
+    let url = format!("https://127.0.0.1:{}/pki_int", bao.port);
+    let mut command = world.command(&["ca", "import", &url, "-o", "pki", "--root", "root.crt"]);
+    command.env("VAULT_TOKEN", "root").env("VAULT_CACERT", "bao/vault-ca.pem");
+    let said = world.run_with(command, "").failed(1, "CT-4109").stderr;
+    assert!(said.contains("CN=Staff: it has revoked valid certificates"), "{said}");
+}

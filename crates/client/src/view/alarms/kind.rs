@@ -81,6 +81,7 @@ kinds! {
     ManagerAway, "manager_away", Warning, 20, "manager away";
     ConnectionKept, "connection_kept", Warning, 10, "revoked peer still connected";
     NotListed, "revocation_not_listed", Warning, 0, "revocation in no list";
+    AdoptedListDue, "adopted_list_due", Warning, 60, "list of an adopted CA due";
     FormerRoot, "former_root_trusted", Warning, 0, "former root trusted again";
     TrustUnsaved, "trust_unsaved", Warning, 10, "revocation not stored";
     CertificateUnsaved, "certificate_unsaved", Warning, 10, "certificate not stored";

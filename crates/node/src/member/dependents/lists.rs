@@ -193,7 +193,9 @@ struct Choice {
 fn without_loss(newest: Newest, held: &[&Crl], bundle: &Bundle, now: UnixTime) -> Choice {
     let mut choice = Choice::default();
     for (ca, new) in newest.lists {
-        let Some(&former) = held.iter().find(|own| own.authority_key_id == new.authority_key_id) else {
+        let Some(&former) =
+            held.iter().find(|own| own.authority_key_id == new.authority_key_id && own.issuer == new.issuer)
+        else {
             choice.lists.push((ca, new));
             continue;
         };
@@ -235,7 +237,7 @@ fn conflict(missing: usize) -> Diagnostic {
 struct Newest {
     lists: ByCa,
     epoch: Epoch,
-    /// The time of which restores have lost the revocations; `None` if the bundle has had all those of the held lists.
+    /// The period whose revocations restores have lost; `None` if the bundle has had all those of the held lists.
     lost: Option<RangeInclusive<UnixTime>>,
 }
 

@@ -25,6 +25,7 @@ impl Cluster {
         let catalogue = self.context.revocation_lists.last_catalogue();
         let lists_awaited = gate.awaited(connected, catalogue.as_ref().map_or(&[], |all| &all.cas)).await;
         let programs_away = gate.programs_away(connected).map_err(|error| refuse(&error))?;
+        let adopted_lists_due = self.context.revocation_lists.adopted_due().unwrap_or_default();
         let waiting: Vec<&v1::Waiting> = waiting.iter().filter(|one| one.approved_by.is_empty()).collect();
         let state = &self.context.state;
         let now = self.context.state.now();
@@ -49,6 +50,7 @@ impl Cluster {
             overdue_services: Some(names(&found.overdue_services, Holder::name)),
             suspended_accounts: Some(names(&found.suspended_accounts, ToString::to_string)),
             lists_awaited: Some(names(&lists_awaited, Clone::clone)),
+            adopted_lists_due: Some(names(&adopted_lists_due, Clone::clone)),
             programs_away: Some(names(&programs_away, Clone::clone)),
             retiring: retiring(issuers),
             due_by_hand: found.due_by_hand.len() as u64,

@@ -217,18 +217,34 @@ impl Cluster {
             // Each CA below the adopted root may have used this serial number.
             let found =
                 certus_ca::find_adopted_certs(view, &first.serial.to_string(), certus_ca::limits::PAGE_MAX)?;
-            Ok((certus_ca::adopted_ca(view)?, found))
+            Ok((certus_ca::adopted_ca(view)?, certus_ca::adopted_issuers(view)?, found))
         });
-        let (adopted, found) = read.map_err(|error| refuse(&error))?;
-        let mut found =
-            found.iter().filter(|one| (one.cert.serial, one.not_after) == (first.serial, first.not_after));
+        let (adopted, issuers, found) = read.map_err(|error| refuse(&error))?;
+        let root = adopted.and_then(|adopted| Certificate::from_der(&adopted.root_der).ok());
+        let issuers: Vec<Certificate> =
+            issuers.iter().filter_map(|one| Certificate::from_der(&one.der).ok()).collect();
+        let known_signer = root.iter().chain(&issuers).find(|ca| first.verify_signed_by(ca));
+        let signer = known_signer.or_else(|| chain[1..].iter().find(|ca| first.verify_signed_by(ca)));
+        // Without its issuer, only the expiry tells the certificate from those of other CAs.
+        let mut found = found.iter().filter(|one| {
+            one.cert.serial == first.serial
+                && signer.map_or(one.not_after == first.not_after, |ca| {
+                    one.cert.issuer == ca.key_hash() && one.not_after >= first.not_after
+                })
+        });
         if let (Some(only), None) = (found.next(), found.next()) {
             return Ok(Some(only.cert));
         }
-        let root = adopted.and_then(|adopted| Certificate::from_der(&adopted.root_der).ok());
         // In the chains of the cluster's own nodes, that root has signed only the third certificate.
         let is_below = |root: &Certificate| chain.iter().take(2).any(|one| one.verify_signed_by(root));
-        if root.as_ref().is_some_and(is_below) {
+        if root.as_ref() == Some(first) {
+            let why = Diagnostic::new(
+                error_code::UNKNOWN_CERTIFICATE,
+                "this is the adopted root, which no list can revoke",
+            );
+            return Err(refuse(&why.hint("certus cluster root distrust-adopted ends the trust in it")));
+        }
+        if root.as_ref().is_some_and(|root| known_signer.is_some() || is_below(root)) {
             let message = "the adopted CA has signed this certificate, but the cluster has no record of it";
             let hint = format!(
                 "refuse it with `not: key:{}` in `allow`, or run certus cluster root distrust-adopted",

@@ -143,6 +143,7 @@ fn effect(call: &str) -> Effect {
         | "Cluster/Rotate"
         | "Cluster/CreateServiceToken"
         | "Cluster/Sign"
+        | "Cluster/AddRevocationLists"
         | "Cluster/AllowWorkload"
         | "Cluster/ForbidWorkload"
         | "Cluster/DeactivateAccount" => Effect::Operates,

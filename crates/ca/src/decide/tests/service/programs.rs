@@ -40,7 +40,7 @@ fn program(texts: &[&str]) -> ServiceRequest {
 
 fn by_hand(operator: &SpiffeId, subject: &str, texts: &[&str]) -> ServiceRequest {
     let subject = subject.parse::<Subject>().unwrap().der().to_vec();
-    of(ServiceHolder::Manual { operator: operator.clone(), subject }, texts)
+    of(ServiceHolder::Manual { operator: operator.clone(), subject, emails: Vec::new() }, texts)
 }
 
 fn is_revoked(services: &Services, cert: &ServiceCert) -> bool {
@@ -256,6 +256,11 @@ fn the_grant_operate_gives_only_what_a_token_for_services_would() {
         let refusal = refused(services.issue(&by_hand(&ann, subject, &[name])));
         assert!(matches!(refusal, ServiceRefusal::NameNeedsAdmin { .. }), "{subject}: {refusal}");
     }
+    let mut with_email = web();
+    if let ServiceHolder::Manual { emails, .. } = &mut with_email.holder {
+        emails.push("ann@example.org".to_owned());
+    }
+    assert!(matches!(refused(services.issue(&with_email)), ServiceRefusal::NameNeedsAdmin { .. }));
     let not_after = Some(services.world.now.plus(Lifetime::from_days(91)));
     assert!(matches!(
         services.issue(&ServiceRequest { not_after, ..web() }),

@@ -78,7 +78,11 @@ fn an_operator_signs_for_the_ranges_of_a_token_until_it_is_revoked() {
     let mut services = with_token(false, operator());
     services.world.apply(&Command::SetGrant { node: ann(), grant: Grant::Operate, by: operator() }).unwrap();
     let by_hand = |address| ServiceRequest {
-        holder: ServiceHolder::Manual { operator: ann(), subject: Subject::empty().der().to_vec() },
+        holder: ServiceHolder::Manual {
+            operator: ann(),
+            subject: Subject::empty().der().to_vec(),
+            emails: Vec::new(),
+        },
         ..request(AccountId { token: TOKEN, number: 1 }, 1, address, &key())
     };
     services.issue(&by_hand("10.0.0.7")).unwrap();

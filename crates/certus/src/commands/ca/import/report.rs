@@ -1,6 +1,6 @@
 //! The report of `certus ca import`: what it imported, what it skipped, and the next steps.
 
-use certus_cadir::{Imported, ImportedCa, KeyState, Tool, may_sign_lists};
+use certus_cadir::{Imported, ImportedCa, KeyState, Origin, Tool, may_sign_lists};
 use certus_client::files::in_shell;
 use certus_pki::{Lifetime, UnixTime};
 use serde::Serialize;
@@ -35,6 +35,8 @@ pub(super) struct Report {
     without_names: u64,
     /// The common names of the first certificates without alternative names.
     common_names: Vec<String>,
+    /// Where the revocations of each CA came from.
+    revocations_from: Vec<OriginData>,
     left_out: Vec<String>,
     notes: Vec<String>,
     next: Vec<String>,
@@ -54,9 +56,36 @@ struct Authority {
     until: String,
 }
 
+#[derive(Serialize)]
+struct OriginData {
+    subject: String,
+    key_hash: String,
+    from: Vec<String>,
+    /// Why the CA may have revoked more. The user has accepted it.
+    unknown: Option<String>,
+}
+
+impl OriginData {
+    fn of(origin: &Origin) -> OriginData {
+        OriginData {
+            subject: origin.subject.clone(),
+            key_hash: origin.key_hash.to_string(),
+            from: origin.from.clone(),
+            unknown: origin.gap.as_ref().map(|gap| gap.why.clone()),
+        }
+    }
+
+    fn text(&self, shares_name: bool) -> String {
+        let key = if shares_name { format!(" (key {})", &self.key_hash[..8]) } else { String::new() };
+        let unknown = self.unknown.iter().map(|why| format!("UNKNOWN, as accepted: {why}"));
+        let parts: Vec<String> = self.from.iter().cloned().chain(unknown).collect();
+        format!("{}{key}: {}", self.subject, parts.join("; "))
+    }
+}
+
 impl Report {
     pub(super) fn of(import: &CaImport, tool: Tool, imported: Imported, now: UnixTime) -> Report {
-        let authority = |ImportedCa { certificate, file, key, is_created }: &ImportedCa| Authority {
+        let authority = |ImportedCa { certificate, file, key, is_created, .. }: &ImportedCa| Authority {
             file: import.output_dir.join(file).display().to_string(),
             subject: certificate.subject.clone(),
             key_hash: certificate.key_hash().to_string(),
@@ -84,6 +113,7 @@ impl Report {
             revoked_without_certificate: imported.only_listed as u64,
             without_names: imported.without_names as u64,
             common_names: imported.first_without_names.iter().map(|cert| cert.name.clone()).collect(),
+            revocations_from: imported.origins.iter().map(OriginData::of).collect(),
             notes: notes(tool, &imported, now),
             next: next(import, tool, &imported),
             left_out: imported.left_out,
@@ -97,7 +127,7 @@ impl Report {
                 "encrypted" => "with its key, encrypted",
                 _ => "with its key",
             };
-            let created = if ca.created { "; new, because the last one expires soon" } else { "" };
+            let created = if ca.created { "; new, because the last one is short-lived" } else { "" };
             format!("{}  {}, until {}, {key}{created}", ca.file, ca.subject, ca.until)
         });
         let with = |first: String, parts: &[(u64, &str)]| {
@@ -121,10 +151,15 @@ impl Report {
         );
         let took = cas.chain([certs, revoked]).collect();
         let source = vec![format!("{}  {}", self.source, self.tool)];
+        let all = &self.revocations_from;
+        let shares_name =
+            |one: &OriginData| all.iter().filter(|other| other.subject == one.subject).count() > 1;
+        let origins = all.iter().map(|one| one.text(shares_name(one))).collect();
         let verb = if self.dry_run { "would take" } else { "took" };
         let sections = [
             ("source", &source),
             (verb, &took),
+            ("history", &origins),
             ("left out", &self.left_out),
             ("note", &self.notes),
             ("next", &self.next),
@@ -144,7 +179,11 @@ fn notes(tool: Tool, imported: &Imported, now: UnixTime) -> Vec<String> {
         notes.push(ADOPTED.to_owned());
     }
     match tool {
-        Tool::Vault => notes.push("Vault does not list the certificates of roles with no_store".to_owned()),
+        Tool::Vault => notes.push(
+            "Vault does not show the certificates of roles with no_store, those that a policy filters, or without `read` on \
+             MOUNT/issuer/+ an issuer that was revoked only in its own mount"
+                .to_owned(),
+        ),
         Tool::Mkcert | Tool::Cfssl | Tool::StepCa | Tool::Files if imported.certificates == 0 => {
             notes
                 .push("the source has no certificates: --certs DIR adds those that are elsewhere".to_owned());
@@ -162,8 +201,11 @@ fn notes(tool: Tool, imported: &Imported, now: UnixTime) -> Vec<String> {
             first.name
         ));
     }
-    for ImportedCa { certificate, key, .. } in &imported.authorities {
-        if certificate.not_after < now {
+    notes.extend(ambiguities(imported));
+    for ImportedCa { certificate, key, is_revoked, .. } in &imported.authorities {
+        if *is_revoked {
+            notes.push(format!("{} is revoked, and so is everything below it", certificate.subject));
+        } else if certificate.not_after < now {
             notes.push(format!("{} has expired", certificate.subject));
         } else if *key != KeyState::Absent && !may_sign_lists(certificate) {
             notes.push(format!(
@@ -177,9 +219,57 @@ fn notes(tool: Tool, imported: &Imported, now: UnixTime) -> Vec<String> {
         .map_or(0, |(start, end)| end.secs_since(start) / i64::from(Lifetime::from_days(1).secs()));
     if days > i64::from(DEFAULT_LIFETIME.secs() / Lifetime::from_days(1).secs()) {
         notes.push(format!(
-            "the source's lists last {days} days, those of `ca crl` {DEFAULT_LIFETIME} unless you add --lifetime. OpenVPN and \
+            "a list of the source lasts {days} days, those of `ca crl` {DEFAULT_LIFETIME} unless you add --lifetime. OpenVPN and \
              nginx refuse everybody after that: run it from cron"
         ));
+    }
+    notes
+}
+
+/// Returns the notes on serial numbers and issuers that are not unique.
+fn ambiguities(imported: &Imported) -> Vec<String> {
+    let mut notes = Vec::new();
+    if imported.sharing_serial > 0 {
+        let names: Vec<&str> =
+            imported.first_sharing_serial.iter().take(SHOWN_MAX).map(|cert| cert.name.as_str()).collect();
+        let more = if imported.sharing_serial > names.len() { ", …" } else { "" };
+        notes.push(format!(
+            "certificates share a serial number, so that a revocation of one ends the others: {}{more}. certus cert renew gives each its own",
+            names.join(", ")
+        ));
+    }
+    if !imported.only_in_copies.is_empty() {
+        notes.push(format!(
+            "revoked only in a copy of the database, and kept so: {}",
+            imported.only_in_copies.join(", ")
+        ));
+    }
+    if !imported.revoked_renewals.is_empty() {
+        notes.push(format!(
+            "renewed here and revoked by the source, so the renewal is revoked too: {}",
+            imported.revoked_renewals.join(", ")
+        ));
+    }
+    if !imported.wrongly_revoked.is_empty() {
+        notes.push(format!(
+            "an earlier import has revoked what the source has not: {}. A revocation is final, so import into a new directory",
+            imported.wrongly_revoked.join(", ")
+        ));
+    }
+    if imported.at_several_cas > 0 {
+        notes.push(format!(
+            "{} without a file may be of several keys. Each is recorded, and revoked, for all of them",
+            count(imported.at_several_cas as u64, "certificate")
+        ));
+    }
+    let issuers: Vec<&ImportedCa> = imported
+        .authorities
+        .iter()
+        .skip(1)
+        .filter(|ca| ca.key != KeyState::Absent && !ca.is_created)
+        .collect();
+    if issuers.iter().any(|ca| ca.certificate.subject != issuers[0].certificate.subject) {
+        notes.push("there are several intermediates: choose one for a new certificate with --ca FILE. A renewal stays with its own".to_owned());
     }
     notes
 }
@@ -209,7 +299,7 @@ fn next(import: &CaImport, tool: Tool, imported: &Imported) -> Vec<String> {
     }
     if !imported.is_adopted {
         let passphrase = option("ca-passphrase-file");
-        steps.push(format!("certus cluster init --name NAME --from-ca {dir}{passphrase}   starts a cluster that keeps all of it"));
+        steps.push(format!("certus cluster init --name NAME --from-ca {dir}{passphrase}   starts a cluster with these certificates and revocations"));
     }
     steps
 }

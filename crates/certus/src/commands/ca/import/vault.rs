@@ -29,6 +29,7 @@ pub(super) async fn read(
         _ => why,
     })?;
     let mut source = Source::of_vault(url, export.issuers);
+    export.signers.into_iter().for_each(|one| source.add_mount(&one.issuer, &one.mount, one.failure));
     export.lists.into_iter().for_each(|(path, list)| source.add_list(&path, list));
     export.certificates.into_iter().for_each(|one| source.add_sent(one.der, one.revoked_at));
     Ok(source)

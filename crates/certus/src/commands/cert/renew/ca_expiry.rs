@@ -1,6 +1,6 @@
 //! The expiry of the signing CA. No certificate can outlive its CA, so the CA must be replaced in time.
 
-use certus_cadir::{CaDir, CaReplacement, Phase, Signing, SigningPath, is_due_for_replacement};
+use certus_cadir::{CaDir, CaReplacement, Phase, RenewedBy, Signing, SigningPath, is_due_for_replacement};
 use certus_client::files::in_shell;
 use certus_pki::{Certificate, Diagnostic, Explain, UnixTime, error_code};
 
@@ -16,26 +16,30 @@ pub(super) struct CaExpiry {
 }
 
 impl CaExpiry {
-    /// Finds the first expiry above `signing`. Without `signing`, uses the CA that the options select.
+    /// Finds the first expiry above `signing`. Without `signing`, uses the CA of `by`, or the one that the options select.
     pub(super) fn of(
         dir: &CaDir,
         ca_args: &CaSelection,
+        by: &RenewedBy,
         signing: Option<&Signing>,
         phase: Option<Phase>,
         now: UnixTime,
     ) -> Result<CaExpiry, Diagnostic> {
         let place = ca_dir::ca_path(ca_args, None);
         let root = dir.root().map_err(|error| error.explain())?;
-        let is_issuer = place.is_file() && place.file_name() != Some(dir.root_files().cert.as_ref());
-        let path = match signing {
-            Some(signing) => dir.path_of_signing(signing),
-            None if is_issuer => {
+        let is_issuer = ca_dir::names_issuer(dir, &place);
+        let path = match (signing, by) {
+            (Some(signing), _) => dir.path_of_signing(signing),
+            (None, RenewedBy::Own(file)) => {
+                dir.certificates(file).and_then(|chain| dir.path_of(&chain[0], &chain))
+            }
+            _ if is_issuer => {
                 let chain = files::certificates(&place)?;
                 dir.path_of(&chain[0], &chain)
             }
             // The key may be that of the root, which expires last.
-            None if ca_args.ca_key.is_some() => dir.path_of(&root, &[]),
-            None => dir.usual_path(now),
+            _ if ca_args.ca_key.is_some() => dir.path_of(&root, &[]),
+            _ => dir.usual_path(now),
         };
         let path = path.map_err(|error| error.explain())?;
         let ca = path.first_to_end().clone();
@@ -53,6 +57,12 @@ impl CaExpiry {
         let has_key = dir.has(&dir.root_files().key) || ca_args.ca_key.is_some();
         let next_step = match command {
             None => "get a new certificate from the CA above it: certus ca request".to_owned(),
+            Some(command) if has_key && matches!(by, RenewedBy::Own(_)) => {
+                format!(
+                    "run `{command} --subject {}`, then renew again",
+                    in_shell(path.signer().subject.as_ref())
+                )
+            }
             Some(command) if has_key => format!("run `{command}`, then renew again"),
             Some(command) => format!(
                 "run `{command}` with the root's key, then renew again; below the root of another CA: certus ca \

@@ -38,6 +38,7 @@ pub(crate) fn run(context: &Context, revoke: &Revoke) -> Result<Exit, Diagnostic
         None => inventory.find(object, now),
     };
     let certs = certs.map_err(|error| error.explain())?;
+    ca_dir::note_shared_serials(context, &inventory, &certs, now);
     if revoke.dry_run {
         let effect = certus_server::EffectReport {
             subject: "certificate".to_owned(),

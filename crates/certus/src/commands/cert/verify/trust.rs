@@ -81,7 +81,10 @@ impl Trust {
         self.roots.extend(certificates(path)?);
         // Users who may not read the ledger can still verify by the root.
         match certus_cadir::is_at_home(path).then(|| CaDir::open_by_file(path, Access::Read).ok()).flatten() {
-            Some(dir) => self.add_revocations(&dir),
+            Some(mut dir) => {
+                dir.search_around(path);
+                self.add_revocations(&dir)
+            }
             None => Ok(()),
         }
     }

@@ -4,7 +4,7 @@ use std::process::{Command, Stdio};
 
 use test_requirements::has_program;
 
-use super::{accepted, figures, import, listed, shell};
+use super::{ACCEPT, accepted, figures, import, listed, shell};
 use crate::support::harness::{World, until};
 use crate::support::openssl::{Server, agrees};
 
@@ -140,9 +140,13 @@ fn the_files_of_step_ca_are_imported_with_their_encrypted_keys() {
     let passphrase = ["--passphrase-file", "password"];
     let request = ["csr", "new", "--key", "old/secrets/root_ca_key", "--cn", "a", "--out", "a.csr"];
     world.run(&[&request[..], &passphrase].concat()).ok();
-    let report = import(&world, &passphrase);
+    let unknown = world.line("ca import old -o pki --passphrase-file password").failed(1, "CT-4109").stderr;
+    assert!(
+        unknown.contains("CN=Issuing") && unknown.contains("/crl") && !unknown.contains("CN=Root"),
+        "{unknown}"
+    );
+    let report = import(&world, &[&passphrase[..], &[ACCEPT]].concat());
     assert_eq!([&report["tool"], &report["authorities"][1]["key"]], ["step-ca", "encrypted"]);
-    assert!(report["left_out"].to_string().contains("/crl"), "{report}");
     world
         .run(&[&["cert", "issue", "--role", "server", "a.test", "--ca", "pki"][..], &passphrase].concat())
         .ok();

@@ -278,8 +278,10 @@ pub(super) fn adopted(book: &Book) {
     let world = World::new();
     world.run(&["cert", "ca", "--cn", "Old Mesh", "-o", "certs"]).ok();
     world.run(&["cert", "issue", "--role", "agent", "db.test", "--ca", "certs"]).ok();
-    let manager = found(book, &world, &["--from-ca", "certs"]);
+    let manager = found(book, &world, &["--from-ca", "certs", "--without-ca-keys"]);
     manager.ready(&world.path("m1"));
+    world.line("ca crl --ca certs").ok();
+    book.holds("certus cluster crl --add", &world.line("cluster crl --add certs/all.crl --json").ok().json());
     for command in ["cluster status", "cert list --adopted", "cluster root distrust-adopted"] {
         let words: Vec<&str> = command.split(' ').collect();
         let confirmed: &[&str] = if command.contains("distrust") { &["--yes"] } else { &[] };

@@ -1,0 +1,34 @@
+//! The effects of an event on an adopted CA.
+
+use certus_pki::Sha256;
+
+use super::{Comparison, Suspects};
+use crate::life_cycle::report::{Outcome, Subject};
+use crate::read;
+use crate::store::StoreError;
+
+impl Comparison<'_> {
+    /// Reports a CA that is no longer trusted, or that an intruder may have adopted. Returns true for the former.
+    pub(super) fn adopted_ca(&mut self, suspects: &Suspects) -> Result<bool, StoreError> {
+        let (outcome, adopted) = match (read::adopted_ca(self.before)?, read::adopted_ca(self.after)?) {
+            (Some(ca), None) if suspects.has_manager => (Outcome::Distrusted, ca),
+            (Some(ca), None) => (Outcome::Closed, ca),
+            (_, Some(ca)) if suspects.since.is_some_and(|since| ca.adopted_at >= since) => {
+                (Outcome::Listed, ca)
+            }
+            _ => return Ok(false),
+        };
+        self.report.add(
+            Subject::AdoptedCa,
+            outcome,
+            format!("adopted {}", adopted.adopted_at),
+            adopted.adopted_at,
+        );
+        Ok(outcome != Outcome::Listed)
+    }
+
+    /// Returns true if the cluster has the key of this adopted CA.
+    pub(super) fn signs_adopted_list(&self, key_hash: &Sha256) -> Result<bool, StoreError> {
+        Ok(read::adopted_issuer(self.after, key_hash)?.is_some_and(|issuer| !issuer.key_sealed.is_empty()))
+    }
+}

@@ -1,0 +1,118 @@
+//! The CRLs of adopted CAs whose keys the cluster lacks. An operator supplies them.
+
+use certus_ca::ListingCa;
+use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::renewal::overdue_at;
+use certus_pki::{CertId, Crl, Serial, error_code};
+
+use super::RevocationLists;
+use super::catalogue::Catalogue;
+use super::store::SignedList;
+use crate::state::replicated_state::StateError;
+
+fn lacks_key(ca: &ListingCa) -> bool {
+    ca.adopted_after.is_some() && ca.is_frozen
+}
+
+impl RevocationLists {
+    /// Returns true for the adopted root while a CA below it has no CRL. Workers deliver that root only with its list, and
+    /// OpenVPN would accept every certificate of that CA.
+    pub(super) fn is_withheld(&self, catalogue: &Catalogue, ca: &ListingCa) -> bool {
+        ca.adopted_after.is_some()
+            && ca.certificate.issuer_der == ca.certificate.subject_der
+            && catalogue
+                .cas
+                .iter()
+                .any(|other| lacks_key(other) && self.store.list(&other.key_hash).is_none())
+    }
+
+    /// Returns the CAs whose CRL is missing, lacks a revocation, or is in the last third of its lifetime, each with that reason.
+    pub(crate) fn adopted_due(&self) -> Result<Vec<String>, Diagnostic> {
+        let catalogue = self.last_catalogue().map_err(|error| error.explain())?;
+        let now = self.managers.state.now();
+        let mut due = Vec::new();
+        for ca in self.without_key(&catalogue)? {
+            let Some(list) = self.store.list(&ca.key_hash) else {
+                due.push(format!("{}: no list", ca.certificate.subject));
+                continue;
+            };
+            let unlisted = self.first_unlisted(ca, &list.long).map_err(|error| error.explain())?;
+            let why = match list.long.next_update.filter(|end| *end < ca.certificate.not_after) {
+                Some(end) if end < now => Some(format!("expired at {end}")),
+                Some(end) if overdue_at(list.long.this_update, end) <= now => {
+                    Some(format!("expires at {end}"))
+                }
+                _ => unlisted.map(|(_, name)| format!("lacks {name}")),
+            };
+            due.extend(why.map(|why| format!("{}: {why}", ca.certificate.subject)));
+        }
+        Ok(due)
+    }
+
+    /// Returns the CAs that need lists from an operator. After the trust has ended, the last lists are final: their records are
+    /// gone, so nothing would show that a later one lacks a revocation.
+    fn without_key<'a>(&self, catalogue: &'a Catalogue) -> Result<Vec<&'a ListingCa>, Diagnostic> {
+        let adopted =
+            self.managers.state.read(|view| certus_ca::adopted_ca(view)).map_err(|error| error.explain())?;
+        Ok(catalogue.cas.iter().filter(|ca| adopted.is_some() && lacks_key(ca)).collect())
+    }
+
+    /// Returns those of `lists` that such a CA has signed.
+    ///
+    /// # Errors
+    /// One of them has expired, is older than the published one, or lacks a revocation.
+    pub(crate) fn check_adopted(&self, lists: Vec<Crl>) -> Result<Vec<SignedList>, Diagnostic> {
+        let catalogue = self.catalogue().map_err(|error| error.explain())?;
+        let cas = self.without_key(&catalogue)?;
+        let mut accepted = Vec::new();
+        for list in lists {
+            let Some(ca) = cas.iter().find(|ca| list.check_signed_by(&ca.certificate).is_ok()) else {
+                continue;
+            };
+            let refused = |why: &str| {
+                Diagnostic::new(
+                    error_code::LIST_MISSING,
+                    format!("the list of {} {why}", ca.certificate.subject),
+                )
+            };
+            list.check_current(self.managers.state.now()).map_err(|error| error.explain())?;
+            if !list.not_understood.is_empty() {
+                return Err(refused("is a delta list, or covers only a part of its certificates"));
+            }
+            if let Some((serial, name)) = self.first_unlisted(ca, &list).map_err(|error| error.explain())? {
+                let why =
+                    refused("lacks a revocation").fact("certificate", format!("{name}, serial {serial}"));
+                return Err(why.hint("revoke it at that CA too, and sign a new list"));
+            }
+            let new = SignedList::new(ca.key_hash, list, None)
+                .ok_or_else(|| refused("has a CRL number above 64 bits"))?;
+            if let Some(last) = self
+                .store
+                .list(&ca.key_hash)
+                .filter(|last| last.number >= new.number && last.long != new.long)
+            {
+                let why = refused("is not newer than the published one")
+                    .compared(format!("a CRL number above {}", last.number), new.number);
+                return Err(why.hint("sign it again, or raise the number in the CA's file `crlnumber`: the adoption may have used one"));
+            }
+            accepted.push(new);
+        }
+        Ok(accepted)
+    }
+
+    /// Returns the serial number and the name of a revoked, valid certificate that `list` lacks. One that was only ever an entry of
+    /// a list may have expired.
+    fn first_unlisted(&self, ca: &ListingCa, list: &Crl) -> Result<Option<(Serial, String)>, StateError> {
+        let state = &self.managers.state;
+        for revoked in certus_ca::unlisted(ca, list) {
+            let cert = CertId { issuer: ca.key_hash, serial: revoked.serial };
+            let record = state.read(|view| certus_ca::adopted_cert(view, &cert))?;
+            if let Some(record) =
+                record.filter(|record| !record.name.is_empty() && state.now() <= record.not_after)
+            {
+                return Ok(Some((revoked.serial, record.name)));
+            }
+        }
+        Ok(None)
+    }
+}
