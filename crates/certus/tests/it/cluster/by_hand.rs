@@ -118,7 +118,7 @@ fn what_a_cluster_cannot_sign_is_refused_with_the_reason() {
     for (options, exit, reason) in [
         ("--lifetime 2y", 1, "at most 366d"),
         ("--lifetime 100d", 1, "would outlive the issuer"),
-        ("--san uri:spiffe://prod/worker/web-1", 1, "only DNS names and IP addresses"),
+        ("--san uri:spiffe://prod/worker/web-1", 1, "only DNS names, IP addresses and e-mail addresses"),
         ("--ca certs", 2, "two CAs"),
     ] {
         let said = run(world, &format!("cert issue --cluster --role server web.internal {options}"));
