@@ -212,6 +212,8 @@ impl Comparison<'_> {
         let confirmed = self.confirmed_admins()?;
         let has_new_roots = self.after.written(Table::Roots, &[]).next().is_some();
         let is_about_roots = self.after.written(Table::Meta, META_ROOT_ROTATION).next().is_some();
+        let ends_adopted =
+            read::adopted_ca(self.before)?.is_some() && read::adopted_ca(self.after)?.is_none();
         for holder in holders {
             let later = match holder {
                 Holder::Node(kind, node) => {
@@ -239,6 +241,8 @@ impl Comparison<'_> {
                     Some(Outcome::BelowFormerRoot)
                 }
                 _ if is.acceptance == Acceptance::Untrusted => concerns_all.then_some(Outcome::Distrusted),
+                // Its certificate stays, but it may lose the adopted root.
+                _ if ends_adopted && holder.kind() == HolderKind::Program => None,
                 _ => concerns_all.then_some(Outcome::Unchanged),
             };
             let is_suspect = self.is_suspect(holder, suspects)?
@@ -435,13 +439,16 @@ impl Comparison<'_> {
         }
         let ends_adopted = self.adopted_ca(suspects)?;
         for revocation in self.written::<Revocation>(Table::Revoked, &[])? {
+            self.report.revoked(revocation.cert);
+            if self.is_new_root_signature(&revocation.cert)? {
+                continue;
+            }
             self.report.add(
                 Subject::Certificate,
                 Outcome::Revoked,
                 revocation.cert.serial,
                 revocation.not_after,
             );
-            self.report.revoked(revocation.cert);
             let issuer = after.iter().find(|issuer| issuer.key_hash == revocation.cert.issuer);
             verifiers.extend(match issuer.map(|issuer| issuer.state) {
                 Some(IssuerState::Signing) => Some(Outcome::Revoked),

@@ -56,7 +56,11 @@ impl World {
         let signature =
             Some(RootSignature { root: root.key_hash(), path, not_after, room, limits_names: false });
         let command = LifeCycleCommand::SetRootSignature { signature, by: admin() };
-        self.commit(vec![command.into()], fact(|model| model.sign_root(not_after, room))).map(drop)
+        let effects = self.commit(vec![command.into()], fact(|model| model.sign_root(not_after, room)))?;
+        let is_called_revoked =
+            effects.effects.iter().any(|effect| effect.outcome == certus_ca::Outcome::NoList);
+        ensure!(!is_called_revoked, "the report advises to revoke the company's signature");
+        Ok(())
     }
 
     pub(crate) fn remove_signature(&mut self) -> Checked {

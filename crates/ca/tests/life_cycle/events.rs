@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use certus_ca::{
-    BeginGeneration, Command, HolderKind, LifeCycleCommand, Outcome, RotateRoot, ServiceCommand, Subject,
-    Target,
+    BeginGeneration, Command, LifeCycleCommand, Outcome, RotateRoot, ServiceCommand, Subject, Target,
 };
 use certus_pki::defaults::ROOT_OVERLAP;
 use certus_pki::{CaPlan, Grant, Lifetime, Reason, Role, UnixTime};
@@ -16,7 +15,6 @@ use crate::population::role;
 use crate::rows::Habit::{Deaf, Gone, Listens};
 use crate::rows::credential_row;
 use crate::tasks::MONTH;
-use crate::thief::LOOT;
 use crate::world::{ADMIN, Backup, Ca, World, admin, cluster, identity, settings};
 use crate::{Checked, Variant};
 
@@ -197,7 +195,7 @@ impl World {
         self.off.take_if(|off| off == name);
     }
 
-    fn require_rotation(&mut self) -> Checked {
+    pub(crate) fn require_rotation(&mut self) -> Checked {
         if self.model.record.former.is_none() {
             self.replace_root(false)?;
             self.settle()?;
@@ -241,7 +239,7 @@ impl World {
     }
 
     /// Finishes an unfinished rotation. It must wait for the holders below the former root, until they have renewed.
-    fn finish(&mut self) -> Checked {
+    pub(crate) fn finish(&mut self) -> Checked {
         let Some((former, due)) = self.model.record.former else { return Ok(()) };
         let command = LifeCycleCommand::FinishSoon { signing: self.root().issuer.key_hash(), by: admin() };
         self.commit(
@@ -283,7 +281,7 @@ impl World {
             .map(drop)
     }
 
-    fn bring_root_online(&mut self) -> Checked {
+    pub(crate) fn bring_root_online(&mut self) -> Checked {
         if self.model.record.offline.remove(&self.model.record.signing) {
             let (root, key_sealed) = (self.root().issuer.key_hash(), b"sealed".to_vec());
             self.apply(Command::BringRootOnline { root, key_sealed, by: admin() })?;
@@ -319,7 +317,7 @@ impl World {
     }
 
     /// Revokes a node, or the certificate that another holder uses.
-    fn revoke(&mut self, name: &str, reason: Reason) -> Checked {
+    pub(crate) fn revoke(&mut self, name: &str, reason: Reason) -> Checked {
         if role(self.parties[name].slot.kind).is_some() || self.model.recorded(name).is_some() {
             return self.revoke_on_record(name, reason);
         }
@@ -369,7 +367,7 @@ impl World {
         self.commit(vec![command], fact(|model| model.revoke_all(&name))).map(drop)
     }
 
-    fn revoke_all(&mut self, name: &str) -> Checked {
+    pub(crate) fn revoke_all(&mut self, name: &str) -> Checked {
         let command = match credential_row(self.credentials[name].0) {
             Some((_, _, selection)) => {
                 LifeCycleCommand::RevokeAll { selection, reason: Reason::PrivilegeWithdrawn, by: admin() }
@@ -483,118 +481,5 @@ impl World {
             "nodes are at {known}, and the managers begin at {epoch}"
         );
         Ok(())
-    }
-
-    /// Does what the reports said. The admin knows her own holders and accounts, and when the event began.
-    fn try_remedies(&mut self, began_at: UnixTime) -> Checked {
-        while !self.to_do.is_empty() {
-            // A service can renew only after its account was confirmed. The slowest remedy comes last.
-            self.to_do.sort_by_key(|effect| {
-                (
-                    !matches!(effect.subject, Subject::Account | Subject::Rule | Subject::AdmissionRule),
-                    effect.outcome == Outcome::NeedsNewRoot,
-                )
-            });
-            let effect = self.to_do.remove(0);
-            let (loot, own): (Vec<Name>, Vec<Name>) =
-                self.names_in(&effect).into_iter().partition(|name| name.starts_with(LOOT));
-            match (effect.subject, effect.outcome) {
-                (Subject::Account, Outcome::Suspended) => {
-                    self.confirm(&own, began_at)?;
-                    loot.iter().try_for_each(|account| self.revoke_all(account))?;
-                }
-                (Subject::Rule, Outcome::Suspended) => {
-                    if self.below(2) == 0 {
-                        self.confirm_rules(began_at)?;
-                    }
-                    for rule in loot.iter().chain(&own) {
-                        match self.model.right(rule) {
-                            Status::Suspended if loot.contains(rule) => self.revoke_all(rule)?,
-                            Status::Suspended => self.allow(rule.trim_end_matches(&rule_of("")), ADMIN)?,
-                            _ => {}
-                        }
-                    }
-                }
-                (Subject::AdmissionRule, Outcome::Suspended) => self.review_rules(&loot, began_at)?,
-                (Subject::Holder(_), Outcome::Listed) => {
-                    for name in loot {
-                        if !self.has_ended(&name) {
-                            self.revoke(&name, Reason::PrivilegeWithdrawn)?;
-                        }
-                    }
-                }
-                (
-                    Subject::Holder(HolderKind::Service | HolderKind::PodCertificate | HolderKind::Manual),
-                    Outcome::Distrusted | Outcome::Renews,
-                ) => {
-                    for name in own {
-                        if self.is_present(&name) && self.model.may_renew(&name) {
-                            self.renew(&name)?;
-                        }
-                    }
-                }
-                (Subject::Verifier, Outcome::ReplacesRoot | Outcome::ReplacesFormerRoot) => {
-                    self.model.replace_files()
-                }
-                (Subject::Verifier, Outcome::NeedsNewRoot) => {
-                    self.require_rotation()?;
-                    self.finish()?;
-                    self.model.replace_files();
-                }
-                (Subject::Verifier, Outcome::RootOffline) => self.bring_root_online()?,
-                // The thief of this test neither changes terms nor steals a machine, and no worker keeps a verifier's files.
-                (_, Outcome::Changed | Outcome::StillOpen | Outcome::LosesWorker | Outcome::Unrecorded) => {}
-                // Its nodes have no addresses, and its chains have room for all roots but an undone one.
-                (Subject::Holder(HolderKind::Manager), Outcome::Revoked) | (_, Outcome::LosesRoot) => {}
-                // `finish` tries this remedy.
-                (Subject::Holder(HolderKind::Service | HolderKind::Manual), Outcome::BelowFormerRoot) => {}
-                (
-                    Subject::Account
-                    | Subject::Rule
-                    | Subject::AdmissionRule
-                    | Subject::Issuer
-                    | Subject::AdoptedCa,
-                    Outcome::Listed,
-                ) if loot.is_empty() => {}
-                _ => return Err(format!("the remedy of {effect:?} has no row")),
-            }
-        }
-        Ok(())
-    }
-
-    /// Confirms the rules that are older than the event by their time.
-    fn confirm_rules(&mut self, unchanged_since: UnixTime) -> Checked {
-        let confirmed = |model: &mut Model| {
-            let own = model
-                .record
-                .rights
-                .iter_mut()
-                .filter(|(name, _)| name.ends_with(&rule_of("")) && !name.starts_with(LOOT));
-            own.filter(|(_, rule)| rule.status == Status::Suspended)
-                .for_each(|(_, rule)| rule.status = Status::Valid);
-        };
-        let command = Command::Service(ServiceCommand::ConfirmRules { unchanged_since, by: admin() });
-        self.commit(vec![command], fact(confirmed)).map(drop)
-    }
-
-    /// Confirms the accounts that are older than the event: one by one, or all by their time.
-    fn confirm(&mut self, accounts: &[Name], began_at: UnixTime) -> Checked {
-        let confirm = |account, unchanged_since| {
-            LifeCycleCommand::Confirm { account, unchanged_since, by: admin() }.into()
-        };
-        let singly = accounts.iter().filter_map(|name| match self.credentials[name].0 {
-            certus_ca::Credential::Account(account) => Some(confirm(Some(account), None)),
-            _ => None,
-        });
-        let mut commands: Vec<Command> = singly.collect();
-        if commands.is_empty() || self.below(2) == 0 {
-            commands = vec![confirm(None, Some(began_at))];
-        }
-        let confirmed = |model: &mut Model| {
-            accounts
-                .iter()
-                .for_each(|name| model.record.rights.get_mut(name).unwrap().status = Status::Valid);
-        };
-        self.commit(commands, fact(confirmed)).map(drop)
     }
 }

@@ -21,6 +21,7 @@ mod matrix;
 mod model;
 mod openssl;
 mod population;
+mod remedies;
 mod rows;
 mod tasks;
 mod thief;

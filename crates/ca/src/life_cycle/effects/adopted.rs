@@ -1,11 +1,12 @@
 //! The effects of an event on an adopted CA.
 
-use certus_pki::Sha256;
+use certus_pki::{CertId, Sha256};
 
 use super::{Comparison, Suspects};
 use crate::life_cycle::report::{Outcome, Subject};
 use crate::read;
-use crate::store::StoreError;
+use crate::store::{StoreError, Table};
+use crate::tables::META_ROOT_SIGNATURES;
 
 impl Comparison<'_> {
     /// Reports a CA that is no longer trusted, or that an intruder may have adopted. Returns true for the former.
@@ -25,6 +26,16 @@ impl Comparison<'_> {
             adopted.adopted_at,
         );
         Ok(outcome != Outcome::Listed)
+    }
+
+    /// Returns true for a company's new signature of the root. While a CA is adopted, it is revoked for nodes only: other programs need it.
+    pub(super) fn is_new_root_signature(&self, cert: &CertId) -> Result<bool, StoreError> {
+        if self.after.written(Table::Meta, META_ROOT_SIGNATURES).next().is_none() {
+            return Ok(false);
+        }
+        Ok(read::company::root_signatures(self.after)?.iter().any(|signature| {
+            matches!(&signature.certificates()[..], [signed, signer, ..] if signed.serial == cert.serial && signer.key_hash() == cert.issuer)
+        }))
     }
 
     /// Returns true if the cluster has the key of this adopted CA.
