@@ -62,7 +62,7 @@ pub use read::{
     issuer, issuer_chain, issuers, last_backup, last_certs, latest_cert, listing_cas, live_certs, manager,
     managers, node, nodes, outdated_tokens, policy, public_url, recovery_window, restored_copy, revision,
     revocation, root, root_place, root_rotation, roots, roots_changed_since, signing_root, state_hash,
-    successor, token, tokens, tokens_before_revocation, webhook,
+    successor, token, tokens, tokens_before_revocation, untrusted_adopted_issuers, webhook,
 };
 pub use read::{
     ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,

@@ -24,6 +24,7 @@ pub(crate) use admission::blocked_clients;
 pub use admission::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
 pub use adopted::{
     adopted_ca, adopted_cert, adopted_certs, adopted_issuer, adopted_issuers, find_adopted_certs,
+    untrusted_adopted_issuers,
 };
 pub use blocks::{
     addresses, block, blocks, blocks_on, clients_with_address, is_blocked_by_record, last_cert_of,

@@ -181,9 +181,15 @@ impl ManagerClient {
     }
 
     /// Publishes newer lists of adopted CAs. Each is DER.
-    pub async fn add_revocation_lists(&self, lists: Vec<Vec<u8>>) -> CallResult<v1::AddRevocationListsReply> {
-        let request = v1::AddRevocationListsRequest { lists };
-        self.explain_result(self.api.cluster(async |mut c| c.add_revocation_lists(request).await).await)
+    pub async fn add_revocation_lists(
+        &self,
+        lists: &[certus_pki::Crl],
+    ) -> CallResult<v1::AddRevocationListsReply> {
+        let parts = certus_wire::lists::parts(lists);
+        let added = self.api.cluster_within(certus_wire::lists::UPLOAD_WITHIN, async |mut c| {
+            c.add_revocation_lists(parts).await
+        });
+        self.explain_result(added.await)
     }
 
     /// Creates a join token.

@@ -18,11 +18,12 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use axum::body::Bytes;
-use certus_pki::Sha256;
+use certus_pki::{Sha256, SpiffeId};
 use certus_raft::MemberId;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+pub(crate) use self::adopted::Supply;
 use self::catalogue::CatalogueCache;
 use self::store::ListStore;
 use crate::keys::ManagerDir;
@@ -42,6 +43,8 @@ pub(crate) struct RevocationLists {
     pub(crate) all: Mutex<Option<AllLists>>,
     /// The managers whose CRLs cannot be fetched now.
     away: Mutex<BTreeSet<MemberId>>,
+    /// The callers that are sending lists of adopted CAs.
+    uploads: Mutex<BTreeSet<SpiffeId>>,
     /// When each issuer was last asked to certify the responder's key.
     certification_requested_at: Mutex<HashMap<Sha256, Instant>>,
 }
@@ -54,6 +57,7 @@ impl RevocationLists {
             catalogue: CatalogueCache::default(),
             all: Mutex::default(),
             away: Mutex::default(),
+            uploads: Mutex::default(),
             certification_requested_at: Mutex::default(),
             managers,
             dir,

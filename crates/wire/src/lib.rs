@@ -5,6 +5,7 @@
 
 mod bundle;
 mod convert;
+pub mod lists;
 pub mod rpc;
 pub mod status;
 pub mod traffic;
@@ -137,6 +138,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/SetGrant",
     "/certus.v1.Cluster/RevocationLists",
     "/certus.v1.Cluster/AddRevocationLists",
+    "/certus.v1.Cluster/ReturnRevocationLists",
     "/certus.v1.Cluster/CreateServiceToken",
     "/certus.v1.Cluster/ListAccounts",
     "/certus.v1.Cluster/DeactivateAccount",

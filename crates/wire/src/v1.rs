@@ -1714,6 +1714,9 @@ pub struct AdoptedCert {
     /// RFC 5280 5.3.1.
     #[prost(uint32, tag = "7")]
     pub reason: u32,
+    /// True if a CA above it is revoked.
+    #[prost(bool, tag = "8")]
+    pub untrusted: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetCertRequest {
@@ -2275,11 +2278,14 @@ pub struct RevocationListsRequest {
     #[prost(bytes = "vec", tag = "3")]
     pub ocsp_key: ::prost::alloc::vec::Vec<u8>,
 }
+/// A list can be longer than a request. Lists of other CAs are skipped.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct AddRevocationListsRequest {
-    /// DER. Lists of other CAs are skipped.
-    #[prost(bytes = "vec", repeated, tag = "1")]
-    pub lists: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
+pub struct RevocationListPart {
+    #[prost(bytes = "vec", tag = "1")]
+    pub der: ::prost::alloc::vec::Vec<u8>,
+    /// True if the list ends with this part.
+    #[prost(bool, tag = "2")]
+    pub is_last: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddRevocationListsReply {
@@ -2322,6 +2328,9 @@ pub struct RevocationListSet {
     /// The manager's revision. Until a node has reached it, the lists may have revocations that the node lacks.
     #[prost(uint64, tag = "7")]
     pub revision: u64,
+    /// After a recent restore, the adopted CAs whose keys the cluster lacks. A worker returns their lists if it has newer ones.
+    #[prost(bytes = "vec", repeated, tag = "8")]
+    pub returnable: ::prost::alloc::vec::Vec<::prost::alloc::vec::Vec<u8>>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevocationList {
@@ -3975,9 +3984,28 @@ pub mod cluster_client {
         /// Publishes newer lists of the adopted CAs whose keys the cluster lacks, and revokes what they name.
         pub fn add_revocation_lists(
             &mut self,
-            request: impl tonic::IntoRequest<super::AddRevocationListsRequest>,
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::RevocationListPart,
+            >,
         ) -> rpc::Reply<'_, super::AddRevocationListsReply> {
-            self.0.unary("/certus.v1.Cluster/AddRevocationLists", request.into_request())
+            self.0
+                .client_streaming(
+                    "/certus.v1.Cluster/AddRevocationLists",
+                    request.into_streaming_request(),
+                )
+        }
+        /// The same from a worker, for the lists that a restore has lost: see `RevocationListSet.returnable`.
+        pub fn return_revocation_lists(
+            &mut self,
+            request: impl tonic::IntoStreamingRequest<
+                Message = super::RevocationListPart,
+            >,
+        ) -> rpc::Reply<'_, super::AddRevocationListsReply> {
+            self.0
+                .client_streaming(
+                    "/certus.v1.Cluster/ReturnRevocationLists",
+                    request.into_streaming_request(),
+                )
         }
         /// Creates a token with which an ACME client gets certificates for a service.
         pub fn create_service_token(
@@ -4231,7 +4259,12 @@ pub mod cluster_server {
         /// Publishes newer lists of the adopted CAs whose keys the cluster lacks, and revokes what they name.
         async fn add_revocation_lists(
             &self,
-            request: tonic::Request<super::AddRevocationListsRequest>,
+            request: tonic::Request<rpc::Incoming<super::RevocationListPart>>,
+        ) -> Result<tonic::Response<super::AddRevocationListsReply>, tonic::Status>;
+        /// The same from a worker, for the lists that a restore has lost: see `RevocationListSet.returnable`.
+        async fn return_revocation_lists(
+            &self,
+            request: tonic::Request<rpc::Incoming<super::RevocationListPart>>,
         ) -> Result<tonic::Response<super::AddRevocationListsReply>, tonic::Status>;
         /// Creates a token with which an ACME client gets certificates for a service.
         async fn create_service_token(
@@ -4448,9 +4481,15 @@ pub mod cluster_server {
                     )
                 }
                 "/certus.v1.Cluster/AddRevocationLists" => {
-                    call.unary(
+                    call.client_streaming(
                         service,
                         |service, request| service.add_revocation_lists(request),
+                    )
+                }
+                "/certus.v1.Cluster/ReturnRevocationLists" => {
+                    call.client_streaming(
+                        service,
+                        |service, request| service.return_revocation_lists(request),
                     )
                 }
                 "/certus.v1.Cluster/CreateServiceToken" => {

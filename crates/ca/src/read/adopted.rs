@@ -1,9 +1,11 @@
 //! Reads the adopted CA and its certificates.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use certus_pki::{CertId, SerialPart, Sha256};
+use certus_pki::{CertId, SerialPart, Sha256, UnixTime};
 
+use super::crl::parse;
 use super::page::{Cursor, Page, page_of_meta};
 use crate::limits::CHUNK;
 use crate::record::{AdoptedCa, AdoptedCert, AdoptedIssuer};
@@ -64,4 +66,30 @@ pub fn find_adopted_certs(view: &dyn View, name: &str, limit: usize) -> Result<V
         Ok(found.len() < limit)
     })?;
     Ok(found)
+}
+
+/// Returns the keys of the adopted CAs whose certificates are all revoked or expired at `now`, and of the CAs below them.
+pub fn untrusted_adopted_issuers(view: &dyn View, now: UnixTime) -> Result<BTreeSet<Sha256>, StoreError> {
+    let issuers = adopted_issuers(view)?;
+    let cas = issuers.iter().map(|issuer| parse(Table::Meta, &issuer.der)).collect::<Result<Vec<_>, _>>()?;
+    let mut certs_of_cas = Vec::new();
+    for ca in cas.iter().filter(|ca| ca.issuer_der != ca.subject_der) {
+        let mut certs = find_adopted_certs(view, ca.common_name(), usize::MAX)?;
+        certs.retain(|cert| {
+            cas.iter().any(|above| above.key_hash() == cert.cert.issuer && above.subject_der == ca.issuer_der)
+        });
+        certs_of_cas.extend((!certs.is_empty()).then(|| (ca.key_hash(), certs)));
+    }
+    let mut untrusted = BTreeSet::new();
+    // Each round reaches one level further down.
+    for _ in &certs_of_cas {
+        for (key, certs) in &certs_of_cas {
+            if certs.iter().all(|cert| {
+                cert.revoked.is_some() || cert.not_after < now || untrusted.contains(&cert.cert.issuer)
+            }) {
+                untrusted.insert(*key);
+            }
+        }
+    }
+    Ok(untrusted)
 }

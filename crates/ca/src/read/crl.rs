@@ -227,7 +227,7 @@ fn ended_issuer_certs(
     Ok(ended)
 }
 
-fn parse(table: Table, der: &[u8]) -> Result<Certificate, StoreError> {
+pub(super) fn parse(table: Table, der: &[u8]) -> Result<Certificate, StoreError> {
     let broken = |error: CertificateError| StoreError { table, what: format!("cannot decode a CA: {error}") };
     Certificate::from_der(der).map_err(broken)
 }

@@ -66,6 +66,7 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/SetGrant", Repeat::Freely),
     ("/certus.v1.Cluster/RevocationLists", Repeat::Freely),
     ("/certus.v1.Cluster/AddRevocationLists", Repeat::Freely),
+    ("/certus.v1.Cluster/ReturnRevocationLists", Repeat::Freely),
     // As with `CreateToken`, the first one is useless.
     ("/certus.v1.Cluster/CreateServiceToken", Repeat::Freely),
     ("/certus.v1.Cluster/ListAccounts", Repeat::Freely),

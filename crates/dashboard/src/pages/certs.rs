@@ -100,7 +100,8 @@ fn service(visit: &Visit, cert: &v1::ServiceCert) -> Vec<Cell> {
 }
 
 fn adopted(visit: &Visit, cert: &v1::AdoptedCert) -> Vec<Cell> {
-    let v1::AdoptedCert { id, name, names, issued_at, not_after, revoked_at, reason } = cert.clone();
+    let v1::AdoptedCert { id, name, names, issued_at, not_after, revoked_at, reason, untrusted } =
+        cert.clone();
     let record = v1::Cert {
         id,
         issued_at,
@@ -108,6 +109,7 @@ fn adopted(visit: &Visit, cert: &v1::AdoptedCert) -> Vec<Cell> {
         renew_by: not_after,
         revoked_at,
         reason,
+        untrusted,
         newest: true,
         ..Default::default()
     };

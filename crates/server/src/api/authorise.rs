@@ -69,6 +69,8 @@ pub const TABLE: &[(&str, Requirement)] = &[
     // CRLs are public. Nodes write them into files for external clients.
     ("/certus.v1.Cluster/RevocationLists", Requirement::Member),
     ("/certus.v1.Cluster/AddRevocationLists", Requirement::Grant(Grant::Operate)),
+    // Not for operators. Only after a restore, and only newer lists that an adopted CA has signed.
+    ("/certus.v1.Cluster/ReturnRevocationLists", Requirement::Member),
     ("/certus.v1.Cluster/CreateServiceToken", Requirement::Grant(Grant::Operate)),
     ("/certus.v1.Cluster/ListAccounts", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/DeactivateAccount", Requirement::Grant(Grant::Operate)),

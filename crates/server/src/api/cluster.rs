@@ -22,6 +22,7 @@ use certus_ca::{Command, CreateToken, Reply};
 use certus_client::view::gaps;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{Directive, Epoch, Feature, Grant, JoinToken, Lifetime, Role, SpiffeId, error_code};
+use certus_wire::rpc::Incoming;
 use certus_wire::v1::rotate_root_request::Step;
 use certus_wire::{epoch_to_wire, parsed, v1};
 use tonic::{Request, Response, Status};
@@ -31,6 +32,7 @@ use super::resolve_name::{self, Named};
 use super::{caller_of, enforcement, peer_of, programs, refuse, reports, restored, services};
 use crate::approvals;
 use crate::context::ManagerContext;
+use crate::crl::Supply;
 use crate::managers::remove::revoke_compromised::Reporter;
 use crate::state::features::use_feature;
 use crate::state::replicated_state::StateError;
@@ -237,9 +239,16 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn add_revocation_lists(
         &self,
-        request: Request<v1::AddRevocationListsRequest>,
+        request: Request<Incoming<v1::RevocationListPart>>,
     ) -> Answer<v1::AddRevocationListsReply> {
-        self.add_adopted_lists(&request.get_ref().lists, caller_of(&request)?).await.map(Response::new)
+        self.add_adopted_lists(request, Supply::Added).await.map(Response::new)
+    }
+
+    async fn return_revocation_lists(
+        &self,
+        request: Request<Incoming<v1::RevocationListPart>>,
+    ) -> Answer<v1::AddRevocationListsReply> {
+        self.add_adopted_lists(request, Supply::Returned).await.map(Response::new)
     }
 
     async fn enforcement(&self, request: Request<v1::EnforcementRequest>) -> Answer<v1::EnforcementReply> {

@@ -83,13 +83,22 @@ impl Cluster {
             return services::certs(&self.context, request).map_err(|error| refuse(&error));
         }
         let (after, limit) = page_of(&request.after, request.limit);
+        let now = self.context.state.now();
         if request.adopted {
-            let read = self.context.state.scan(|view| certus_ca::adopted_certs(view, after.as_ref(), limit));
-            let page = read.map_err(|error| refuse(&error))?;
-            let adopted = page.items.into_iter().map(adopted_cert).collect();
+            let read = self.context.state.scan(|view| {
+                Ok((
+                    certus_ca::adopted_certs(view, after.as_ref(), limit)?,
+                    certus_ca::untrusted_adopted_issuers(view, now)?,
+                ))
+            });
+            let (page, untrusted) = read.map_err(|error| refuse(&error))?;
+            let adopted = page
+                .items
+                .into_iter()
+                .map(|cert| adopted_cert(untrusted.contains(&cert.cert.issuer), cert))
+                .collect();
             return Ok(v1::CertList { adopted, next: cursor(page.next), ..v1::CertList::default() });
         }
-        let now = self.context.state.now();
         let node = request.node.as_deref().map(|name| self.find_node(name)).transpose()?;
         let issuers = match &request.issuer {
             None => None,
@@ -297,8 +306,9 @@ fn cert_to_wire(
     Ok(certificate(standings, cert, newest, without_der))
 }
 
-fn adopted_cert(cert: AdoptedCert) -> v1::AdoptedCert {
+fn adopted_cert(untrusted: bool, cert: AdoptedCert) -> v1::AdoptedCert {
     v1::AdoptedCert {
+        untrusted,
         id: Some(cert_id_to_wire(cert.cert)),
         name: cert.name,
         names: cert.names,

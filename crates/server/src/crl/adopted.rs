@@ -1,14 +1,35 @@
-//! The CRLs of adopted CAs whose keys the cluster lacks. An operator supplies them.
+//! The CRLs of adopted CAs whose keys the cluster lacks. An operator supplies them, and workers return them after a restore.
 
 use certus_ca::ListingCa;
+use certus_ca::journal::recent_restores;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::renewal::overdue_at;
-use certus_pki::{CertId, Crl, Serial, error_code};
+use certus_pki::{CertId, Crl, RevokedCert, Serial, Sha256, SpiffeId, error_code};
 
 use super::RevocationLists;
 use super::catalogue::Catalogue;
 use super::store::SignedList;
+use crate::issuing::error::MaintenanceError;
 use crate::state::replicated_state::StateError;
+
+/// How a list reaches the managers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Supply {
+    /// An operator adds it. It must be current, and have every revocation.
+    Added,
+    /// A worker returns it after a restore. It must lose no revocation of the published list. If it has expired, programs refuse that
+    /// CA's certificates, as they did before the restore.
+    Returned,
+}
+
+/// A caller's one upload.
+pub(crate) struct Upload<'a>(&'a RevocationLists, SpiffeId);
+
+impl Drop for Upload<'_> {
+    fn drop(&mut self) {
+        self.0.uploads.lock().remove(&self.1);
+    }
+}
 
 fn lacks_key(ca: &ListingCa) -> bool {
     ca.adopted_after.is_some() && ca.is_frozen
@@ -31,12 +52,13 @@ impl RevocationLists {
         let catalogue = self.last_catalogue().map_err(|error| error.explain())?;
         let now = self.managers.state.now();
         let mut due = Vec::new();
-        for ca in self.without_key(&catalogue)? {
+        for ca in self.without_key(&catalogue).map_err(|error| error.explain())? {
             let Some(list) = self.store.list(&ca.key_hash) else {
                 due.push(format!("{}: no list", ca.certificate.subject));
                 continue;
             };
-            let unlisted = self.first_unlisted(ca, &list.long).map_err(|error| error.explain())?;
+            let unlisted =
+                self.first_valid(ca, certus_ca::unlisted(ca, &list.long)).map_err(|error| error.explain())?;
             let why = match list.long.next_update.filter(|end| *end < ca.certificate.not_after) {
                 Some(end) if end < now => Some(format!("expired at {end}")),
                 Some(end) if overdue_at(list.long.this_update, end) <= now => {
@@ -51,19 +73,47 @@ impl RevocationLists {
 
     /// Returns the CAs that need lists from an operator. After the trust has ended, the last lists are final: their records are
     /// gone, so nothing would show that a later one lacks a revocation.
-    fn without_key<'a>(&self, catalogue: &'a Catalogue) -> Result<Vec<&'a ListingCa>, Diagnostic> {
-        let adopted =
-            self.managers.state.read(|view| certus_ca::adopted_ca(view)).map_err(|error| error.explain())?;
+    fn without_key<'a>(&self, catalogue: &'a Catalogue) -> Result<Vec<&'a ListingCa>, StateError> {
+        let adopted = self.managers.state.read(|view| certus_ca::adopted_ca(view))?;
         Ok(catalogue.cas.iter().filter(|ca| adopted.is_some() && lacks_key(ca)).collect())
+    }
+
+    /// Returns the CAs whose newest lists a recent restore may have lost.
+    pub(crate) fn returnable(&self) -> Result<Vec<Sha256>, MaintenanceError> {
+        let (catalogue, state) = (self.catalogue()?, &self.managers.state);
+        let restores =
+            state.read(|view| recent_restores(view, state.now())).map_err(MaintenanceError::State)?;
+        if restores.is_empty() {
+            return Ok(Vec::new());
+        }
+        Ok(self
+            .without_key(&catalogue)
+            .map_err(MaintenanceError::State)?
+            .iter()
+            .map(|ca| ca.key_hash)
+            .collect())
+    }
+
+    /// Allows each caller one upload at a time, which bounds the memory that it can take.
+    pub(crate) fn begin_upload(&self, caller: &SpiffeId) -> Result<Upload<'_>, Diagnostic> {
+        let is_first = self.uploads.lock().insert(caller.clone());
+        is_first.then(|| Upload(self, caller.clone())).ok_or_else(|| {
+            Diagnostic::new(error_code::UNAVAILABLE, format!("{caller} is sending lists already"))
+                .hint("try again when that has ended")
+        })
     }
 
     /// Returns those of `lists` that such a CA has signed.
     ///
     /// # Errors
     /// One of them has expired, is older than the published one, or lacks a revocation.
-    pub(crate) fn check_adopted(&self, lists: Vec<Crl>) -> Result<Vec<SignedList>, Diagnostic> {
+    pub(crate) fn check_adopted(
+        &self,
+        lists: Vec<Crl>,
+        supply: Supply,
+    ) -> Result<Vec<SignedList>, Diagnostic> {
         let catalogue = self.catalogue().map_err(|error| error.explain())?;
-        let cas = self.without_key(&catalogue)?;
+        let cas = self.without_key(&catalogue).map_err(|error| error.explain())?;
         let mut accepted = Vec::new();
         for list in lists {
             let Some(ca) = cas.iter().find(|ca| list.check_signed_by(&ca.certificate).is_ok()) else {
@@ -75,22 +125,24 @@ impl RevocationLists {
                     format!("the list of {} {why}", ca.certificate.subject),
                 )
             };
-            list.check_current(self.managers.state.now()).map_err(|error| error.explain())?;
+            let now = self.managers.state.now();
+            let at = if supply == Supply::Returned { now.min(list.this_update) } else { now };
+            list.check_current(at).map_err(|error| error.explain())?;
             if !list.not_understood.is_empty() {
                 return Err(refused("is a delta list, or covers only a part of its certificates"));
             }
-            if let Some((serial, name)) = self.first_unlisted(ca, &list).map_err(|error| error.explain())? {
+            let last = self.store.list(&ca.key_hash);
+            let is_published = |serial| last.as_ref().is_some_and(|last| last.long.entry(serial).is_some());
+            let lacking = certus_ca::unlisted(ca, &list)
+                .filter(|one| supply == Supply::Added || is_published(&one.serial));
+            if let Some((serial, name)) = self.first_valid(ca, lacking).map_err(|error| error.explain())? {
                 let why =
                     refused("lacks a revocation").fact("certificate", format!("{name}, serial {serial}"));
                 return Err(why.hint("revoke it at that CA too, and sign a new list"));
             }
             let new = SignedList::new(ca.key_hash, list, None)
                 .ok_or_else(|| refused("has a CRL number above 64 bits"))?;
-            if let Some(last) = self
-                .store
-                .list(&ca.key_hash)
-                .filter(|last| last.number >= new.number && last.long != new.long)
-            {
+            if let Some(last) = last.filter(|last| last.number >= new.number && last.long != new.long) {
                 let why = refused("is not newer than the published one")
                     .compared(format!("a CRL number above {}", last.number), new.number);
                 return Err(why.hint("sign it again, or raise the number in the CA's file `crlnumber`: the adoption may have used one"));
@@ -100,11 +152,15 @@ impl RevocationLists {
         Ok(accepted)
     }
 
-    /// Returns the serial number and the name of a revoked, valid certificate that `list` lacks. One that was only ever an entry of
+    /// Returns the serial number and the name of the first of `revoked` that has not expired. One that was only ever an entry of
     /// a list may have expired.
-    fn first_unlisted(&self, ca: &ListingCa, list: &Crl) -> Result<Option<(Serial, String)>, StateError> {
+    fn first_valid<'a>(
+        &self,
+        ca: &ListingCa,
+        revoked: impl Iterator<Item = &'a RevokedCert>,
+    ) -> Result<Option<(Serial, String)>, StateError> {
         let state = &self.managers.state;
-        for revoked in certus_ca::unlisted(ca, list) {
+        for revoked in revoked {
             let cert = CertId { issuer: ca.key_hash, serial: revoked.serial };
             let record = state.read(|view| certus_ca::adopted_cert(view, &cert))?;
             if let Some(record) =

@@ -166,6 +166,7 @@ impl RevocationLists {
             revision: catalogue.cluster().epoch.revision,
             lost_from: restores.iter().map(|restore| restore.data_at.secs()).min().unwrap_or(0),
             lost_until: restores.last().map_or(0, |restore| restore.at.secs()),
+            returnable: self.returnable()?.iter().map(|ca| ca.as_bytes().to_vec()).collect(),
             lists: lists.map(|list| self.to_wire(&list, is_manager)).collect(),
             incomplete: incomplete.collect(),
             ocsp_certificates: self.certify_requested(&catalogue, key_to_certify),

@@ -40,13 +40,10 @@ pub(crate) struct SignedList {
 }
 
 impl SignedList {
-    /// Returns `None` if the long-lived CRL has no usable CRL number; if that of an adopted CA has none at all, its time counts. Ignores a short-lived CRL that was not
-    /// signed with it.
+    /// Returns `None` if the long-lived CRL has no usable CRL number. Ignores a short-lived CRL that was not signed with it.
     pub(super) fn new(ca: Sha256, long: Crl, short: Option<Crl>) -> Option<SignedList> {
-        let number_of = |crl: &Crl| u64::from_str_radix(crl.number.as_deref()?, 16).ok();
-        let number =
-            if long.number.is_none() { long.this_update.secs().unsigned_abs() } else { number_of(&long)? };
-        let short = short.filter(|short| number_of(short) == number.checked_sub(1));
+        let number = certus_wire::lists::number(&long)?;
+        let short = short.filter(|short| certus_wire::lists::number(short) == number.checked_sub(1));
         Some(SignedList { ca, number, long, short, is_from_disk: false })
     }
 

@@ -90,11 +90,7 @@ async fn add(context: &Context, file: &Path) -> Result<Exit, Diagnostic> {
     let lists = crate::input::contents(file, None)?
         .lists()
         .map_err(|error| error.explain().fact("file", file.display()))?;
-    let reply = context
-        .managers()
-        .await?
-        .add_revocation_lists(lists.iter().map(|list| list.der.clone()).collect())
-        .await?;
+    let reply = context.managers().await?.add_revocation_lists(&lists).await?;
     let report = Added { published: reply.cas, revoked: reply.revoked, unknown: reply.unknown };
     context.terminal.report(&report, || {
         let line = |list: &Crl| {

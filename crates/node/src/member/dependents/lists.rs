@@ -13,6 +13,7 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Bundle, CertId, Crl, Epoch, Revocation, Sha256, UnixTime, error_code};
 use certus_runtime::clock::duration;
 use certus_tls::Credentials;
+use certus_wire::lists::{UPLOAD_WITHIN, number, parts};
 use certus_wire::status::is_passing;
 use certus_wire::v1;
 use tokio::sync::watch;
@@ -252,9 +253,15 @@ async fn next(
         return Ok(None);
     }
     let generation = || credentials.current().bundle().epoch().generation;
+    let mut has_returned = false;
     let answer = loop {
         let followed = generation();
         let answer = fetch(api, Vec::new(), Duration::ZERO).await?;
+        let lost = lost_by(&answer, held);
+        if !lost.is_empty() && !std::mem::replace(&mut has_returned, true) {
+            give_back(api, &lost).await?;
+            continue;
+        }
         // Otherwise these lists may lack what this node's journal has.
         if answer.generation <= followed {
             break answer;
@@ -284,6 +291,32 @@ async fn next(
         epoch: Epoch { generation: answer.generation, revision: answer.revision },
         lost: Some(lost),
     }))
+}
+
+/// Returns the held lists of adopted CAs that are newer than those of restored managers, who cannot sign them again.
+fn lost_by<'a>(answer: &v1::RevocationListSet, held: &'a [(Sha256, Crl)]) -> Vec<&'a Crl> {
+    let is_lost = |(ca, crl): &&(Sha256, Crl)| {
+        let published = answer.lists.iter().find(|list| list.ca == ca.as_bytes()).map(|list| list.number);
+        answer.returnable.iter().any(|one| one == ca.as_bytes()) && published < number(crl)
+    };
+    held.iter().filter(is_lost).map(|(_, crl)| crl).collect()
+}
+
+/// Returns each list to the managers. One that they refuse holds up no other.
+async fn give_back(api: &Api, lost: &[&Crl]) -> Result<(), Diagnostic> {
+    for &list in lost {
+        let parts = parts([list]);
+        let returned =
+            api.cluster_within(UPLOAD_WITHIN, async |mut c| c.return_revocation_lists(parts).await);
+        match returned.await.map_err(|error| error.explain()) {
+            Ok(_) => tracing::info!(ca = %list.issuer, "returned a list that the restore had lost"),
+            Err(why) if is_passing(&why) => return Err(why),
+            Err(why) => {
+                tracing::warn!(ca = %list.issuer, code = %why.code, %why, "the managers refuse a list that the restore has lost")
+            }
+        }
+    }
+    Ok(())
 }
 
 fn parse(list: &v1::RevocationList) -> Result<(Sha256, Crl), Diagnostic> {

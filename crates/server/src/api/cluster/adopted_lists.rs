@@ -2,29 +2,55 @@
 
 use certus_ca::{Command, Target};
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{CertId, Crl, SpiffeId, error_code};
-use certus_wire::v1;
+use certus_pki::{CertId, Crl, Role, error_code};
+use certus_wire::rpc::Incoming;
+use certus_wire::{MESSAGE_BYTES_MAX, v1};
 use futures_util::future::join_all;
-use tonic::Status;
+use tonic::{Request, Status};
 use tracing::info;
 
 use super::Cluster;
-use crate::api::refuse;
+use crate::api::{caller_of, refuse};
+use crate::crl::Supply;
+
+/// The size of all lists of a call. Nodes get them in one message, together with the cluster's own.
+const LISTS_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2;
+
+async fn receive(mut parts: Incoming<v1::RevocationListPart>) -> Result<Vec<Crl>, Status> {
+    let (mut lists, mut der, mut bytes) = (Vec::new(), Vec::new(), 0);
+    while let Some(part) = parts.message().await? {
+        bytes += part.der.len();
+        if bytes > LISTS_BYTES_MAX {
+            let message = format!("the lists have more than {} MiB", LISTS_BYTES_MAX >> 20);
+            let why = Diagnostic::new(error_code::BAD_MESSAGE, message);
+            return Err(refuse(&why.hint("let the CA leave out the certificates that have expired")));
+        }
+        der.extend(part.der);
+        if part.is_last {
+            lists.push(Crl::from_der(&std::mem::take(&mut der)).map_err(|error| refuse(&error))?);
+        }
+    }
+    Ok(lists)
+}
 
 impl Cluster {
     /// Revokes the certificates on the lists, so that nodes refuse them too, and then publishes the lists.
     pub(super) async fn add_adopted_lists(
         &self,
-        lists: &[Vec<u8>],
-        by: SpiffeId,
+        request: Request<Incoming<v1::RevocationListPart>>,
+        supply: Supply,
     ) -> Result<v1::AddRevocationListsReply, Status> {
-        let lists: Vec<Crl> = lists
-            .iter()
-            .map(|der| Crl::from_der(der))
-            .collect::<Result<_, _>>()
-            .map_err(|error| refuse(&error))?;
+        let (by, known) = (caller_of(&request)?, &self.context.revocation_lists);
         self.context.state.catch_up().await;
-        let accepted = self.context.revocation_lists.check_adopted(lists).map_err(|why| refuse(&why))?;
+        if supply == Supply::Returned
+            && (by.role == Role::Client || known.returnable().map_err(|error| refuse(&error))?.is_empty())
+        {
+            let message = "only workers return lists, and only those of adopted CAs after a restore";
+            return Err(refuse(&Diagnostic::new(error_code::LIST_MISSING, message)));
+        }
+        let _upload = known.begin_upload(&by).map_err(|why| refuse(&why))?;
+        let lists = receive(request.into_inner()).await?;
+        let accepted = known.check_adopted(lists, supply).map_err(|why| refuse(&why))?;
         if accepted.is_empty() {
             let why = Diagnostic::new(
                 error_code::LIST_MISSING,
@@ -63,7 +89,7 @@ impl Cluster {
             info!(ca = %list.long.issuer, revoked = commands.len(), %by, "the list of an adopted CA was replaced");
             reply.revoked += commands.len() as u64;
             reply.cas.push(list.long.issuer.to_string());
-            self.context.revocation_lists.store.put_list(list);
+            known.store.put_list(list);
         }
         Ok(reply)
     }

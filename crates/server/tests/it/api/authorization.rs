@@ -171,6 +171,7 @@ fn effect(call: &str) -> Effect {
         | "Bootstrap/GiveWay"
         | "Bootstrap/ReturnJournal"
         | "Node/ReturnJournal"
+        | "Cluster/ReturnRevocationLists"
         | "Node/Renew"
         | "Node/Certify"
         | "Node/Watch" => Effect::Other,

@@ -17,7 +17,7 @@ struct Entry {
     issuer_key_hash: String,
     issued_at: String,
     expires_at: String,
-    /// `ok`, `revoked` or `expired`.
+    /// `ok`, `revoked`, `expired` or `untrusted`.
     state: &'static str,
     revoked_at: Option<String>,
     reason: Option<String>,
@@ -57,6 +57,7 @@ fn state(cert: &v1::AdoptedCert, now: UnixTime) -> &'static str {
     match cert.revoked_at {
         Some(_) => "revoked",
         None if format::at(cert.not_after) < now => "expired",
+        None if cert.untrusted => "untrusted",
         None => "ok",
     }
 }

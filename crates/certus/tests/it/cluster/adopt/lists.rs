@@ -3,7 +3,7 @@
 use test_requirements::has_program;
 
 use super::init;
-use crate::ca::import::with_openssl;
+use crate::ca::import::{OPENSSL, with_openssl};
 use crate::support::harness::{Daemon, World, port, until};
 use crate::support::openssl::{Server, agrees, asked, openssl};
 
@@ -83,7 +83,8 @@ fn one_revocation_reaches_nginx() {
     let said = world.line("cert revoke twin.crt").ok().stdout;
     assert!(!said.contains("not told"), "{said}");
     admits([true, false, false, false]);
-    world.line("cluster root distrust-adopted --yes").ok();
+    let said = world.line("cluster root distrust-adopted --yes").ok().stdout;
+    assert!(!said.contains("programs of workers: not affected"), "{said}");
     until("the root is gone", || roots("tls") == 1, || worker.log());
     admits([false; 4]);
     world.shell("kill $(cat nginx.pid); while [ -e nginx.pid ]; do sleep 0.1; done").ok();
@@ -190,4 +191,59 @@ fn list_numbers_continue_and_a_restored_cluster_still_signs() {
     world.write("root.crl", of_root["pem"].as_str().unwrap());
     assert!(agrees(&world, "crl -in root.crl -noout -crlnumber").contains("0x70000000"));
     assert_eq!(manager.end(), 0);
+}
+
+#[test]
+fn certificates_below_a_revoked_ca_are_not_listed_as_ok() {
+    let Some(world) = with_openssl(SOURCE) else { return };
+    world.line("ca import old -o pki").ok();
+    let (_, manager) = start(&world, &[]);
+    world.line("cert revoke old/vpn/ca.crt").ok();
+    let listed = world.line("cert list --adopted --json").ok().json();
+    let state = |name: &str| {
+        listed["certificates"].as_array().unwrap().iter().find(|cert| cert["name"] == name).unwrap()["state"]
+            .clone()
+    };
+    assert_eq!(["VPN", "ann", "eve", "Admin"].map(state), ["revoked", "untrusted", "revoked", "ok"]);
+    assert_eq!(accepted(&world, ["ann.pem", "boss.pem"]), [false, true]);
+    assert_eq!(manager.end(), 0);
+}
+
+/// The list is several times as long as a request may be.
+#[test]
+fn i10_a_worker_returns_the_list_that_a_restore_has_lost() {
+    let script = r"place old; root old; place old/vpn; sub old old/vpn VPN; client old/vpn ann; client old/vpn bob
+        echo 01 > old/vpn/crlnumber; sed -i 's,^policy=p,&\ncrlnumber=$dir/crlnumber,' old/vpn/openssl.cnf; list old/vpn; mv old/vpn/private/ca.key vpn.key";
+    let later = r"cp vpn.key old/vpn/private/ca.key; revoke old/vpn ann
+        for serial in $(seq 100000 105000); do printf 'R\t300101000000Z\t260101000000Z,superseded\t%s\tunknown\t/CN=x\n' $serial; done >> old/vpn/index.txt
+        openssl ca -config old/vpn/openssl.cnf -gencrl -out new.crl";
+    let Some(world) = with_openssl(script) else { return };
+    world.line("ca import old -o pki").ok();
+    let (_, manager) = start(&world, &[]);
+    let address = world.manager_address();
+    world.write("w.yaml", "certificates:\n  - {dir: tls, names: [localhost], adopted_ca: true}\n");
+    world.token("token", &["--id", "w", "--san", "localhost"]);
+    let worker = world
+        .start("w", &format!("worker start --manager {address} --id w --token-file token --config w.yaml"));
+    let delivered = || std::fs::metadata(world.path("tls/crl.pem")).map_or(0, |file| file.len());
+    until("the files are there", || delivered() > 0, || worker.log());
+    world.write_secret("passphrase", "correct horse battery");
+    world.line("cluster backup backup --data-dir m1 --passphrase-file passphrase").ok();
+
+    world.shell(&format!("{OPENSSL}{later}")).ok();
+    assert_eq!(world.line("cluster crl --add new.crl --json").ok().json()["revoked"], 1);
+    until("the worker has the list", || delivered() > 150_000, || worker.log());
+    assert_eq!((worker.end(), manager.end()), (0, 0));
+
+    world.line("cluster restore backup --data-dir m2 --passphrase-file passphrase").ok();
+    let manager = world.start("m2", "manager start");
+    assert_eq!(accepted(&world, ["ann.pem", "bob.pem"]), [true, true]);
+    let worker = world.start("w", "worker start --config w.yaml");
+    until(
+        "the cluster publishes it again",
+        || accepted(&world, ["ann.pem", "bob.pem"]) == [false, true],
+        || worker.log(),
+    );
+    assert_eq!(world.line("cluster status --json").json()["outstanding"]["adopted_lists_due"]["count"], 0);
+    assert_eq!((worker.end(), manager.end()), (0, 0));
 }
