@@ -219,7 +219,7 @@ sections! {
         password_file: Option<Text> = "none: the password is changeit", text;
         /// whether `crl.pem` is written; with `false`, revocations do not make the program reload
         crl: Option<Text> = "`true`", flag;
-        /// whether `ca.crt` and `truststore.p12` also have the root of the CA that the cluster adopted
+        /// whether `ca.crt` and `truststore.p12` include the root of the adopted CA
         adopted_ca: Option<Text> = "`false`", flag;
         /// command that runs after each change of the files, in a shell, for example `systemctl reload nginx`
         then: Option<Text> = "none", text;

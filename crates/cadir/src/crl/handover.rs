@@ -14,7 +14,7 @@ use crate::other_tools::number_of;
 use crate::read::read_lists;
 use crate::transaction::Transaction;
 
-/// What a cluster gets in order to publish the CRL of a CA.
+/// The key or the last CRL of a CA, for the cluster that adopts it.
 pub struct Handover {
     /// The CA.
     pub ca: Certificate,
