@@ -2,7 +2,6 @@
 
 mod listing;
 
-use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -195,14 +194,11 @@ impl Session<'_> {
         export: &mut Export,
         progress: &mut impl FnMut(usize, usize),
     ) -> Result<(), VaultError> {
-        let mut listed: HashSet<_> = issuers.iter().map(|issuer| issuer.certificate.serial).collect();
         for issuer in &issuers {
-            let lists = self.lists(&format!("{mount}/issuer/{}", issuer.id)).await?;
-            listed.extend(lists.iter().flat_map(|(_, list)| list.entries()).map(|entry| entry.serial));
-            export.lists.extend(lists);
+            export.lists.extend(self.lists(&format!("{mount}/issuer/{}", issuer.id)).await?);
             export.certificates.extend(self.revoked_issuer(mount, issuer).await?);
         }
-        let failure = match self.serials(mount, &listed).await {
+        let failure = match self.serials(mount).await {
             Err(error) if !is_named && error.status == Some(StatusCode::FORBIDDEN) => {
                 Some(format!("the token may not list {mount}/certs"))
             }
@@ -289,8 +285,7 @@ impl Session<'_> {
             let revoked_at = (revoked_at > 0).then(|| UnixTime::from_secs(revoked_at));
             export.certificates.push(ExportedCertificate { der: block.der.to_vec(), revoked_at });
         }
-        let still_listed =
-            if gone.is_empty() { Vec::new() } else { self.serials(mount, &HashSet::new()).await? };
+        let still_listed = if gone.is_empty() { Vec::new() } else { self.serials(mount).await? };
         match gone.into_iter().find(|serial| still_listed.binary_search(serial).is_ok()) {
             Some(serial) => {
                 Err(refused("Vault lists a certificate that it does not send").fact("serial", serial).into())

@@ -149,3 +149,47 @@ fn the_mounts_of_all_cas_are_read_to_their_end_or_the_import_stops() {
     let said = world.run_with(command, "").failed(1, "CT-4109").stderr;
     assert!(said.contains("CN=Staff: it has revoked valid certificates"), "{said}");
 }
+
+#[test]
+fn a_policy_that_hides_any_certificate_stops_the_import() {
+    if !has_program("bao") {
+        return;
+    }
+    let world = World::new();
+    let bao = with_two_mounts(&world, 4);
+    bao.run(&["secrets", "enable", "-path=unused", "pki"]);
+    let listing = bao.run(&["list", "-format=json", "pki_int/certs"]);
+    let serials: Vec<String> = serde_json::from_str(&listing).unwrap();
+    let import = |more: &str, visible: &[&String]| {
+        let rule = |path: &str, capability: &str, more: &str| {
+            format!("path \"{path}\" {{\ncapabilities = [\"{capability}\"]\n{more}\n}}\n")
+        };
+        let mut policy = rule("+/certs", "list", "") + &rule("pki_int/certs", "list", more);
+        policy.extend(visible.iter().map(|serial| rule(&format!("pki_int/cert/{serial}"), "read", "")));
+        world.write("policy.hcl", &policy);
+        bao.run(&["policy", "write", "import", "policy.hcl"]);
+        let url = format!("https://127.0.0.1:{}", bao.port);
+        let mut command = world.command(&["ca", "import", &url, "-o", "pki", "--json", "--dry-run"]);
+        command.env("VAULT_TOKEN", bao.run(&["token", "create", "-policy=import", "-field=token"]));
+        command.env("VAULT_CACERT", "bao/vault-ca.pem");
+        world.run_with(command, "")
+    };
+    let stops = |more: &str, visible: &[&String]| {
+        let run = import(more, visible);
+        assert!(
+            run.code == 1 && run.stderr.contains("hides certificates"),
+            "{more} {visible:?}: {}",
+            run.stderr
+        );
+    };
+    for limit in ["", "pagination_limit = 2", "allowed_parameters = { after = [], limit = [] }"] {
+        let filter =
+            format!("{limit}\nlist_scan_response_keys_filter_path = \"pki_int/cert/{{{{ .key }}}}\"");
+        assert_eq!(import(&filter, &serials.iter().collect::<Vec<_>>()).ok().json()["revoked"], 3);
+        stops(&filter, &[]);
+        for hidden in &serials {
+            let visible: Vec<&String> = serials.iter().filter(|serial| *serial != hidden).collect();
+            stops(&filter, &visible);
+        }
+    }
+}

@@ -180,8 +180,8 @@ fn notes(tool: Tool, imported: &Imported, now: UnixTime) -> Vec<String> {
     }
     match tool {
         Tool::Vault => notes.push(
-            "Vault does not show the certificates of roles with no_store, those that a policy filters, or without `read` on \
-             MOUNT/issuer/+ an issuer that was revoked only in its own mount"
+            "Vault does not list the certificates of roles with no_store. An issuer that was revoked only in its own mount \
+             is on no CRL: to see that, the token needs `read` on MOUNT/issuer/+"
                 .to_owned(),
         ),
         Tool::Mkcert | Tool::Cfssl | Tool::StepCa | Tool::Files if imported.certificates == 0 => {
