@@ -7,6 +7,7 @@ mod admit;
 mod adopt;
 mod block;
 mod change_set;
+mod checklist;
 mod feature;
 mod genesis;
 mod incident;
@@ -189,6 +190,7 @@ pub(crate) fn execute(
         Command::Service(command) => service::execute(&mut change_set, command)?,
     };
     adopt::distrust_if_exposed(&mut change_set, command)?;
+    checklist::note(&mut change_set, command, &reply)?;
     if !repeats_history(command) {
         journal::note_withdrawals(&mut change_set)?;
     }
@@ -199,14 +201,18 @@ pub(crate) fn execute(
     Ok((reply, change_set.finish()?))
 }
 
-/// Returns true for a restore, and for the commands that put on record what it has lost. They withdraw nothing anew, unless they
-/// find misuse or distrust an issuer: then they write the entries themselves.
+/// Returns true for a restore, for the commands that put on record what it has lost, and for a correction of the time. They
+/// withdraw nothing anew, unless they find misuse or distrust an issuer: then they write the entries themselves.
 fn repeats_history(command: &Command) -> bool {
-    use LifeCycleCommand::{BeginGeneration, ConfirmKept, RecordChain, RecoverWithdrawal};
+    use LifeCycleCommand::{BeginGeneration, ConfirmKept, RecordChain, RecoverWithdrawal, SetTimeBack};
     matches!(
         command,
         Command::LifeCycle(
-            BeginGeneration(_) | ConfirmKept { .. } | RecordChain { .. } | RecoverWithdrawal { .. }
+            BeginGeneration(_)
+                | ConfirmKept { .. }
+                | RecordChain { .. }
+                | RecoverWithdrawal { .. }
+                | SetTimeBack { .. }
         )
     )
 }

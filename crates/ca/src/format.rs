@@ -163,6 +163,20 @@ pub fn decode_logged(bytes: &[u8]) -> Result<(Command, Option<IpAddr>), Malforme
     Ok((command, Some(from)))
 }
 
+/// Returns true if a command of the log sets the cluster's time back. Reads only its tags.
+pub fn sets_time_back(bytes: &[u8]) -> bool {
+    let tags = || {
+        let mut from = Reader::new(bytes);
+        let kind = from.byte("a kind")?;
+        from.byte("a version")?;
+        if kind == COMMAND_WITH_ADDRESS {
+            IpAddr::read(&mut from)?;
+        }
+        Ok::<_, Malformed>([from.byte("a tag")?, from.byte("a tag")?])
+    };
+    tags() == Ok(life_cycle::SET_TIME_BACK)
+}
+
 macro_rules! public {
     ($($encode:ident, $decode:ident, $type:ty, $what:literal;)*) => {$(
         #[doc = concat!("Encodes ", $what, ".")]

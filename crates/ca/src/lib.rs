@@ -33,9 +33,9 @@ pub use command::{
 };
 pub use decide::{Decision, Write, apply, apply_from, decide};
 pub use life_cycle::{
-    Acceptance, Effect, Effects, Notice, OLDER_RELOADS_WITHIN, Outcome, Outstanding, Presence, RenewReason,
-    Standing, Standings, Subject, Usage, dependents_to_renew, finish_waits_for, next_steps, outstanding,
-    preview, standing,
+    Acceptance, Circumstances, Effect, Effects, Notice, OLDER_RELOADS_WITHIN, Outcome, Outstanding, Presence,
+    RenewReason, Standing, Standings, Step, Subject, Usage, checklist, dependents_to_renew, finish_waits_for,
+    next_steps, outstanding, preview, standing,
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use matching::{Difference, Granted, check_rule, match_rule};
@@ -57,12 +57,13 @@ pub use read::{
 pub use read::{
     CertFilter, CertOrder, Cursor, Deltas, ListingCa, NodeFilter, Page, RestoredCopy, Successor,
     active_issuers, active_nodes, adopted_ca, adopted_cert, adopted_certs, adopted_issuer, adopted_issuers,
-    after_audit_record, audit, audit_end, audit_hash, before_last, bundle, cert, certs, certs_by_serial,
-    certs_like, cluster, deltas_since, due, epoch, features, find_adopted_certs, find_node, is_forgotten,
-    issuer, issuer_chain, issuers, last_backup, last_certs, latest_cert, listing_cas, live_certs, manager,
-    managers, node, nodes, outdated_tokens, policy, public_url, recovery_window, restored_copy, revision,
-    revocation, root, root_place, root_rotation, roots, roots_changed_since, signing_root, state_hash,
-    successor, token, tokens, tokens_before_revocation, untrusted_adopted_issuers, webhook,
+    after_audit_record, audit, audit_end, audit_hash, before_last, bundle, bundle_at, cert, certs,
+    certs_by_serial, certs_like, cluster, deltas_since, due, epoch, features, find_adopted_certs, find_node,
+    had_expired, is_forgotten, issuer, issuer_chain, issuers, last_backup, last_certs, latest_cert,
+    listing_cas, live_certs, manager, managers, node, nodes, outdated_tokens, policy, public_url,
+    recovery_window, restored_copy, revision, revocation, root, root_place, root_rotation, roots,
+    roots_changed_since, signing_root, state_hash, successor, token, tokens, tokens_before_revocation,
+    untrusted_adopted_issuers, was_ahead_of, webhook,
 };
 pub use read::{
     ServiceCertFilter, authorization, find_service_certs, has_successor, is_revoked_service_key, name_proof,
@@ -75,7 +76,7 @@ pub use read::{
     has_lost_right, has_mixed_suspensions, is_blocked_by_record, last_cert_of,
 };
 pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
-pub use read::{bare_id_certs, node_subject};
+pub use read::{bare_id_certs, ends_urls, node_subject};
 pub use record::{
     AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId,
     ServiceAccount, ServiceCert, ServiceEvent, ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
@@ -90,7 +91,7 @@ pub use record::{
     Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore, Withdrawal,
     Witness,
 };
-pub use record::{Block, BlockTarget, Incident, Suspendable};
+pub use record::{Block, BlockTarget, Cause, Incident, Suspendable};
 pub use record::{
     Compromise, LifeCycleEvent, LifeCycleState, RootPlace, RootSignature, RuleId, Selection, Terms, Webhook,
     WorkloadRule,

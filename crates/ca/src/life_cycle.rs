@@ -6,10 +6,12 @@
 //! - [`permits`](crate::permits): what a credential gives now.
 //! - [`next_steps`]: the commands that are due, which the leader proposes.
 //! - [`preview`]: what commands do, to whom, and what remains to do.
+//! - [`checklist`]: the steps that operators have left after an incident or a root rotation.
 //!
 //! A planned change requests renewals and waits for them. Only a compromise or a revocation closes
 //! connections.
 
+mod checklist;
 mod effects;
 mod finishing;
 mod outstanding;
@@ -18,6 +20,7 @@ mod standing;
 mod steps;
 mod wording;
 
+pub use checklist::{Circumstances, Step, checklist};
 pub use effects::preview;
 pub use finishing::{OLDER_RELOADS_WITHIN, Usage, finish_waits_for};
 pub use outstanding::{Outstanding, outstanding};

@@ -49,13 +49,13 @@ pub fn plan_lists(ca: &ListingCa, cluster: &ClusterState, previous: Option<u64>,
     ListPlans { short, long }
 }
 
-/// Returns true if `ca` must replace its long-lived CRL `last`: it lacks a revocation, is a day old, or would not
+/// Returns true if `ca` must replace its long-lived CRL `last`: it lacks a revocation, is a day old or from the future, or would not
 /// outlive the certificates of the next day.
 pub fn list_is_due(ca: &ListingCa, cluster: &ClusterState, last: &Crl, now: UnixTime) -> bool {
     let is_old = last.this_update.plus(BACKDATE).plus(SIGNED_EVERY) <= now;
     let needed = now.plus(longest_lifetime(ca, cluster)).plus(SIGNED_EVERY);
     let ends_early = !ca.is_root && last.next_update.is_none_or(|end| end < needed);
-    is_old || ends_early || unlisted(ca, last).next().is_some()
+    is_old || now < last.this_update || ends_early || unlisted(ca, last).next().is_some()
 }
 
 /// Returns the upper bound on the lifetime of the certificates of `ca`.

@@ -230,10 +230,12 @@ fn renew_with_proof(
         return Err(deny(RenewalDenied::OutdatedCert { newest_at: newest.issued_at }).into());
     }
     let key_hash = request.public_key.hash();
-    if key_hash == newest.key_hash && newest.is_live(at) {
+    // The node has rejected that certificate, and asks again.
+    let is_mistimed = key_hash == newest.key_hash && read::is_from_future(&newest.der, at);
+    if key_hash == newest.key_hash && newest.is_live(at) && !is_mistimed {
         return Ok(Renewal::Existing(Box::new(newest)));
     }
-    if key_hash == from.key_hash || key_hash == newest.key_hash {
+    if key_hash == from.key_hash || (key_hash == newest.key_hash && !is_mistimed) {
         return Err(deny(RenewalDenied::KeyReused).into());
     }
     check_key_not_revoked(view, &request.node, &request.public_key)?;
@@ -280,7 +282,7 @@ fn check_expired_is_newest(
     }
     let from: CertRecord = get_required(view, Table::Certs, &key::cert(from))?;
     let newest: CertRecord = get_required(view, Table::Certs, &key::cert(&node.newest))?;
-    if from.not_after < at && newest.is_live(at) {
+    if from.not_after < at && newest.is_live(at) && !read::is_from_future(&newest.der, at) {
         let why = RenewalDenied::OutdatedCert { newest_at: newest.issued_at };
         return Err(Refusal::RenewalRefused { node: node.identity.clone(), why }.into());
     }
@@ -312,7 +314,9 @@ fn issued_before(
 ) -> Result<Option<CertRecord>, StoreError> {
     let row = key::by_key(&request.secret_hash, &request.public_key.hash());
     let Some(id) = get(view, Table::ByKey, &row)? else { return Ok(None) };
-    Ok(read::cert(view, &id)?.filter(|record| record.node == *node && record.is_live(at)))
+    Ok(read::cert(view, &id)?.filter(|record| {
+        record.node == *node && record.is_live(at) && !read::is_from_future(&record.der, at)
+    }))
 }
 
 fn check_token(token: &TokenRecord, at: UnixTime, role: Role, id: &NodeId) -> Result<(), Refusal> {

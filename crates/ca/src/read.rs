@@ -5,6 +5,8 @@
 mod admission;
 mod adopted;
 mod blocks;
+mod checklist;
+mod clock;
 pub(crate) mod company;
 mod credential;
 mod crl;
@@ -32,6 +34,10 @@ pub use blocks::{
 pub(crate) use blocks::{
     blocks_on_subject, covered_nodes, implied_blocks, last_admission, logins_without_address, new_block,
 };
+pub use checklist::ends_urls;
+pub(crate) use checklist::open_tasks;
+pub(crate) use clock::{earliest_record_of, is_from_future};
+pub use clock::{had_expired, was_ahead_of};
 pub use credential::{AnyToken, Permit, grant_to_admit, open_tokens, permits, terms};
 pub(crate) use credential::{grant_of, origin, suspended_accounts, suspended_since};
 pub use crl::{ListingCa, active_issuers, issuer_chain, listing_cas, revocation};
@@ -172,7 +178,13 @@ pub(crate) fn uses(view: &dyn View, feature: Feature) -> Result<bool, StoreError
 /// Returns the current trust bundle; `None` before the cluster is initialised. Revocations of expired
 /// certificates are omitted, and so are expired CA certificates that lead to the roots.
 pub fn bundle(view: &dyn View) -> Result<Option<Bundle>, StoreError> {
-    let Some(cluster) = cluster(view)? else { return Ok(None) };
+    bundle_at(view, UnixTime::NO_END)
+}
+
+/// Like [`bundle`], and keeps what has not expired at `now`: the cluster's time may be ahead.
+pub fn bundle_at(view: &dyn View, now: UnixTime) -> Result<Option<Bundle>, StoreError> {
+    let Some(mut cluster) = cluster(view)? else { return Ok(None) };
+    cluster.last_at = cluster.last_at.min(now);
     let trusted = company::current_roots(view, cluster.last_at)?.without_expired(cluster.last_at);
     let (active, inactive): (Vec<_>, Vec<_>) = issuers(view)?.into_iter().partition(|issuer| issuer.active);
     let reference =
@@ -461,12 +473,15 @@ pub fn live_certs(view: &dyn View, identity: &SpiffeId, at: UnixTime) -> Result<
     Ok(live)
 }
 
-/// Calls `each` for every change in the audit log, oldest first.
+/// Calls `each` for every change in the audit log, oldest first, with its time as later corrections have left it.
 pub(crate) fn each_change(view: &dyn View, mut each: impl FnMut(AuditRecord)) -> Result<(), StoreError> {
+    let corrections = clock::time_corrections(view)?;
     walk(view, Table::Audit, Bound::Unbounded, Bound::Unbounded, CHUNK, |(_, value)| {
         let record: AuditRecord = decode(Table::Audit, &value)?;
         if record.refused.is_none() {
-            each(record);
+            let later = corrections.iter().filter(|correction| correction.audit > record.number);
+            let at = later.fold(record.at, |at, correction| at.min(correction.to));
+            each(AuditRecord { at, ..record });
         }
         Ok(true)
     })

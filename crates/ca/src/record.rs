@@ -12,6 +12,7 @@ use crate::command::Settings;
 mod admission;
 mod adopted;
 mod authorization;
+mod checklist;
 mod company;
 mod journal;
 mod life_cycle;
@@ -26,6 +27,8 @@ pub(crate) use admission::UsedToken;
 pub use admission::{Admission, AdmissionRule, Login, RuleRecord, TokenSubject};
 pub use adopted::{AdoptedCa, AdoptedCert, AdoptedIssuer};
 pub use authorization::{AuthorizationId, AuthorizationOutcome};
+pub use checklist::Cause;
+pub(crate) use checklist::{OpenTask, Task};
 pub use company::RootSignature;
 pub(crate) use company::RootSignatures;
 pub(crate) use journal::JournalHead;
@@ -33,7 +36,7 @@ pub use journal::{
     Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore, Withdrawal,
     Witness,
 };
-pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since};
+pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since, TimeCorrection};
 pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, RootPlace, Selection, Terms, Webhook};
 pub use service::{
     AccountId, AccountIdError, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent,

@@ -109,6 +109,13 @@ pub(crate) const META_RESTORE: &[u8] = b"restore/";
 /// Followed by the row key of a credential, a slash, and the number of an incident that suspends it.
 pub(crate) const META_SUSPENSION: &[u8] = b"suspension/";
 
+/// Followed by the number of the audit record of a command that has set the cluster's time back.
+pub(crate) const META_TIME_CORRECTION: &[u8] = b"time correction/";
+/// Followed by the name of an open task, a slash, and 1 if its cause is planned.
+pub(crate) const META_TASK: &[u8] = b"task/";
+/// Followed by an issuer. The value is the latest expiry of its certificates that outlive those of nodes.
+pub(crate) const META_SIGNED_UNTIL: &[u8] = b"signed until/";
+
 /// Reads and decodes the value of `key`.
 pub(crate) fn get<T: Document>(view: &dyn View, table: Table, key: &[u8]) -> Result<Option<T>, StoreError> {
     view.get(table, key)?.map(|bytes| decode(table, &bytes)).transpose()
@@ -465,7 +472,7 @@ pub(crate) mod key {
 
     /// Returns the row key for the latest expiry of an issuer's certificates that outlive those of nodes.
     pub(crate) fn signed_until(issuer: &Sha256) -> Vec<u8> {
-        [&b"signed until/"[..], issuer.as_bytes()].concat()
+        [META_SIGNED_UNTIL, issuer.as_bytes()].concat()
     }
 
     /// Returns the row key that marks a new root whose CRL other programs have not loaded yet.

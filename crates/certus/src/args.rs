@@ -48,8 +48,8 @@ pub(crate) use cert::{CertCommand, Info, List, Revoke, Rotate, Selection, SortOr
 pub(crate) use cluster::backup::{Backup, Recover, Restore};
 pub(crate) use cluster::operators::{Operators, OperatorsCommand, SetPolicy};
 pub(crate) use cluster::{
-    Bundle, BundleForm, ClusterAudit, ClusterCommand, ClusterConnections, ClusterCrl, FlowUnit, Init,
-    Operator,
+    Bundle, BundleForm, Clock, ClusterAudit, ClusterCommand, ClusterConnections, ClusterCrl, Done, FlowUnit,
+    Init, Operator,
 };
 pub(crate) use completions::{Completions, Man, Shell};
 pub(crate) use config::init::InitAgent;

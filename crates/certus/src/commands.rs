@@ -93,6 +93,8 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Cluster(ClusterCommand::Root(root)) => cluster::root::run(context, root).await,
         Command::Cluster(ClusterCommand::Backup(backup)) => cluster::backup::run(context, backup).await,
         Command::Cluster(ClusterCommand::Restore(restore)) => cluster::restore::run(context, restore).await,
+        Command::Cluster(ClusterCommand::Done(done)) => cluster::done::run(context, done).await,
+        Command::Cluster(ClusterCommand::Clock(clock)) => cluster::clock::run(context, clock).await,
         Command::Cluster(ClusterCommand::Recover(recover)) => cluster::recover::run(context, recover).await,
         Command::Cluster(ClusterCommand::Bundle(bundle)) => cluster::bundle::run(context, &bundle).await,
         Command::Cluster(ClusterCommand::Crl(crl)) => cluster::crl::run(context, &crl).await,

@@ -93,6 +93,7 @@ pub(crate) async fn run_checks(targets: &Targets, asked: &Doctor) -> Vec<Check> 
         machine::permissions(targets),
         cluster::reachability(&replies),
         identity::check(targets),
+        cluster::issuing(&replies),
         cluster::renewals(&replies),
         operators::check(&replies),
         cluster::copies(&replies),

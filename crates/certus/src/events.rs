@@ -4,3 +4,4 @@ pub(crate) mod confirmation;
 pub(crate) mod effects;
 pub(crate) mod enforcement;
 pub(crate) mod lists;
+pub(crate) mod steps;

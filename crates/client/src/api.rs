@@ -338,7 +338,12 @@ async fn within<T>(
 }
 
 fn failed(failover: &Failover, status: &Status) -> ApiError {
-    failover.call.take_error().unwrap_or_else(|| error::of_answer(status, failover.call.is_repeated()))
+    let was_sent = failover.call.is_repeated();
+    let mut error = failover.call.take_error().unwrap_or_else(|| error::of_answer(status, was_sent));
+    if let ApiError::Unreachable { tried } = &mut error {
+        tried.iter_mut().for_each(|one| one.was_sent = was_sent);
+    }
+    error
 }
 
 fn timed_out(failover: &Failover) -> ApiError {

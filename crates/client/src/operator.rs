@@ -105,7 +105,8 @@ impl ManagerClient {
     /// Promotes the manager `name`.
     pub async fn promote(&self, name: &str) -> CallResult<v1::PromoteManagerReply> {
         let request = v1::PromoteManagerRequest { name: name.to_owned() };
-        self.explain_result(self.api.cluster(async |mut c| c.promote_manager(request).await).await)
+        let answer = self.api.cluster(async |mut c| c.promote_manager(request).await).await;
+        self.map_change(answer, || "run `certus manager list` to see what holds".into())
     }
 
     /// Returns a client that avoids the manager `name`: a compromised manager could ignore an order and claim
@@ -120,10 +121,12 @@ impl ManagerClient {
         let request = v1::RemoveManagerRequest { name: name.to_owned(), compromised };
         let answer =
             self.api.cluster_within(REMOVED_WITHIN, async |mut c| c.remove_manager(request).await).await;
-        answer.map_err(|error| match (&error, compromised) {
-            (ApiError::Unreachable { .. }, true) => no_other_manager(name, &error.explain()),
-            _ => error.explain(),
-        })
+        match answer {
+            Err(error @ ApiError::Unreachable { .. }) if compromised && !error.is_undecided() => {
+                Err(no_other_manager(name, &error.explain()))
+            }
+            answer => self.map_change(answer, || "run the command again: it finishes what is left".into()),
+        }
     }
 
     /// Returns the identity of a manager named by its id, by `manager/ID`, or in full.
@@ -431,7 +434,13 @@ impl ManagerClient {
         check_hint: impl FnOnce() -> String,
     ) -> CallResult<T> {
         match answer {
-            Err(error) if error.is_undecided() => Err(error.explain().hint(check_hint())),
+            Err(error @ ApiError::RefusedAgain(_)) if error.is_undecided() => {
+                Err(error.explain().hint(check_hint()))
+            }
+            Err(error) if error.is_undecided() || matches!(error, ApiError::Deadline { .. }) => Err(error
+                .explain()
+                .fact("outcome", "unknown: the request may have taken effect")
+                .hint(check_hint())),
             answer => self.explain_result(answer),
         }
     }

@@ -13,3 +13,4 @@ pub mod node_state;
 pub mod reach;
 pub mod records;
 pub mod restore;
+pub mod steps;

@@ -151,6 +151,7 @@ impl Node {
         let Enrolled { dir: identity_dir, stored } =
             enrol(&dir, &options, &managers).await.map_err(StartError::Enrol)?;
         dir.keep_managers(&managers).map_err(StartError::File)?;
+        let unused_token = options.token.filter(|_| stored.leaf.not_after < (options.clock)());
         let publisher = stored.publisher(options.clock.clone()).map_err(StartError::Identity)?;
         let publisher = Arc::new(publisher);
         let credentials = publisher.credentials();
@@ -230,6 +231,7 @@ impl Node {
             waiters: Vec::new(),
             approval: None,
             tokens: None,
+            unused_token,
             stale: contact == proxy::NEVER,
             manager_reports_holders: true,
             manager: WatchedManager::default(),

@@ -73,7 +73,7 @@ pub enum ProposeError {
         /// The leader, if known.
         leader: Option<MemberId>,
     },
-    /// This manager leads, but its clock differs far from the majority's. The command was not proposed.
+    /// This manager's clock differs far from the majority's. The command was not proposed.
     #[error("this manager's clock says {}, but the other managers' clocks say {}", at(*.own), at(*.others))]
     ClockError {
         /// Our clock, in Unix seconds.
@@ -81,13 +81,12 @@ pub enum ProposeError {
         /// The median of the others' clocks.
         others: i64,
     },
-    /// This manager is the only one, and its clock is far ahead of the last known time. The command was not
-    /// proposed.
-    #[error("this manager's clock ({}) is far ahead of the last log entry ({})", at(*.own), at(*.known))]
+    /// This manager's clock has jumped, and nobody has confirmed the new time. The command was not proposed.
+    #[error("this manager's clock has jumped to {}, from {}", at(*.own), at(*.known))]
     ClockJumped {
         /// Our clock, in Unix seconds.
         own: i64,
-        /// The expected time: the time of the last proposal plus the time elapsed since.
+        /// The expected time: the last accepted time plus the time elapsed since.
         known: i64,
     },
     /// The command was proposed, but this manager lost the leadership or the majority before the commit. It

@@ -5,6 +5,7 @@
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use openraft::ServerState;
 use tokio::time::{Instant, sleep};
@@ -27,6 +28,7 @@ pub(super) async fn run<M: Machine>(replica: Weak<Inner<M>>) {
         if replica.status().voter && !replica.inner.probation.is_active() {
             replica.inner.elections.forget_silent_leader();
         }
+        replica.inner.clocks.accept_if_corrected(|| replica.view().ok()?.at().ok());
         off_since = replica.check_clock(off_since);
         if off_since.is_none() {
             replica.start_due_election().await;
@@ -36,6 +38,37 @@ pub(super) async fn run<M: Machine>(replica: Weak<Inner<M>>) {
 }
 
 impl<M: Machine> Replica<M> {
+    /// Returns the time of this member's clock, if a majority agrees with it.
+    ///
+    /// # Errors
+    /// The clock has jumped, or differs from the majority's. `NotLeading` on a leader that cannot compare it yet.
+    pub fn confirmed_time(&self) -> Result<i64, ProposeError> {
+        let clocks = &self.inner.clocks;
+        let metrics = self.inner.raft.metrics();
+        let now = metrics.borrow();
+        let own = clocks.now();
+        match now.state {
+            ServerState::Leader => clocks.check(own, now.id, now.membership_config.membership())?,
+            _ => clocks.check_follower(own)?,
+        }
+        Ok(own)
+    }
+
+    /// Records the [confirmed time](Replica::confirmed_time) that the leader has just reported.
+    pub fn confirm_time(&self, time: i64) {
+        self.inner.clocks.confirm(time);
+    }
+
+    /// Returns the present by the leader's time, if it has reported that within `age`.
+    pub fn leaders_time(&self, age: Duration) -> Option<i64> {
+        self.inner.clocks.confirmed_within(age)
+    }
+
+    /// Accepts this member's clock after a jump, because an operator says that it is right.
+    pub fn accept_clock(&self) {
+        self.inner.clocks.accept();
+    }
+
     /// Checks our clock, and returns when the current clock error began. While our clock differs from the other
     /// voters', alternates between pausing heartbeats and elections and resuming them to compare the clocks again.
     fn check_clock(&self, off_since: Option<Instant>) -> Option<Instant> {
@@ -46,9 +79,8 @@ impl<M: Machine> Replica<M> {
             tracing::error!(%error, "this manager proposes nothing until its clock is corrected");
         }
         let round = (limits::HEARTBEAT_PAUSE + limits::HEARTBEAT_RESUME).as_millis();
-        // Do not pause for `ClockJumped`: a single voter has no other member that could take over.
-        let differs_from_peers = matches!(off, Some(ProposeError::ClockError { .. }));
-        let is_paused = differs_from_peers
+        // A single voter has no other member that could take over.
+        let is_paused = !self.is_alone()
             && since.is_some_and(|since| {
                 since.elapsed().as_millis() % round < limits::HEARTBEAT_PAUSE.as_millis()
             });

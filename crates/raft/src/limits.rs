@@ -116,6 +116,13 @@ pub const BACKOFF: Duration = Duration::from_millis(400);
 /// lifetime of a token.
 pub const CLOCK_OFF_S: u64 = 60;
 
+/// The members of a group accept a jump of their clocks after this. Most wrong time sources are corrected sooner.
+pub const CLOCK_JUMP_HOLD: Duration =
+    Duration::from_secs(certus_pki::defaults::CLOCK_JUMP_HOLD.secs() as u64);
+
+/// The largest jump that a group accepts by itself, in seconds.
+pub const CLOCK_JUMP_MAX_S: u64 = certus_pki::defaults::CLOCK_LEAP_MAX.secs() as u64;
+
 /// A leader whose clock is off stops its heartbeats for this long, so that another member is elected.
 pub const HEARTBEAT_PAUSE: Duration = Duration::from_secs(5);
 

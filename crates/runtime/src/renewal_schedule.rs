@@ -15,6 +15,9 @@ use crate::clock::wait;
 /// The longest wait. It is limited because the wall clock may jump and the machine may sleep.
 pub const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
+/// A holder with an expired certificate is down, so it retries as if this many seconds were left: every 15 s at most.
+const LEFT_WHEN_EXPIRED: i64 = 120;
+
 /// Returns when the certificate `leaf` is due for renewal. `jitter` spreads the renewals of many nodes.
 pub fn renewal_due(leaf: &Certificate, jitter: u8) -> UnixTime {
     renew_at(issued_at(leaf), leaf.not_after, jitter)
@@ -35,9 +38,8 @@ pub fn time_until(due: UnixTime, now: UnixTime) -> Duration {
 /// Returns how long to wait after `failures` in a row, if the certificate to be replaced expires at
 /// `not_after`.
 pub fn retry_after(failures: u32, not_after: Option<UnixTime>, now: UnixTime, jitter: u8) -> Duration {
-    // The wait is shortened before the certificate expires, not afterwards.
-    let left = not_after.map(|end| end.secs_since(now)).filter(|left| *left > 0).unwrap_or(i64::MAX);
-    wait(backoff_secs(failures, left, jitter))
+    let left = not_after.map_or(i64::MAX, |end| end.secs_since(now));
+    wait(backoff_secs(failures, if left > 0 { left } else { LEFT_WHEN_EXPIRED }, jitter))
 }
 
 /// The schedule of the next renewal. The clock and the jitter are arguments.
@@ -88,13 +90,18 @@ impl Schedule {
     /// Returns the step to take now.
     pub fn step(&self, now: UnixTime, instant: Instant) -> Step {
         let due = self.due();
-        if !self.requested && now < due {
+        if !self.requested && now < due && !self.is_from_future(now) {
             return Step::Wait(time_until(due, now));
         }
         match self.retry_at.map(|at| at.saturating_duration_since(instant)) {
             Some(left) if !left.is_zero() => Step::Wait(left.min(CHECK_INTERVAL)),
             _ => Step::Renew,
         }
+    }
+
+    /// Returns true if the certificate is not valid yet. Either it was signed by a clock that was ahead, or ours is behind.
+    fn is_from_future(&self, now: UnixTime) -> bool {
+        now < self.issued_at.minus(BACKDATE)
     }
 
     /// Requests a renewal now, without waiting for the next retry.
@@ -108,11 +115,15 @@ impl Schedule {
         self.failures += 1;
         // The backoff begins again at the expiry, because the attempts before it came ever faster.
         let mut failures = self.failures;
-        if now >= self.not_after {
+        let is_from_future = self.is_from_future(now);
+        // A certificate may have been issued, which the next attempt fetches once our clock is right.
+        self.requested |= is_from_future;
+        let not_after = if is_from_future { now } else { self.not_after };
+        if now >= not_after {
             self.late_failures += 1;
             failures = self.late_failures;
         }
-        let pause = retry_after(failures, Some(self.not_after), now, jitter);
+        let pause = retry_after(failures, Some(not_after), now, jitter);
         self.retry_at = Some(instant + pause);
         pause
     }
@@ -137,6 +148,11 @@ impl Schedule {
     /// Returns the number of attempts that failed in a row.
     pub fn failures(&self) -> u32 {
         self.failures
+    }
+
+    /// Returns true for the first failures after the expiry, and then for one every ten minutes.
+    pub fn is_worth_logging(&self) -> bool {
+        self.late_failures < 8 || self.late_failures.is_multiple_of(40)
     }
 
     /// Returns whether the last third of the lifetime has begun. From then on a failure is logged as a
@@ -197,6 +213,17 @@ mod tests {
     }
 
     #[test]
+    fn a_certificate_that_is_not_valid_is_replaced_within_fifteen_seconds() {
+        for now in [at(91 * 86_400), at(-86_400)] {
+            let mut schedule = schedule(90 * 86_400);
+            let begin = Instant::now();
+            assert_eq!(schedule.step(now, begin), Step::Renew);
+            let pauses = (0..100).map(|_| schedule.failed(now, begin, 0));
+            assert_eq!(pauses.max(), Some(Duration::from_secs(15)));
+        }
+    }
+
+    #[test]
     fn failures_back_off_and_a_request_overrides_that() {
         let mut schedule = schedule(90 * 86_400);
         let begin = Instant::now();
@@ -208,9 +235,9 @@ mod tests {
         schedule.request();
         assert_eq!(schedule.step(late, begin), Step::Renew);
         for _ in 0..20 {
-            schedule.failed(at(91 * 86_400), begin, 0);
+            schedule.failed(late, begin, 0);
         }
-        assert_eq!(schedule.failed(at(91 * 86_400), begin, 0), Duration::from_secs(600));
+        assert_eq!(schedule.failed(late, begin, 0), Duration::from_secs(600));
         assert!(schedule.is_overdue(late) && !schedule.is_overdue(at(60)));
     }
 }

@@ -36,6 +36,7 @@ pub(crate) async fn admit(
 ) -> Result<(SpiffeId, Vec<Vec<u8>>), Diagnostic> {
     let Application { token, role, rule, public_key, renews } = application;
     let state = &context.state;
+    state.check_clock().map_err(|error| error.explain())?;
     let recorded = renews.map(|(node, _)| state.read(|view| certus_ca::admission(view, node))).transpose();
     let recorded = recorded.map_err(|error| error.explain())?.flatten().and_then(|admission| admission.rule);
     let wish =
@@ -50,6 +51,15 @@ pub(crate) async fn admit(
     {
         return Err(Diagnostic::new(error_code::TOKEN_USED_UP, "this token is for another key")
             .hint("certus login --sso"));
+    }
+    let times = &claims.registered;
+    if let Some(issued_at) = times.issued_at.filter(|_| renews.is_none())
+        && state
+            .read(|view| certus_ca::had_expired(view, issued_at, times.expires_at))
+            .map_err(|error| error.explain())?
+    {
+        let message = "this token had expired by the cluster's time, before that was set back";
+        return Err(Diagnostic::new(error_code::TOKEN_EXPIRED, message).hint("use a new token"));
     }
     let node = SpiffeId { cluster: context.identity.cluster.clone(), role, id: granted.id.clone() };
     // A token admits one key, by whichever way.

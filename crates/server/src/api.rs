@@ -117,3 +117,8 @@ pub(crate) async fn unless_stopping<T>(
 pub(crate) fn refuse(error: &impl Explain) -> Status {
     certus_wire::status::to_status(&error.explain())
 }
+
+/// Returns the error of a later step of a call whose first one is committed. `done` says what that has changed.
+pub(crate) fn after(status: &tonic::Status, done: &str) -> tonic::Status {
+    refuse(&certus_wire::status::from_status(status).after(done, "repeat the command for the rest"))
+}

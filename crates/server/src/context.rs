@@ -1,5 +1,7 @@
 //! The components of a running manager. Each owns its state and holds only the handles that it uses.
 
+pub(crate) mod health;
+
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
@@ -60,6 +62,7 @@ pub(crate) struct ManagerContext {
 
     pub(crate) state: Arc<ReplicatedState>,
     pub(crate) contact: Contact,
+    pub(crate) trials: health::Trials,
     pub(crate) older_data: OlderData,
     pub(crate) presence: Arc<Presence>,
     pub(crate) reports: Reports,

@@ -8,6 +8,7 @@ mod adopted;
 pub(crate) mod answer;
 pub(crate) mod catalogue;
 mod copy;
+mod fault;
 mod ocsp;
 mod responder;
 mod sign;
@@ -25,6 +26,7 @@ use tokio::sync::watch;
 
 pub(crate) use self::adopted::Supply;
 use self::catalogue::CatalogueCache;
+pub(crate) use self::fault::ListFault;
 use self::store::ListStore;
 use crate::keys::ManagerDir;
 use crate::metrics::ManagerMetrics;
@@ -41,6 +43,8 @@ pub(crate) struct RevocationLists {
     pub(crate) changes: watch::Sender<u64>,
     /// The cached response to `/crl/all.pem`.
     pub(crate) all: Mutex<Option<AllLists>>,
+    /// Why the last attempt to sign the due CRLs has failed.
+    signing_fault: Mutex<Option<certus_pki::Diagnostic>>,
     /// The managers whose CRLs cannot be fetched now.
     away: Mutex<BTreeSet<MemberId>>,
     /// The callers that are sending lists of adopted CAs.
@@ -56,6 +60,7 @@ impl RevocationLists {
             store: ListStore::open(&dir, changes.clone()),
             catalogue: CatalogueCache::default(),
             all: Mutex::default(),
+            signing_fault: Mutex::default(),
             away: Mutex::default(),
             uploads: Mutex::default(),
             certification_requested_at: Mutex::default(),

@@ -61,7 +61,33 @@ pub(crate) fn to_wire(effects: &Effects) -> Vec<v1::Effect> {
     EffectReport::all(effects).into_iter().map(to_wire).collect()
 }
 
+/// Converts the remaining steps to the protocol's message.
+pub(crate) fn checklist_to_wire(steps: Vec<certus_ca::Step>, is_recorded: bool) -> v1::Checklist {
+    let to_wire = |step: certus_ca::Step| v1::Step {
+        name: step.name,
+        text: step.text,
+        commands: step.commands,
+        needs_tick: step.needs_tick,
+        cause: step.cause.map(|cause| cause.to_string()).unwrap_or_default(),
+        is_planned: step.is_planned,
+    };
+    v1::Checklist { steps: steps.into_iter().map(to_wire).collect(), is_recorded }
+}
+
 impl ReplicatedState {
+    /// Returns the remaining steps while no node is connected.
+    pub(crate) fn checklist(
+        &self,
+        circumstances: certus_ca::Circumstances,
+    ) -> Result<v1::Checklist, StateError> {
+        let now = self.now();
+        let steps = self.scan(|view| {
+            let outstanding = certus_ca::outstanding(view, &certus_ca::Usage::default(), now)?;
+            certus_ca::checklist(view, &outstanding, circumstances, now)
+        })?;
+        Ok(checklist_to_wire(steps, self.uses(certus_pki::Feature::Checklist)?))
+    }
+
     /// Returns the effects that `commands` would have now. A dry run and the real command both report them.
     pub(crate) async fn preview(&self, commands: &[Command]) -> Result<Effects, StateError> {
         let preview = || self.scan(|view| certus_ca::preview(view, self.now(), commands));

@@ -280,7 +280,11 @@ impl ManagerDir {
             Err(error) => return Err(KeysError::file("open", &path, error)),
         };
         self.put(name, bytes)?;
-        old.map_or(Ok(()), overwrite).map_err(|error| KeysError::file("overwrite", &path, error))
+        // The new content is in force, and its caller must not take that for a failure.
+        if let Err(error) = old.map_or(Ok(()), overwrite) {
+            tracing::warn!(%error, file = %path.display(), "the former content of a key file was not overwritten");
+        }
+        Ok(())
     }
 
     pub(crate) fn put(&self, name: &str, bytes: &[u8]) -> Result<(), KeysError> {

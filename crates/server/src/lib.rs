@@ -49,6 +49,7 @@ pub use issuing::init::{
 pub use keys::KeysError;
 pub use keys::key_wrap::{LockError, fresh_unlock_key};
 pub use keys::sealing::SealError;
+pub use life_cycle::clock::{AcceptedClocks, accept_clock_of_stopped};
 pub use manager::audit_export::AuditLog;
 pub use manager::pod_certificates::{PodCertificate, PodOrder};
 pub use manager::startup::{has_keys_in_token, has_manager, listen_address};

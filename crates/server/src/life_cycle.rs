@@ -1,7 +1,9 @@
 //! Proposes the steps of the life cycle that are due: renewals after a removal, the end of issuers and
 //! rotations, and forgetting. [`certus_ca::next_steps`] decides on them.
 
+pub(crate) mod clock;
 pub(crate) mod key_places;
+pub(crate) mod trials;
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Duration, Instant};
@@ -65,7 +67,10 @@ pub(crate) async fn run(context: &ManagerContext) {
             continue;
         }
         last_pass_at = Instant::now();
-        let mut outcome = disown_forged_issuers(context).await.map(|()| false);
+        if state.check_clock().is_err() {
+            continue;
+        }
+        let mut outcome = give_up_keyless_issuers(context).await.map(|()| false);
         if let Some(leader) = &mut leader {
             outcome = outcome.and(leader.pass(context, state.now()).await);
         }
@@ -197,9 +202,9 @@ pub(crate) async fn forget_for_successor(
     Ok(true)
 }
 
-/// Distrusts issuers that a compromised manager may have added in this manager's name. Only this manager
-/// knows that it lacks their keys.
-async fn disown_forged_issuers(context: &ManagerContext) -> Result<(), StateError> {
+/// Distrusts issuers that a compromised manager may have added in this manager's name, and retires those whose keys were
+/// deleted by a time that was ahead. Only this manager knows that it lacks their keys.
+async fn give_up_keyless_issuers(context: &ManagerContext) -> Result<(), StateError> {
     let state = &context.state;
     let own = &context.identity;
     let (issuers, compromised_at) = state.read(|view| {
@@ -217,6 +222,18 @@ async fn disown_forged_issuers(context: &ManagerContext) -> Result<(), StateErro
                 .propose(&LifeCycleCommand::DisownIssuer { issuer: issuer.key_hash, by: own.clone() }.into())
                 .await?;
             warn!(issuer = %issuer.key_hash.short(), "distrusted an issuer in this manager's name: it does not have the key");
+        } else if is_own
+            && !has_key()
+            && state.read(|view| certus_ca::was_ahead_of(view, issuer.not_after))?
+        {
+            let by = own.clone();
+            state
+                .propose(
+                    &LifeCycleCommand::AbandonIssuer { issuer: issuer.key_hash, signs_lists: false, by }
+                        .into(),
+                )
+                .await?;
+            warn!(issuer = %issuer.key_hash.short(), "an issuer retires: its key was deleted when it seemed to have expired");
         }
     }
     Ok(())

@@ -185,7 +185,7 @@ impl Manager {
         }
         let needs_others = is_expired && !context.state.replica.is_alone();
         if is_expired && !needs_others {
-            info!("the manager's own certificate expired while it was off: it issues itself a new one");
+            info!("the manager's own certificate is not valid now: it issues itself a new one");
             let renewed = context.own_certificate.renew_expired_with_root().await;
             renewed.map_err(|failed| StartError::NotRenewed(failed.explain()))?;
             let usable = context.publisher.current().check(context.state.now());
@@ -212,9 +212,7 @@ impl Manager {
             tasks.spawn(audit_export::start(&context, log, &options.data_dir));
         }
         if needs_others {
-            info!(
-                "the manager's own certificate expired while it was off: it waits for a majority to renew it"
-            );
+            info!("the manager's own certificate is not valid now: it waits for a majority to renew it");
             tokio::select! {
                 () = context.own_certificate.usable() => {}
                 // `Manager::failed` reports both.
@@ -396,6 +394,7 @@ async fn serve_admin(
         .merge(autolock::router(autolock))
         .merge(offline::routes::router(context.offline_root.clone()))
         .merge(crate::backup::router(context.clone()))
+        .merge(crate::life_cycle::clock::router(context.clone()))
         .merge(own_renewal(context.clone()));
     let serving = admin::serve_unix(&node_dir.admin_socket(), router, stop).await;
     let serving = serving.map_err(StartError::Admin)?;

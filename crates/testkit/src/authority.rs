@@ -4,6 +4,8 @@
 //! Keys are Ed25519 keys derived from seeds. Their signatures are deterministic, so that a run can be
 //! repeated byte for byte. Never use them in a real cluster.
 
+mod way_out;
+
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -160,14 +162,26 @@ impl Authority {
     /// Replaces the root, or finishes or undoes that. It also does so at the wrong time.
     fn rotate_root(&mut self, rng: &mut SeededRng, known: &dyn View, at: UnixTime) -> Command {
         let by = self.operator();
-        let (former, former_key) = self.signing_root(known);
-        let signing = former.key_hash();
+        let signing = self.signing_root(known).0.key_hash();
         match rng.below(4) {
             0 => return Command::FinishRootRotation { signing, by },
             1 => return Command::UndoRootRotation { signing, by },
             _ => {}
         }
         let compromised = rng.once_in(4);
+        self.replace_root(rng, known, at, compromised)
+    }
+
+    fn replace_root(
+        &mut self,
+        rng: &mut SeededRng,
+        known: &dyn View,
+        at: UnixTime,
+        compromised: bool,
+    ) -> Command {
+        let by = self.operator();
+        let (former, former_key) = self.signing_root(known);
+        let signing = former.key_hash();
         let new_key = key(rng);
         let plan = CaPlan::root(&self.cluster, Validity::starting(at, defaults::ROOT_LIFETIME));
         let plan = CaPlan { common_name: format!("prod root {}", self.roots.len() + 1), ..plan };
@@ -242,7 +256,8 @@ impl Authority {
         let accepted = pick(rng, active_issuers(known)).map(|issuer| issuer.key_hash);
         let signer = self.issuers.iter().find(|(issuer, _)| Some(issuer.key_hash()) == accepted);
         let (issuer, issuer_key) = signer.unwrap_or(&self.issuers[0]);
-        issuer.sign_leaf(&plan, self.last_serial, issuer_key).expect("a leaf")
+        // A clock that is far ahead plans beyond the issuer's end.
+        issuer.sign_leaf(&plan, self.last_serial, issuer_key).unwrap_or_default()
     }
 }
 
@@ -292,6 +307,16 @@ impl Workload for Authority {
         check_tokens(before, after)
     }
 
+    fn toward_join(
+        &mut self,
+        rng: &mut SeededRng,
+        known: &dyn View,
+        now: i64,
+        log_time: i64,
+    ) -> Result<Option<Command>, Broken> {
+        self.next_toward_join(rng, known, UnixTime::from_secs(now), UnixTime::from_secs(log_time))
+    }
+
     fn root_changes(&self, state: &dyn View) -> RootChanges {
         let later_leaves = self.known_bundles.later_leaves();
         let mut changes = RootChanges { later_leaves, ..RootChanges::default() };
@@ -319,7 +344,8 @@ fn check_certs(before: &dyn View, after: &dyn View) -> Result<(), Broken> {
             let what = format!("{:?} was {}'s, is another of {}", was.cert, was.node, now.node);
             return Err((Invariant::I5, what));
         }
-        if was.revoked.is_some() && now.revoked != was.revoked {
+        // A correction of the time moves that of a revocation back.
+        if was.revoked.is_some_and(|was| now.revoked.is_none_or(|now| now.1 != was.1 || now.0 > was.0)) {
             let what = format!("{:?} was revoked {:?}, is {:?}", was.cert, was.revoked, now.revoked);
             return Err((Invariant::I10, what));
         }
@@ -340,7 +366,8 @@ fn check_nodes(before: &dyn View, after: &dyn View) -> Result<(), Broken> {
         }
         let now = now.map(|now| (now.state, now.newest));
         let barred = matches!(was.state, NodeState::Revoked { .. });
-        if now.is_none() || (barred && now != Some((was.state, was.newest))) {
+        let stays_out = |(state, newest)| matches!(state, NodeState::Revoked { .. }) && newest == was.newest;
+        if now.is_none_or(|now| barred && !stays_out(now)) {
             let what = format!("{} was {:?}, is {now:?}", was.identity, was.state);
             return Err((Invariant::I10, what));
         }
@@ -352,7 +379,8 @@ fn check_tokens(before: &dyn View, after: &dyn View) -> Result<(), Broken> {
     for was in certus_ca::tokens(before, None, PAGE).map_err(unreadable)?.items {
         let now = certus_ca::token(after, &was.token).map_err(unreadable)?;
         let kept = now.as_ref().is_some_and(|now| {
-            let void = was.revoked_at.is_none() || now.revoked_at == was.revoked_at;
+            let void =
+                was.revoked_at.is_none() || (now.revoked_at.is_some() && now.revoked_at <= was.revoked_at);
             void && now.used >= was.used && now.used <= now.uses
         });
         if !kept {

@@ -153,6 +153,8 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Cluster/GetReport",
     "/certus.v1.Cluster/Outlook",
     "/certus.v1.Cluster/SetWebhook",
+    "/certus.v1.Cluster/AcceptClocks",
+    "/certus.v1.Cluster/EndStep",
     "/certus.v1.Cluster/SetRule",
     "/certus.v1.Cluster/ListRules",
     "/certus.v1.Cluster/TestRules",

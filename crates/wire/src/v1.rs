@@ -652,6 +652,8 @@ pub struct ClusterStatus {
     /// Missing without a recent restore or recovery.
     #[prost(message, optional, tag = "111")]
     pub restore: ::core::option::Option<RestoreState>,
+    #[prost(message, optional, tag = "112")]
+    pub checklist: ::core::option::Option<Checklist>,
 }
 /// The settings that operators can change while the cluster runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1079,6 +1081,78 @@ pub struct ManagerState {
     /// Set if it cannot ask TokenReview, although it could before or a rule requires it.
     #[prost(message, optional, tag = "5")]
     pub review_fault: ::core::option::Option<Explanation>,
+    /// Missing if it is away, or too old to try.
+    #[prost(message, optional, tag = "6")]
+    pub health: ::core::option::Option<Health>,
+}
+/// What a manager has just tried. Each fault is missing if that works.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Health {
+    /// Its clock.
+    #[prost(int64, tag = "1")]
+    pub now: i64,
+    /// Its clock has jumped or differs from the majority's, or the cluster's time is ahead.
+    #[prost(message, optional, tag = "2")]
+    pub clock_fault: ::core::option::Option<Explanation>,
+    /// It could not issue a certificate.
+    #[prost(message, optional, tag = "3")]
+    pub issuing_fault: ::core::option::Option<Explanation>,
+    /// The root's key is in the cluster, and it cannot sign with it.
+    #[prost(message, optional, tag = "4")]
+    pub root_fault: ::core::option::Option<Explanation>,
+    /// A revocation list is missing, or does not verify.
+    #[prost(message, optional, tag = "5")]
+    pub list_fault: ::core::option::Option<Explanation>,
+    /// The time of the last change that it has applied.
+    #[prost(int64, tag = "6")]
+    pub cluster_time: i64,
+}
+/// The steps that an incident or a root rotation has left to operators, in the order in which to take them.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Checklist {
+    #[prost(message, repeated, tag = "1")]
+    pub steps: ::prost::alloc::vec::Vec<Step>,
+    /// False while a manager is older: then events record no steps.
+    #[prost(bool, tag = "2")]
+    pub is_recorded: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Step {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub text: ::prost::alloc::string::String,
+    /// Words in capitals are placeholders.
+    #[prost(string, repeated, tag = "3")]
+    pub commands: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if only a person can tell that it is done. Its last command ticks it off.
+    #[prost(bool, tag = "4")]
+    pub needs_tick: bool,
+    /// The event that has left it; empty if that is not on record.
+    #[prost(string, tag = "5")]
+    pub cause: ::prost::alloc::string::String,
+    /// True if it belongs to planned work.
+    #[prost(bool, tag = "6")]
+    pub is_planned: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndStepRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Ends a step although the cluster knows that it is not done.
+    #[prost(bool, tag = "2")]
+    pub skip: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptClocksRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AcceptClocksReply {
+    /// The accepted time.
+    #[prost(int64, tag = "1")]
+    pub now: i64,
+    /// The cluster's time before, if it was set back.
+    #[prost(int64, optional, tag = "2")]
+    pub set_back_from: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnrecordedCert {
@@ -2181,6 +2255,9 @@ pub struct ReadIndexRequest {
 pub struct ReadIndexReply {
     #[prost(uint64, tag = "1")]
     pub index: u64,
+    /// The leader's time, with which a majority agrees.
+    #[prost(int64, optional, tag = "2")]
+    pub now: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EnlistRequest {
@@ -2384,6 +2461,12 @@ pub struct RollCallRequest {
     /// The log index that the manager must have applied before it reports which keys it has.
     #[prost(uint64, tag = "1")]
     pub applied: u64,
+    /// True if the reply needs `health`.
+    #[prost(bool, tag = "2")]
+    pub try_health: bool,
+    /// True if an operator has declared the clocks right.
+    #[prost(bool, tag = "3")]
+    pub accept_clock: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollCallReply {
@@ -2407,6 +2490,8 @@ pub struct RollCallReply {
     /// As in ManagerState.
     #[prost(message, optional, tag = "7")]
     pub review_fault: ::core::option::Option<Explanation>,
+    #[prost(message, optional, tag = "8")]
+    pub health: ::core::option::Option<Health>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heard {
@@ -4104,6 +4189,20 @@ pub mod cluster_client {
         ) -> rpc::Reply<'_, super::SetWebhookReply> {
             self.0.unary("/certus.v1.Cluster/SetWebhook", request.into_request())
         }
+        /// Declares the managers' clocks right: ends the wait after a jump, and sets the cluster's time back if it is ahead.
+        pub fn accept_clocks(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AcceptClocksRequest>,
+        ) -> rpc::Reply<'_, super::AcceptClocksReply> {
+            self.0.unary("/certus.v1.Cluster/AcceptClocks", request.into_request())
+        }
+        /// Ends a step of the checklist, and returns the remaining ones.
+        pub fn end_step(
+            &mut self,
+            request: impl tonic::IntoRequest<super::EndStepRequest>,
+        ) -> rpc::Reply<'_, super::Checklist> {
+            self.0.unary("/certus.v1.Cluster/EndStep", request.into_request())
+        }
         /// Adds or replaces an admission rule. CarryOut removes one.
         pub fn set_rule(
             &mut self,
@@ -4335,6 +4434,16 @@ pub mod cluster_server {
             &self,
             request: tonic::Request<super::SetWebhookRequest>,
         ) -> Result<tonic::Response<super::SetWebhookReply>, tonic::Status>;
+        /// Declares the managers' clocks right: ends the wait after a jump, and sets the cluster's time back if it is ahead.
+        async fn accept_clocks(
+            &self,
+            request: tonic::Request<super::AcceptClocksRequest>,
+        ) -> Result<tonic::Response<super::AcceptClocksReply>, tonic::Status>;
+        /// Ends a step of the checklist, and returns the remaining ones.
+        async fn end_step(
+            &self,
+            request: tonic::Request<super::EndStepRequest>,
+        ) -> Result<tonic::Response<super::Checklist>, tonic::Status>;
         /// Adds or replaces an admission rule. CarryOut removes one.
         async fn set_rule(
             &self,
@@ -4554,6 +4663,15 @@ pub mod cluster_server {
                 }
                 "/certus.v1.Cluster/SetWebhook" => {
                     call.unary(service, |service, request| service.set_webhook(request))
+                }
+                "/certus.v1.Cluster/AcceptClocks" => {
+                    call.unary(
+                        service,
+                        |service, request| service.accept_clocks(request),
+                    )
+                }
+                "/certus.v1.Cluster/EndStep" => {
+                    call.unary(service, |service, request| service.end_step(request))
                 }
                 "/certus.v1.Cluster/SetRule" => {
                     call.unary(service, |service, request| service.set_rule(request))

@@ -357,6 +357,22 @@ pub enum LifeCycleCommand {
         /// The restored manager.
         by: SpiffeId,
     },
+    /// Sets the cluster's time back to that of this command's log entry.
+    SetTimeBack {
+        /// The log's time, which refused commands have advanced too.
+        from: UnixTime,
+        /// An admin, or a manager.
+        by: SpiffeId,
+    },
+    /// Ends a step of the checklist.
+    EndStep {
+        /// The step's name.
+        name: String,
+        /// True to end a step that the cluster knows not to be done.
+        skip: bool,
+        /// An admin.
+        by: SpiffeId,
+    },
 }
 
 impl LifeCycleCommand {
@@ -389,6 +405,8 @@ impl LifeCycleCommand {
             | LifeCycleCommand::ApproveRestore { .. }
             | LifeCycleCommand::HoldOperators { .. }
             | LifeCycleCommand::BeginDrill { .. } => Some(Feature::Journal),
+            LifeCycleCommand::SetTimeBack { .. } => Some(Feature::TimeCorrection),
+            LifeCycleCommand::EndStep { .. } => Some(Feature::Checklist),
             _ => Some(Feature::LifeCycle),
         }
     }
@@ -436,6 +454,8 @@ impl LifeCycleCommand {
             | LifeCycleCommand::ApproveRestore { by }
             | LifeCycleCommand::HoldOperators { by, .. }
             | LifeCycleCommand::BeginDrill { by }
+            | LifeCycleCommand::SetTimeBack { by, .. }
+            | LifeCycleCommand::EndStep { by, .. }
             | LifeCycleCommand::FinishSoon { by, .. } => by,
         }
     }

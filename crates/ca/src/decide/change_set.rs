@@ -28,6 +28,8 @@ pub(crate) struct ChangeSet<'a> {
     pub(crate) view: &'a dyn View,
     /// The command's time, never earlier than that of the previous command.
     pub(crate) at: UnixTime,
+    /// The time of the command's log entry, which may be earlier.
+    pub(crate) clock: UnixTime,
     /// The cluster before the command.
     pub(crate) cluster: ClusterState,
     /// The requester of the command.
@@ -46,6 +48,8 @@ pub(crate) struct ChangeSet<'a> {
     changes: Vec<Change>,
     /// True if the command has a revision even without changes.
     wakes_watchers: bool,
+    /// True if watchers get the whole bundle instead of the changes.
+    sends_bundle: bool,
     rows: Vec<Write>,
     audit_rows: Vec<Write>,
 }
@@ -61,6 +65,7 @@ impl<'a> ChangeSet<'a> {
         Ok(ChangeSet {
             view,
             at: at.max(cluster.last_at),
+            clock: at,
             cluster,
             by: None,
             from: None,
@@ -71,6 +76,7 @@ impl<'a> ChangeSet<'a> {
             audit,
             changes: Vec::new(),
             wakes_watchers: false,
+            sends_bundle: false,
             rows: Vec::new(),
             audit_rows: Vec::new(),
         })
@@ -108,6 +114,12 @@ impl<'a> ChangeSet<'a> {
     /// that workers keep for others, and workers repeat refused requests.
     pub(crate) fn wake_watchers(&mut self) {
         self.wakes_watchers = true;
+    }
+
+    /// Gives the command a revision at which every watcher receives the whole bundle.
+    pub(crate) fn send_bundle(&mut self) {
+        self.wakes_watchers = true;
+        self.sends_bundle = true;
     }
 
     /// Returns the revision of this command's changes.
@@ -235,7 +247,7 @@ impl<'a> ChangeSet<'a> {
     /// Returns all writes, including the updated counters.
     pub(crate) fn finish(mut self) -> Result<Vec<Write>, StoreError> {
         let mut epoch = self.cluster.epoch;
-        if self.has_life_cycle() && self.changes.len() > CHANGES_AT_ONCE {
+        if self.sends_bundle || (self.has_life_cycle() && self.changes.len() > CHANGES_AT_ONCE) {
             epoch.revision += 1;
             self.delete_changes()?;
         } else if self.wakes_watchers || !self.changes.is_empty() {

@@ -118,7 +118,7 @@ impl Confirmation {
             let allowed = format!("at most {}, when {earlier} was reported", earlier.at);
             return Err(Refusal::out_of_bounds("time of the intrusion", allowed, since).into());
         }
-        Ok(Confirmation { since, incidents })
+        Ok(Confirmation { since: read::earliest_record_of(change_set.view, since)?, incidents })
     }
 
     /// Sets the blocks again that were ended during the intrusion into a manager, which can write in any name.

@@ -1,6 +1,7 @@
 //! Decides on the commands of the feature `life-cycle`.
 
 mod allowance;
+mod clock;
 mod company;
 mod compromise;
 mod kept;
@@ -16,7 +17,7 @@ use certus_pki::{
 };
 
 use super::incident::Confirmation;
-use super::{ChangeSet, block, restore, root_rotation, service, token, withdraw};
+use super::{ChangeSet, block, checklist, restore, root_rotation, service, token, withdraw};
 use crate::command::{CreateToken, LifeCycleCommand, Reply};
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, Holder, IssuerState, IssuerView};
@@ -95,6 +96,8 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
             restored::hold_operators(change_set, except.clone(), by)?
         }
         LifeCycleCommand::BeginDrill { .. } => restored::begin_drill(change_set, by)?,
+        LifeCycleCommand::SetTimeBack { from, .. } => clock::set_back(change_set, *from, by)?,
+        LifeCycleCommand::EndStep { name, skip, .. } => checklist::end(change_set, name, *skip, by)?,
         LifeCycleCommand::RecordBackup { .. } => {
             change_set.require_manager(by)?;
             change_set.put(Table::Meta, META_LAST_BACKUP.to_vec(), &Since { at: change_set.at });
@@ -221,6 +224,8 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::ApproveRestore { .. } => LifeCycleEvent::RestoreApproved,
         Command::HoldOperators { except, .. } => LifeCycleEvent::OperatorsHeld { except: except.clone() },
         Command::BeginDrill { .. } => LifeCycleEvent::DrillBegun,
+        Command::SetTimeBack { from, .. } => LifeCycleEvent::TimeSetBack { from },
+        Command::EndStep { name, skip, .. } => LifeCycleEvent::StepEnded { name, is_skipped: skip },
         Command::RecordBackup { .. } => LifeCycleEvent::BackupMade,
         Command::RecordRefusal { call, why, .. } => LifeCycleEvent::CallRefused { call, why },
         Command::RefuseApproval { node, key, .. } => LifeCycleEvent::ApprovalRefused { node, key },

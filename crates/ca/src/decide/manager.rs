@@ -176,12 +176,14 @@ pub(super) fn contain_compromise(
     withdraw::accounts(change_set, |_| true)?;
     withdraw::rules(change_set, |_| true)?;
     withdraw::admission_rules(change_set, |_| true)?;
-    Ok(Compromise {
+    let compromise = Compromise {
         at: change_set.at,
         is_complete: false,
         tokens: u32::try_from(tokens).unwrap_or(u32::MAX),
         operators: operators.into_iter().take(PAGE_MAX).map(|operator| operator.identity).collect(),
-    })
+    };
+    super::checklist::manager_compromised(change_set, node, &compromise)?;
+    Ok(compromise)
 }
 
 /// Distrusts the issuers of a removed manager. Fails for current managers: they would continue to sign

@@ -2,6 +2,7 @@
 
 mod adopt;
 mod audit;
+mod clock;
 mod features;
 mod hold;
 mod invariants;

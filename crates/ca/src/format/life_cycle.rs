@@ -5,9 +5,10 @@ use certus_pki::{IssuerRef, KeyType};
 use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::command::{BeginGeneration, LifeCycleCommand, RuleRequest};
 use crate::record::{
-    Addresses, Admission, AdmissionRule, Block, BlockTarget, ChainRoot, Compromise, Incident, IssuerCert,
-    IssuerEnd, LifeCycleEvent, LifeCycleState, Login, Origin, RootPlace, RootSignature, RootSignatures,
-    RuleRecord, Selection, Since, Suspendable, Suspension, Terms, TokenSubject, UsedToken, Webhook,
+    Addresses, Admission, AdmissionRule, Block, BlockTarget, Cause, ChainRoot, Compromise, Incident,
+    IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, Login, OpenTask, Origin, RootPlace, RootSignature,
+    RootSignatures, RuleRecord, Selection, Since, Suspendable, Suspension, Task, Terms, TimeCorrection,
+    TokenSubject, UsedToken, Webhook,
 };
 
 persist_enum!(LifeCycleCommand, "command of the life cycle" {
@@ -52,7 +53,12 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     93 = BeginDrill { by };
     94 = HoldOperators { except, by };
     95 = RecordReport { node, revocations, distrusted, by };
+    100 = SetTimeBack { from, by };
+    101 = EndStep { name, skip, by };
 });
+
+/// The tags of [`LifeCycleCommand::SetTimeBack`] in a command.
+pub(super) const SET_TIME_BACK: [u8; 2] = [90, 100];
 
 persist_enum!(LifeCycleEvent, "event of the life cycle" {
     1 = IssuerEnded { issuer, distrusted };
@@ -96,6 +102,39 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     94 = OperatorsHeld { except };
     95 = AdminConfirmed { node };
     96 = ReportRecorded { node, withdrawals };
+    100 = TimeSetBack { from };
+    101 = StepEnded { name, is_skipped };
+});
+
+persist_enum!(Cause, "cause of a task" {
+    1 = Manager(id);
+    2 = Operator(id);
+    3 = Root;
+    4 = Rotation(root);
+    5 = Restore;
+    6 = Recovery;
+    7 = Clock;
+});
+
+persist_enum!(Task, "task" {
+    1 = StopLost(managers);
+    2 = CheckManagers;
+    3 = ReplaceRoot;
+    4 = JudgeRoot;
+    5 = SignList;
+    6 = Review;
+    7 = RepeatLost;
+    8 = RepeatMistimed;
+    9 = RootFiles;
+    10 = Urls;
+    11 = Pods;
+    12 = Rejoin { id, address };
+    13 = Operators(operators);
+    14 = Tokens;
+    15 = Webhook;
+    16 = TakeOffline;
+    17 = Backup;
+    18 = OldBackups;
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });
@@ -127,6 +166,8 @@ persist_struct! {
     Addresses { subject, all }
     Incident { number, name, at, audit }
     Suspension { incident, confirmed }
+    TimeCorrection { from, to, audit }
+    OpenTask { task, cause, since }
 }
 
 impl Persist for KeyType {
@@ -173,4 +214,6 @@ documents! {
     Addresses = 0x62;
     Incident = 0x63;
     Suspension = 0x64;
+    TimeCorrection = 0x6a;
+    OpenTask = 0x6b;
 }

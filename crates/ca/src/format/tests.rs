@@ -3,6 +3,7 @@
 
 mod address;
 mod adoption;
+mod checklist;
 mod company;
 pub(crate) mod examples;
 mod features;

@@ -471,12 +471,10 @@ impl Comparison<'_> {
     /// Returns the outcomes of distrusting `issuer`. A root lists a distrusted issuer only if the managers
     /// have its key.
     fn after_distrust(&self, issuer: &read::IssuerView) -> Result<Vec<Outcome>, StoreError> {
-        let mut outcomes = vec![Outcome::Distrusted];
+        let is_offline = read::signing_root(self.after)?.is_some_and(|root| root.is_offline());
+        let mut outcomes = vec![if is_offline { Outcome::RootOffline } else { Outcome::Distrusted }];
         if read::has_unlisted_chain(self.after, issuer)? {
             outcomes.push(Outcome::NeedsNewRoot);
-        }
-        if read::signing_root(self.after)?.is_some_and(|root| root.is_offline()) {
-            outcomes.push(Outcome::RootOffline);
         }
         if !read::former_roots(self.after, self.now)?.is_empty() {
             outcomes.push(Outcome::ReplacesFormerRoot);

@@ -20,6 +20,8 @@ pub struct Outstanding {
     pub finish_waits_for: Vec<Holder>,
     /// The certificates that ACME accounts have not renewed in time or that are no longer trusted, earliest expiry first.
     pub overdue_services: Vec<Holder>,
+    /// The names of the certificates by ACME or by hand that are no longer trusted, and have no successor.
+    pub refused_services: Vec<String>,
     /// The accounts that wait for a confirmation.
     pub suspended_accounts: Vec<AccountId>,
     /// The certificates that a person must renew: they expire soon, or their issuer has ended. Earliest expiry first.
@@ -53,6 +55,9 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
         }
         let holder = Holder::Service(cert.clone());
         let standing = standings.of(&holder)?;
+        if standing.acceptance == Acceptance::Untrusted && cert.is_live(now) {
+            found.refused_services.push(holder.name());
+        }
         // No list can take its revocation, and only a person can replace it.
         let is_stranded = standing.issuer_retires && matches!(cert.holder, ServiceHolder::Manual { .. });
         let warns_at = match cert.holder {

@@ -177,7 +177,10 @@ fn issued_for(
     at: UnixTime,
 ) -> Result<Option<CertRecord>, StoreError> {
     let is_it = |cert: &CertRecord| {
-        cert.node == request.node && cert.key_hash == request.public_key.hash() && cert.is_live(at)
+        cert.node == request.node
+            && cert.key_hash == request.public_key.hash()
+            && cert.is_live(at)
+            && !read::is_from_future(&cert.der, at)
     };
     Ok(read::cert(view, &id)?.filter(is_it))
 }

@@ -95,9 +95,9 @@ pub(crate) fn service(
         }
         ServiceHolder::Program { node, .. } | ServiceHolder::Workload { node, .. } => {
             terms = programs::check_worker(view, cluster, node, request)?;
-            if let Some(record) = read::last_of_series(view, request)?
-                .filter(|last| last.key_hash == key_hash && last.is_live(at))
-            {
+            if let Some(record) = read::last_of_series(view, request)?.filter(|last| {
+                last.key_hash == key_hash && last.is_live(at) && !read::is_from_future(&last.der, at)
+            }) {
                 return Ok(PlannedService::Existing(Box::new(record)));
             }
             Counted::Worker(programs::charge_worker(view, node, at)?)

@@ -125,6 +125,18 @@ pub enum Selection {
 /// The subject of an audit record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LifeCycleEvent {
+    /// The cluster's time was set back to that of this record.
+    TimeSetBack {
+        /// The time before.
+        from: UnixTime,
+    },
+    /// An admin has ended a step of the checklist.
+    StepEnded {
+        /// The step's name.
+        name: String,
+        /// True if it was not done.
+        is_skipped: bool,
+    },
     /// A node has returned a withdrawal that a restore had lost.
     WithdrawalRecovered {
         /// The entry.
@@ -414,6 +426,15 @@ pub struct Webhook {
     pub set_at: UnixTime,
     /// The admin who set it.
     pub by: SpiffeId,
+}
+
+/// A time at which the cluster's time went back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TimeCorrection {
+    pub(crate) from: UnixTime,
+    pub(crate) to: UnixTime,
+    /// The number of its audit record.
+    pub(crate) audit: u64,
 }
 
 /// The value of a row that has a time only.

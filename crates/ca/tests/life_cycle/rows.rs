@@ -186,7 +186,11 @@ pub(crate) fn command_row(command: &Command) -> Place {
                 Place::Absent("the property of withdrawals has it")
             }
             LifeCycleCommand::RecoverWithdrawal { .. } => Place::Absent("the property of two worlds has it"),
+            LifeCycleCommand::SetTimeBack { .. } => {
+                Place::Absent("the simulation has it, and it has tests of its own")
+            }
             LifeCycleCommand::RecordBackup { .. }
+            | LifeCycleCommand::EndStep { .. }
             | LifeCycleCommand::HoldOperators { .. }
             | LifeCycleCommand::BeginDrill { .. }
             | LifeCycleCommand::SetNodeSubject { .. }

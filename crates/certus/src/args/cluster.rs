@@ -22,11 +22,13 @@ pub(crate) enum ClusterCommand {
     /// Create a cluster and run its first manager
     Init(Box<Init>),
     /// Show the managers, the issuers and the health of the cluster
-    #[command(after_help = "Exits with 3 if too few managers answer for the cluster to accept changes.
+    #[command(
+        after_help = "Exits with 3 if too few managers answer for the cluster to accept changes, or if none of them could issue a certificate.
 
 Examples:
   certus cluster status
-  certus cluster status --json")]
+  certus cluster status --json"
+    )]
     Status,
     /// Show who talks to whom, and who is refused
     Connections(ClusterConnections),
@@ -55,6 +57,48 @@ Examples:
     Restore(Restore),
     /// Continue with one manager after most of them were lost
     Recover(Recover),
+    /// Tick off a step that `certus cluster status` shows after an incident or a root rotation
+    #[command(
+        after_help = "Most steps end by themselves when they are done. This is for those that only a person can judge.
+
+Examples:
+  certus cluster done root-files
+  certus cluster done join-m3 --skip"
+    )]
+    Done(Done),
+    /// Show the managers' clocks, or declare them right
+    #[command(
+        after_help = "Exits with 3 if a clock is wrong, or if the cluster's time is ahead of the clocks.
+
+Examples:
+  certus cluster clock
+  certus cluster clock --accept
+  certus cluster clock --accept --data-dir /var/lib/certus/manager"
+    )]
+    Clock(Clock),
+}
+
+/// `certus cluster done`.
+#[derive(Args)]
+pub(crate) struct Done {
+    /// Name of the step
+    pub(crate) step: String,
+    /// End a step that is not done, such as the join of a manager that you do not replace
+    #[arg(long)]
+    pub(crate) skip: bool,
+}
+
+/// `certus cluster clock`.
+#[derive(Args)]
+pub(crate) struct Clock {
+    /// Declare the clocks right: end the wait after a jump, and set the cluster's time back if it is ahead of them. Tokens
+    /// that have expired by that time stay closed
+    #[arg(long)]
+    pub(crate) accept: bool,
+    /// Use the manager with this data directory, on its machine. For when operators cannot connect, or a single manager
+    /// does not start
+    #[arg(long, value_name = "DIR", requires = "accept")]
+    pub(crate) data_dir: Option<PathBuf>,
 }
 
 /// `certus cluster connections`.

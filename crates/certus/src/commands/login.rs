@@ -67,7 +67,7 @@ pub(crate) async fn run(context: &Context, login: Login) -> Result<Exit, Diagnos
     } else {
         with_approval(context, &target, &id, &key, former.as_ref()).await?
     };
-    join_token::save(home, &address, &joined, &key)?;
+    join_token::save(home, &address, &joined, &key).map_err(not_saved)?;
     report(context, home, address)
 }
 
@@ -160,4 +160,12 @@ async fn with_approval(
     };
     let joined = await_approval(&target.managers, &request, &mut show).await;
     joined.map_err(|error: JoinError| error.explain())
+}
+
+/// Returns the error for an identity that the cluster has issued, and that cannot be stored.
+fn not_saved(why: Diagnostic) -> Diagnostic {
+    why.after(
+        "the cluster has admitted you, and your identity is not saved",
+        "log in again, perhaps with a new token or id",
+    )
 }

@@ -19,7 +19,8 @@ const BEHIND_ENTRIES: u64 = 1_000;
 /// Findings of one kind that are shown.
 pub(super) const NAMED_MAX: usize = 20;
 /// The alarms of the check `renewals`. Without a webhook that works, nobody may learn of the others.
-const RENEWALS: [Kind; 22] = [
+const RENEWALS: [Kind; 23] = [
+    Kind::StepsLeft,
     Kind::AdoptedListDue,
     Kind::StolenRoot,
     Kind::FormerRoot,
@@ -61,7 +62,12 @@ pub(super) fn clock(replies: &ManagerReplies) -> Check {
         let diagnostic = clock_skew(now, *ahead, address)?;
         Some(if is_harmful(*ahead) { failure(diagnostic) } else { warning(diagnostic) })
     });
-    Check::of("clock", seen, skews.collect())
+    let status = replies.status.iter().flatten();
+    Check::of(
+        "clock",
+        seen,
+        status.flat_map(|status| findings(status, &[Kind::ClockWrong])).chain(skews).collect(),
+    )
 }
 
 pub(super) fn reachability(replies: &ManagerReplies) -> Check {
@@ -153,6 +159,29 @@ fn findings(status: &v1::ClusterStatus, kinds: &[Kind]) -> Vec<Finding> {
         Severity::Warning | Severity::Notice => warning(alarm.diagnostic.clone()),
     };
     of_kinds.map(finding).collect()
+}
+
+/// Each manager tries to issue a certificate, and verifies its revocation lists.
+pub(super) fn issuing(replies: &ManagerReplies) -> Check {
+    let status = match status("issuing", replies) {
+        Ok(status) => status,
+        Err(check) => return check,
+    };
+    let tried = Vec::from_iter(status.manager_states.iter().filter_map(|manager| manager.health.as_ref()));
+    if tried.is_empty() {
+        return Check::skipped("issuing", "the managers are of an older version");
+    }
+    let is_well = |health: &&&v1::Health| health.clock_fault.is_none() && health.issuing_fault.is_none();
+    let can_issue = if status.undecided.is_some() { 0 } else { tried.iter().filter(is_well).count() };
+    let found = findings(status, &[Kind::CannotIssue, Kind::ListInvalid]);
+    if can_issue == 0 && found.is_empty() {
+        return Check::skipped("issuing", "needs a quorum and the right time");
+    }
+    Check::of(
+        "issuing",
+        format!("{can_issue} of {} could issue now", count(tried.len() as u64, "manager")),
+        found,
+    )
 }
 
 pub(super) fn renewals(replies: &ManagerReplies) -> Check {
@@ -316,7 +345,7 @@ pub(super) fn root(replies: &ManagerReplies, processes: &[Process]) -> Check {
     };
     let now = UnixTime::from_secs(status.now);
     let until = UnixTime::from_secs(state.issuing_until);
-    findings.extend(self::findings(status, &[Kind::RootNeeded]));
+    findings.extend(self::findings(status, &[Kind::RootNeeded, Kind::RootUnusable]));
     let location = match state.offline {
         true => format!("offline; issuers are valid until {}", until.relative_to(now)),
         false if !state.key_uri.is_empty() => format!("in {}", state.key_uri),

@@ -120,6 +120,11 @@ pub(crate) fn report_dry_run(context: &Context, effects: &[EffectReport]) -> Exi
 
 /// Returns the effects as text. Each line begins with a line break, so that they can follow another report.
 pub(crate) fn lines(effects: &[EffectReport]) -> String {
+    lines_with(effects, "to do")
+}
+
+/// Like [`lines`], with another label for the remedies.
+pub(super) fn lines_with(effects: &[EffectReport], label: &'static str) -> String {
     let mut remedies: Vec<String> = Vec::new();
     for remedy in effects.iter().filter_map(|effect| effect.remedy.clone()) {
         if !remedies.contains(&remedy) {
@@ -130,7 +135,7 @@ pub(crate) fn lines(effects: &[EffectReport]) -> String {
         let labels = std::iter::once(label).chain(std::iter::repeat(""));
         labels.zip(lines).map(|(label, line)| format!("\n{label:<9} {line}")).collect::<String>()
     };
-    block("effects", effects.iter().map(line).collect()) + &block("to do", remedies)
+    block("effects", effects.iter().map(line).collect()) + &block(label, remedies)
 }
 
 fn line(effect: &EffectReport) -> String {

@@ -130,7 +130,10 @@ pub(crate) async fn wait(
     let start = Instant::now();
     loop {
         let left = timeout.saturating_sub(start.elapsed()).min(WAIT_STEP);
-        let reply = managers.enforcement(epoch, left).await?;
+        let reply = managers.enforcement(epoch, left).await.map_err(|why| {
+            let done = format!("the change is made (revision {}), and which nodes enforce it is unknown", epoch.revision);
+            why.after(done, "do not repeat it: `certus cluster status` names the nodes that are behind, and any steps left")
+        })?;
         if reply.pending.is_empty() || start.elapsed() >= timeout {
             return Ok(reply);
         }

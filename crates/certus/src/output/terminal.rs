@@ -146,12 +146,17 @@ impl Terminal {
 
     /// Prints like [`Terminal::report_document`] a result that must arrive, so a closed pipe is an error too.
     pub(crate) fn hand_over<T: Serialize>(self, value: &T, text: &str) -> Result<(), Diagnostic> {
-        let data = || serde_json::to_string_pretty(value).unwrap_or_default();
-        let line = if self.json { escape::json(&data()).into_owned() } else { text::lines(text) };
-        match to_stdout(format!("{line}\n").as_bytes())? {
+        match self.try_report(value, text)? {
             true => Ok(()),
             false => Err(Diagnostic::new(error_code::FILE, "the reader has closed standard output")),
         }
+    }
+
+    /// The same, but returns false for a closed pipe.
+    pub(crate) fn try_report<T: Serialize>(self, value: &T, text: &str) -> Result<bool, Diagnostic> {
+        let data = || serde_json::to_string_pretty(value).unwrap_or_default();
+        let line = if self.json { escape::json(&data()).into_owned() } else { text::lines(text) };
+        to_stdout(format!("{line}\n").as_bytes())
     }
 
     /// Prints one JSON object on a line of its own, for output without an end. Returns whether it was written.

@@ -20,6 +20,7 @@ mod docs;
 mod faults;
 mod hardware;
 mod high_availability;
+mod incidents;
 mod interop;
 mod kubernetes;
 mod node;

@@ -62,7 +62,11 @@ impl Connections {
         let since = Instant::now();
         let Ok(_turn) = tokio::time::timeout(limit, self.dialing.lock()).await else {
             let cause = Cause::Io(format!("no answer within {:.1} s", limit.as_secs_f32()));
-            failed.extend(addresses.first().map(|address| Tried { address: address.clone(), cause }));
+            failed.extend(addresses.first().map(|address| Tried {
+                address: address.clone(),
+                cause,
+                was_sent: false,
+            }));
             return None;
         };
         if let Some(kept) = self.usable(called) {
@@ -71,7 +75,7 @@ impl Connections {
         // Failures that other calls found while this one waited.
         let found = |address: &String| {
             let cause = self.book.failed_since(address, since)?;
-            Some(Tried { address: address.clone(), cause })
+            Some(Tried { address: address.clone(), cause, was_sent: false })
         };
         let found: Vec<Tried> = addresses.iter().filter_map(found).collect();
         if !found.is_empty() {
@@ -82,7 +86,7 @@ impl Connections {
         let limit = limit.saturating_sub(since.elapsed());
         let known = failed.len();
         let connection = self.dialer.dial(addresses, limit, identity, failed).await;
-        for Tried { address, cause } in &failed[known..] {
+        for Tried { address, cause, .. } in &failed[known..] {
             self.book.mark_failed(address, cause.clone());
         }
         let connection = Arc::new(connection?);
@@ -116,7 +120,7 @@ impl Connections {
         }
         let cause = connection.cause(status);
         self.mark_broken(connection, cause.clone());
-        vec![Tried { address: connection.address.clone(), cause }]
+        vec![Tried { address: connection.address.clone(), cause, was_sent: false }]
     }
 
     /// Records an answer, and keeps `connection` if no usable connection is kept.

@@ -56,7 +56,7 @@ impl Dialer {
         match self.handshake(tcp, &address, started, limit, identity).await {
             Ok(connection) => Some(connection),
             Err(cause) => {
-                failed.push(Tried { address, cause });
+                failed.push(Tried { address, cause, was_sent: false });
                 None
             }
         }
@@ -250,7 +250,7 @@ pub(super) async fn connect_any(
                 tune_manager(&tcp);
                 Ok((address, tcp))
             }
-            Err(error) => Err(Tried { address, cause: Cause::of_connect(&error) }),
+            Err(error) => Err(Tried { address, cause: Cause::of_connect(&error), was_sent: false }),
         }
     };
     first_of(addresses.iter().take(DIALLED_AT_ONCE).cloned(), attempt, failed).await

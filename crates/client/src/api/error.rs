@@ -62,6 +62,8 @@ pub struct Tried {
     pub address: String,
     /// The cause of the failure.
     pub(super) cause: Cause,
+    /// True if the request has reached some manager, whose answer was lost.
+    pub(super) was_sent: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -149,11 +151,14 @@ impl ApiError {
         matches!(self, ApiError::RefusedAgain(explanation) if codes.contains(&explanation.code))
     }
 
-    /// Returns true if the outcome of the call is unknown: the managers cannot commit now, and an earlier
-    /// attempt may be in their log.
+    /// Returns true if the outcome of the call is unknown: an attempt has got no answer, and may be in the
+    /// managers' log.
     pub fn is_undecided(&self) -> bool {
-        let ApiError::RefusedAgain(explanation) = self else { return false };
-        explanation.code == error_code::QUORUM || is_passing(explanation)
+        match self {
+            ApiError::RefusedAgain(why) => why.code == error_code::QUORUM || is_passing(why),
+            ApiError::Unreachable { tried } => tried.iter().any(|one| one.was_sent),
+            _ => false,
+        }
     }
 
     /// Returns the error for an answer without the expected content.
@@ -219,7 +224,8 @@ fn with_clock_hint(diagnostic: Diagnostic) -> Diagnostic {
     match diagnostic.code {
         error_code::NOT_YET_VALID => diagnostic.hint(
             "this machine's clock is behind by that much at least, or the manager's is ahead: \
-             compare `date -u` on both machines",
+             compare `date -u` on both machines. If both are right now, run on a manager's machine: certus cluster clock \
+             --accept --data-dir DIR",
         ),
         error_code::EXPIRED => diagnostic.hint(
             "this machine's clock is ahead by that much at least, or the manager could not renew its \
@@ -253,7 +259,7 @@ pub(super) fn of_status(status: &Status, mut failures: Vec<Tried>) -> ApiError {
     // A manager that refused the handshake says more than unreachable ones.
     let refused = failures.iter().position(|tried| matches!(tried.cause, Cause::Handshake(_)));
     if let Some(index) = refused
-        && let Tried { address, cause: Cause::Handshake(error) } = failures.swap_remove(index)
+        && let Tried { address, cause: Cause::Handshake(error), .. } = failures.swap_remove(index)
     {
         return ApiError::Handshake { address, error };
     }
@@ -266,7 +272,9 @@ pub(super) fn of_status(status: &Status, mut failures: Vec<Tried>) -> ApiError {
     match status.code() {
         tonic::Code::Unavailable | tonic::Code::Unknown | tonic::Code::Cancelled => {
             let cause = Cause::Io(status.message().to_owned());
-            ApiError::Unreachable { tried: vec![Tried { address: "manager".to_owned(), cause }] }
+            ApiError::Unreachable {
+                tried: vec![Tried { address: "manager".to_owned(), cause, was_sent: false }],
+            }
         }
         _ => ApiError::Refused(from_status(status)),
     }

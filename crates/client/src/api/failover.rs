@@ -187,7 +187,7 @@ impl CallAttempts<'_> {
                 self.connections.get(unconnected, dial, called, &mut failed).await
             }
         };
-        for Tried { address, cause } in failed {
+        for Tried { address, cause, .. } in failed {
             order.retain(|other| *other != address);
             self.errors.tried(&address, cause);
         }
@@ -286,7 +286,7 @@ struct AttemptErrors {
 impl AttemptErrors {
     fn tried(&mut self, address: &str, cause: Cause) {
         self.tried.retain(|tried| tried.address != address);
-        self.tried.push(Tried { address: address.to_owned(), cause });
+        self.tried.push(Tried { address: address.to_owned(), cause, was_sent: false });
     }
 
     /// Records that a manager cannot answer now.

@@ -144,8 +144,8 @@ pub async fn join_first(
             let mut connect_failures = Vec::new();
             let reached = connect_any(&order, dial, &mut connect_failures).await;
             let mut failed: Vec<(String, JoinError)> = Vec::new();
-            for Tried { address, cause } in connect_failures {
-                let tried = vec![Tried { address: address.clone(), cause }];
+            for Tried { address, cause, .. } in connect_failures {
+                let tried = vec![Tried { address: address.clone(), cause, was_sent: false }];
                 failed.push((address, JoinError::Api(ApiError::Unreachable { tried })));
             }
             if let Some((address, tcp)) = reached {
@@ -387,12 +387,12 @@ fn verify_answer(
 }
 
 pub(super) fn unreachable(address: &str, words: String) -> JoinError {
-    let tried = vec![Tried { address: address.to_owned(), cause: Cause::Io(words) }];
+    let tried = vec![Tried { address: address.to_owned(), cause: Cause::Io(words), was_sent: false }];
     JoinError::Api(ApiError::Unreachable { tried })
 }
 
 pub(super) fn not_connected(address: &str, error: &std::io::Error) -> JoinError {
-    let tried = vec![Tried { address: address.to_owned(), cause: Cause::of_connect(error) }];
+    let tried = vec![Tried { address: address.to_owned(), cause: Cause::of_connect(error), was_sent: false }];
     JoinError::Api(ApiError::Unreachable { tried })
 }
 

@@ -87,6 +87,8 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/Outlook", Repeat::Freely),
     // The second secret replaces the first, which nobody has received.
     ("/certus.v1.Cluster/SetWebhook", Repeat::Freely),
+    ("/certus.v1.Cluster/AcceptClocks", Repeat::Freely),
+    ("/certus.v1.Cluster/EndStep", Repeat::Freely),
     ("/certus.v1.Cluster/SetRule", Repeat::Freely),
     ("/certus.v1.Cluster/ListRules", Repeat::Freely),
     ("/certus.v1.Cluster/TestRules", Repeat::Freely),

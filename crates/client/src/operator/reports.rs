@@ -77,6 +77,26 @@ impl ManagerClient {
         self.map_change(answer, || "run the command again".into()).map_err(explain_older)
     }
 
+    /// Declares the managers' clocks right.
+    pub async fn accept_clocks(&self) -> CallResult<v1::AcceptClocksReply> {
+        // The managers may have to elect a leader first.
+        let request = v1::AcceptClocksRequest {};
+        let answer = self
+            .api
+            .cluster_within(2 * super::ANSWER_WITHIN, async |mut c| c.accept_clocks(request).await)
+            .await;
+        self.map_change(answer, || "run the command again".into()).map_err(explain_older)
+    }
+
+    /// Ends a step of the checklist, and returns the remaining ones.
+    pub async fn end_step(&self, name: &str, skip: bool) -> CallResult<v1::Checklist> {
+        let request = v1::EndStepRequest { name: name.to_owned(), skip };
+        let answer =
+            self.api.cluster_within(2 * super::ANSWER_WITHIN, async |mut c| c.end_step(request).await).await;
+        self.map_change(answer, || "run `certus cluster status` to see what is left".into())
+            .map_err(explain_older)
+    }
+
     /// Returns one page of tokens.
     pub async fn token_page(&self, request: v1::ListRequest) -> CallResult<v1::TokenList> {
         self.explain_result(self.api.cluster(async |mut c| c.list_tokens(request).await).await)

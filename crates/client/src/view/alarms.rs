@@ -2,6 +2,7 @@
 //!
 //! The dashboard's first page, the webhook and `certus doctor` all read them here.
 
+mod health;
 mod kind;
 
 use std::cmp::Reverse;
@@ -43,6 +44,8 @@ pub struct Alarm {
 pub fn of(status: &v1::ClusterStatus) -> Vec<Alarm> {
     let mut found = Found { status, now: at(status.now), alarms: Vec::new() };
     found.managers();
+    found.trials();
+    found.steps();
     found.authorities();
     found.renewals();
     found.nodes();
@@ -54,6 +57,13 @@ pub fn of(status: &v1::ClusterStatus) -> Vec<Alarm> {
     }
     found.alarms.sort_by_key(|alarm| (Reverse(alarm.severity), alarm.kind));
     found.alarms
+}
+
+/// Returns true if managers have tried to issue, and none of them could.
+pub fn nobody_issues(status: &v1::ClusterStatus) -> bool {
+    let mut answering = status.manager_states.iter().filter(|manager| manager.answers).peekable();
+    let fails = |health: &v1::Health| health.clock_fault.is_some() || health.issuing_fault.is_some();
+    answering.peek().is_some() && answering.all(|manager| manager.health.as_ref().is_some_and(fails))
 }
 
 /// Returns a diagnostic if the cluster's root must be replaced soon.

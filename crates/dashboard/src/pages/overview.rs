@@ -2,6 +2,7 @@
 
 use certus_client::view::alarms::{self, Alarm, Kind, Severity};
 use certus_client::view::format::{at, count, short_node, thousands};
+use certus_client::view::steps;
 use certus_pki::{Diagnostic, error_code};
 use certus_wire::v1;
 
@@ -55,11 +56,10 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
         }
         Err(why) => return Err(why),
     };
-    let blocks = vec![
-        Block::Messages("What needs you now", messages(&status)),
-        Block::Tiles(tiles(&status)),
-        timeline,
-    ];
+    let mut blocks = vec![Block::Messages("What needs you now", messages(&status))];
+    let left = Vec::from_iter((1..).zip(steps::of(&status)).map(step));
+    blocks.extend((!left.is_empty()).then_some(Block::Messages("What is left to do, in this order", left)));
+    blocks.extend([Block::Tiles(tiles(&status)), timeline]);
     Ok(Page { title: "Overview".to_owned(), command: visit.command("cluster status", &[]), blocks })
 }
 
@@ -82,6 +82,13 @@ fn messages(status: &v1::ClusterStatus) -> Vec<Message> {
         ));
     }
     messages
+}
+
+fn step((number, step): (u32, &v1::Step)) -> Message {
+    let tone = if step.is_planned { Tone::Quiet } else { Tone::Warning };
+    let (first, rest) = step.text.split_at_checked(1).unwrap_or(("", &step.text));
+    let message = Message::new(&format!("step {number}"), tone, &(first.to_uppercase() + rest));
+    step.commands.iter().fold(message, |message, command| message.detail(Some(format!("`{command}`"))))
 }
 
 fn message(alarm: &Alarm) -> Message {
@@ -132,11 +139,18 @@ fn place(kind: Kind) -> (&'static str, &'static str) {
             ("Certificates", "/certs?kind=services")
         }
         Kind::AccountsSuspended => ("Accounts", "/accounts?state=suspended"),
-        Kind::RulesSuspended | Kind::AdmissionSuspended | Kind::RevocationsLost | Kind::RestoreWaits => {
-            ("Audit", "/audit")
-        }
+        Kind::StepsLeft
+        | Kind::RulesSuspended
+        | Kind::AdmissionSuspended
+        | Kind::RevocationsLost
+        | Kind::RestoreWaits => ("Audit", "/audit"),
         Kind::Approvals => ("Waiting", "/waiting"),
         Kind::NoQuorum
+        | Kind::ClockWrong
+        | Kind::CannotIssue
+        | Kind::RootUnusable
+        | Kind::ListInvalid
+        | Kind::PlannedSteps
         | Kind::OlderData
         | Kind::FormerManager
         | Kind::NotListed

@@ -10,7 +10,7 @@ use certus_client::api::{Api, ApiError, PendingApproval};
 use certus_client::files::IdentityDir;
 use certus_os::files::FileError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Certificate, Directive, ErrorCode, Sha256, SpiffeId, UnixTime, error_code};
+use certus_pki::{Certificate, Directive, ErrorCode, JoinToken, Sha256, SpiffeId, UnixTime, error_code};
 use certus_runtime::clock::jitter;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::ownership::Ownership;
@@ -91,6 +91,8 @@ pub(crate) struct CredentialTask {
     pub(crate) approval: Option<PendingApproval>,
     /// The source of tokens, if a rule admits the node.
     pub(crate) tokens: Option<OidcSource>,
+    /// The token of a start with an expired certificate, until the node has a new one.
+    pub(crate) unused_token: Option<JoinToken>,
     /// The time of the last contact with a manager.
     pub(crate) contact: UnixTime,
     pub(crate) stale: bool,
@@ -221,6 +223,7 @@ impl CredentialTask {
             bundle: self.publisher.current().bundle().clone(),
             last: self.approval.clone(),
             tokens: self.tokens.clone(),
+            token: self.unused_token.clone(),
             api: self.api.clone(),
             dir: self.dir.clone(),
             ownership: self.ownership.clone(),
@@ -444,6 +447,7 @@ impl CredentialTask {
             Ok(leaf) => {
                 self.schedule = Schedule::of(leaf, jitter());
                 self.approval = None;
+                self.unused_token = None;
                 self.metrics.renewed();
                 self.update_metrics();
                 // Kept connections were opened under the old certificate.
@@ -523,8 +527,10 @@ impl CredentialTask {
         if matches!(error, RenewError::NeedsApproval { .. }) {
             tracing::error!(code = %why.code, %why, hint = why.hint, pause_secs = pause, "this node waits for approval");
         } else if let Some(expired) = readmission::expired(&self.identity, not_after, now) {
-            tracing::error!(code = %expired.code, hint = expired.hint, failures, pause_secs = pause,
-                because = %why, "{}", expired.message);
+            if self.schedule.is_worth_logging() {
+                tracing::error!(code = %expired.code, hint = expired.hint, failures, pause_secs = pause,
+                    because = %why, "{}", expired.message);
+            }
         } else if self.schedule.is_overdue(now) {
             tracing::warn!(code = %why.code, %why, hint = why.hint, failures, pause_secs = pause, ends,
                 "renewal failed, and less than a third of the certificate's lifetime is left");

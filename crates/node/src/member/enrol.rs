@@ -9,14 +9,11 @@ use certus_client::api::{
 };
 use certus_client::files::{IdentityDir, NewCredentials, NodeDir, Stored};
 use certus_client::readmission::readmission_hint;
-use certus_client::skew::BEHIND;
 use certus_os::files::FileError;
 use certus_os::files::names::{CREDENTIALS, JOURNAL, RECEIPTS};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::verify::verify_peer;
-use certus_pki::{
-    ErrorCode, JoinToken, KeyType, NodeId, PrivateKey, Purpose, Rejection, Role, UnixTime, error_code,
-};
+use certus_pki::{JoinToken, KeyType, NodeId, PrivateKey, Purpose, Rejection, Role, UnixTime, error_code};
 use certus_runtime::boxed;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::ownership::Ownership;
@@ -60,6 +57,8 @@ pub async fn enrol(
         Some(stored) => match verify_stored(&stored, (options.clock)()) {
             // The node renews as soon as it runs. If that is too late, it asks for an operator's approval.
             Err(Rejection::Expired { .. }) if options.token.is_none() => return Ok(Enrolled { dir, stored }),
+            // Our clock may be behind, and would reject what a token gives too.
+            Err(Rejection::NotYetValid { .. }) => return Ok(Enrolled { dir, stored }),
             Ok(()) => match &options.token {
                 Some(_) => match refused_by_managers(&dir, &stored, options, managers).await {
                     Some(why) => Some(EnrolError::Refused { id: id.clone(), why }),
@@ -177,21 +176,13 @@ fn continue_refused(
     Ok(stored)
 }
 
-/// The refusals of a token that has done its work: services start again with the token of their first start.
-const SPENT_TOKEN_CODES: [ErrorCode; 6] = [
-    error_code::UNKNOWN_TOKEN,
-    error_code::TOKEN_EXPIRED,
-    error_code::TOKEN_USED_UP,
-    error_code::TOKEN_REVOKED,
-    error_code::ID_IN_USE,
-    error_code::WRONG_PIN,
-];
-
-/// Continues with an expired certificate if the token does not help: the node renews it, or asks an operator.
+/// Continues with an expired certificate if the token does not help now: services start again with the token of their first
+/// start, and the managers may be down. The node renews, tries the token again, or asks an operator.
 fn continue_expired(dir: &IdentityDir, error: EnrolError) -> Result<Stored, EnrolError> {
     let why = error.explain();
     let stored = dir.load().map_err(EnrolError::File)?;
-    let Some(stored) = stored.filter(|_| SPENT_TOKEN_CODES.contains(&why.code)) else { return Err(error) };
+    let is_final = why.code == error_code::REVOKED || !matches!(error, EnrolError::Join(_));
+    let Some(stored) = stored.filter(|_| !is_final) else { return Err(error) };
     tracing::info!(code = %why.code, %why, "token not used: renewing the expired certificate instead");
     Ok(stored)
 }
@@ -362,11 +353,7 @@ impl Explain for EnrolError {
             EnrolError::Unusable { id, why } => {
                 let mut diagnostic = Diagnostic::new(error_code::OWN_CERTIFICATE, self.to_string());
                 diagnostic.facts = why.explain().facts;
-                match why {
-                    // A new certificate does not help if the clock is behind.
-                    Rejection::NotYetValid { .. } => diagnostic.hint(BEHIND),
-                    _ => diagnostic.hint(again(id)),
-                }
+                diagnostic.hint(again(id))
             }
         }
     }

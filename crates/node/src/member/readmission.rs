@@ -3,6 +3,7 @@
 
 use certus_client::api::ApiError;
 use certus_client::readmission::readmission_hint;
+use certus_client::skew::BEHIND;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Rejection, Role, SpiffeId, UnixTime, error_code};
 
@@ -76,6 +77,9 @@ pub(crate) fn unusable(node: Option<&SpiffeId>, why: &certus_tls::PublishError) 
     match (node, why) {
         (Some(node), certus_tls::PublishError::Identity(Rejection::Expired { now, not_after, .. })) => {
             expired(node, *not_after, *now).unwrap_or_else(|| why.explain())
+        }
+        (Some(_), certus_tls::PublishError::Identity(Rejection::NotYetValid { .. })) => {
+            why.explain().hint(BEHIND)
         }
         _ => why.explain(),
     }

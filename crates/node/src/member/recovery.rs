@@ -14,7 +14,7 @@ use certus_client::api::{
 use certus_client::files::{IdentityDir, Stored};
 use certus_os::files::FileError;
 use certus_pki::token::Pin;
-use certus_pki::{Bundle, Explain, PrivateKey, Sha256, SpiffeId, UnixTime, error_code};
+use certus_pki::{Bundle, Explain, JoinToken, PrivateKey, Sha256, SpiffeId, UnixTime, error_code};
 use certus_runtime::ownership::Ownership;
 use certus_sources::oidc::OidcSource;
 use certus_tls::Clock;
@@ -39,6 +39,8 @@ pub(crate) struct Recovery {
     pub(crate) last: Option<PendingApproval>,
     /// The source of its tokens, if a rule admits it.
     pub(crate) tokens: Option<OidcSource>,
+    /// A token that no manager took at its start.
+    pub(crate) token: Option<JoinToken>,
     pub(crate) api: Api,
     pub(crate) dir: IdentityDir,
     pub(crate) ownership: Ownership,
@@ -67,6 +69,9 @@ impl Recovery {
         }
         let Some((pin, manager_issuer)) = self.pin().await else { return Err(RenewError::Api(refused)) };
         let (former, key) = self.keys().await?;
+        if let Some(Joined { chain, bundle, .. }) = self.join_by_token(&key).await {
+            return Ok(Renewed { key, chain, bundle: Some(bundle), manager_issuer });
+        }
         let joined = match &self.tokens {
             Some(source) => self.join_by_rule(source, pin, &key).await,
             None => self.request_approval(pin, &former, &key).await?,
@@ -96,6 +101,18 @@ impl Recovery {
         });
         let keys = keys.await.ok().flatten().ok_or(RenewError::Ended)?;
         keys.map_err(|error: FileError| RenewError::File(Arc::new(error)))?.ok_or(RenewError::Ended)
+    }
+
+    /// Joins with the token of the start, which an operator may have made for this.
+    async fn join_by_token(&self, key: &PrivateKey) -> Option<Joined> {
+        // While an approval is pending, the token has failed before.
+        let token = self.token.as_ref().filter(|_| self.last.is_none())?;
+        let SpiffeId { role, id, .. } = &self.identity;
+        let (pin, secret, clock) = (token.pin(), &token.secret()[..], &self.clock);
+        let parameters = JoinParameters { pin, secret, role: *role, id, key, clock, rule: None };
+        let (manager, joined) = join_first(&self.api.addresses(), &parameters).await.ok()?;
+        tracing::info!(manager, "joined again with the token");
+        Some(joined)
     }
 
     /// Joins with a fresh token. Managers do not replace a connected worker, so the watch is closed meanwhile.

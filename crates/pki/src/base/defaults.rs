@@ -88,6 +88,8 @@ pub const CLOCK_BEHIND_MAX: Lifetime = Lifetime::from_secs(60);
 /// How far the clock of a single manager may be ahead of the last known time before an operator must confirm
 /// it. It equals the longest token lifetime, so that a machine that was off for weeks still starts.
 pub const CLOCK_LEAP_MAX: Lifetime = Lifetime::from_days(30);
+/// How long the clocks of several managers must keep a new time after a jump, before they write it.
+pub const CLOCK_JUMP_HOLD: Lifetime = Lifetime::from_minutes(10);
 /// How far the clock of a machine may differ from the managers' clock before a warning. NTP keeps machines
 /// within milliseconds, but the comparison has a resolution of a second, and a busy machine answers late.
 pub const CLOCK_SKEW_MAX: Lifetime = Lifetime::from_secs(10);
@@ -269,6 +271,7 @@ table! {
     "shortest time to stale revocations", REVOCATION_STALE_AFTER_MIN, "fixed", "two heartbeats: with less, a running manager would seem absent";
     "a single manager's clock behind the last change", CLOCK_BEHIND_MAX, "fixed", "beyond it nothing could be issued until that time: the manager reports it at start";
     "a single manager's clock ahead of the last known time", CLOCK_LEAP_MAX, "`manager start --accept-clock`", "a wrong clock must not advance the cluster's time";
+    "wait after a jump of all managers' clocks", CLOCK_JUMP_HOLD, "`cluster clock --accept`", "a time source that is wrong for a moment must not move the cluster's time";
     "a node's clock differs from the managers'", CLOCK_SKEW_MAX, "fixed", "beyond it, the node and `certus doctor` warn";
     "handshake timeout", HANDSHAKE_TIMEOUT, "fixed", "slow clients must not hold connections";
     "call timeout", CALL_TIMEOUT, "fixed", "a command must not hang";

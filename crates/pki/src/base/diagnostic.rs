@@ -61,6 +61,14 @@ impl Diagnostic {
         self.hint = Some(hint.into());
         self
     }
+
+    /// Makes this the error of a command that has changed something before it failed. `done` says what, and `finish` how to
+    /// do the rest.
+    #[must_use]
+    pub fn after(self, done: impl std::fmt::Display, finish: impl std::fmt::Display) -> Diagnostic {
+        let hint = self.hint.map_or_else(|| finish.to_string(), |first| format!("{first}. Then: {finish}"));
+        Diagnostic { message: format!("{done}, but: {}", self.message), hint: Some(hint), ..self }
+    }
 }
 
 /// Quotes a path or another argument for a shell, for commands that users copy.

@@ -58,6 +58,10 @@ pub enum Feature {
     AdoptedLists,
     /// A certificate that an operator requests can have e-mail addresses.
     EmailNames,
+    /// The cluster's time can be set back, after clocks were ahead.
+    TimeCorrection,
+    /// The log records the steps that an incident or a root rotation leaves to operators.
+    Checklist,
 }
 
 impl Feature {
@@ -85,6 +89,8 @@ impl Feature {
         Feature::Journal,
         Feature::AdoptedLists,
         Feature::EmailNames,
+        Feature::TimeCorrection,
+        Feature::Checklist,
     ];
 
     /// Returns the name.
@@ -112,6 +118,8 @@ impl Feature {
             Feature::Journal => "journal",
             Feature::AdoptedLists => "adopted-lists",
             Feature::EmailNames => "email-names",
+            Feature::TimeCorrection => "time-correction",
+            Feature::Checklist => "checklist",
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::binary_format::DecodeError;
 use crate::codec;
 use crate::limits::REPLICATE_ENTRIES;
 use crate::snapshot::SnapshotError;
-use crate::state_machine::Machine;
+use crate::state_machine::{Machine, time_of};
 use crate::storage::log::LogMeta;
 use crate::storage::{Durability, MetaRow, StateView, Storage, StorageError};
 use crate::types::{Batch, LogId, Member, MemberId, Membership, StoredMembership, Types};
@@ -94,8 +94,8 @@ pub fn read_after_log<M: Machine, T>(
         let mut at = pending.at()?;
         each_entry::<M>(storage, stored.applied, stored.last, |payload| {
             if let EntryPayload::Normal(batch) = payload {
-                at = at.max(batch.at);
                 for command in &batch.commands {
+                    at = time_of::<M>(command, batch.at, at);
                     M::apply(pending, at, command)?;
                 }
             }

@@ -20,7 +20,7 @@ use crate::failure::Failures;
 use crate::limits::BARRIER_BYTES;
 use crate::probation::Probation;
 use crate::snapshot::{Incoming, Outgoing, SnapshotData, SnapshotError};
-use crate::state_machine::Machine;
+use crate::state_machine::{Machine, time_of};
 use crate::storage::{Applying, Durability, MetaRow, Storage, StorageError, blocking};
 use crate::types::{Batch, LogId, Member, MemberId, RaftStorageError, Replies, StoredMembership, Types};
 
@@ -249,17 +249,15 @@ fn apply_entry<M: Machine>(
             state.put_meta(MetaRow::Membership, &bytes);
             Ok(Replies(Vec::new()))
         }
-        EntryPayload::Normal(Batch { at: proposed, commands }) => {
-            // Time must not go back for any entry. The leader cannot ensure that: a new leader may propose before it
-            // has applied every entry of the previous leader.
-            *at = (*at).max(*proposed);
-            commands
-                .iter()
-                .map(|command| M::apply(state, *at, command))
-                .collect::<Result<_, _>>()
-                .map(Replies)
-                .map_err(|source| MachineError::Apply { index: entry.log_id.index, source })
-        }
+        EntryPayload::Normal(Batch { at: proposed, commands }) => commands
+            .iter()
+            .map(|command| {
+                *at = time_of::<M>(command, *proposed, *at);
+                M::apply(state, *at, command)
+            })
+            .collect::<Result<_, _>>()
+            .map(Replies)
+            .map_err(|source| MachineError::Apply { index: entry.log_id.index, source }),
     }
 }
 

@@ -46,7 +46,7 @@ impl<M: Machine> Replica<M> {
                 if !matches!(answer, AppendEntriesResponse::HigherVote(_)) {
                     self.inner.elections.saw_leader(term);
                 }
-                Ok(message::encode_append_answer(self.inner.clocks.now(), &answer))
+                Ok(message::encode_append_answer(self.inner.clocks.reported(), &answer))
             }
             Request::Stand(leader) => Ok(message::encode_stand_answer(self.stand_after(leader).await)),
             Request::Vote(request) => {
@@ -60,10 +60,10 @@ impl<M: Machine> Replica<M> {
                     // had later entries.
                     let last_log_id = blocking(|| log::last(&self.inner.storage)).ok().flatten();
                     let answer = VoteResponse { vote, vote_granted, last_log_id };
-                    return Ok(message::encode_vote_answer(self.inner.clocks.now(), &answer));
+                    return Ok(message::encode_vote_answer(self.inner.clocks.reported(), &answer));
                 }
                 let answer = raft.vote(request).await.map_err(|error| self.raft_error(error))?;
-                Ok(message::encode_vote_answer(self.inner.clocks.now(), &answer))
+                Ok(message::encode_vote_answer(self.inner.clocks.reported(), &answer))
             }
         }
     }
@@ -127,6 +127,6 @@ impl<M: Machine> Receiving<M> {
         let snapshot = Snapshot { meta: head.meta, snapshot: Box::new(SnapshotData::Received(incoming)) };
         let installed = replica.inner.raft.install_full_snapshot(head.vote, snapshot).await;
         let answer = installed.map_err(|fatal| replica.fatal_error(&fatal))?;
-        Ok(message::encode_snapshot_answer(replica.inner.clocks.now(), &answer))
+        Ok(message::encode_snapshot_answer(replica.inner.clocks.reported(), &answer))
     }
 }

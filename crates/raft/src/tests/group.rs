@@ -456,7 +456,7 @@ async fn a_leader_whose_clock_is_off_is_replaced() {
     let off = leader.status().member;
     group.times[&off].set(1_000_000);
     let error = leader.propose(&"web-2".to_owned()).await.unwrap_err();
-    assert!(matches!(error, ProposeError::ClockError { own: 1_000_000, others: 1_000..=1_090 }), "{error}");
+    assert!(matches!(error, ProposeError::ClockJumped { own: 1_000_000, known: 1_000..=1_090 }), "{error}");
     let next = group.leader().await;
     assert_ne!(next.status().member, off);
     let (revision, at) = propose(&next, "web-2").await.unwrap();

@@ -87,6 +87,8 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Cluster/GetReport", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/Outlook", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/SetWebhook", Requirement::Grant(Grant::Admin)),
+    ("/certus.v1.Cluster/AcceptClocks", Requirement::Grant(Grant::Admin)),
+    ("/certus.v1.Cluster/EndStep", Requirement::Grant(Grant::Admin)),
     ("/certus.v1.Cluster/SetRule", Requirement::Grant(Grant::Admin)),
     ("/certus.v1.Cluster/ListRules", Requirement::Grant(Grant::Read)),
     ("/certus.v1.Cluster/TestRules", Requirement::Grant(Grant::Read)),
@@ -115,12 +117,13 @@ pub const TABLE: &[(&str, Requirement)] = &[
 /// The calls that a node with an expired certificate may make: its renewal, the return of its journal, and for a manager Raft messages.
 /// If the certificates of all managers expired while they were off, they can still form a majority and then
 /// renew.
-pub const WITH_EXPIRED_CERTIFICATE: [&str; 5] = [
+pub const WITH_EXPIRED_CERTIFICATE: [&str; 6] = [
     "/certus.v1.Node/Renew",
     "/certus.v1.Node/ReturnJournal",
     "/certus.v1.Quorum/Replicate",
     "/certus.v1.Quorum/Snapshot",
     "/certus.v1.Quorum/ReadIndex",
+    "/certus.v1.Quorum/RollCall",
 ];
 
 /// Returns the requirement of `call`; `None` if there is no such call.
@@ -161,7 +164,10 @@ pub fn decide(call: &str, caller: Option<&CallerRights>) -> Result<(), Diagnosti
             .compared(expected, actual)
     };
     if let Some(not_after) = caller.expired_at.filter(|_| !WITH_EXPIRED_CERTIFICATE.contains(&call)) {
-        let message = format!("the certificate of {} has expired: it must renew first", caller.identity);
+        let message = format!(
+            "the certificate of {} is outside its validity period: it must renew first",
+            caller.identity
+        );
         return Err(Diagnostic::new(error_code::EXPIRED, message)
             .fact("call", call)
             .fact("not after", not_after));

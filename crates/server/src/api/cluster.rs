@@ -78,6 +78,20 @@ impl v1::cluster_server::Cluster for Cluster {
         self.change_webhook(request.into_inner(), by).await.map(Response::new)
     }
 
+    async fn accept_clocks(
+        &self,
+        request: Request<v1::AcceptClocksRequest>,
+    ) -> Answer<v1::AcceptClocksReply> {
+        let accepted = crate::life_cycle::clock::accept(&self.context, &caller_of(&request)?).await;
+        let crate::AcceptedClocks { now, set_back_from } = accepted.map_err(|error| refuse(&error))?;
+        Ok(Response::new(v1::AcceptClocksReply { now, set_back_from }))
+    }
+
+    async fn end_step(&self, request: Request<v1::EndStepRequest>) -> Answer<v1::Checklist> {
+        let by = caller_of(&request)?;
+        self.end_named_step(request.into_inner(), by).await.map(Response::new)
+    }
+
     async fn set_rule(&self, request: Request<v1::SetRuleRequest>) -> Answer<v1::AdmissionRule> {
         let by = caller_of(&request)?;
         self.add_rule(request.into_inner(), by).await.map(Response::new)

@@ -360,7 +360,8 @@ impl Watcher<'_> {
                     }
                 }
                 Deltas::TooOld => {
-                    let bundle = self.context.state.scan(|view| certus_ca::bundle(view));
+                    let bundle =
+                        self.context.state.scan(|view| certus_ca::bundle_at(view, self.context.state.now()));
                     let Some(bundle) = bundle.map_err(WatchError::StateError)? else { return Ok(sent) };
                     if bundle.has_distrusted(&self.peer.cert.issuer) {
                         self.require_record()?;
@@ -450,9 +451,9 @@ impl Watcher<'_> {
             }
         }
         // If an issuer cannot be read, the node asks about that certificate again.
-        let holders = holders
-            .into_iter()
-            .filter_map(|(cert, holder)| self.context.issuance.holder_to_wire(cert, holder).ok());
+        let holders = holders.into_iter().filter_map(|(cert, holder)| {
+            self.context.issuance.holder_to_wire(cert, holder, &self.context.trust).ok()
+        });
         self.send(Kind::Holders(v1::Holders { holders: holders.collect() })).await
     }
 

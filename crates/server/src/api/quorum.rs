@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status};
 use super::raft_sender::{is_newer_than_state, may_send_as};
 use super::{Caller, caller_of, enforcement, refuse};
 use crate::context::ManagerContext;
+use crate::life_cycle::{clock, trials};
 use crate::managers::register::RegistrationRequest;
 use crate::state::requester::{self, Requester};
 
@@ -82,7 +83,10 @@ impl v1::quorum_server::Quorum for Quorum {
             self.context.copies.manager_called(&node, &request.get_ref().installation, caller.address, now);
         }
         match self.context.state.replica.read_index().await {
-            Ok(index) => Ok(Response::new(v1::ReadIndexReply { index })),
+            Ok(index) => {
+                let now = self.context.state.replica.confirmed_time().ok();
+                Ok(Response::new(v1::ReadIndexReply { index, now }))
+            }
             Err(error) => Err(Status::failed_precondition(error.to_string())),
         }
     }
@@ -151,15 +155,21 @@ impl v1::quorum_server::Quorum for Quorum {
     }
 
     async fn roll_call(&self, request: Request<v1::RollCallRequest>) -> Answer<v1::RollCallReply> {
-        let opens_root = self.context.root_data_key.is_held_after(request.get_ref().applied).await;
-        let keys = crate::life_cycle::key_places::report(&self.context);
-        let review_fault = self.context.admission.review_fault();
-        Ok(Response::new(self.context.managers.answer_poll(
-            opens_root,
-            self.context.dir.autolock(),
-            keys,
-            review_fault,
-        )))
+        let context = &self.context;
+        let v1::RollCallRequest { applied, try_health, accept_clock } = *request.get_ref();
+        if accept_clock {
+            clock::accept_for_manager(context, super::peer_of(&request)?.peer.expired).await;
+        }
+        Ok(Response::new(v1::RollCallReply {
+            opens_root: context.root_data_key.is_held_after(applied).await,
+            heard: context.managers.last_contacts(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            autolock: Some(context.dir.autolock()),
+            keys: Some(crate::life_cycle::key_places::report(context)),
+            review_fault: context.admission.review_fault(),
+            understands: certus_pki::Features::own_names(),
+            health: try_health.then(|| trials::run(context).to_wire()),
+        }))
     }
 
     async fn use_root_key(&self, request: Request<v1::RootKeyRequest>) -> Answer<v1::RootKeyReply> {

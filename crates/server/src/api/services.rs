@@ -79,7 +79,8 @@ pub(super) async fn create_token(
         created.hmac_key = Base64UrlUnpadded::encode_string(&key[..]);
     }
     info!(%token, %by, %expires_at, "token for ACME clients created");
-    created.not_ready = not_ready(context).await?;
+    // The secret is shown once, so no error may follow.
+    created.not_ready = not_ready(context).await.unwrap_or_default();
     if let Some(directory) = context.acme.get().and_then(Option::as_ref).and_then(|acme| acme.directory.get())
     {
         created.directory.clone_from(directory);
@@ -192,10 +193,13 @@ pub(super) async fn request_renewal(
         .scan(|view| kept_by_workers(view, name, context.state.now()))
         .map_err(|error| error.explain())?;
     certs.insert(cert.cert);
-    for cert in certs {
+    for (done, cert) in certs.into_iter().enumerate() {
         let requested =
             context.services.propose(ServiceCommand::RequestRenewal { cert, by: by.clone() }).await;
-        requested.map_err(|error| error.explain())?;
+        requested.map_err(|error| match done {
+            0 => error.explain(),
+            _ => error.explain().after("some holders of this name are asked to renew", "repeat the command"),
+        })?;
     }
     Ok(())
 }

@@ -89,7 +89,7 @@ impl RestoreOptions {
 }
 
 /// A restored manager.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Restored {
     /// The backup.
@@ -116,6 +116,8 @@ pub struct Restored {
     pub roots: Vec<Root>,
     /// The rules and accounts that are suspended until an admin approves.
     pub waiting: Waiting,
+    /// The steps that are left once the manager runs.
+    pub checklist: certus_wire::v1::Checklist,
     /// False if nodes kept no journal of withdrawals yet when the backup was made.
     pub had_journal: bool,
     /// True if the backup has valid certificates of ACME clients, of programs, or by hand.
@@ -190,6 +192,7 @@ impl Restored {
             retiring: started.retiring,
             effects: started.effects,
             waiting: started.waiting,
+            checklist: started.checklist,
             operator: started.operator,
             has_moved: started.has_moved,
             had_journal: started.had_journal,

@@ -50,6 +50,10 @@ impl Catalogue {
         &self.source.cluster
     }
 
+    pub(super) fn is_fresh(&self, now: UnixTime) -> bool {
+        now.secs_since(self.read_at).unsigned_abs() < FRESH_SECS
+    }
+
     pub(super) fn ca(&self, key_hash: &Sha256) -> Option<&ListingCa> {
         self.cas.iter().find(|ca| ca.key_hash == *key_hash)
     }
@@ -86,13 +90,11 @@ impl RevocationLists {
     pub(super) fn catalogue(&self) -> Result<Arc<Catalogue>, MaintenanceError> {
         let _one_at_a_time = self.catalogue.reading.lock();
         let state = &self.managers.state;
-        let now = state.now();
+        let now = state.agreed_time().unwrap_or_else(|| state.now());
         let source = state.read(|view| Source::read(view, now)).map_err(MaintenanceError::State)?;
         let source = source.ok_or(MaintenanceError::NoIdentity)?;
         let last = self.catalogue.last.read().clone();
-        let is_fresh = |last: &&Arc<Catalogue>| {
-            last.source == source && now.secs_since(last.read_at).unsigned_abs() < FRESH_SECS
-        };
+        let is_fresh = |last: &&Arc<Catalogue>| last.source == source && last.is_fresh(now);
         if let Some(last) = last.as_ref().filter(is_fresh) {
             return Ok(last.clone());
         }

@@ -61,7 +61,9 @@ impl RevocationLists {
         let certificate = self.responder_of(issuer).await.ok_or(OcspFailure::TryLater)?;
         let (_, key) = catalogue.responder_keys.of(&certificate).ok_or(OcspFailure::TryLater)?;
         let state = &self.managers.state;
-        let now = state.now();
+        // Without a leader, a clock that was not found wrong is the best there is.
+        let now = state.agreed_time().or_else(|| state.check_clock().ok().map(|()| state.now()));
+        let now = now.ok_or(OcspFailure::TryLater)?;
         let statuses = state.read(|view| {
             let statuses = request.certs.iter().map(|cert| status_of(view, issuer.key_hash, cert));
             statuses.collect::<Result<Vec<_>, _>>()

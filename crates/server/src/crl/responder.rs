@@ -87,7 +87,10 @@ impl RevocationLists {
         };
         let Some(ca) = catalogue.cas.iter().find(has_signed) else { return };
         if keys.of(&certificate).is_some() {
-            let rank = |one: &Certificate| (keys.of(one).map(|(number, _)| number), one.not_after);
+            let now = self.managers.state.agreed_time().unwrap_or_else(|| self.managers.state.now());
+            let rank = |one: &Certificate| {
+                (keys.of(one).map(|(number, _)| number), one.not_before <= now, one.not_after)
+            };
             self.store.put_responder(ca.key_hash, certificate, rank);
         }
     }
@@ -98,7 +101,7 @@ impl RevocationLists {
         let is_good = |one: &Certificate| {
             let is_young = now.secs_since(one.not_before) < one.not_after.secs_since(now);
             let lasts = is_young || one.not_after >= ca.certificate.not_after;
-            lasts && one.public_key == *catalogue.responder_keys.current()
+            lasts && one.not_before <= now && one.public_key == *catalogue.responder_keys.current()
         };
         !ca.is_root && !self.store.responder(&ca.key_hash).is_some_and(|one| is_good(&one))
     }
@@ -126,7 +129,7 @@ impl RevocationLists {
     /// have their own key.
     pub(super) fn certify_requested(&self, catalogue: &Catalogue, spki: &[u8]) -> Vec<Vec<u8>> {
         let Ok(key) = PublicKey::from_spki_der(spki) else { return Vec::new() };
-        let now = self.managers.state.now();
+        let Some(now) = self.managers.state.agreed_time() else { return Vec::new() };
         let certified = |ca: &ListingCa| {
             let issuing = self.key_of(catalogue.cluster(), ca).ok()??;
             certify(&issuing, &key, now, now.plus(REQUESTED_LIFETIME)).ok()

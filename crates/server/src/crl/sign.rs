@@ -1,7 +1,8 @@
 //! Signs the CRLs of this manager's issuers and, on the leader, those of the root and of adopted CAs.
 //!
 //! `certus_ca::plan_lists` decides their content. A manager without contact to a majority signs nothing,
-//! because a new `thisUpdate` would claim that it knows the latest revocations.
+//! because a new `thisUpdate` would claim that it knows the latest revocations. The time is the majority's, whatever this
+//! manager's clock says.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,12 +39,16 @@ impl RevocationLists {
             applied.mark_unchanged();
             let catalogue = self.catalogue();
             let seen = catalogue.as_ref().ok().cloned();
-            failures = match catalogue.and_then(|catalogue| self.sign_due(&catalogue, contact)) {
+            let signed = catalogue.and_then(|catalogue| self.sign_due(&catalogue, contact));
+            *self.signing_fault.lock() = signed.as_ref().err().map(Explain::explain);
+            failures = match signed {
                 Ok(true) => 0,
                 Ok(false) => failures + 1,
                 Err(failed) => {
-                    tracing::warn!(explanation = %failed.explain(), "the revocation lists could not be signed");
-                    0
+                    if (failures + 1_u32).is_power_of_two() {
+                        tracing::warn!(explanation = %failed.explain(), "the revocation lists could not be signed");
+                    }
+                    failures + 1
                 }
             };
             let pause = if failures == 0 { CHECK_EVERY } else { RETRY.pause(failures) };
@@ -71,12 +76,15 @@ impl RevocationLists {
     /// Signs each CRL that is due and whose key is here. Returns true if this manager has an up-to-date CRL
     /// of every CA that can sign.
     fn sign_due(&self, catalogue: &Catalogue, contact: &Contact) -> Result<bool, MaintenanceError> {
-        let now = self.managers.state.now();
-        self.forget_ended(catalogue, now)?;
-        let has_contact = contact.is_current();
+        let state = &self.managers.state;
+        // The clock may have been corrected since the catalogue was read.
+        let is_of_now = |now: &UnixTime| catalogue.is_fresh(*now);
+        let now = state.agreed_time().filter(is_of_now).filter(|_| contact.is_current());
+        let has_contact = now.is_some();
         // A token that fails must not hold up the lists of other keys.
         let mut signed = Ok(());
-        if has_contact {
+        if let Some(now) = now {
+            self.forget_ended(catalogue, now)?;
             for ca in catalogue.cas.iter().filter(|ca| self.is_due(catalogue, ca, now)) {
                 if let Some(issuing) = self.key_of(catalogue.cluster(), ca)? {
                     signed = signed.and(self.sign(catalogue, ca, &issuing, now));
@@ -113,7 +121,12 @@ impl RevocationLists {
         now: UnixTime,
     ) -> Result<(), KeysError> {
         let previous = self.store.list(&ca.key_hash).map(|last| last.number);
-        let plans = certus_ca::plan_lists(ca, catalogue.cluster(), previous, now);
+        let mut plans = certus_ca::plan_lists(ca, catalogue.cluster(), previous, now);
+        // Either the clock is behind or the cluster's time is ahead. The list must be valid in both cases.
+        if let Ok(Some(ahead)) = self.managers.state.time_ahead_of(now) {
+            plans.long.next_update =
+                certus_ca::plan_lists(ca, catalogue.cluster(), previous, ahead).long.next_update;
+        }
         if !ca.is_root {
             let der =
                 responder::certify(issuing, catalogue.responder_keys.current(), now, plans.long.next_update)?;

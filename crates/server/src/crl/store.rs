@@ -98,6 +98,21 @@ impl ListStore {
             self.write(&list.ca, SHORT, &short.der);
         }
         self.write(&list.ca, LONG, &list.long.der);
+        self.serve(list);
+    }
+
+    /// Like [`put_list`](Self::put_list), for a CRL that no manager can sign again: it is served only once it is on disk.
+    pub(crate) fn store_list(&self, list: SignedList) -> Result<(), String> {
+        let _one_at_a_time = self.writing.lock();
+        if self.list(&list.ca).is_none_or(|present| present.rank() < list.rank()) {
+            blocking(|| list_files::write(&self.path, &list.ca, LONG, &list.long.der))
+                .map_err(|error| error.to_string())?;
+            self.serve(list);
+        }
+        Ok(())
+    }
+
+    fn serve(&self, list: SignedList) {
         self.lists.lock().insert(list.ca, Arc::new(list));
         self.changes.send_modify(|count| *count += 1);
     }

@@ -5,6 +5,7 @@ use certus_pki::{CertId, UnixTime};
 use certus_wire::{cert_id_to_wire, v1};
 
 use crate::issuing::issuance::{Issuance, IssueError};
+use crate::issuing::trust_updates::TrustUpdates;
 use crate::state::replicated_state::StateError;
 
 impl Issuance {
@@ -14,11 +15,17 @@ impl Issuance {
             .read(|view| certs.iter().map(|cert| Ok((*cert, certus_ca::successor(view, cert)?))).collect())
     }
 
-    /// Converts a holder to the protocol's message.
-    pub(crate) fn holder_to_wire(&self, cert: CertId, holder: Successor) -> Result<v1::Holder, IssueError> {
+    /// Converts a holder to the protocol's message. Its chain is the one that it presents: an issuer below an undone root
+    /// needs that root's cross-certificate.
+    pub(crate) fn holder_to_wire(
+        &self,
+        cert: CertId,
+        holder: Successor,
+        trust: &TrustUpdates,
+    ) -> Result<v1::Holder, IssueError> {
         let mut wire = v1::Holder { cert: Some(cert_id_to_wire(cert)), ..v1::Holder::default() };
         match holder {
-            Successor::Has(newest) => wire.chain = self.chain_of(newest.der)?,
+            Successor::Has(newest) => wire.chain = trust.current_chain(&self.chain_of(newest.der)?),
             Successor::Revoked { at, reason } => {
                 wire.revoked_at = Some(at.secs());
                 wire.reason = reason.number().into();

@@ -48,6 +48,8 @@ impl Issuance {
 
     /// Admits a node: plans, signs, records, and only then answers (I4). Returns the chain, leaf first.
     pub(crate) async fn join(&self, request: JoinRequest) -> Result<Vec<Vec<u8>>, IssueError> {
+        // With a wrong time, the plan would refuse a good token.
+        self.state.check_clock()?;
         let planned_at = self.state.now();
         let plan = self.state.plan(|view| certus_ca::plan_join(view, planned_at, &request)).await?;
         let admit = |der| Command::Admit { request, planned_at, der };
@@ -56,6 +58,7 @@ impl Issuance {
 
     /// Renews a node's certificate in the same way.
     pub(crate) async fn renew(&self, request: RenewRequest) -> Result<Vec<Vec<u8>>, IssueError> {
+        self.state.check_clock()?;
         let planned_at = self.state.now();
         let from = request.from;
         let plan = self.state.plan(|view| certus_ca::plan_renew(view, planned_at, &request)).await;

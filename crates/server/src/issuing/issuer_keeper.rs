@@ -25,6 +25,9 @@ use crate::state::replicated_state::{ReplicatedState, StateError};
 /// An issuer is replaced this long before it can no longer sign, even if other programs lack the next one's CRL.
 const HANDOVER_MARGIN: Lifetime = Lifetime::from_minutes(1);
 
+/// How often a wrong clock is looked at again.
+pub(super) const CLOCK_CHECK: Duration = Duration::from_secs(1);
+
 /// The steps that keep this manager's issuer for one purpose.
 pub(crate) struct IssuerKeeper {
     purpose: IssuerPurpose,
@@ -55,6 +58,8 @@ impl IssuerKeeper {
                     failures = 0;
                     pause
                 }
+                // Readiness and the status report it, and it can end at any moment.
+                Err(MaintenanceError::State(StateError::Clock(_))) => CLOCK_CHECK,
                 Err(error) => {
                     failures += 1;
                     on_failure(error, failures)
@@ -75,6 +80,11 @@ impl IssuerKeeper {
     pub(super) async fn catch_up(&self) -> Result<(), MaintenanceError> {
         let has_caught_up = self.managers.state.catch_up().await;
         if has_caught_up { Ok(()) } else { Err(MaintenanceError::State(StateError::Behind)) }
+    }
+
+    /// Fails unless the majority confirms this manager's clock. The log takes an issuer with any start.
+    pub(super) async fn confirm_clock(&self) -> Result<(), MaintenanceError> {
+        self.managers.state.confirm_clock().await.map_err(MaintenanceError::State)
     }
 
     /// Returns the cluster, and the root that signs issuers now.
@@ -111,6 +121,7 @@ impl IssuerKeeper {
             issuer.key_hash == current.issuer.key_hash()
                 && issuer.state == IssuerState::Signing
                 && issuer.not_after > needed_until
+                && current.issuer.certificate().not_before <= now
         };
         Ok(self.recorded(now).map_err(MaintenanceError::State)?.iter().any(can_sign)
             && !gate
@@ -177,6 +188,7 @@ struct Requirements {
     issuer_lifetime: Lifetime,
     root: Sha256,
     defers_issuers: bool,
+    has_usable_time: bool,
 }
 
 impl Requirements {
@@ -189,6 +201,7 @@ impl Requirements {
             url: cluster.urls.current,
             root: root.key_hash,
             defers_issuers: root.defers_issuers(),
+            has_usable_time: state.check_clock().is_ok(),
         })
     }
 }

@@ -102,10 +102,12 @@ impl Issuers {
         }
         let (cluster, root) = self.signing_root()?;
         let due = issuer_due(&self.issuance.key().issuer, &cluster);
-        if now < due && !self.needs_new_settings() {
+        let is_from_future = now < self.issuance.key().issuer.certificate().not_before;
+        if now < due && !is_from_future && !self.needs_new_settings() {
             self.is_held_back.store(false, Ordering::Relaxed);
             return Ok(due);
         }
+        self.keeper.confirm_clock().await?;
         let issuing = match self.signed_ahead(&cluster, &root, now)? {
             Some(next) => {
                 // After a crash, the bundle of a starting manager lacks what it has replayed from the log.
@@ -165,6 +167,7 @@ impl Issuers {
         if root.defers_issuers() {
             return Ok(());
         }
+        self.keeper.confirm_clock().await?;
         let next = match self.sign_new_issuer(cluster, root, from) {
             // The current issuer already lives as long as the root.
             Err(MaintenanceError::RootExpires { .. }) => return Ok(()),

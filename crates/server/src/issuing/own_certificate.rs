@@ -25,6 +25,7 @@ use tracing::{error, info, warn};
 
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::issuance::Issuance;
+use crate::issuing::issuer_keeper::CLOCK_CHECK;
 use crate::issuing::issuers::Issuers;
 use crate::issuing::list_gate::Meanwhile;
 use crate::issuing::trust_updates::TrustUpdates;
@@ -72,6 +73,8 @@ impl OwnCertificate {
                     failures = 0;
                     time_until(due, now)
                 }
+                // Readiness and the status report it, and it can end at any moment.
+                Err(MaintenanceError::State(StateError::Clock(_))) => CLOCK_CHECK,
                 Err(failed) => {
                     failures += 1;
                     let is_expired = self.is_expired(now);
@@ -114,6 +117,7 @@ impl OwnCertificate {
         let _one_at_a_time = self.renewing.lock().await;
         let snapshot = self.publisher.current();
         let own = snapshot.identity().ok_or(MaintenanceError::NoIdentity)?;
+        self.managers.state.check_clock().map_err(MaintenanceError::State)?;
         if has_expired(own, now) {
             let renewed = self.renew_expired().await;
             self.note_need_of_root(&renewed);
@@ -218,6 +222,7 @@ impl OwnCertificate {
             let no_leader = ProposeError::NotLeading { leader: None };
             return Err(MaintenanceError::State(StateError::Proposal(no_leader)));
         }
+        self.managers.state.check_clock().map_err(MaintenanceError::State)?;
         self.trust.apply()?;
         let key = self.new_key(own)?;
         let chain = self.request_certificate(&key).await.map_err(MaintenanceError::State)?;
@@ -296,6 +301,7 @@ impl OwnCertificate {
     }
 }
 
+/// Returns true also for a certificate from the future, which is replaced in the same way.
 fn has_expired(own: &Identity, now: UnixTime) -> bool {
-    own.leaf().not_after < now
+    own.leaf().not_after < now || now < own.leaf().not_before
 }

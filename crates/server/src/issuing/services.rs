@@ -93,6 +93,7 @@ impl ServiceIssuance {
         request: ServiceRequest,
     ) -> Result<(CertId, Vec<u8>), IssueError> {
         let state = &self.managers.state;
+        state.check_clock()?;
         let plan: CertPlan =
             match state.plan(|view| certus_ca::plan_service(view, planned_at, &request)).await? {
                 ServiceDecision::Existing { cert, der } => return Ok((cert, der)),

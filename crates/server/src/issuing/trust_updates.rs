@@ -73,7 +73,7 @@ impl TrustUpdates {
                 Deltas::UpToDate => return Ok(()),
                 Deltas::Changed(deltas) => deltas,
                 Deltas::TooOld => {
-                    let bundle = self.state.scan(|view| certus_ca::bundle(view));
+                    let bundle = self.state.scan(|view| certus_ca::bundle_at(view, self.state.now()));
                     let Some(bundle) = bundle.map_err(MaintenanceError::State)? else { return Ok(()) };
                     let cuts = publisher.publish_bundle(Arc::new(bundle));
                     self.metrics.cut(cuts.map_err(MaintenanceError::Publish)?.len());

@@ -10,6 +10,7 @@ use certus_wire::v1;
 use tracing::{debug, error, info};
 
 use crate::context::ManagerContext;
+use crate::keys::IssuingKey;
 use crate::keys::signing_key::SigningKey;
 use crate::state::features::use_feature;
 
@@ -61,6 +62,14 @@ pub(crate) fn report(context: &ManagerContext) -> v1::ManagerKeys {
 
 fn check(context: &ManagerContext) -> Result<(), Diagnostic> {
     let for_nodes = context.issuance.key();
+    let of_issuer = |issuing: &IssuingKey| {
+        issuing.key.in_own_token().map_or(Ok(()), TokenKey::check).map_err(|why| match why.code {
+            error_code::HARDWARE_KEY | error_code::KEY_MISMATCH => why.hint("check the module and the token. If the key is lost, start the manager with another `object` in --issuer-key"),
+            _ => why,
+        })
+    };
+    let can_issue = of_issuer(&for_nodes);
+    *context.trials.token_fault.lock() = can_issue.clone().err();
     if let Some(why) = context.dir.tokens.creation_failure.lock().clone() {
         return Err(why);
     }
@@ -70,16 +79,14 @@ fn check(context: &ManagerContext) -> Result<(), Diagnostic> {
         return Err(Diagnostic::new(error_code::ROOT_NEEDED, "its issuers cannot move to the place of --issuer-key without the root")
             .hint("certus cluster root bring-online FILE|URI; during a rotation below a company: certus cluster root complete FILE"));
     }
-    for issuing in [Some(for_nodes), context.services.key()].iter().flatten() {
-        issuing.key.in_own_token().map_or(Ok(()), TokenKey::check).map_err(|why| match why.code {
-            error_code::HARDWARE_KEY | error_code::KEY_MISMATCH => why.hint("check the module and the token. If the key is lost, start the manager with another `object` in --issuer-key"),
-            _ => why,
-        })?;
-    }
+    can_issue?;
+    context.services.key().map_or(Ok(()), |for_services| of_issuer(&for_services))?;
     root_token(context).map_or(Ok(()), |key| key.check()).map_err(|why| {
-let first = why.hint.clone().unwrap_or_default();
-why.hint(format!("{first}. If the root's module or PIN has moved: certus cluster root bring-online URI --data-dir DIR"))
-})
+        let first = why.hint.clone().unwrap_or_default();
+        let moved =
+            "If the root's module or PIN has moved: certus cluster root bring-online URI --data-dir DIR";
+        why.hint(format!("{first}. {moved}"))
+    })
 }
 
 fn root_token(context: &ManagerContext) -> Option<TokenKey> {

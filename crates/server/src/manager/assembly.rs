@@ -161,6 +161,7 @@ impl Handles {
             dir: dir.clone(),
             data_key: root_data_key.clone(),
             issuers: issuers.clone(),
+            lists: revocation_lists.clone(),
             metrics: metrics.clone(),
             back: root_back,
         });
@@ -190,6 +191,7 @@ impl Handles {
             revocation_lists,
             removed,
             contact: Contact::new(),
+            trials: Default::default(),
             older_data: OlderData::new(managers.clone()),
             addresses: AddressCheck::new(managers.clone()),
             registration: Registration {

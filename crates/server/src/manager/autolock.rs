@@ -240,8 +240,9 @@ impl Autolock {
         let written = blocking(|| self.dir.write_cluster_key(&self.managers.own.cluster, &key, lock));
         written.map_err(|error| error.explain())?;
         // Lock or unlock the manager's TLS key too. If that fails, the next start completes it.
-        let key_lock_set = blocking(|| self.files.set_lock(lock.is_some()));
-        key_lock_set.map_err(|error| error.explain())?;
+        if let Err(error) = blocking(|| self.files.set_lock(lock.is_some())) {
+            warn!(why = %error.explain(), "the manager's TLS key keeps its former protection until the next start");
+        }
         self.dir.set_autolock(lock.is_some());
         warn!(change, manager = %self.managers.own, "autolock was changed at the admin socket");
         Ok(self.report(lock.is_some()).await)

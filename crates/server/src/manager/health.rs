@@ -8,8 +8,8 @@ use certus_wire::v1;
 
 use crate::context::ManagerContext;
 use crate::issuing::list_gate;
+use crate::life_cycle::trials;
 use crate::metrics::RaftStatus;
-use crate::state::clock_check;
 use crate::state::group::Managers;
 
 /// The store's files whose sizes are metrics.
@@ -52,8 +52,14 @@ pub(crate) fn not_ready(context: &ManagerContext) -> Vec<Diagnostic> {
     if reasons.is_empty() && context.has_new_issuers.load(Ordering::Relaxed) {
         reasons.push(list_gate::explain_wait());
     }
-    reasons.extend(clock_check::why_not_ready(&context.state));
     reasons.extend(context.own_certificate.explain_need_of_root());
+    // A wrong clock is the cause of the other reasons.
+    let (clock, faults): (Vec<_>, Vec<_>) =
+        trials::run(context).own_faults().partition(|fault| fault.code == error_code::CLOCK_OFF);
+    let named =
+        |fault: Diagnostic| Diagnostic { message: format!("this manager fails: {}", fault.message), ..fault };
+    reasons.extend(faults.into_iter().map(named));
+    reasons.splice(..0, clock);
     reasons
 }
 

@@ -7,7 +7,7 @@ use certus_ca::IssuerPurpose;
 use certus_client::files::{IdentityDir, KeyLock, NodeDir};
 use certus_pki::defaults::{CLOCK_BEHIND_MAX, CLOCK_LEAP_MAX};
 use certus_pki::{Bundle, Epoch, Rejection, Role, Sha256, SpiffeId, UnixTime};
-use certus_raft::storage::{StateView, Storage};
+use certus_raft::storage::Storage;
 use certus_tls::{Identity, PublishError, Snapshot};
 
 use crate::error::StartError;
@@ -23,7 +23,7 @@ pub(crate) struct StoredManager {
     pub(crate) files: IdentityDir,
     /// The key of the active root, which tokens pin.
     pub(crate) pin: Sha256,
-    /// True if its certificate expired while it was off.
+    /// True if its certificate expired while it was off, or is not valid yet.
     pub(crate) is_expired: bool,
 }
 
@@ -38,7 +38,7 @@ impl StoredManager {
     ) -> Result<StoredManager, StartError> {
         let view = storage.view().map_err(StartError::Storage)?;
         let damaged = |error| StartError::State(StateError::Store(error));
-        let applied = certus_ca::bundle(&view).map_err(damaged)?;
+        let applied = certus_ca::bundle_at(&view, now).map_err(damaged)?;
         let is_new = applied.is_none();
         if is_new && dir.member().map_err(StartError::Keys)?.is_none() {
             // `cluster init` and `cluster restore` fill the store before the directory gets its name.
@@ -73,7 +73,9 @@ impl StoredManager {
                 let snapshot = Snapshot::new(Some(own.clone()), Arc::new(bundle.clone()));
                 match snapshot.check(now) {
                     Ok(()) => Ok((snapshot, false)),
-                    Err(PublishError::Identity(Rejection::Expired { .. })) => Ok((snapshot, true)),
+                    Err(PublishError::Identity(
+                        Rejection::Expired { .. } | Rejection::NotYetValid { .. },
+                    )) => Ok((snapshot, true)),
                     Err(unusable) => Err(unusable),
                 }
             };
@@ -82,24 +84,12 @@ impl StoredManager {
                 Some(checked) if checked.is_ok() || !lags => checked,
                 _ => under(&stored.bundle),
             };
-            let (snapshot, is_expired) = usable.map_err(|unusable| explain_unusable(unusable, &view, now))?;
+            let (snapshot, is_expired) = usable.map_err(StartError::Unusable)?;
             let pin = snapshot.bundle().roots().first().map(|root| root.key_hash());
             let pin = pin.ok_or_else(|| StartError::NoData { path: dir.path().to_owned() })?;
             return Ok(StoredManager { identity, snapshot, issuing, files, pin, is_expired });
         }
         Err(StartError::NoIdentity { path: node_dir.root().to_owned() })
-    }
-}
-
-/// Converts the error of an unusable certificate. A certificate that is not valid yet is the first sign of a
-/// clock that was set back.
-fn explain_unusable(unusable: PublishError, view: &StateView, now: UnixTime) -> StartError {
-    let known = view.at().map(UnixTime::from_secs);
-    match (&unusable, known) {
-        (PublishError::Identity(Rejection::NotYetValid { .. }), Ok(known)) if known > now => {
-            StartError::Clock(ClockError::Behind { now, known })
-        }
-        _ => StartError::Unusable(unusable),
     }
 }
 

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{BeginGeneration, Command, Effects, NodeState};
+use certus_ca::{BeginGeneration, Circumstances, Command, Effects, NodeState};
 use certus_client::api::is_manager_of;
 use certus_client::files::NodeDir;
 use certus_os::files::FileError;
@@ -87,9 +87,11 @@ impl RecoveryPreview {
 }
 
 /// The result of a recovery.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Recovered {
+    /// The steps that are left.
+    pub checklist: certus_wire::v1::Checklist,
     /// The state before the recovery.
     pub preview: RecoveryPreview,
     /// The first epoch of the new generation.
@@ -116,20 +118,37 @@ pub async fn recover(data_dir: &Path, clock: Clock) -> Result<Recovered, Recover
     let at = clock().secs();
     let member = stopped.member;
     blocking(|| make_single_voter::<CaMachine>(&stopped.storage, member, at, &command))?;
-    let seconds = clock.clone();
-    let seconds = Arc::new(move || seconds().secs());
-    let opened =
-        Replica::<CaMachine>::join_group(stopped.storage, seconds, Cadence::default(), member, NoPeers);
-    let replica = opened.await;
-    let replica = replica.map_err(|error| RecoverError::Open(Box::new(error)))?;
-    let state = ReplicatedState::alone(replica, clock);
+    let (state, _lock) = stopped.start_alone(clock).await?;
     let epoch = state.read(|view| certus_ca::epoch(view)).map_err(RecoverError::StateError);
-    state.replica.shutdown().await.map_err(RecoverError::Storage)?;
+    let checklist = state.checklist(Circumstances::default()).unwrap_or_default();
+    // The log has the change, and a start repairs a store that was not closed.
+    let _ = state.replica.shutdown().await;
     let epoch = epoch?;
     if epoch.generation <= preview.epoch.generation {
         return Err(RecoverError::NotBegun { manager: preview.manager, epoch });
     }
-    Ok(Recovered { preview, epoch })
+    Ok(Recovered { preview, epoch, checklist })
+}
+
+/// Opens the state of a stopped manager that is the only voter. Its directory stays locked by the last value.
+pub(crate) async fn open_only_voter(
+    data_dir: &Path,
+    clock: Clock,
+) -> Result<(ReplicatedState, SpiffeId, NodeDir), Diagnostic> {
+    let stopped = StoppedManager::open(data_dir).map_err(|error| error.explain())?;
+    let read = || {
+        let is_alone = group::<CaMachine>(&stopped.storage)?.voters.into_iter().eq([stopped.member]);
+        let manager = read_after_log::<CaMachine, _>(&stopped.storage, |view| stopped.identity(view))?;
+        let manager = manager.map_err(RecoverError::Store)?;
+        Ok((is_alone, manager.ok_or_else(|| RecoverError::NoData { path: stopped.path.clone() })?))
+    };
+    let (is_alone, manager) = read().map_err(|error: RecoverError| error.explain())?;
+    if !is_alone {
+        let why = Diagnostic::new(error_code::NOT_RUNNING, "this manager does not run, and has other voters");
+        return Err(why.hint("start a majority of the managers, and repeat this"));
+    }
+    let (state, lock) = stopped.start_alone(clock).await.map_err(|error| error.explain())?;
+    Ok((state, manager, lock))
 }
 
 fn recovery(manager: &SpiffeId) -> Command {
@@ -144,7 +163,7 @@ struct StoppedManager {
     member: MemberId,
     storage: Storage,
     path: PathBuf,
-    _dir: NodeDir,
+    dir: NodeDir,
 }
 
 impl StoppedManager {
@@ -158,7 +177,17 @@ impl StoppedManager {
         let ids = dir.enrolled(Role::Manager).map_err(RecoverError::Files)?;
         let storage = Storage::open_existing(&manager_dir.store()).map_err(RecoverError::Storage)?;
         let member = manager_dir.member().map_err(RecoverError::Keys)?.unwrap_or(FIRST_MEMBER);
-        Ok(StoppedManager { ids, member, storage, path, _dir: dir })
+        Ok(StoppedManager { ids, member, storage, path, dir })
+    }
+
+    /// Applies the log without any other manager.
+    async fn start_alone(self, clock: Clock) -> Result<(ReplicatedState, NodeDir), RecoverError> {
+        let seconds = clock.clone();
+        let seconds = Arc::new(move || seconds().secs());
+        let opened =
+            Replica::join_group(self.storage, seconds, Cadence::default(), self.member, NoPeers).await;
+        let replica = opened.map_err(|error| RecoverError::Open(Box::new(error)))?;
+        Ok((ReplicatedState::alone(replica, clock), self.dir))
     }
 
     fn preview(&self, now: UnixTime) -> Result<RecoveryPreview, RecoverError> {
@@ -273,7 +302,9 @@ impl Explain for RecoverError {
                      --abandon {}",
                     answering.first().map_or("ID", |(name, _)| name)
                 )),
-            RecoverError::Open(error) => new(error_code::STORE).fact("because", error),
+            RecoverError::Open(error) => new(error_code::STORE)
+                .fact("because", error)
+                .hint("the manager is the only voter already: mend the cause, then certus manager start"),
             RecoverError::StateError(error) => error.explain(),
             RecoverError::NotBegun { epoch, .. } => new(error_code::PERMISSION_DENIED)
                 .fact("epoch", epoch)

@@ -112,6 +112,7 @@ impl Registration {
         let state = &self.managers.state;
         let read = state.read(|view| signing_root(view)).map_err(TransferError::State)?;
         let (cluster, root) = read.ok_or(TransferError::NoRoot)?;
+        state.check_clock().map_err(TransferError::State)?;
         let validity = validity_under(&root, state.now(), cluster.settings.issuer_lifetime);
         let plan = IssuerPlan::for_nodes(state, node, validity).map_err(TransferError::State)?;
         let signer = RootSigner::open(&self.dir, &cluster, &root).map_err(TransferError::Keys)?;

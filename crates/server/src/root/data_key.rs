@@ -7,16 +7,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use certus_pki::UnixTime;
-use certus_pki::diagnostic::Explain;
+use certus_ca::ManagerRecord;
+use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::{UnixTime, error_code};
 use certus_wire::v1;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tracing::{error, info, warn};
 
 use crate::issuing::error::MaintenanceError;
 use crate::keys::ManagerDir;
 use crate::keys::cluster_keys::{Receiver, TransferError};
-use crate::keys::sealing::Purpose;
+use crate::keys::sealing::{Purpose, SealingKey};
 use crate::keys::signing_root::{SigningRoot, active_root};
 use crate::state::group::Managers;
 use crate::state::poll::ManagerPoll;
@@ -36,6 +39,26 @@ const OUTCOME_WITHIN: Duration = Duration::from_secs(600);
 const POLL_AGAIN: Duration = Duration::from_millis(300);
 /// How long to wait for managers that answer and have not deleted their copies yet.
 const ALL_DELETED_WITHIN: Duration = Duration::from_secs(3);
+
+/// How long a command waits for a majority to have a new key, and then for the other managers.
+const SHARED_WITHIN: Duration = Duration::from_secs(6);
+const ALL_SHARED_WITHIN: Duration = Duration::from_secs(2);
+/// How long a manager that cannot be reached is asked for a new key, and the pause in between.
+const AWAY_AFTER: Duration = Duration::from_secs(1);
+const ASK_AGAIN: Duration = Duration::from_millis(50);
+
+/// The hint for a manager that lacks the key.
+pub(crate) const WAY_OUT: &str = "start the manager that made the key: the others fetch it by themselves. If that one is lost: \
+                                  certus cluster root rotate --compromised --yes; or, if you have the key in a file: \
+                                  certus cluster root bring-online FILE --data-dir DIR";
+
+/// Another manager's answer to a request for the data key.
+enum KeyAt {
+    Held(SealingKey),
+    Missing,
+    /// It does not answer.
+    Unknown,
+}
 
 /// This manager's copy of the root data key.
 pub(crate) struct RootDataKey {
@@ -111,39 +134,95 @@ impl RootDataKey {
     /// have come back at another manager a moment ago.
     pub(crate) async fn fetch_if_missing(&self) -> Result<(), TransferError> {
         let root = self.managers.state.read(|view| active_root(view)).map_err(TransferError::State)?;
-        match root.filter(|root| !root.key_sealed.is_empty() && !self.dir.has_root_data_key()) {
+        match root.filter(|root| !root.is_offline() && !self.opens(root)) {
             Some(root) => self.fetch(&root).await.map(drop),
             None => Ok(()),
         }
     }
 
+    /// Returns true if the copy on this disk decrypts the key of `root`.
+    pub(super) fn opens(&self, root: &SigningRoot) -> bool {
+        self.dir
+            .cluster_key()
+            .and_then(|key| self.dir.root_key(&self.managers.own.cluster, &key, root))
+            .is_ok()
+    }
+
     /// Requests the data key of `root` from the other managers. Returns true if any of them had it.
     pub(super) async fn fetch(&self, root: &SigningRoot) -> Result<bool, TransferError> {
-        let own = &self.managers.own;
-        let cluster = &self.managers.own.cluster;
-        let present = self.managers.present().map_err(TransferError::State)?;
-        let member = present.iter().find(|manager| manager.node == *own).map(|manager| manager.member);
-        let (Some(member), Some(clients)) = (member, self.managers.state.clients()) else { return Ok(false) };
-        for manager in present.iter().filter(|manager| manager.member != member) {
-            let Some(mut client) = clients.client(manager.member, Some(&manager.address)) else { continue };
-            let receiver = Receiver::generate()?;
-            let reply = client.keys(v1::KeysRequest { public_key: receiver.public() });
-            let Ok(Ok(reply)) = tokio::time::timeout(REPLY_WITHIN, reply).await else { continue };
-            let reply = reply.into_inner();
-            let keys = receiver.open(&reply.encapsulated, &reply.sealed, cluster, own, member)?;
-            let Some(root_data_key) = keys.root_data_key else { continue };
+        let others = self.managers.others();
+        let mut answers: FuturesUnordered<_> = others.iter().map(|manager| self.ask(manager, root)).collect();
+        while let Some((manager, answer)) = answers.next().await {
+            let KeyAt::Held(root_data_key) = answer else { continue };
             let cluster_key = self.dir.cluster_key().map_err(TransferError::Keys)?;
-            // A manager that was also away may send an outdated key.
-            let opened = root_data_key.open(Purpose::RootKey, cluster, &root.key_hash, &root.key_sealed);
-            if opened.is_err() {
-                continue;
-            }
+            let cluster = &self.managers.own.cluster;
             let written = self.dir.write_root_data_key(cluster, &cluster_key, &root.data_key, &root_data_key);
             written.map_err(TransferError::Keys)?;
             info!(from = %manager.node, "the root data key came from another manager");
             return Ok(true);
         }
         Ok(false)
+    }
+
+    /// Requests the data key from one manager, and tries it on the key of `root`.
+    async fn ask<'a>(&self, manager: &'a ManagerRecord, root: &SigningRoot) -> (&'a ManagerRecord, KeyAt) {
+        let (own, state) = (&self.managers.own, &self.managers.state);
+        let asked = async {
+            let mut client = state.clients()?.client(manager.member, Some(&manager.address))?;
+            let receiver = Receiver::generate().ok()?;
+            let reply = client.keys(v1::KeysRequest { public_key: receiver.public() });
+            let reply = match tokio::time::timeout(REPLY_WITHIN, reply).await.ok()? {
+                Ok(reply) => reply.into_inner(),
+                // It has answered, and has an outdated key or has not applied the change yet.
+                Err(status) => return (!status.details().is_empty()).then_some(KeyAt::Missing),
+            };
+            let member = state.replica.status().member;
+            let keys = receiver.open(&reply.encapsulated, &reply.sealed, &own.cluster, own, member).ok()?;
+            let opens = |key: &SealingKey| {
+                key.open(Purpose::RootKey, &own.cluster, &root.key_hash, &root.key_sealed).is_ok()
+            };
+            Some(keys.root_data_key.filter(opens).map_or(KeyAt::Missing, KeyAt::Held))
+        };
+        (manager, asked.await.unwrap_or(KeyAt::Unknown))
+    }
+
+    /// Waits until the other managers that answer have fetched the new data key of `root`. `done` says what is committed.
+    ///
+    /// # Errors
+    /// No majority of the voters has it in time, so it could be lost with this manager.
+    pub(super) async fn wait_shared(&self, root: &SigningRoot, done: &str) -> Result<(), Diagnostic> {
+        let members = self.managers.state.replica.members();
+        let votes = |member| members.iter().any(|known| known.id == member && known.voter);
+        let majority = members.iter().filter(|member| member.voter).count() / 2 + 1;
+        let mut holders = usize::from(votes(self.managers.state.replica.status().member));
+        let others = self.managers.others();
+        let begin = tokio::time::Instant::now();
+        let fetched = others.iter().map(|manager| async move {
+            loop {
+                match self.ask(manager, root).await {
+                    (_, KeyAt::Held(_)) => return votes(manager.member),
+                    // One that is away must not delay the others' result.
+                    (_, KeyAt::Unknown) if begin.elapsed() > AWAY_AFTER => return false,
+                    _ => tokio::time::sleep(ASK_AGAIN).await,
+                }
+            }
+        });
+        let mut fetched: FuturesUnordered<_> = fetched.collect();
+        let deadline = |holders| begin + if holders < majority { SHARED_WITHIN } else { ALL_SHARED_WITHIN };
+        while let Ok(Some(is_held)) = tokio::time::timeout_at(deadline(holders), fetched.next()).await {
+            holders += usize::from(is_held);
+        }
+        if holders >= majority {
+            return Ok(());
+        }
+        let message = format!(
+            "{done}, but no majority of the managers has its key yet: it is lost if {} is",
+            self.managers.own.id
+        );
+        Err(Diagnostic::new(error_code::ROOT_ROTATION, message).compared(format!("{majority} voters"), holders).hint(
+            "do not repeat the command. Keep this manager running, and start the others: they fetch the key by themselves. \
+             certus cluster status shows who lacks it, and the remaining steps",
+        ))
     }
 
     /// Returns true if this disk has a copy once the log is applied up to `applied`; `None` on timeout. A

@@ -46,7 +46,8 @@ impl Forecast {
     /// Computes the forecast at `now`; `None` before the cluster is initialised.
     pub(crate) fn read(view: &dyn View, now: UnixTime) -> Result<Option<Forecast>, StoreError> {
         let Some((cluster, root)) = signing_root(view)? else { return Ok(None) };
-        let ends = last_issuer_expiries(view, &cluster)?;
+        let mut ends = last_issuer_expiries(view, &cluster, IssuerPurpose::Nodes)?;
+        ends.extend(last_issuer_expiries(view, &cluster, IssuerPurpose::Services)?);
         let last = ends.into_iter().filter_map(|(_, end)| end).min().unwrap_or(now);
         Ok(Some(Forecast {
             company: certus_ca::company(view, now)?,
@@ -55,8 +56,8 @@ impl Forecast {
     }
 
     fn of(cluster: &ClusterState, root: &RootRecord, last: UnixTime, now: UnixTime) -> Forecast {
-        // A leaf must expire before its issuer.
-        let issuing_until = last.minus(cluster.settings.leaf_lifetime);
+        // A leaf must expire before its issuer, and those of operators may last longer than those of nodes.
+        let issuing_until = last.minus(cluster.signed_lifetime().max(cluster.settings.leaf_lifetime));
         let left = issuing_until.secs_since(now);
         let life = i64::from(cluster.settings.issuer_lifetime.secs());
         let alert = match left {
@@ -102,14 +103,15 @@ impl Forecast {
     }
 }
 
-/// Returns the active managers, each with the expiry of its last issuer for nodes, if it has an issuer.
+/// Returns the active managers, each with the expiry of its last issuer for `purpose`, if it has one.
 pub(crate) fn last_issuer_expiries(
     view: &dyn View,
     cluster: &ClusterState,
+    purpose: IssuerPurpose,
 ) -> Result<Vec<(certus_pki::SpiffeId, Option<UnixTime>)>, StoreError> {
     // Read as of time zero, so that expired issuers count too.
     let mut issuers = certus_ca::all_issuers(view, cluster.founded_at)?;
-    issuers.retain(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.state == IssuerState::Signing);
+    issuers.retain(|issuer| issuer.purpose == purpose && issuer.state == IssuerState::Signing);
     let filter = NodeFilter { role: Some(Role::Manager), active: true, ..Default::default() };
     let managers = certus_ca::nodes(view, &filter, None, MANAGERS_MAX)?;
     let ends = managers.items.into_iter().map(|manager| {

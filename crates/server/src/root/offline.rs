@@ -35,8 +35,11 @@ use crate::state::replicated_state::StateError;
 /// The longest pause between forecasts. With short-lived issuers, the pause is a fraction of their lifetime.
 const CHECK_EVERY: Duration = Duration::from_secs(30);
 const CHECKS_A_LIFETIME: u32 = 40;
-/// How soon a manager notices that another manager brought the root online.
-const NOTICED_WITHIN: Duration = Duration::from_secs(1);
+/// The pause while a manager lacks the root data key.
+const FETCH_AGAIN: Duration = Duration::from_secs(1);
+/// How long taking the root offline waits for the issuers that managers are just signing with it.
+const SIGNED_WITHIN: Duration = Duration::from_secs(5);
+const SIGNED_CHECK: Duration = Duration::from_millis(100);
 
 /// Takes the root's key offline and brings it back.
 pub(crate) struct OfflineRoot {
@@ -44,6 +47,7 @@ pub(crate) struct OfflineRoot {
     pub(crate) dir: ManagerDir,
     pub(crate) data_key: Arc<RootDataKey>,
     pub(crate) issuers: Arc<Issuers>,
+    pub(crate) lists: Arc<crate::crl::RevocationLists>,
     pub(crate) metrics: ManagerMetrics,
     /// Notified when the root's key can be used here again.
     pub(crate) back: Arc<Notify>,
@@ -55,15 +59,18 @@ impl OfflineRoot {
     pub(crate) async fn watch(&self) {
         let mut logged: Option<(Alert, UnixTime)> = None;
         let mut root_logged = None;
-        let mut opened = None;
+        let mut lacked_key = false;
         loop {
             let now = self.managers.state.now();
             let sealed = self.sealed_root();
+            let mut lacks_key = false;
             match self.forecast(now) {
                 Ok(forecast) => {
-                    if !forecast.offline {
-                        self.fetch_data_key(now, &mut opened).await;
+                    lacks_key = !forecast.offline && !self.fetch_data_key(now).await;
+                    if lacks_key && !lacked_key {
+                        warn!("this manager lacks the root data key, and asks the others for it");
                     }
+                    lacked_key = lacks_key;
                     logged = log_alert(&forecast, logged, now);
                     if let Some(why) = forecast.root_warning(root_logged, now) {
                         warn!(code = %why.code, %why, hint = why.hint, "the root of the cluster needs an operator");
@@ -77,12 +84,11 @@ impl OfflineRoot {
             let lifetime =
                 self.issuers.signing_root().map_or(0, |(cluster, _)| cluster.settings.issuer_lifetime.secs());
             let share = Duration::from_secs((lifetime / CHECKS_A_LIFETIME).max(1).into());
-            let due = Instant::now() + share.min(CHECK_EVERY);
+            let pause = if lacks_key { FETCH_AGAIN } else { share.min(CHECK_EVERY) };
             // A root that came back at another manager is needed at once: a manager may join through this
             // one.
-            while Instant::now() < due && self.sealed_root() == sealed {
-                tokio::time::sleep(NOTICED_WITHIN).await;
-            }
+            let state = &self.managers.state;
+            let _ = tokio::time::timeout(pause, state.until(|| self.sealed_root() != sealed)).await;
         }
     }
 
@@ -97,29 +103,28 @@ impl OfflineRoot {
     }
 
     /// Fetches the root data key from another manager if the copy on this disk does not decrypt the root's
-    /// key: the root was brought online there. `opened` is the encrypted key that was decrypted last, so that
-    /// each is tried only once.
-    async fn fetch_data_key(&self, now: UnixTime, opened: &mut Option<Sha256>) {
-        let Ok((cluster, root)) = self.issuers.signing_root() else { return };
-        let Ok(_not_changing) = self.data_key.changing.try_lock() else { return };
-        let sealed = Sha256::of(&root.key_sealed);
-        if *opened == Some(sealed) {
-            return;
+    /// key: the root was replaced or brought online there. Returns true if this manager has the key.
+    async fn fetch_data_key(&self, now: UnixTime) -> bool {
+        let Ok((_, root)) = self.issuers.signing_root() else { return true };
+        if self.data_key.opens(&root) {
+            return true;
         }
-        if self.root_key(&cluster, &root).is_ok() {
-            *opened = Some(sealed);
-            return;
-        }
-        match self.data_key.fetch(&root).await {
+        let Ok(not_changing) = self.data_key.changing.try_lock() else { return false };
+        let fetched = self.data_key.fetch(&root).await;
+        drop(not_changing);
+        match fetched {
             Ok(true) => {
-                *opened = Some(sealed);
                 self.back.notify_waiters();
                 if let Err(failed) = self.issuers.keep_at(now).await {
                     warn!(explanation = %failed.explain(), "the next issuer could not be signed yet");
                 }
+                true
             }
-            Ok(false) => warn!("no other manager has the root data key"),
-            Err(failed) => warn!(explanation = %failed.explain(), "the root data key could not be fetched"),
+            Ok(false) => false,
+            Err(failed) => {
+                tracing::debug!(explanation = %failed.explain(), "the root data key could not be stored");
+                false
+            }
         }
     }
 
@@ -208,8 +213,10 @@ impl OfflineRoot {
         }
         self.require_all_present(excepted).await?;
         self.issuers.sign_ahead(now).await.map_err(|error| error.explain())?;
-        self.require_issuers_ahead(&cluster, &record, now)?;
         let by = self.managers.own.clone();
+        let command = Command::TakeRootOffline { root, by: by.clone() };
+        self.wait_for_issuers(&cluster, &record, &command).await?;
+        self.lists.settle().await;
         // The key's place is only shown, so an older manager is no reason to refuse.
         if let Some(uri) = uri
             && self.use_tokens().await.is_ok()
@@ -220,13 +227,37 @@ impl OfflineRoot {
                 .await
                 .map_err(|error| error.explain())?;
         }
-        let taken = state.propose(&Command::TakeRootOffline { root, by }).await;
-        taken.map_err(|error| error.explain())?;
-        self.data_key.delete().map_err(|error| error.explain())?;
+        state.propose(&command).await.map_err(|error| error.explain())?;
+        // The report names a manager that still has the key, and a background task tries again.
+        let _ = self.data_key.delete();
         warn!(root = %root.short(), "the root's key was taken offline");
         let mut report = self.report(now)?;
         report["key_left_at"] = json!(self.data_key.wait_deleted_by_all().await);
         Ok(report)
+    }
+
+    /// Waits a moment for the issuers that a new root or a new manager needs. The log reports any other obstacle to `command`.
+    async fn wait_for_issuers(
+        &self,
+        cluster: &ClusterState,
+        root: &SigningRoot,
+        command: &Command,
+    ) -> Result<(), Diagnostic> {
+        let state = &self.managers.state;
+        let (now, until) = (state.now(), Instant::now() + SIGNED_WITHIN);
+        let would_wait = |view: &certus_raft::storage::StateView| {
+            let is_finished =
+                certus_ca::root_rotation(view)?.is_none_or(|rotation| rotation.replaced.is_none());
+            Ok(is_finished && !root.is_offline() && certus_ca::decide(view, now, command)?.reply.is_err())
+        };
+        loop {
+            let ahead = self.require_issuers_ahead(cluster, root, now);
+            let is_ready = ahead.is_ok() && !state.read(would_wait).map_err(|error| error.explain())?;
+            if is_ready || Instant::now() >= until {
+                return ahead;
+            }
+            tokio::time::sleep(SIGNED_CHECK).await;
+        }
     }
 
     /// Fails if a manager has no issuer that was signed ahead.
@@ -236,7 +267,10 @@ impl OfflineRoot {
         root: &SigningRoot,
         now: UnixTime,
     ) -> Result<(), Diagnostic> {
-        let ends = self.managers.state.read(|view| last_issuer_expiries(view, cluster));
+        let ends = self
+            .managers
+            .state
+            .read(|view| last_issuer_expiries(view, cluster, certus_ca::IssuerPurpose::Nodes));
         let ends = ends.map_err(|error| error.explain())?;
         // An issuer signed ahead expires later than one that starts now would. None outlives the root.
         let needed = now.plus(cluster.settings.issuer_lifetime);
@@ -270,7 +304,9 @@ impl OfflineRoot {
                 return self.report(state.now());
             }
         }
-        if !record.is_offline() {
+        let is_lost =
+            async || !self.data_key.opens(&record) && matches!(self.data_key.fetch(&record).await, Ok(false));
+        if !record.is_offline() && !is_lost().await {
             return Err(certus_ca::Refusal::RootOnline { root }.explain());
         }
 
@@ -280,6 +316,11 @@ impl OfflineRoot {
         let key_sealed = key_sealed.map_err(|error| error.explain())?;
         // A command proposed to a minority may be committed when the others are back.
         self.managers.require_majority().await.map_err(|error| error.explain())?;
+        if !record.is_offline() {
+            // The data key was lost with the only manager that had it.
+            let by = self.managers.own.clone();
+            state.propose(&Command::TakeRootOffline { root, by }).await.map_err(|error| error.explain())?;
+        }
         self.data_key.begin_undecided();
         // Write the data key first. If the command is refused, the key is deleted like that of any offline
         // root.
@@ -298,6 +339,11 @@ impl OfflineRoot {
             warn!(explanation = %failed.explain(), "the next issuer could not be signed yet");
         }
         self.back.notify_waiters();
+        let (_, online) = self.issuers.signing_root().map_err(|error| error.explain())?;
+        // The operator keeps the key, so nothing is lost if the others fetch it later.
+        if let Err(why) = self.data_key.wait_shared(&online, "the root is online").await {
+            warn!(%why, "the other managers will fetch the root data key");
+        }
         self.report(now)
     }
 

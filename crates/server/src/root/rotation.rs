@@ -89,7 +89,9 @@ impl RootRotator {
         self.managers.require_majority().await.map_err(|error| error.explain())?;
         // Without this feature, former roots have no CRLs. Ignore errors: an emergency does not wait for an
         // older manager.
-        let _ = use_feature(&self.managers, Feature::LifeCycle).await;
+        if use_feature(&self.managers, Feature::LifeCycle).await.is_ok() {
+            let _ = use_feature(&self.managers, Feature::Checklist).await;
+        }
         // Ignore a refusal of the preview: the step itself reports and records it.
         let effects = self.preview(&request, &by).await.unwrap_or_default();
         let key_uri = || {
@@ -101,7 +103,7 @@ impl RootRotator {
         let former_key_uri = key_uri();
         let reply = self.carry_out(request, by).await?;
         Ok(v1::RotateRootReply {
-            effects: crate::effects::to_wire(&effects),
+            effects,
             company: self.company().or_else(|| self.removed_signatures()),
             key_uri: key_uri(),
             former_key_uri,
@@ -218,6 +220,7 @@ impl RootRotator {
     ) -> Result<v1::RotateRootReply, Diagnostic> {
         let _one_at_a_time = self.data_key.changing.lock().await;
         self.require_ready(overlap).await?;
+        self.data_key.fetch_if_missing().await.map_err(|error| error.explain())?;
         let (cluster, former) = self.root_to_replace(&request.replaces)?;
         let former_key = self.key_of(&former)?;
         let new = self.generate_root(&cluster, &former, request)?;
@@ -311,13 +314,18 @@ impl RootRotator {
         let written = self.dir.write_next_root_data_key(&cluster, &cluster_key, &root, &data_key);
         written.map_err(|error| error.explain())?;
         let proposed = self.propose(new, cross, key_sealed, true, overlap, by).await;
-        if matches!(proposed, Ok(_) | Err(StateError::Refused(_))) {
-            self.data_key.end_undecided();
-            let (_, signing) = self.signing_root()?;
-            let settled = self.dir.settle_root_data_key(&cluster, &cluster_key, &signing);
-            settled.map_err(|error| error.explain())?;
+        if !matches!(proposed, Ok(_) | Err(StateError::Refused(_))) {
+            return proposed.map_err(|error| error.explain());
         }
-        proposed.map_err(|error| error.explain())
+        self.data_key.end_undecided();
+        let (_, signing) = self.signing_root()?;
+        // The key is usable from either file.
+        if let Err(error) = self.dir.settle_root_data_key(&cluster, &cluster_key, &signing) {
+            warn!(explanation = %error.explain(), "the former root data key is still on this disk");
+        }
+        let reply = proposed.map_err(|error| error.explain())?;
+        self.data_key.wait_shared(&signing, "the root is replaced").await?;
+        Ok(reply)
     }
 
     /// Signs the issuers with the new root, and proposes the rotation.
@@ -395,7 +403,10 @@ impl RootRotator {
         let generation = self.trust.publisher.current().epoch().generation;
         let epoch = Epoch { generation, revision };
         self.presence.committed(epoch);
-        self.trust.apply().map_err(|error| error.explain())?;
+        // The change is committed, and a background task applies it until that works.
+        if let Err(error) = self.trust.apply() {
+            warn!(explanation = %error.explain(), "the new roots are not applied here yet");
+        }
         let epoch = Some(certus_wire::epoch_to_wire(epoch));
         Ok(v1::RotateRootReply { epoch, tokens, ..v1::RotateRootReply::default() })
     }

@@ -12,7 +12,7 @@ use tracing::{debug, info};
 
 use crate::state::group::Managers;
 use crate::state::poll::ManagerPoll;
-use crate::state::replicated_state::StateError;
+use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// Returns the features of the log. A new cluster uses all of them, and an upgraded cluster enables them
 /// automatically, so that a manager that is off later blocks nothing.
@@ -44,6 +44,21 @@ pub(crate) async fn use_feature(managers: &Managers, feature: Feature) -> Result
         }
         _ => Err(StateError::Mismatched { request: "use of a feature" }),
     }
+}
+
+/// Enables a feature without a poll: no other manager remains.
+pub(crate) async fn use_feature_alone(
+    state: &ReplicatedState,
+    feature: Feature,
+    by: &SpiffeId,
+) -> Result<(), StateError> {
+    if !state.uses(feature)? {
+        let members = state.read(|view| certus_ca::managers(view))?.iter().map(|one| one.member).collect();
+        state
+            .propose(&Command::UseFeature { feature: feature.name().to_owned(), members, by: by.clone() })
+            .await?;
+    }
+    Ok(())
 }
 
 /// Returns the commands that enable `features` once `leaving` is gone, for a preview. `None` if another manager is
@@ -163,6 +178,7 @@ mod tests {
             autolock: None,
             keys: None,
             review_fault: None,
+            health: None,
             understands: Features::of_names(names),
         };
         let now = UnixTime::from_secs(1_800_000_000);

@@ -55,6 +55,8 @@ pub(crate) struct Present {
     pub(crate) keys: Option<v1::ManagerKeys>,
     /// Why it cannot ask TokenReview, if it should be able to.
     pub(crate) review_fault: Option<v1::Explanation>,
+    /// What it has tried, if the poll asked for that.
+    pub(crate) health: Option<v1::Health>,
     /// The features that the manager supports beyond the first version.
     pub(crate) understands: Features,
 }
@@ -94,6 +96,7 @@ impl ManagerPoll {
             version: present.version.clone(),
             heard: None,
             review_fault: present.review_fault.clone(),
+            health: present.health.clone(),
         });
         let away = self.away.iter().map(|away| v1::ManagerState {
             node: away.node.to_string(),
@@ -127,19 +130,25 @@ impl ManagerPoll {
 impl Managers {
     /// Polls every other manager on record.
     pub(crate) async fn poll(&self) -> Result<ManagerPoll, StateError> {
-        self.poll_until(|_| false).await
+        self.poll_with(v1::RollCallRequest::default()).await
+    }
+
+    /// Polls with the options in `request`.
+    pub(crate) async fn poll_with(&self, request: v1::RollCallRequest) -> Result<ManagerPoll, StateError> {
+        self.poll_until(request, |_| false).await
     }
 
     /// Polls until the answers are `enough`, so that a manager that hangs delays nothing. Then the others are missing
     /// from the result.
     pub(crate) async fn poll_until(
         &self,
+        request: v1::RollCallRequest,
         enough: impl Fn(&ManagerPoll) -> bool,
     ) -> Result<ManagerPoll, StateError> {
         let applied = self.state.replica.status().applied.unwrap_or_default();
         let others = self.present()?.into_iter().filter(|manager| manager.node != self.own);
         let replies = others.map(|manager| async move {
-            let reply = self.poll_one(&manager, applied).await;
+            let reply = self.poll_one(&manager, v1::RollCallRequest { applied, ..request }).await;
             (manager, reply)
         });
         let mut contacts = self.last_contacts();
@@ -157,6 +166,7 @@ impl Managers {
                     understands,
                     keys,
                     review_fault,
+                    health,
                 }) => {
                     let understands = Features::of_names(&understands);
                     poll.present.push(Present {
@@ -167,6 +177,7 @@ impl Managers {
                         autolock,
                         keys,
                         review_fault,
+                        health,
                         understands,
                     });
                     contacts.extend(heard);
@@ -188,27 +199,8 @@ impl Managers {
         let Some(manager) = self.others().into_iter().find(|manager| manager.member == member) else {
             return false;
         };
-        let reply = self.poll_one(&manager, 0).await;
+        let reply = self.poll_one(&manager, v1::RollCallRequest::default()).await;
         reply.is_some_and(|reply| Features::of_names(&reply.understands).contains(feature))
-    }
-
-    /// Builds the reply to another manager's poll.
-    pub(crate) fn answer_poll(
-        &self,
-        opens_root: Option<bool>,
-        autolock: bool,
-        keys: v1::ManagerKeys,
-        review_fault: Option<v1::Explanation>,
-    ) -> v1::RollCallReply {
-        v1::RollCallReply {
-            opens_root,
-            heard: self.last_contacts(),
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            autolock: Some(autolock),
-            keys: Some(keys),
-            review_fault,
-            understands: Features::own_names(),
-        }
     }
 
     /// Returns the managers on record, with what the leader knows of them: how far each lags, and which are
@@ -233,7 +225,9 @@ impl Managers {
             Some(leader) => {
                 let present = self.present()?;
                 match present.iter().find(|manager| manager.member == leader) {
-                    Some(leader) => self.poll_one(leader, 0).await.unwrap_or_default().heard,
+                    Some(leader) => {
+                        self.poll_one(leader, v1::RollCallRequest::default()).await.unwrap_or_default().heard
+                    }
                     None => Vec::new(),
                 }
             }
@@ -260,7 +254,9 @@ impl Managers {
     /// may take effect when the others are back, and the error promises that nothing was changed.
     pub(crate) async fn require_majority(&self) -> Result<(), StateError> {
         let message = "no majority of the managers answers, so nothing can be decided: nothing was changed";
-        let poll = self.poll_until(|poll| self.lacks_majority(poll, message).is_none()).await?;
+        let poll = self
+            .poll_until(v1::RollCallRequest::default(), |poll| self.lacks_majority(poll, message).is_none())
+            .await?;
         match self.lacks_majority(&poll, message) {
             Some(why) => Err(StateError::Explained(why)),
             None => Ok(()),
@@ -336,9 +332,13 @@ impl Managers {
 
     /// Polls one manager; `None` if it does not answer. An error with details counts as an answer: an older
     /// version rejects calls that it does not know.
-    async fn poll_one(&self, manager: &ManagerRecord, applied: u64) -> Option<v1::RollCallReply> {
+    async fn poll_one(
+        &self,
+        manager: &ManagerRecord,
+        request: v1::RollCallRequest,
+    ) -> Option<v1::RollCallReply> {
         let mut client = self.state.clients()?.client(manager.member, Some(&manager.address))?;
-        let reply = client.roll_call(v1::RollCallRequest { applied });
+        let reply = client.roll_call(request);
         match tokio::time::timeout(REPLY_WITHIN, reply).await {
             Ok(Ok(reply)) => Some(reply.into_inner()),
             Ok(Err(status)) if !status.details().is_empty() => Some(v1::RollCallReply::default()),
@@ -347,7 +347,7 @@ impl Managers {
     }
 
     /// Returns the time of the last message from each other manager, and how far that manager lags.
-    fn last_contacts(&self) -> Vec<v1::Heard> {
+    pub(crate) fn last_contacts(&self) -> Vec<v1::Heard> {
         let now = self.state.now();
         let replica = &self.state.replica;
         let last = replica.status().last_log;

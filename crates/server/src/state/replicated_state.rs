@@ -13,6 +13,7 @@ use certus_raft::storage::{StateView, StorageError, blocking};
 use certus_raft::{Machine, MemberId, ProposeError, Replica};
 use certus_tls::Clock;
 
+use crate::state::clock_check::ClockError;
 use crate::state::forward::{Forwarded, Forwarder};
 use crate::state::manager_clients::ManagerClients;
 use crate::state::requester;
@@ -35,6 +36,10 @@ impl Machine for CaMachine {
             what: format!("a command of the log cannot be read: {error}"),
         })?;
         certus_ca::apply_from(store, UnixTime::from_secs(at), &command, from)
+    }
+
+    fn sets_time(command: &[u8]) -> bool {
+        certus_ca::format::sets_time_back(command)
     }
 
     fn revision(view: &dyn View) -> Result<u64, StoreError> {
@@ -165,6 +170,7 @@ impl ReplicatedState {
             let message = format!("the managers do not use the feature `{feature}`, which this needs");
             return Err(StateError::Explained(Diagnostic::new(error_code::VERSIONS_DIFFER, message)));
         }
+        self.check_time_for(command)?;
         // A command that is too large must not reach the log, where it would stop every replica.
         let from = self.address_of(command)?;
         let bytes = certus_ca::format::encode_for_log(command, from).map_err(StateError::Refused)?;
@@ -249,7 +255,10 @@ impl ReplicatedState {
                 };
                 let reply = client.read_index(self.read_index_request());
                 match tokio::time::timeout(APPLIED_WITHIN, reply).await {
-                    Ok(Ok(reply)) => reply.into_inner().index,
+                    Ok(Ok(reply)) => {
+                        reply.get_ref().now.into_iter().for_each(|now| self.replica.confirm_time(now));
+                        reply.into_inner().index
+                    }
                     Ok(Err(_)) | Err(_) => return false,
                 }
             }
@@ -297,6 +306,9 @@ pub enum StateError {
     /// The command was not committed, or its outcome is unknown. The source says which.
     #[error("the manager cannot commit it now")]
     Proposal(#[source] ProposeError),
+    /// This manager's clock or the cluster's time is wrong. Nothing was proposed.
+    #[error(transparent)]
+    Clock(ClockError),
     /// The command was proposed, and its outcome is unknown.
     #[error("it is not decided, and may still take effect ({why})")]
     Unknown {
@@ -347,14 +359,15 @@ impl Explain for StateError {
             ) => undecided().fact("because", error),
             StateError::Proposal(
                 error @ (ProposeError::ClockError { .. } | ProposeError::ClockJumped { .. }),
-            ) => with_cause(error)
-                .hint("correct the clock that is wrong: timedatectl, or chronyc tracking, on each manager"),
+            ) => with_cause(error).hint("certus cluster clock shows which clock is wrong, and what to do"),
+            // Callers try another manager, and try again.
+            StateError::Clock(error) => Diagnostic { code: error_code::UNAVAILABLE, ..error.explain() },
             StateError::Proposal(error) => with_cause(error),
             StateError::Unknown { why } => undecided().fact("because", why),
             StateError::Explained(why) => why.clone(),
             StateError::Elsewhere { .. } | StateError::Behind => {
                 Diagnostic::new(error_code::UNAVAILABLE, self.to_string())
-                    .hint("the same call may succeed later, or at another manager")
+                    .hint("the same call may succeed later, or at another manager. If that lasts: certus cluster status")
             }
             StateError::Mismatched { .. } => Diagnostic::new(error_code::UNAVAILABLE, self.to_string()),
         }

@@ -76,7 +76,7 @@ impl Checker {
     /// Replays the next row of the journal.
     pub(super) fn replay<M: Subject>(&mut self, row: Vec<u8>) -> Result<Receipt, Broken> {
         let (at, command) = journal::decode_row(&row).map_err(unreadable)?;
-        if Some(at) < self.last_at {
+        if Some(at) < self.last_at && !<Journaled<M> as Machine>::sets_time(command) {
             let what = format!("time {at} after {:?}", self.last_at);
             return Err((Invariant::I5, what));
         }

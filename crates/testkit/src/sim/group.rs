@@ -9,11 +9,13 @@ mod clients;
 mod faults;
 mod history;
 mod host;
+mod way_out;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use certus_raft::{Machine as _, Member, MemberId, seed_elections};
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use self::bus::{Bus, NetworkConditions, SimReplica};
@@ -87,6 +89,14 @@ pub struct Outcome {
     pub slow_disks: u64,
     /// The number of clock jumps.
     pub clock_jumps: u64,
+    /// Those among them that moved all clocks.
+    pub common_jumps: u64,
+    /// 1 if the clocks had to be accepted after the last fault.
+    pub accepted_clocks: u64,
+    /// 1 if the log's time had to be set back.
+    pub set_back: u64,
+    /// Managers that were killed right after they had answered a command.
+    pub kills_after_answer: u64,
     /// Managers that were added and became voters.
     pub added: u64,
     /// Removed managers.
@@ -127,6 +137,16 @@ struct Group<W: Workload> {
     next_member: MemberId,
     /// Commands with an unknown outcome.
     open: Vec<u64>,
+    /// True once a process has started with a wrong clock: it cannot know better.
+    has_wrong_start: bool,
+    /// True once that has happened while all clocks were wrong. Until then no entry may have a wrong time.
+    may_have_wrong_time: bool,
+    /// The error that all clocks have in common.
+    common_skew: i64,
+    /// True while each manager that answers a command is killed.
+    kills_after_answer: bool,
+    /// The managers that have just answered a command.
+    answers: (mpsc::UnboundedSender<MemberId>, mpsc::UnboundedReceiver<MemberId>),
     outcome: Outcome,
 }
 
@@ -148,6 +168,11 @@ impl<W: Workload> Group<W> {
             next_id: 0,
             next_member: 1,
             open: Vec::new(),
+            has_wrong_start: false,
+            may_have_wrong_time: false,
+            common_skew: 0,
+            kills_after_answer: false,
+            answers: mpsc::unbounded_channel(),
             outcome: Outcome { seed, managers, ..Outcome::default() },
         }
     }
@@ -165,7 +190,13 @@ impl<W: Workload> Group<W> {
 
     /// Lets some time pass, then checks everything.
     async fn step(&mut self) -> Result<(), Broken> {
-        sleep(Duration::from_millis(1 + self.rng.below(STEP_MS))).await;
+        let pause = sleep(Duration::from_millis(1 + self.rng.below(STEP_MS)));
+        tokio::select! {
+            biased;
+            Some(id) = self.answers.1.recv(), if self.kills_after_answer => self.kill_after_answer(id).await?,
+            () = pause => {}
+        }
+        while self.answers.1.try_recv().is_ok() {}
         self.check_replicas()?;
         self.collect_replies().await
     }
@@ -196,7 +227,7 @@ impl<W: Workload> Group<W> {
 
     /// Compares every replica with the history.
     fn check_replicas(&mut self) -> Result<(), Broken> {
-        let at_most = true_time(self.begin) + CLOCKS_OFF_S;
+        let at_most = if self.may_have_wrong_time { i64::MAX } else { true_time(self.begin) + CLOCKS_OFF_S };
         let ids: Vec<MemberId> = self.hosts.keys().copied().collect();
         for id in ids {
             let Some(host) = self.hosts.get_mut(&id) else { continue };
@@ -229,6 +260,8 @@ impl<W: Workload> Group<W> {
     async fn recover(&mut self) -> Result<(), Broken> {
         self.bus.heal();
         self.bus.speed_up();
+        self.kills_after_answer = false;
+        self.common_skew = 0;
         self.bus.set_conditions(NetworkConditions {
             delay_ms: bus::FAIR_DELAY_MS,
             ..NetworkConditions::default()
@@ -250,6 +283,7 @@ impl<W: Workload> Group<W> {
             }
             self.start(id).await?;
         }
+        self.accept_clocks_if_told()?;
         let healed = Instant::now();
         let answered = self.outcome.answered;
         while self.outcome.answered == answered {
@@ -271,7 +305,8 @@ impl<W: Workload> Group<W> {
         while !(self.commands.is_empty() && self.readings.is_empty() && self.change.is_none()) {
             self.step().await?;
         }
-        self.wait_until_caught_up().await
+        self.wait_until_caught_up().await?;
+        self.join_at_last().await
     }
 
     /// Waits until every member has every acknowledged command.
@@ -321,7 +356,7 @@ impl<W: Workload> Group<W> {
         let id = self.next_member;
         self.next_member += 1;
         let host = Host::new(id, self.rng.draw(), self.begin);
-        host.set_skew(self.small_skew());
+        host.set_skew(self.common_skew + self.small_skew());
         self.hosts.insert(id, host);
         id
     }
@@ -329,6 +364,8 @@ impl<W: Workload> Group<W> {
     /// Starts a manager's process. It may fail if its disk has a fault.
     async fn start(&mut self, id: MemberId) -> Result<(), Broken> {
         let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };
+        self.has_wrong_start |= host.skew().abs() > faults::SMALL_SKEW_S;
+        self.may_have_wrong_time |= self.common_skew != 0;
         match host.start(&self.bus).await {
             Ok(()) => Ok(()),
             Err(_) if host.pending_fault.is_some() => {

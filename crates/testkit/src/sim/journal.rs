@@ -58,6 +58,10 @@ impl<M: Subject> Machine for Journaled<M> {
         Ok(receipt)
     }
 
+    fn sets_time(command: &[u8]) -> bool {
+        split_id(command).is_ok_and(|(_, inner)| M::sets_time(inner))
+    }
+
     fn revision(view: &dyn View) -> Result<u64, StoreError> {
         M::revision(view)
     }

@@ -35,6 +35,18 @@ pub trait Workload {
     /// Checks that nothing permanent was lost between two states: used tokens, revocations, certificates.
     fn check(&self, before: &dyn View, after: &dyn View) -> Result<(), Broken>;
 
+    /// After the last fault: returns the next command on the way to a join, which an operator or a manager would send. `None`
+    /// once a node has joined, and its certificate verifies with a CRL. `log_time` is the time of the last entry.
+    fn toward_join(
+        &mut self,
+        _rng: &mut SeededRng,
+        _known: &dyn View,
+        _now: i64,
+        _log_time: i64,
+    ) -> Result<Option<<Self::Machine as Machine>::Command>, Broken> {
+        Ok(None)
+    }
+
     /// Counts the changes of the root that a state has on record; none for clients that have no root.
     fn root_changes(&self, _state: &dyn View) -> RootChanges {
         RootChanges::default()
@@ -101,6 +113,8 @@ pub enum Invariant {
     Trust,
     /// A clock far off the majority is not accepted.
     Clock,
+    /// After the last fault a node can join, at once or after the command that a manager's hint names.
+    WayOut,
     /// The replica opens and replies, stops only for a reason, and recovers in time.
     Alive,
 }

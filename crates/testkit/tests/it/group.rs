@@ -98,6 +98,22 @@ fn a_clock_far_off_the_majority_is_not_accepted() {
 }
 
 #[test]
+fn after_any_fault_a_node_joins_or_the_hint_leads_there() {
+    let counted: [(&str, Count); 4] = [
+        ("jump of all clocks", |run| run.common_jumps),
+        ("kill right after an answer", |run| run.kills_after_answer),
+        ("accepted clocks", |run| run.accepted_clocks),
+        ("time that was set back", |run| run.set_back),
+    ];
+    for (name, count) in counted {
+        // A majority must start with a wrong clock for the last one.
+        let occurs = |seed| count(&run(seed).unwrap_or_else(|violation| panic!("{violation}"))) > 0;
+        let is_covered = holds(Invariant::WayOut, count) > 0 || seeds().len() == 1;
+        assert!(is_covered || (SEEDS + 1..=10 * SEEDS).any(occurs), "no {name}");
+    }
+}
+
+#[test]
 fn a_group_recovers_in_time_from_every_kind_of_fault() {
     holds(Invariant::Alive, |run| run.steps);
     if seeds().len() == 1 {

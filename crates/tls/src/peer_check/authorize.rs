@@ -147,6 +147,9 @@ impl PeerAuthorizer {
             (Err(expired @ Rejection::Expired { .. }), Some(pinned)) => {
                 pinned.verify_expired(query, chain, expired)?
             }
+            (Err(early @ Rejection::NotYetValid { .. }), Some(pinned)) => {
+                pinned.verify_early(query, chain, early)?
+            }
             (verified, _) => verified?,
         };
         view.accept.check_caller(&Caller::named(&peer))?;

@@ -1,15 +1,17 @@
 //! Peers that are accepted with an expired certificate because their public key is pinned.
 //!
 //! For connections to managers only. If all managers were offline until their certificates expired, none could
-//! renew another's; and a node that was offline for long must be able to renew. Everything but expiry is
-//! checked as for other peers.
+//! renew another's; and a node that was offline for long must be able to renew. The same holds for a certificate from
+//! the future. Everything but the validity period is checked as for other peers.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use certus_pki::defaults::BACKDATE;
 use certus_pki::{
-    Issuers, Lifetime, Peer, PeerQuery, Reason, Rejection, Sha256, SpiffeId, UnixTime, VerifiedPeer,
+    Certificate, Issuers, Lifetime, Peer, PeerQuery, Reason, Rejection, Sha256, SpiffeId, UnixTime,
+    VerifiedPeer,
 };
 use parking_lot::Mutex;
 
@@ -74,7 +76,29 @@ impl PinnedPeerKeys {
         // The pin is for the peer's key, so the issuer may have been removed or distrusted since.
         let peer = PeerQuery { grace: Some(grace), issuers: Issuers::IncludingDistrusted, ..query }
             .verify_names(chain)?;
-        let pinned = self.of(&peer).filter(|pinned| pinned.keys.contains(&peer.key_hash)).ok_or(expired)?;
+        self.require_pinned(peer, expired)
+    }
+
+    /// Does the same for a certificate that a clock which was ahead has signed. The peer counts as expired.
+    pub(crate) fn verify_early<C: AsRef<[u8]>>(
+        &self,
+        query: PeerQuery<'_>,
+        chain: &[C],
+        early: Rejection,
+    ) -> Result<VerifiedPeer, Rejection> {
+        let leaf = chain.first().and_then(|der| Certificate::from_der(der.as_ref()).ok());
+        let Some(now) = leaf.map(|leaf| leaf.not_before.plus(BACKDATE)).filter(|signed| query.now < *signed)
+        else {
+            return Err(early);
+        };
+        let query = PeerQuery { now, issuers: Issuers::IncludingDistrusted, ..query };
+        let Ok(mut peer) = query.verify_names(chain) else { return Err(early) };
+        Arc::make_mut(&mut peer.peer).expired = true;
+        self.require_pinned(peer, early)
+    }
+
+    fn require_pinned(&self, peer: VerifiedPeer, otherwise: Rejection) -> Result<VerifiedPeer, Rejection> {
+        let pinned = self.of(&peer).filter(|pinned| pinned.keys.contains(&peer.key_hash)).ok_or(otherwise)?;
         match pinned.revoked {
             Some((at, reason)) => Err(Rejection::Revoked { serial: peer.cert.serial, at, reason }),
             None => Ok(peer),

@@ -6,7 +6,7 @@ use certus_pki::{CertId, Grant, NodeId, Reason, Role, Sha256, SpiffeId, TokenId,
 
 use super::{allowance, rules};
 use crate::decide::incident::{self, Confirmation};
-use crate::decide::{ChangeSet, block, manager, withdraw, withdrawal_rows};
+use crate::decide::{ChangeSet, block, checklist, manager, withdraw, withdrawal_rows};
 use crate::plan::{Abort, existing_account, require_grant};
 use crate::read::{self, Credential, each_change};
 use crate::record::{
@@ -84,7 +84,8 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
             block::enforce(change_set, &Block { message: message.unwrap_or_default(), ..new })?;
         }
     }
-    traces.withdraw_rights(change_set, node, since)
+    traces.withdraw_rights(change_set, node, since)?;
+    checklist::operator_compromised(change_set, node, &traces.nodes)
 }
 
 /// Withdraws the rights that an operator has delegated since `since`, when her grant was only `left`. Spares `exempt`.

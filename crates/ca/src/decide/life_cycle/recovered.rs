@@ -9,7 +9,7 @@ use super::misuse::{admitted_by, ids_of, undo_changes};
 use super::{kept, restored, rules, terms};
 use crate::command::Settings;
 use crate::decide::service::workloads;
-use crate::decide::{ChangeSet, adopt, block, incident, journal, root_rotation, withdraw};
+use crate::decide::{ChangeSet, adopt, block, checklist, incident, journal, root_rotation, withdraw};
 use crate::plan::Abort;
 use crate::read::{self, AnyToken, Credential, Permit};
 use crate::record::meta::ClusterConstants;
@@ -98,6 +98,7 @@ pub(super) fn withdrawal(
     needs_admin |=
         cancelled.is_some_and(|row| row.returned_by.is_some() && (gives_back || row.position > approved));
     let returned_by = (needs_admin || !change_set.rows().is_empty()).then(|| reporter.clone());
+    checklist::withdrawal_returned(change_set, &entry.withdrawal, lost_at)?;
     // Another restore would lose the audit log from which an incident's withdrawals follow.
     let mut anew =
         if change_set.incident.is_some() { journal::withdrawals(change_set, &mut head)? } else { Vec::new() };

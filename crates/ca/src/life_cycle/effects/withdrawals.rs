@@ -47,7 +47,7 @@ impl Confirmed {
         let is_late = incidents.iter().any(|one| one.at < since);
         Ok(Some(Confirmed {
             kind,
-            since,
+            since: read::earliest_record_of(view, since)?,
             is_late,
             incidents: incidents.iter().map(|one| one.number).collect(),
         }))

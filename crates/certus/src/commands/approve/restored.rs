@@ -92,12 +92,15 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
     let is_empty = plan.is_empty();
     if !is_empty && !approve.dry_run {
         confirm(context, approve, &all_lines(&plan, state.as_ref()))?;
-        let recorded = plan.carry_out(&managers, grant).await?;
+        let recorded = plan.carry_out(&managers, grant).await.map_err(|why| {
+            why.after("a part of this may be on record", "repeat the command: it shows what still waits")
+        })?;
         if let Some(state) = &mut state {
             let recorded = recorded.unwrap_or_default();
             (state.misused_by, state.suspect_managers) = (recorded.misused_by, recorded.suspect_managers);
-            state.unlisted =
-                managers.restored().await?.restore.map(|after| after.unlisted).unwrap_or_default();
+            if let Ok(after) = managers.restored().await {
+                state.unlisted = after.restore.map(|after| after.unlisted).unwrap_or_default();
+            }
         }
     }
     context.terminal.report(&plan_report(&plan, state.as_ref(), approve.dry_run), || {
@@ -111,6 +114,12 @@ pub(super) async fn run(context: &Context, approve: &Approve, grant: Grant) -> R
         };
         format!("{}{last}", all_lines(&plan, state.as_ref()))
     });
+    if !is_empty && !approve.dry_run {
+        let left = crate::events::steps::fetch(&managers).await.steps;
+        if !left.is_empty() {
+            context.terminal.info(crate::events::steps::lines(&left, 9).trim_start());
+        }
+    }
     if more || plan.revocations.len() >= KEPT_AT_ONCE {
         context.terminal.note("more may wait: run the command again");
     }

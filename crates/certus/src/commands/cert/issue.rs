@@ -113,7 +113,14 @@ async fn issue_by_cluster(
     let signed = by_cluster::sign(context, order, &[&cert_file, &key_file], issue.force).await?;
     let saved =
         files::write(context, &key_file, key_pem.as_bytes(), files::SECRET, issue.force).and_then(|()| {
-            files::write(context, &cert_file, signed.chain.as_bytes(), files::PUBLIC, issue.force)
+            files::write(context, &cert_file, signed.chain.as_bytes(), files::PUBLIC, issue.force).map_err(
+                |why| {
+                    why.after(
+                        format!("{} has the new key, which no certificate fits", key_file.display()),
+                        "repeat the command with --force",
+                    )
+                },
+            )
         });
     signed.revoke_unsaved(context, saved).await?;
     let report = Report { made: vec![signed.created(Some(&cert_file), Some(&key_file))] };

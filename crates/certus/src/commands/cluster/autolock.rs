@@ -2,7 +2,7 @@
 //! manager.
 
 use certus_pki::key::Passphrase;
-use certus_pki::{Diagnostic, Explain};
+use certus_pki::{Diagnostic, Explain, error_code};
 use serde::{Deserialize, Serialize};
 
 use crate::args::{AutolockCommand, UnlockKeyArgs};
@@ -42,13 +42,13 @@ pub(crate) async fn run(context: &Context, command: AutolockCommand) -> Result<E
         AutolockCommand::Off(manager_args) => {
             let manager = LocalManager::of(context, manager_args)?;
             let answer: Answer = manager.post("/autolock/off", String::new()).await?;
-            report(context, &manager, answer, None);
+            report(context, &manager, answer, None)?;
             Ok(Exit::Done)
         }
         AutolockCommand::Status(manager_args) => {
             let manager = LocalManager::of(context, manager_args)?;
             let answer: Answer = manager.get("/autolock").await?;
-            report(context, &manager, answer, None);
+            report(context, &manager, answer, None)?;
             Ok(Exit::Done)
         }
     }
@@ -71,13 +71,15 @@ async fn set_unlock_key(
     let printed = printed.then(|| key.as_str().to_owned());
     match answer {
         Ok(answer) => {
-            report(context, &manager, answer, printed);
+            report(context, &manager, answer, printed)?;
             Ok(Exit::Done)
         }
-        // The request was sent but the reply was lost: the key may be in use, and is stored nowhere else.
-        Err(why) if why.code == certus_pki::error_code::LISTEN && printed.is_some() => {
-            context.terminal.note("the manager did not reply; it may already use this key");
-            report(context, &manager, Answer { autolock: true, ..Answer::default() }, printed);
+        // The reply was lost, or the disk failed midway: the key may be in use, and is stored nowhere else.
+        Err(why) if [error_code::LISTEN, error_code::FILE].contains(&why.code) && printed.is_some() => {
+            context.terminal.note(
+                "the manager did not confirm it, and may already use this key: keep it, and any former one",
+            );
+            report(context, &manager, Answer { autolock: true, ..Answer::default() }, printed)?;
             Err(why)
         }
         Err(why) => Err(why),
@@ -92,9 +94,20 @@ pub(crate) fn given_or_new_key(own: Option<Passphrase>) -> Result<(Passphrase, b
     }
 }
 
-/// Formats a new unlock key; returns nothing if there is none.
-pub(crate) fn unlock_key_text(key: Option<&str>) -> String {
-    key.map_or_else(String::new, |key| format!("\nunlock    {key}\n          {KEEP}"))
+/// Prints the report of a new manager, with its unlock key if that is shown only here. `again` says how to begin anew.
+pub(crate) fn report_with_key<T: Serialize>(
+    context: &Context,
+    report: &T,
+    text: String,
+    key: Option<&str>,
+    again: &str,
+) -> Result<(), Diagnostic> {
+    let Some(key) = key else {
+        context.terminal.report(report, || text);
+        return Ok(());
+    };
+    let shown = context.terminal.hand_over(report, &format!("{text}\nunlock    {key}\n          {KEEP}"));
+    shown.map_err(|why| why.after("the manager's data is written, and its unlock key is lost", again))
 }
 
 /// Formats which managers do not encrypt the cluster key, and whose state is unknown.
@@ -115,18 +128,31 @@ pub(crate) fn plaintext_managers(in_clear: &[String], unknown: &[String]) -> Opt
     }
 }
 
-fn report(context: &Context, manager: &LocalManager, answer: Answer, unlock_key: Option<String>) {
+fn report(
+    context: &Context,
+    manager: &LocalManager,
+    answer: Answer,
+    unlock_key: Option<String>,
+) -> Result<(), Diagnostic> {
     let data_dir = manager.data_dir().display().to_string();
     let Answer { autolock, in_clear, lock_unknown } = answer;
     let report = Report { data_dir, autolock, in_clear, lock_unknown, unlock_key };
     match &report.unlock_key {
         // Only the key is written to standard output, so that it can be redirected to a file.
-        Some(key) if !context.terminal.json() => {
-            context.terminal.result(key);
-            context.terminal.info(&format!("{}\n          {KEEP}", report_text(&report)));
+        Some(key) => {
+            context.terminal.hand_over(&report, key).map_err(|why| {
+                why.after(
+                    "the manager has a new unlock key that nobody has seen",
+                    "before it stops, run certus cluster autolock rotate",
+                )
+            })?;
+            if !context.terminal.json() {
+                context.terminal.info(&format!("{}\n          {KEEP}", report_text(&report)));
+            }
         }
-        _ => context.terminal.report(&report, || report_text(&report)),
+        None => context.terminal.report(&report, || report_text(&report)),
     }
+    Ok(())
 }
 
 fn report_text(report: &Report) -> String {

@@ -91,7 +91,12 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
         context.terminal.note(&error.to_string());
     }
     let removed = match (&directory, args.keep) {
-        (Some(directory), Some(keep)) => remove_old(directory, &file, keep as usize)?,
+        (Some(directory), Some(keep)) => remove_old(directory, &file, keep as usize).map_err(|why| {
+            why.after(
+                format!("the backup {} is written and checked", file.display()),
+                "delete the older ones by hand",
+            )
+        })?,
         _ => Vec::new(),
     };
     let report = Report {

@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use crate::args::Init;
 use crate::commands::cluster::adopt::{AdoptedData, Adoption};
-use crate::commands::cluster::autolock::{given_or_new_key, unlock_key_text};
+use crate::commands::cluster::autolock::{given_or_new_key, report_with_key};
 use crate::commands::node::start;
 use crate::context::{Context, login_url};
 use crate::daemon::Signals;
@@ -98,10 +98,9 @@ pub(crate) async fn run(context: &Context, init: Init) -> Result<Exit, Diagnosti
         adopted,
         login_url: login_url(init.advertise.as_ref().unwrap_or(&address), &created.root),
     };
-    context.terminal.report(&report, || {
-        let adopted = adopted_text.unwrap_or_default();
-        report_text(&report, &created) + &adopted + &unlock_key_text(report.unlock_key.as_deref())
-    });
+    let text = report_text(&report, &created) + &adopted_text.unwrap_or_default();
+    let again = "delete the data directory and the operator's home, and create the cluster again";
+    report_with_key(context, &report, text, report.unlock_key.as_deref(), again)?;
     if options.root_key.uri().is_some() {
         context.terminal.note(crate::commands::ca::created::NO_COPY);
     }

@@ -60,7 +60,12 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
             "the manager's trust bundle does not contain the root that the token pins",
         )
     })?;
-    home.keep(&fresh, KnownCluster::new(&cluster, address.clone(), root))?;
+    home.keep(&fresh, KnownCluster::new(&cluster, address.clone(), root)).map_err(|why| {
+        why.after(
+            "the operator has a new certificate that is not saved, and her former ones are revoked",
+            "repeat the command",
+        )
+    })?;
     let report = Report {
         cluster: cluster.to_string(),
         operator: joined.identity.to_string(),

@@ -10,7 +10,7 @@ use serde::Serialize;
 use crate::args::{Operators, OperatorsCommand, Party};
 use crate::commands::admit::block::note_unknown;
 use crate::context::Context;
-use crate::events::effects;
+use crate::events::{effects, steps};
 use crate::output::format;
 use crate::output::terminal::{Exit, count, table};
 use certus_client::view::node_state::NodeState;
@@ -129,6 +129,14 @@ async fn refuse_second_key(managers: &ManagerClient, id: &str) -> Result<(), Dia
     )))
 }
 
+/// The removal of a compromised operator, with the steps that are left.
+#[derive(Serialize)]
+struct Reported<'a> {
+    #[serde(flatten)]
+    changed: &'a Changed,
+    steps: Vec<steps::StepData>,
+}
+
 fn report_removal(context: &Context, word: &str, node: String, effects: &[v1::Effect]) {
     let changed = Changed { node, grant: None, effects: effects::of(effects) };
     context
@@ -154,7 +162,10 @@ async fn remove(
     }
     let (node, effects) = if compromised {
         match managers.carry_out(event).await {
-            Ok(reply) => (managers.node(&name).await?.node.map(|node| node.identity), reply.effects),
+            Ok(reply) => (
+                managers.node(&name).await.ok().and_then(|detail| Some(detail.node?.identity)),
+                reply.effects,
+            ),
             // An urgent removal must work even while a manager has an older version.
             Err(why) if why.code == error_code::VERSIONS_DIFFER => {
                 let reply = managers.revoke(&name, Reason::KeyCompromise).await?;
@@ -166,7 +177,16 @@ async fn remove(
         let reply = managers.revoke(&name, reason).await?;
         (reply.node, reply.effects)
     };
-    report_removal(context, "removed", node.unwrap_or(name), &effects);
+    let node = node.unwrap_or(name);
+    if compromised {
+        let checklist = steps::fetch(managers).await;
+        let changed = Changed { node, grant: None, effects: effects::of(&effects) };
+        let report = Reported { changed: &changed, steps: steps::data(&checklist.steps) };
+        let text = || format!("removed   {}{}", changed.node, steps::after(&changed.effects, &checklist));
+        context.terminal.report(&report, text);
+    } else {
+        report_removal(context, "removed", node, &effects);
+    }
     Ok(Exit::Done)
 }
 

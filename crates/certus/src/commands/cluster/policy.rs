@@ -95,17 +95,25 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
     if is_changed {
         settings = Some(managers.set_settings(change).await?);
     }
+    let after = |is_changed: bool, why: Diagnostic| match is_changed {
+        true => why.after(
+            "some of the settings are changed",
+            "repeat the command; `certus cluster set` shows what holds",
+        ),
+        false => why,
+    };
     let may_make_issuers = is_changed || set.url.is_some();
     let mut bare_ids = None;
     if set.node_subject.is_some() {
         if settings.as_ref().is_none_or(|settings| settings.role_in_subject.is_none()) {
             let message = "the manager is of an older version, which cannot change the subject of nodes";
             let why = Diagnostic::new(error_code::VERSIONS_DIFFER, message);
-            return Err(why.hint("install this version on all managers"));
+            return Err(after(true, why.hint("install this version on all managers")));
         }
-        bare_ids = alarms::bare_ids(&managers.status().await?);
+        bare_ids = managers.status().await.ok().and_then(|status| alarms::bare_ids(&status));
     }
-    if set.recover_within.is_some() || set.forget_after.is_some() || set.url.is_some() {
+    let sets_policy = set.recover_within.is_some() || set.forget_after.is_some() || set.url.is_some();
+    if sets_policy {
         if let Some(within) = set.recover_within {
             policy.recover_within_secs = within.secs();
         }
@@ -114,11 +122,14 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
         }
         let sets_url = set.url.is_some();
         let url = set.url.map(|url| url.0.map(|url| url.to_string()).unwrap_or_default());
-        policy = managers.set_policy(v1::Policy { public_url: url, ..policy }).await?;
+        policy = managers
+            .set_policy(v1::Policy { public_url: url, ..policy })
+            .await
+            .map_err(|why| after(is_changed, why))?;
         if sets_url && policy.public_url.is_none() {
             let message = "the manager is of an older version, which puts no addresses into certificates";
             let why = Diagnostic::new(error_code::VERSIONS_DIFFER, message);
-            return Err(why.hint("install this version on all managers"));
+            return Err(after(true, why.hint("install this version on all managers")));
         }
     }
     if may_make_issuers && status.rotation.as_ref().is_some_and(|rotation| rotation.is_held) {
@@ -131,7 +142,8 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
     // Last, so that no error follows the secret, which is shown once.
     let mut notified = v1::SetWebhookReply::default();
     if let Some(request) = notify {
-        notified = managers.set_webhook(request).await?;
+        notified =
+            managers.set_webhook(request).await.map_err(|why| after(is_changed || sets_policy, why))?;
         status.webhook = managers.status().await.ok().and_then(|status| status.webhook);
     }
     let v1::Policy { recover_within_secs, forget_after_secs, public_url } = policy;

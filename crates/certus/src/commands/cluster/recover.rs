@@ -9,6 +9,7 @@ use serde::Serialize;
 use crate::args::Recover;
 use crate::context::Context;
 use crate::events::effects;
+use crate::events::steps::{self, StepData};
 use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
@@ -21,6 +22,8 @@ struct Report {
     last_entry: Option<u64>,
     given_up: Vec<Other>,
     effects: Vec<EffectReport>,
+    /// The steps that are left once the manager runs.
+    steps: Vec<StepData>,
 }
 
 #[derive(Serialize)]
@@ -76,6 +79,7 @@ pub(crate) async fn run(context: &Context, args: Recover) -> Result<Exit, Diagno
         last_entry: recovered.preview.last,
         given_up: recovered.preview.others.iter().map(other).collect(),
         effects: EffectReport::all(&recovered.preview.effects),
+        steps: steps::data(&recovered.checklist.steps),
     };
     let text = || {
         format!(
@@ -88,8 +92,9 @@ pub(crate) async fn run(context: &Context, args: Recover) -> Result<Exit, Diagno
     };
     context.terminal.report(&report, text);
     context.terminal.info(&format!(
-        "\nnext      certus manager start --data-dir {}\nthen      certus approve --restored   records the certificates and revocations that only nodes know",
-        certus_client::files::in_shell(&data_dir)
+        "\nnext      certus manager start --data-dir {}\nthen      certus approve --restored   records the certificates and revocations that only nodes know{}",
+        certus_client::files::in_shell(&data_dir),
+        steps::lines(&recovered.checklist.steps, 9)
     ));
     Ok(Exit::Done)
 }

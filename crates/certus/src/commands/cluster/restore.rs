@@ -44,6 +44,8 @@ struct Report {
     retiring: Vec<String>,
     effects: Vec<EffectReport>,
     backup: BackupData,
+    /// The steps that are left once the manager runs.
+    steps: Vec<crate::events::steps::StepData>,
     took_ms: u64,
     /// Set if this user knows that the root was replaced after the backup.
     root_replaced: Option<RootReplaced>,
@@ -129,6 +131,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
         retiring: restored.retiring.iter().map(ToString::to_string).collect(),
         effects: EffectReport::all(&restored.effects),
         backup: BackupData::of(&restored.backup),
+        steps: crate::events::steps::data(&restored.checklist.steps),
         took_ms: u64::try_from(took.as_millis()).unwrap_or(u64::MAX),
         has_rotation_ended: own.as_ref().is_some_and(|own| restored.has_rotation_ended(&own.bundle)),
         root_replaced: own.and_then(|own| restored.root_replaced(&own.bundle)),
@@ -145,13 +148,15 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     }
     if args.drill {
         let mark = data_dir.join(DRILL_MARK);
-        std::fs::write(&mark, "").map_err(|error| crate::files::cannot_write(&mark, &error))?;
+        std::fs::write(&mark, "").map_err(|error| {
+            let finish = "delete the directory, which has the keys of your cluster, and repeat the command";
+            crate::files::cannot_write(&mark, &error).after("the backup is restored", finish)
+        })?;
     }
     let steps = if args.drill { drill_steps(&data_dir) } else { steps(&report, &restored, &args.distrust) };
     let labels = std::iter::once("next").chain(std::iter::repeat("then"));
-    context
-        .terminal
-        .info(&labels.zip(steps).map(|(label, step)| format!("\n{label:<9} {step}")).collect::<String>());
+    let first: String = labels.zip(steps).map(|(label, step)| format!("\n{label:<9} {step}")).collect();
+    context.terminal.info(&(first + &crate::events::steps::lines(&restored.checklist.steps, 9)));
     Ok(Exit::Done)
 }
 
@@ -178,7 +183,7 @@ fn drill_steps(data_dir: &Path) -> Vec<String> {
     ]
 }
 
-/// Returns the steps that this cluster needs after this restore.
+/// Returns the steps that only this command knows. They precede those that the status keeps.
 fn steps(report: &Report, restored: &Restored, distrusted: &[NodeId]) -> Vec<String> {
     let dir = in_shell(report.data_dir.as_ref());
     let mut steps = vec![format!("certus manager start --data-dir {dir}")];
@@ -215,17 +220,14 @@ fn steps(report: &Report, restored: &Restored, distrusted: &[NodeId]) -> Vec<Str
         );
         steps.push("certus token create --id ID --replace   for each node that stays away. It reaches only those that have joined again".to_owned());
     }
-    steps.push("certus approve --restored   shows what nodes know, and ends the suspension".to_owned());
     for id in distrusted {
-        steps.push(format!("certus manager remove {id} --compromised   if it was stolen, and the approval has not listed that: ends what its thief may have made"));
+        steps.push(format!(
+            "certus manager remove {id} --compromised   if it was stolen: ends what its thief may have made"
+        ));
     }
     if report.root_replaced.is_some() && !report.has_rotation_ended {
         steps.push("certus cluster bundle --output ca.crt --force   for other programs: with only the later root they refuse the cluster".to_owned());
     }
-    for other in &restored.other_managers {
-        steps.push(format!("certus token create --role manager --id {} --replace   and let it join with an empty data directory", other.id));
-    }
-    steps.push(format!("certus cluster backup FILE --data-dir {dir}"));
     steps
 }
 

@@ -17,6 +17,7 @@ use crate::args::{DistrustAdopted, RotateRoot};
 use crate::commands::cluster::company;
 use crate::context::Context;
 use crate::events::enforcement::{EnforcementData, enforced, wait};
+use crate::events::steps::{self, StepData};
 use crate::events::{effects, lists};
 use crate::files::ca_dir::serials;
 use crate::files::secret;
@@ -40,8 +41,9 @@ struct Report {
     tokens: u64,
     revision: u64,
     enforcement: EnforcementData,
-    /// The operator's next steps.
+    /// Notes, and then the remaining steps, as sentences.
     next: Vec<String>,
+    steps: Vec<StepData>,
     /// The effects of the command.
     effects: Vec<EffectReport>,
 }
@@ -167,6 +169,8 @@ async fn apply_step(
     let enforcement = wait(managers, epoch, timeout).await?;
     let hash = |der: &[u8]| Certificate::from_der(der).map(|root| root.key_hash().to_string());
     let begun = step == Step::Begin;
+    let checklist = steps::fetch(managers).await;
+    let sentence = |step: &v1::Step| format!("{}: {}", step.text, step.commands.join(", then "));
     let report = Report {
         step: if reply.waits_for > 0 { "waiting" } else { step_name(step) },
         root_key_hash: hash(&reply.root).unwrap_or_default(),
@@ -176,10 +180,13 @@ async fn apply_step(
         tokens: reply.tokens,
         revision: epoch.revision,
         enforcement: EnforcementData::of(&enforcement),
-        next: next_steps(step, &reply),
+        next: notes(step, &reply).into_iter().chain(checklist.steps.iter().map(sentence)).collect(),
+        steps: steps::data(&checklist.steps),
         effects: effects::of(&reply.effects),
     };
-    context.terminal.report(&report, || text(step, &reply, &enforcement));
+    context
+        .terminal
+        .report(&report, || text(step, &reply, &enforcement) + &steps::after(&report.effects, &checklist));
     Ok(if enforcement.pending.is_empty() { Exit::Done } else { Exit::Problems })
 }
 
@@ -224,21 +231,20 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
             if reply.is_held { "all chains".to_owned() } else { count(reply.waits_for, "certificate") };
         line("waiting", format!("not finished yet: the former root stays trusted for {certs}"));
     }
-    lines.push(enforced(enforcement, now) + &effects::lines(&effects::of(&reply.effects)));
+    lines.push(enforced(enforcement, now));
     let mut line = |label: &str, value: String| lines.push(format!("{label:<9} {value}"));
     if reply.tokens > 0 {
         line("voided", format!("{}: create new ones", count(reply.tokens, "token")));
     }
-    let labels = std::iter::once("next").chain(std::iter::repeat(""));
-    labels.zip(next_steps(step, reply)).for_each(|(label, step)| line(label, step));
+    let labels = std::iter::once("note").chain(std::iter::repeat(""));
+    labels.zip(notes(step, reply)).for_each(|(label, step)| line(label, step));
     lines.join("\n")
 }
 
-/// Returns what the operator has to do after a step.
-fn next_steps(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
-    let mut steps: Vec<String> = Vec::new();
-    let mut add = |text: &str| steps.push(text.to_owned());
-    let state = reply.company.as_ref().map(|company| company.state.as_str());
+/// Returns what the operator should know after a step, beside the steps that the status keeps.
+fn notes(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
+    let mut notes: Vec<String> = Vec::new();
+    let mut add = |text: &str| notes.push(text.to_owned());
     if reply.is_held {
         add(
             "first see which workers the new root waits for, and mend their entries: certus cluster status. Until then, renewals stay below the former root",
@@ -248,16 +254,6 @@ fn next_steps(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
         Step::Finish if reply.is_held => {
             add("after that it finishes by itself, once no certificate needs the former root")
         }
-        Step::Begin if state == Some("awaited") => {
-            add(
-                "have the company sign the new root: certus cluster root request --output FILE. Until then, chains stay below the former root",
-            );
-            add(
-                "give programs that have the cluster's root both roots: certus cluster bundle --output ca.crt",
-            );
-            add("certus cluster root complete ANSWER; afterwards there is no --undo");
-            add("only then renew what is below the former root, and run certus cluster root rotate --finish");
-        }
         Step::Begin => {
             for root in &reply.unreachable_roots {
                 add(&format!(
@@ -265,12 +261,6 @@ fn next_steps(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
                      them the new root, or --undo"
                 ));
             }
-            let end = Certificate::from_der(&reply.former).map(|former| former.not_after.date());
-            let end = end.unwrap_or_default();
-            add(&format!(
-                "give other programs the new root before {end}: certus cluster bundle --output ca.crt"
-            ));
-            add("certus cluster root rotate --finish, or --undo");
         }
         Step::Finish if reply.waits_for > 0 => {
             add(
@@ -278,47 +268,19 @@ fn next_steps(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
             );
             add("to finish now and break them: certus cluster root rotate --finish --force");
         }
-        Step::Finish => add("make a backup: older ones restore the former root"),
         Step::Compromised => {
-            add(
-                "replace the root in every program outside the cluster: certus cluster bundle --output ca.crt. Until \
-                 then a thief can deceive it, and it refuses the nodes",
-            );
-            if reply.effects.iter().any(|effect| effect.subject == "pod") {
+            for step in reply.company.iter().filter_map(company::revocation_step) {
+                add(&format!("{step}. Until then a thief can deceive its programs"));
+            }
+            if reply.key_uri.is_empty() && !reply.former_key_uri.is_empty() {
                 add(
-                    "new pods verify the managers by the root: create the ConfigMap certus-root anew from that file, unless the managers publish it",
+                    "the new root's key is in the managers' files; move to a token again: certus cluster root rotate --new-root-key URI",
                 );
             }
-            add("create the tokens again that you still need: certus token create");
-            add("make a backup, and destroy older ones: they restore the stolen root, which no node follows");
         }
         _ => {}
     }
-    if step == Step::Compromised {
-        reply
-            .company
-            .iter()
-            .filter_map(company::revocation_step)
-            .for_each(|step| add(&format!("{step}. Until then a thief can deceive its programs")));
-    }
-    if matches!(state, Some("missing" | "expired")) {
-        add(
-            "programs with only the company's root refuse the cluster until it signs this root: certus cluster root request --output FILE",
-        );
-    }
-    if step == Step::Compromised && reply.key_uri.is_empty() && !reply.former_key_uri.is_empty() {
-        add(
-            "the new root's key is in the managers' files; move to a token again: certus cluster root rotate --new-root-key URI",
-        );
-    }
-    if reply.was_offline && !reply.key_uri.is_empty() {
-        add("take the new root's key offline, as the former one's was: certus cluster root take-offline");
-    } else if reply.was_offline {
-        add(
-            "take the new root's key offline, as the former one's was: certus cluster root take-offline FILE",
-        );
-    }
-    steps
+    notes
 }
 
 /// Cross-signs the next root with the current root's key, which never leaves this machine.

@@ -16,9 +16,10 @@ use crate::commands::cluster::policy::webhook::{self, WebhookData};
 use crate::commands::cluster::policy::{SettingsData, settings_text};
 use crate::context::{Context, login_url};
 use crate::events::enforcement::{GAPS_SHOWN, GapData, away, details};
+use crate::events::steps::{self, StepData};
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
-use certus_client::view::alarms::{self, Alarm, Kind, bare_ids, expiring_root};
+use certus_client::view::alarms::{self, Alarm, Kind, Severity, bare_ids, expiring_root};
 use certus_client::view::node_state::{NodeState, ahead, refusal};
 use certus_client::view::restore;
 use outstanding::OutstandingData;
@@ -98,6 +99,12 @@ struct Report {
     gaps: Vec<GapData>,
     /// `None` if no webhook is set.
     webhook: Option<WebhookData>,
+    /// What the managers have tried without success: their clocks, issuing, the root's key, their lists.
+    faults: Vec<GapData>,
+    /// The steps that an incident or a root rotation has left.
+    steps: Vec<StepData>,
+    /// True if there is no warning and no critical alarm.
+    healthy: bool,
     /// The argument for `certus login` on other machines.
     login_url: Option<String>,
 }
@@ -163,9 +170,9 @@ pub(crate) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
     let url = managers.working().zip(root).and_then(|(address, root)| login_url(&address, &root));
     context.terminal.report(&Report { login_url: url.clone(), ..Report::of(&status) }, || {
         let login = url.map(|url| format!("\n{:<10} certus login {url}", "new users")).unwrap_or_default();
-        report_text(&status) + &login
+        report_text(&status) + &login + &steps::lines(certus_client::view::steps::of(&status), 10)
     });
-    Ok(if status.undecided.is_some() { Exit::Problems } else { Exit::Done })
+    Ok(if status.undecided.is_some() || alarms::nobody_issues(&status) { Exit::Problems } else { Exit::Done })
 }
 
 fn report_text(status: &v1::ClusterStatus) -> String {
@@ -181,6 +188,11 @@ fn report_text(status: &v1::ClusterStatus) -> String {
             line("", format!("{}: {}", fact.label, fact.value));
         }
         line("", why.hint.clone().unwrap_or_default());
+    }
+    let faults = of_kinds(status, &Kind::TRIALS);
+    for alarm in &faults {
+        line("alert", alarm.diagnostic.message.clone());
+        details(&alarm.diagnostic).for_each(|detail| line("", detail));
     }
     for root in &status.roots {
         line("root", authority(root, now));
@@ -244,7 +256,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         line("alert", nodes);
         line("", remedy);
     }
-    let gaps = gaps(status);
+    let gaps = of_kinds(status, &Kind::GAPS);
     for alarm in gaps.iter().take(GAPS_SHOWN) {
         line("alert", alarm.diagnostic.message.clone());
         details(&alarm.diagnostic).for_each(|detail| line("", detail));
@@ -288,7 +300,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
                 .unwrap_or_default(),
         );
     }
-    if status.overdue.is_empty() {
+    if status.overdue.is_empty() && !alarms::nobody_issues(status) {
         line("renewals", format!("all in time ({})", count(status.nodes, "node")));
     }
     for (label, value) in status.outstanding.iter().flat_map(outstanding::text) {
@@ -354,8 +366,8 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     lines.join("\n")
 }
 
-fn gaps(status: &v1::ClusterStatus) -> Vec<Alarm> {
-    alarms::of(status).into_iter().filter(|alarm| Kind::GAPS.contains(&alarm.kind)).collect()
+fn of_kinds(status: &v1::ClusterStatus, kinds: &[Kind]) -> Vec<Alarm> {
+    alarms::of(status).into_iter().filter(|alarm| kinds.contains(&alarm.kind)).collect()
 }
 
 /// Formats the version of a manager, or that it is offline. Older managers do not report the others.
@@ -462,6 +474,10 @@ impl Report {
             .iter()
             .filter(|state| !state.answers)
             .map(|state| Away { manager: state.node.clone(), heard_at: state.heard.map(format::rfc3339) });
+        let alarms_of = |kinds| {
+            let all = of_kinds(status, kinds).into_iter();
+            all.map(|alarm| GapData::of(alarm.kind.name(), &alarm.diagnostic)).collect()
+        };
         Report {
             cluster: status.cluster.clone(),
             root_key_uri: root.map(|root| root.key_uri.clone()).filter(|uri| !uri.is_empty()),
@@ -507,10 +523,10 @@ impl Report {
             settings: status.settings.as_ref().map(SettingsData::of),
             outstanding: status.outstanding.as_ref().map(OutstandingData::of),
             failing_programs: FailingPrograms::of(status),
-            gaps: gaps(status)
-                .iter()
-                .map(|alarm| GapData::of(alarm.kind.name(), &alarm.diagnostic))
-                .collect(),
+            gaps: alarms_of(&Kind::GAPS),
+            faults: alarms_of(&Kind::TRIALS),
+            steps: steps::data(certus_client::view::steps::of(status)),
+            healthy: alarms::of(status).iter().all(|alarm| alarm.severity == Severity::Notice),
             webhook: status.webhook.as_ref().map(WebhookData::of),
             login_url: None,
         }

@@ -98,8 +98,9 @@ async fn join(
             joining.with_token(&token, wanted.rule.as_deref()).await?
         }
     };
-    join_token::save(home, &address, &joined, &key)?;
-    home.keep_rule_login(&RuleLogin { identity: joined.identity.to_string(), ..wanted })?;
+    join_token::save(home, &address, &joined, &key).map_err(super::not_saved)?;
+    home.keep_rule_login(&RuleLogin { identity: joined.identity.to_string(), ..wanted })
+        .map_err(super::not_saved)?;
     Ok(address)
 }
 

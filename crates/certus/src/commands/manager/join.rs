@@ -11,7 +11,7 @@ use certus_server::{ClusterKeyStorage, JoinManagerError, JoinOptions, ManagerOpt
 use serde::Serialize;
 
 use crate::args::Join;
-use crate::commands::cluster::autolock::{given_or_new_key, unlock_key_text};
+use crate::commands::cluster::autolock::{given_or_new_key, report_with_key};
 use crate::commands::node::start;
 use crate::context::Context;
 use crate::daemon::{Signals, until_answered};
@@ -96,12 +96,13 @@ pub(crate) async fn run(context: &Context, join: Join) -> Result<Exit, Diagnosti
         data_dir: data_dir.display().to_string(),
         unlock_key: printed,
     };
-    context.terminal.report(&report, || {
-        format!(
-            "joined    {}   number {}\nmanager   {}, data in {}",
-            report.manager, report.member, report.address, report.data_dir
-        ) + &unlock_key_text(report.unlock_key.as_deref())
-    });
+    let text = format!(
+        "joined    {}   number {}\nmanager   {}, data in {}",
+        report.manager, report.member, report.address, report.data_dir
+    );
+    let again =
+        "remove the manager (certus manager remove ID), delete its data directory, and let it join again";
+    report_with_key(context, &report, text, report.unlock_key.as_deref(), again)?;
     if join.no_start {
         context.terminal.info(&format!(
             "\nnext      certus manager start --data-dir {}",

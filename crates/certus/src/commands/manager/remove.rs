@@ -11,6 +11,7 @@ use serde::Serialize;
 use crate::args::Remove;
 use crate::context::Context;
 use crate::events::effects;
+use crate::events::steps::{self, StepData};
 use crate::output::format;
 use crate::output::terminal::{Exit, Terminal, count};
 
@@ -38,6 +39,8 @@ struct Report {
     managers: Vec<String>,
     /// The effects of the command.
     effects: Vec<EffectReport>,
+    /// The steps that are left.
+    steps: Vec<StepData>,
 }
 
 pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagnostic> {
@@ -63,8 +66,10 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
     };
     managers.keep_trust(context.home()?, reply.epoch).await;
     // The removal is done, and a manager that has removed itself answers no more.
-    let status = tokio::time::timeout(STATUS_WITHIN, managers.status()).await;
-    let root = status.ok().and_then(|status| status.ok()?.root_state);
+    let within = if remove.compromised { steps::STATUS_WITHIN } else { STATUS_WITHIN };
+    let status =
+        tokio::time::timeout(within, managers.status()).await.ok().and_then(Result::ok).unwrap_or_default();
+    let (root, checklist) = (status.root_state, status.checklist.unwrap_or_default());
     let report = Report {
         removed: reply.node.clone(),
         compromised: remove.compromised,
@@ -77,10 +82,16 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
         clients: reply.clients.clone(),
         managers: reply.managers.clone(),
         effects: effects::of(&reply.effects),
+        steps: steps::data(&checklist.steps),
     };
     let in_token = root.as_ref().filter(|root| !root.key_uri.is_empty());
     context.terminal.report(&report, || {
-        report_text(&reply, remove.compromised, in_token.is_some()) + &effects::lines(&report.effects)
+        let has_steps = checklist.is_recorded && !checklist.steps.is_empty();
+        let text = match remove.compromised && has_steps {
+            true => removal_text(&reply),
+            false => report_text(&reply, remove.compromised, in_token.is_some()),
+        };
+        text + &steps::after(&report.effects, &checklist)
     });
     if in_token.is_some_and(|root| {
         !root.offline && root.keys.iter().all(|keys| keys.node == reply.node || !keys.has_root_token)
@@ -123,7 +134,8 @@ fn confirm(terminal: Terminal, remove: &Remove) -> Result<(), Diagnostic> {
     }
 }
 
-fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_token: bool) -> String {
+/// Formats the removal alone.
+fn removal_text(reply: &v1::RemoveManagerReply) -> String {
     let manager = format::short_node(&reply.node);
     let revision = reply.epoch.unwrap_or_default().revision;
     let certificates = count(reply.leaves, "certificate");
@@ -132,6 +144,17 @@ fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_tok
         1 => format!("{certificates} that it signed is renewed at another manager"),
         _ => format!("{certificates} that it signed are renewed at other managers"),
     };
+    match reply.removed_at.map(format::at) {
+        Some(since) => format!(
+            "distrust  {manager}   revision {revision}: its issuers are rejected everywhere\n\
+             removed   {since}, earlier\nissued    {renewed}"
+        ),
+        None => format!("removed   {manager}   revision {revision}\nissued    {renewed}"),
+    }
+}
+
+/// Formats a planned removal, or a compromise for which older managers record no steps.
+fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_token: bool) -> String {
     let root = match (reply.could_open_root, compromised) {
         (_, false) if is_root_in_token => {
             "the root's key is in a PKCS#11 token: end this machine's access to it, and change the PIN"
@@ -160,17 +183,11 @@ fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_tok
         }
     };
     let withdrawn = if compromised { withdrawn_text(reply) } else { String::new() };
-    if let Some(removed_at) = reply.removed_at {
-        let since = format::at(removed_at);
-        return format!(
-            "distrust  {manager}   revision {revision}: its issuers are rejected everywhere\n\
-             removed   {since}, earlier\nissued    {renewed}\n{withdrawn}root      {root}"
-        );
-    }
-    format!(
-        "removed   {manager}   revision {revision}\nissued    {renewed}\n{withdrawn}root      {root}\n\
-         backups   its backups are now useless: make one on another manager"
-    )
+    let backups = match reply.removed_at {
+        Some(_) => "",
+        None => "\nbackups   its backups are now useless: make one on another manager",
+    };
+    format!("{}\n{withdrawn}root      {root}{backups}", removal_text(reply))
 }
 
 /// Formats the tokens and clients that the manager may have created for itself, and what an operator must check.

@@ -170,7 +170,11 @@ async fn block(
     {
         match managers.revoke(identity, reason).await {
             Err(why) if is_revoked(&why) => {}
-            second => reply.effects.extend(second?.effects),
+            second => reply.effects.extend(
+                second
+                    .map_err(|why| why.after("the node is revoked, and not blocked", "repeat the command"))?
+                    .effects,
+            ),
         }
     }
     Ok((reply, reason.to_string()))

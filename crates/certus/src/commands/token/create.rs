@@ -75,7 +75,7 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         uses,
         replace: create.replace,
     };
-    context.terminal.report(&report, || token.as_str().to_owned());
+    context.terminal.try_report(&report, token.as_str()).map_err(|why| not_shown(why, &report.id))?;
     if let Some(id) = create.id.as_ref().filter(|_| !create.replace) {
         let holder = managers.node(&format!("{role}/{id}")).await;
         if holder.is_ok_and(|holder| holder.revoked_at.is_none()) {
@@ -107,4 +107,12 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         context.terminal.info(&format!("token {id} admits {whom}; it expires {until} ({expires})"));
     }
     Ok(Exit::Done)
+}
+
+/// Returns the error for a token whose secret could not be printed.
+pub(super) fn not_shown(why: Diagnostic, id: &str) -> Diagnostic {
+    why.after(
+        "the token is created, and its secret is lost",
+        format!("certus token revoke {id}, and create another"),
+    )
 }

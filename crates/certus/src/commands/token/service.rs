@@ -53,9 +53,10 @@ struct ClientData {
 pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagnostic> {
     let request = request(&create);
     let managers = context.managers().await?;
+    // First, so that no error follows the secret, which is shown once.
+    let bundle = managers.bundle().await?;
     let (id, reply) = create_token(&managers, &create, &request).await?;
     let id = id.to_string();
-    let bundle = managers.bundle().await?;
     let origin = reply.directory.strip_suffix(DIRECTORY_PATH);
     let path = if request.secret_url { &reply.secret_path } else { DIRECTORY_PATH };
     let directory = format!("{}{path}", origin.unwrap_or(UNKNOWN_ORIGIN));
@@ -85,9 +86,9 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         clients: instructions(&settings).map(|(client, text)| ClientData { client, text }).collect(),
     };
     let roots = format!("cluster bundle --output {}", in_shell(&settings.roots_file));
-    context
-        .terminal
-        .report_document(&report, || report_text(&report, &settings, &context.next_command(&roots)));
+    let shown =
+        context.terminal.try_report(&report, &report_text(&report, &settings, &context.next_command(&roots)));
+    shown.map_err(|why| super::create::not_shown(why, &report.id))?;
     print_notes(context, &report, format::at(reply.expires_at));
     Ok(Exit::Done)
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::fixture::Issuer;
+use super::fixture::{Issuer, worker};
 use crate::support::approvals::login_url;
 use crate::support::harness::{World, until};
 
@@ -63,4 +63,22 @@ fn each_source_gives_a_token_and_later_commands_renew_with_it() {
             said.stderr
         );
     }
+}
+
+#[test]
+fn an_expired_worker_waits_for_its_token_also_at_its_start() {
+    let Some(world) = World::with_clock() else { return };
+    let issuer = Issuer::start();
+    let _manager = world.manager();
+    issuer.rule(&world, "machines", &["--lifetime", "2m"]);
+    world.write_secret("vm.jwt", &issuer.token(&json!({})));
+    let first = worker(&world, "vm");
+    first.ready(&world.path("vm"));
+    assert_eq!(first.end(), 0);
+    std::fs::remove_file(world.path("vm.jwt")).unwrap();
+    world.advance_clock("3m");
+    let second = worker(&world, "vm");
+    second.wait_for_log("certificate expired");
+    world.write_secret("vm.jwt", &issuer.token(&json!({})));
+    second.ready(&world.path("vm"));
 }

@@ -13,12 +13,13 @@ use test_requirements::skipped;
 
 use crate::support::harness::{Said, World, port, until};
 
-const CHECKS: [&str; 15] = [
+const CHECKS: [&str; 16] = [
     "clock",
     "daemons",
     "permissions",
     "reachability",
     "identity",
+    "issuing",
     "renewals",
     "operators",
     "copies",

@@ -134,7 +134,7 @@ fn programs_with_an_old_or_the_new_root_accept_a_node_throughout() {
     let said = world.run(&["cluster", "root", "rotate", "--compromised", "--yes", "--json"]).ok().json();
     assert_eq!((&said["step"], &said["enforcement"]["enforced"]), (&"compromised".into(), &1.into()));
     let next = said["next"].to_string();
-    assert!(next.contains("every program outside the cluster: certus cluster bundle"), "{next}");
+    assert!(next.contains("an intruder can deceive them: certus cluster bundle"), "{next}");
     save_roots(&world, "last-bundle.pem", &["third.pem"], "last.pem");
     accept(&["last.pem"]);
     if has_program(OPENSSL.program) {

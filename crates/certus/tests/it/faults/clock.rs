@@ -83,7 +83,11 @@ fn a_manager_with_an_impossible_clock_reports_both_times() {
     clocks.run(40 * DAY, &["token", "create", "--role", "worker"]).ok();
     assert_eq!(manager.end(), 0);
     let said = clocks.run(0, &start).failed(1, "CT-4140");
-    assert!(said.stderr.contains("behind") && said.stderr.contains("cluster restore"), "{}", said.stderr);
+    assert!(
+        said.stderr.contains("behind") && said.stderr.contains("cluster clock --accept"),
+        "{}",
+        said.stderr
+    );
 }
 
 #[test]

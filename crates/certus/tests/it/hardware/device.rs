@@ -7,7 +7,7 @@ use test_requirements::{has_program, invariant};
 use super::managers::{init, issues_to_all, join, status};
 use super::{SOFTHSM, uri, with_tokens};
 use crate::support::anonymous_client::{self, Stranger, join_request};
-use crate::support::harness::{Daemon, World, preloaded, until};
+use crate::support::harness::{Daemon, World, ask, preloaded, until};
 use crate::support::process::number;
 
 /// The places of `C_Login` and `C_SignInit` are those in `CK_FUNCTION_LIST`, after its version.
@@ -87,12 +87,15 @@ fn a_wrong_pin_is_tried_once() {
     world.write_secret("pin", "a-wrong-pin");
     for _ in 0..10 {
         manager.end();
-        manager = world.start("m1", "manager start");
+        manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);
+        manager.wait_for_log("manager serves");
         wait_for_fault(&world, &manager, Some("PIN"));
     }
+    assert!(ask(&world.path("m1"), "/ready").contains("CT-1217"));
     assert_eq!(std::fs::read_to_string(world.path("refused")).unwrap(), "x");
     world.write_secret("pin", super::PIN);
     wait_for_fault(&world, &manager, None);
+    manager.ready(&world.path("m1"));
     issues_to_all(&world, "web");
     invariant!(!world.everything_said().contains("a-wrong-pin"));
 }

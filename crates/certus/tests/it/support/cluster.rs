@@ -72,7 +72,7 @@ impl Group {
         group.world.shift_clock(0).then(|| group.start_first(options).grow_to(3))
     }
 
-    fn grow_to(mut self, count: usize) -> Group {
+    pub(crate) fn grow_to(mut self, count: usize) -> Group {
         for number in 2..=count {
             self.join(&format!("m{number}"));
         }
@@ -91,7 +91,7 @@ impl Group {
         group.start_first(options)
     }
 
-    fn start_first(mut self, options: &[&str]) -> Group {
+    pub(crate) fn start_first(mut self, options: &[&str]) -> Group {
         self.found(&format!("127.0.0.1:{}", port()), options);
         self.start("m1");
         self

@@ -60,6 +60,10 @@ macro_rules! kinds {
 }
 
 impl Kind {
+    /// The kinds that a manager finds by trying.
+    pub const TRIALS: [Kind; 4] =
+        [Kind::ClockWrong, Kind::CannotIssue, Kind::RootUnusable, Kind::ListInvalid];
+
     /// The kinds by which a withdrawal or a renewal is not fully in force.
     pub const GAPS: [Kind; 4] =
         [Kind::ConnectionKept, Kind::TrustUnsaved, Kind::CertificateUnsaved, Kind::ReviewFails];
@@ -67,6 +71,10 @@ impl Kind {
 
 kinds! {
     NoQuorum, "no_quorum", Critical, 10, "no quorum";
+    ClockWrong, "clock_wrong", Critical, 10, "clock of a manager wrong";
+    CannotIssue, "cannot_issue", Critical, 10, "manager cannot issue";
+    RootUnusable, "root_unusable", Critical, 10, "manager cannot use the root";
+    ListInvalid, "list_invalid", Critical, 20, "revocation list invalid";
     OlderData, "older_data", Critical, 0, "older data of a manager";
     LaterGeneration, "later_generation", Critical, 0, "node ignores revocations";
     Copied, "identity_copied", Critical, 0, "identity in use twice";
@@ -78,6 +86,7 @@ kinds! {
     Refused, "node_refused", Critical, 10, "node refused";
     Overdue, "renewal_overdue", Critical, 5, "renewal overdue";
     TokenFails, "hardware_fails", Critical, 10, "PKCS#11 token fails";
+    StepsLeft, "steps_left", Warning, 0, "incident not over";
     ManagerAway, "manager_away", Warning, 20, "manager away";
     ConnectionKept, "connection_kept", Warning, 10, "revoked peer still connected";
     NotListed, "revocation_not_listed", Warning, 0, "revocation in no list";
@@ -102,6 +111,7 @@ kinds! {
     RotationWaits, "rotation_waits", Warning, 60, "root rotation waits";
     Away, "worker_away", Warning, 300, "worker away";
     Approvals, "approval_waits", Notice, 0, "approval waits";
+    PlannedSteps, "planned_steps_left", Notice, 0, "root rotation not over";
     Behind, "node_behind", Notice, 60, "node behind";
     ListsAwaited, "lists_awaited", Notice, 120, "new CA waits for programs";
     FormerSubjects, "former_subjects", Notice, 0, "former subjects still valid";

@@ -120,7 +120,10 @@ async fn who_cannot_start_is_told_what_to_do() {
     soon("the end", start(told.clone()).await.shutdown()).await;
     let machine = authority.clock();
     let behind = Arc::new(move || certus_pki::UnixTime::from_secs(machine().secs() - 86_400));
-    let early = explain(NodeOptions { clock: behind, ..again(&told) }).await.0;
+    // It runs, because the clock may be corrected, or a manager may replace a certificate from the future.
+    let node = start(NodeOptions { clock: behind, ..again(&told) }).await;
+    let early = node.reasons().remove(0);
+    soon("the end", node.shutdown()).await;
     assert_eq!(early.code, error_code::OWN_CERTIFICATE);
     assert!(early.hint.unwrap().contains("compare `date -u`"));
     authority.pass(Lifetime::from_days(91));

@@ -30,6 +30,10 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             ("operators_held", except.iter().map(|one| ("except", one.to_string())).collect())
         }
         LifeCycleEvent::AdminConfirmed { node } => ("admin_confirmed", vec![("node", node.to_string())]),
+        LifeCycleEvent::TimeSetBack { from } => ("time_set_back", vec![("from", from.to_string())]),
+        LifeCycleEvent::StepEnded { name, is_skipped } => {
+            (if *is_skipped { "step_skipped" } else { "step_done" }, vec![("step", name.clone())])
+        }
         LifeCycleEvent::DrillBegun => ("drill_begun", Vec::new()),
         LifeCycleEvent::IssuerEnded { issuer, distrusted } => (
             if *distrusted { "issuer_distrusted" } else { "issuer_retired" },

@@ -84,12 +84,22 @@ impl Cluster {
                 join_all(batch.iter().map(|command| self.propose(command)))
                     .await
                     .into_iter()
-                    .try_for_each(|done| done.map(drop))?;
+                    .try_for_each(|done| done.map(drop))
+                    .map_err(|status| {
+                        crate::api::after(&status, "some of the list's revocations may be on record")
+                    })?;
             }
             info!(ca = %list.long.issuer, revoked = commands.len(), %by, "the list of an adopted CA was replaced");
             reply.revoked += commands.len() as u64;
             reply.cas.push(list.long.issuer.to_string());
-            known.store.put_list(list);
+            known.store.store_list(list).map_err(|error| {
+                let why = certus_pki::Diagnostic::new(error_code::FILE, "this manager cannot store the list")
+                    .fact("because", error);
+                refuse(&why.after(
+                    "the list's revocations are on record",
+                    "free or repair its disk, and repeat the command",
+                ))
+            })?;
         }
         Ok(reply)
     }

@@ -49,7 +49,7 @@ impl Cluster {
             }
             Kind::RotateRoot(rotate) => {
                 let effects = context.root_rotation.preview(rotate, by.node).await;
-                let effects = to_wire(&effects.map_err(|error| refuse(&error))?);
+                let effects = effects.map_err(|error| refuse(&error))?;
                 return Ok(v1::PreviewReply { effects, connections: None });
             }
             Kind::Revoke(revoke) => self.revocations(revoke, by.node).await?,
@@ -118,8 +118,10 @@ impl Cluster {
         // A command that the rules refuse is proposed all the same, for the audit record.
         let effects = self.context.state.preview(&commands).await.unwrap_or_default();
         let mut revision = 0;
-        for command in &commands {
-            revision = match self.propose(command).await? {
+        for (done, command) in commands.iter().enumerate() {
+            let partly =
+                |status| if done == 0 { status } else { crate::api::after(&status, "a part of it is done") };
+            revision = match self.propose(command).await.map_err(partly)? {
                 Reply::Done { revision }
                 | Reply::AdoptedCertRevoked { revision, .. }
                 | Reply::Service(ServiceReply::RulesChanged { revision }) => revision,

@@ -2,13 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_ca::{Holder, IssuerState, IssuerView, Standings};
+use certus_ca::{Circumstances, Holder, IssuerState, IssuerView, LifeCycleCommand, Standings};
+use certus_pki::{Diagnostic, Feature, SpiffeId, error_code};
 use certus_wire::v1;
 use tonic::Status;
 
 use super::Cluster;
 use crate::api::refuse;
 use crate::api::services::cert_to_wire;
+use crate::effects::checklist_to_wire;
 use crate::state::view::Connected;
 
 /// The maximum number of names of one kind in a status.
@@ -19,7 +21,8 @@ impl Cluster {
         &self,
         waiting: &[v1::Waiting],
         connected: &Connected,
-    ) -> Result<v1::Outstanding, Status> {
+        circumstances: Circumstances,
+    ) -> Result<(v1::Outstanding, v1::Checklist), Status> {
         let usage = self.context.view.usage_of(connected).map_err(|error| refuse(&error))?;
         let gate = &self.context.issuance.gate;
         let catalogue = self.context.revocation_lists.last_catalogue();
@@ -37,12 +40,14 @@ impl Cluster {
                 .iter()
                 .take(NAMES_MAX)
                 .map(|cert| cert_to_wire(&standings, cert.clone(), true));
-            Ok((by_hand.collect::<Result<_, _>>()?, found, certus_ca::all_issuers(view, now)?))
+            let steps = certus_ca::checklist(view, &found, circumstances, now)?;
+            Ok((by_hand.collect::<Result<_, _>>()?, found, steps, certus_ca::all_issuers(view, now)?))
         });
-        let (first_due_by_hand, found, issuers) = read.map_err(|error| refuse(&error))?;
+        let (first_due_by_hand, found, steps, issuers) = read.map_err(|error| refuse(&error))?;
         let bare = state.scan(|view| certus_ca::bare_id_certs(view, now)).map_err(|error| refuse(&error))?;
         let bare_ids: BTreeSet<_> = bare.iter().map(|(node, _)| &node.id).collect();
-        Ok(v1::Outstanding {
+        let is_recorded = state.uses(Feature::Checklist).map_err(|error| refuse(&error))?;
+        let outstanding = v1::Outstanding {
             bare_ids: Some(names(&Vec::from_iter(bare_ids), ToString::to_string)),
             bare_ids_until: bare.last().map(|(_, not_after)| not_after.secs()),
             approvals: Some(names(&waiting, |one| format!("{}/{}", one.role, one.id))),
@@ -57,8 +62,46 @@ impl Cluster {
             first_due_by_hand,
             suspended_admission_rules: Some(names(&found.suspended_admission_rules, ToString::to_string)),
             suspended_rules: Some(names(&found.suspended_rules, ToString::to_string)),
-        })
+        };
+        Ok((outstanding, checklist_to_wire(steps, is_recorded)))
     }
+
+    /// Ends a step of the checklist, and returns the remaining ones.
+    pub(super) async fn end_named_step(
+        &self,
+        v1::EndStepRequest { name, skip }: v1::EndStepRequest,
+        by: SpiffeId,
+    ) -> Result<v1::Checklist, Status> {
+        let command = LifeCycleCommand::EndStep { name: name.clone(), skip, by }.into();
+        let mut checklist = self.current_status().await?.checklist.unwrap_or_default();
+        let state = &self.context.state;
+        let is_refused =
+            state.read(|view| Ok(certus_ca::decide(view, state.now(), &command)?.reply.is_err()));
+        let step = checklist.steps.iter().find(|step| step.name == name);
+        if step.is_none() || is_refused.map_err(|error| refuse(&error))? {
+            return Err(refuse(&cannot_end(&name, step, skip, &checklist)));
+        }
+        self.propose(&command).await?;
+        checklist.steps.retain(|step| step.name != name);
+        // Other steps may have depended on this one.
+        Ok(self.current_status().await.ok().and_then(|status| status.checklist).unwrap_or(checklist))
+    }
+}
+
+fn cannot_end(name: &str, step: Option<&v1::Step>, skip: bool, all: &v1::Checklist) -> Diagnostic {
+    let name = certus_pki::escape::shorten(name, 80);
+    let Some(step) = step else {
+        let open = Vec::from_iter(all.steps.iter().map(|step| &step.name[..]));
+        return Diagnostic::new(error_code::ACTION_DUE, format!("no step `{name}` is left to do"))
+            .fact("left", if open.is_empty() { "none".to_owned() } else { open.join(", ") })
+            .hint("certus cluster status");
+    };
+    let skipping = if skip || step.cause.is_empty() { "" } else { ". To leave it undone, add --skip" };
+    Diagnostic::new(
+        error_code::ACTION_DUE,
+        format!("the step `{name}` is not done, and ends by itself when it is"),
+    )
+    .hint(format!("{}{skipping}", step.commands.join(", then ")))
 }
 
 pub(super) fn names<T>(all: &[T], name: impl Fn(&T) -> String) -> v1::Names {

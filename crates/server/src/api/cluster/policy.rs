@@ -6,7 +6,7 @@ use certus_wire::{parsed, v1};
 use tonic::Status;
 
 use super::Cluster;
-use crate::api::refuse;
+use crate::api::{after, refuse};
 use crate::state::features::use_feature;
 
 impl Cluster {
@@ -25,14 +25,18 @@ impl Cluster {
         let state = &self.context.state;
         let known = state.read(|view| certus_ca::policy(view)).map_err(|error| refuse(&error))?;
         // Enable the feature only if the policy changes: that fails while a manager is unreachable or older.
+        if url.is_some() {
+            use_feature(&self.context.managers, Feature::PublicUrl).await.map_err(|error| refuse(&error))?;
+        }
         if url.is_none() || policy != known {
             self.use_policy().await?;
             self.propose(&Command::SetPolicy { policy, by: by.clone() }).await?;
         }
         if let Some(url) = url {
-            let used = use_feature(&self.context.managers, Feature::PublicUrl).await;
-            used.map_err(|error| refuse(&error))?;
-            self.propose(&Command::SetPublicUrl { url, by }).await?;
+            let set = self.propose(&Command::SetPublicUrl { url, by }).await;
+            set.map_err(
+                |status| if policy == known { status } else { after(&status, "the policy is changed") },
+            )?;
             // The operator's next command may renew all nodes.
             self.context.issuers.wait_until_current().await;
         }

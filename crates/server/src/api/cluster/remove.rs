@@ -9,7 +9,7 @@ use tonic::Status;
 
 use super::Cluster;
 use crate::api::{refuse, reports, restored};
-use crate::managers::remove::revoke_compromised::{CompromiseCleanup, Reporter};
+use crate::managers::remove::revoke_compromised::{CompromiseCleanup, Reporter, incomplete};
 use crate::state::replicated_state::StateError;
 
 impl Cluster {
@@ -37,8 +37,8 @@ impl Cluster {
                 .map(|removed| (removed, CompromiseCleanup::default())),
         };
         let (mut removed, cleanup) = removed.map_err(|error| refuse(&error))?;
-        if let Some(command) = unknown.map_err(|error| refuse(&error))? {
-            context.state.propose(&command).await.map_err(|error| refuse(&error))?;
+        if let Some(command) = unknown.map_err(|error| refuse(&incomplete(&node, &error)))? {
+            context.state.propose(&command).await.map_err(|error| refuse(&incomplete(&node, &error)))?;
             removed.revision = removed.revision.max(*context.state.replica.revision().borrow());
         }
         if node == context.identity {

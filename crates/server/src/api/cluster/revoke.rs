@@ -39,8 +39,13 @@ impl Cluster {
         for batch in commands.chunks(if whole_node { 1 } else { certus_ca::limits::STEPS_AT_ONCE }) {
             replies.extend(join_all(batch.iter().map(|command| self.propose(command))).await);
         }
+        let done = replies.iter().filter(|reply| reply.is_ok()).count();
+        let partly = |status| match done {
+            0 => status,
+            _ => crate::api::after(&status, &format!("{done} of {} revocations are made", commands.len())),
+        };
         for reply in replies {
-            let own = match reply? {
+            let own = match reply.map_err(partly)? {
                 Reply::Revoked { node: of, certs: revoked, revision } => {
                     node = Some(of);
                     certs = revoked;

@@ -80,7 +80,12 @@ impl Cluster {
             self.propose(&set.into()).await?;
         }
         if let Some(has_role) = request.role_in_subject {
-            self.propose(&LifeCycleCommand::SetNodeSubject { has_role, by: by.clone() }.into()).await?;
+            let set =
+                self.propose(&LifeCycleCommand::SetNodeSubject { has_role, by: by.clone() }.into()).await;
+            set.map_err(|status| match *request == only_subject {
+                true => status,
+                false => crate::api::after(&status, "the other settings are changed"),
+            })?;
         }
         info!(asked = ?request, %by, "the settings were changed");
         let after = self.wait_for_issuers(&before, &issuers, is_new_type).await?;

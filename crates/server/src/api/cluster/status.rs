@@ -1,6 +1,7 @@
 //! The status of the cluster, from the tables and from all managers that answer.
 
-use certus_ca::{IssuerPurpose, RootRecord, RootRotation};
+use certus_ca::{Circumstances, IssuerPurpose, RootRecord, RootRotation};
+use certus_client::view::restore::waits;
 use certus_pki::{Certificate, UnixTime};
 use certus_wire::{epoch_to_wire, v1};
 use tonic::Status;
@@ -47,15 +48,23 @@ impl Cluster {
         let issuers = issuers.map(|issuer| authority(&issuer.der));
         let (seen, poll, restored, waiting) = tokio::join!(
             context.view.seen_everywhere(),
-            context.managers.poll(),
+            context.managers.poll_with(v1::RollCallRequest { try_health: true, ..Default::default() }),
             restored::everywhere(context),
             crate::approvals::waiting(context)
         );
-        let outstanding =
-            self.outstanding(&waiting.map_err(|error| refuse(&error))?, &seen.connected).await?;
         let is_held = context.root_rotation.is_held().map_err(|error| refuse(&error))?;
         let restored = restored.map_err(|error| refuse(&error))?;
         let poll = poll.map_err(|error| refuse(&error))?;
+        let root_state = forecast.map(|forecast| root_state(&forecast, now, context, &poll));
+        let restore = restored::state(context, |node| seen.connected.contains_key(node))
+            .map_err(|error| refuse(&error))?;
+        let kept = restored::count_kept(&restored.reports);
+        let circumstances = Circumstances {
+            is_root_in_token: root_state.as_ref().is_some_and(|root| !root.key_uri.is_empty()),
+            has_reports: kept > 0 || !restored.certs.is_empty() || restore.as_ref().and_then(waits).is_some(),
+        };
+        let waiting = waiting.map_err(|error| refuse(&error))?;
+        let (outstanding, checklist) = self.outstanding(&waiting, &seen.connected, circumstances).await?;
         let followers = context.state.scan(|view| Followers::read(view, &seen.connected));
         let followers = followers.map_err(|error| refuse(&error))?;
         let own = v1::ManagerState {
@@ -64,6 +73,7 @@ impl Cluster {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             heard: None,
             review_fault: context.admission.review_fault(),
+            health: Some(crate::life_cycle::trials::run(context).to_wire()),
         };
         let leader = managers.iter().find(|manager| manager.leader).map(|manager| manager.node.clone());
         let undecided = context.managers.undecided(&poll);
@@ -91,8 +101,8 @@ impl Cluster {
             leaf_lifetime_secs: cluster.settings.leaf_lifetime.secs(),
             roots: roots.collect(),
             issuers: issuers.collect(),
-            restore: restored::state(context, |node| seen.connected.contains_key(node))
-                .map_err(|error| refuse(&error))?,
+            restore,
+            checklist: Some(checklist),
             gaps: enforcement::gaps(context, &seen.connected)?,
             connected: seen
                 .connected
@@ -105,7 +115,7 @@ impl Cluster {
             nodes: active.saturating_sub(ended),
             overdue: overdue.collect(),
             managers: managers.into_iter().map(|manager| manager.node).collect(),
-            root_state: forecast.map(|forecast| root_state(&forecast, now, context, &poll)),
+            root_state,
             unrecorded: restored
                 .certs
                 .into_iter()
@@ -119,7 +129,7 @@ impl Cluster {
             refused: seen.refused.into_values().take(NAMED_MAX).collect(),
             offline,
             last_backup_at: cluster.life_cycle.as_ref().map(|_| last_backup.map_or(0, UnixTime::secs)),
-            kept: restored::count_kept(&restored.reports),
+            kept,
             rotation: rotation.map(|rotation| followers.added_to(v1::RootRotation { is_held, ..rotation })),
             adopted: adopted.map(|adopted| authority(&adopted.root_der)),
             outstanding: Some(outstanding),

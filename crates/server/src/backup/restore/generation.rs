@@ -22,6 +22,7 @@ use crate::keys::sealing::SealingKey;
 use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::active_root;
 use crate::keys::{IssuingKey, KeysError, ManagerDir};
+use crate::state::features::use_feature_alone;
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The result of beginning the new generation.
@@ -42,6 +43,7 @@ pub(super) struct NewGeneration {
     pub(super) operator: Option<NodeRecord>,
     pub(super) has_other_programs: bool,
     pub(super) at: UnixTime,
+    pub(super) checklist: certus_wire::v1::Checklist,
 }
 
 pub(super) async fn begin(
@@ -55,8 +57,8 @@ pub(super) async fn begin(
     // Read the other managers first: `BeginGeneration` removes them.
     let other_managers = other_managers(state, by)?;
     let had_journal = state.uses(Feature::Journal).map_err(state_error)?;
-    for feature in [Feature::LifeCycle, Feature::Withdrawals, Feature::Journal] {
-        enable(state, feature, by).await?;
+    for feature in [Feature::LifeCycle, Feature::Withdrawals, Feature::Journal, Feature::Checklist] {
+        use_feature_alone(state, feature, by).await.map_err(BackupError::StateError)?;
     }
     let restore =
         BeginGeneration { backup_made_at: Some(made_at), generation: options.generation, by: by.clone() };
@@ -96,9 +98,12 @@ pub(super) async fn begin(
     let read = state.scan(|view| Ok((journal::waiting(view, at)?, certus_ca::live_service_certs(view, at)?)));
     let (waiting, services) = read.map_err(state_error)?;
     let operator = options.operator.as_ref().map(|own| state.read(|view| certus_ca::node(view, own)));
+    let is_root_in_token = options.root_key.as_ref().is_some_and(|key| key.in_token().is_some());
+    let circumstances = certus_ca::Circumstances { is_root_in_token, has_reports: false };
     Ok(NewGeneration {
         operator: operator.transpose().map_err(state_error)?.flatten(),
         waiting,
+        checklist: state.checklist(circumstances).map_err(state_error)?,
         has_moved: false,
         had_journal,
         has_other_programs: services.iter().any(|cert| !matches!(cert.holder, ServiceHolder::Manager(_))),
@@ -149,7 +154,7 @@ async fn bring_root_online(
         return Ok(false);
     }
     if key.location().is_some() {
-        enable(state, Feature::HardwareKeys, by).await?;
+        use_feature_alone(state, Feature::HardwareKeys, by).await.map_err(BackupError::StateError)?;
     }
     let seal = || {
         let data_key = SealingKey::generate().map_err(KeysError::Seal)?;
@@ -179,28 +184,13 @@ async fn abandon_lost_issuers(
         {
             return Err(without_token(why));
         }
-        enable(state, Feature::HardwareKeys, by).await?;
+        use_feature_alone(state, Feature::HardwareKeys, by).await.map_err(BackupError::StateError)?;
         let abandon =
             LifeCycleCommand::AbandonIssuer { issuer: issuer.key_hash, signs_lists: false, by: by.clone() };
         state.propose(&abandon.into()).await.map_err(BackupError::StateError)?;
         dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash).map_err(BackupError::Keys)?;
     }
     Ok(())
-}
-
-/// Enables a feature without a poll: no other manager remains.
-async fn enable(state: &ReplicatedState, feature: Feature, by: &SpiffeId) -> Result<(), BackupError> {
-    let enable = async {
-        if !state.uses(feature)? {
-            let members =
-                state.read(|view| certus_ca::managers(view))?.iter().map(|one| one.member).collect();
-            state
-                .propose(&Command::UseFeature { feature: feature.name().to_owned(), members, by: by.clone() })
-                .await?;
-        }
-        Ok(())
-    };
-    enable.await.map_err(BackupError::StateError)
 }
 
 fn without_token(why: Diagnostic) -> BackupError {

@@ -113,6 +113,7 @@ impl ServiceIssuance {
                     self.keeper.record(&next.issuer).await.map_err(MaintenanceError::State)?;
                 }
                 Step::HandOver { current, next } => {
+                    self.keeper.confirm_clock().await?;
                     if self.keeper.holds_back(&self.nodes.gate, &current, &next.issuer, state.now()).await? {
                         return Ok(false);
                     }
@@ -144,9 +145,18 @@ impl ServiceIssuance {
             return Ok(Some(Step::First));
         };
         let certificate = issuer.certificate();
-        // While the root is offline or held back, the issuer signs for as long as it outlives a leaf.
-        if root.defers_issuers() && certificate.not_after > now.plus(cluster.settings.leaf_lifetime) {
-            return Ok(None);
+        // While the root is offline or held back, the issuer signs for as long as it outlives a leaf. Then one that was
+        // recorded ahead takes over.
+        if root.defers_issuers() {
+            let needed_until = now.plus(cluster.settings.leaf_lifetime);
+            let can_sign = |ca: &Certificate| ca.not_before <= now && needed_until < ca.not_after;
+            if can_sign(certificate) {
+                return Ok(None);
+            }
+            let mut later = self.recorded_since(cluster, added_at, now)?.into_iter();
+            if let Some(next) = later.find(|next| can_sign(next.issuer.certificate())) {
+                return Ok(Some(Step::HandOver { current, next: Box::new(next) }));
+            }
         }
         let suits = |issuing: &IssuingKey, certificate: &Certificate, at| {
             !is_due(certificate, cluster, root, at)
@@ -222,6 +232,7 @@ impl ServiceIssuance {
         root: &SigningRoot,
         current: Option<&IssuingKey>,
     ) -> Result<IssuingKey, MaintenanceError> {
+        self.keeper.confirm_clock().await?;
         let now = self.managers.state.now();
         // No service depends on the cluster's first issuer yet, so that one can wait for the company.
         if root.is_awaited && self.keeper.recorded(now).map_err(MaintenanceError::State)?.is_empty() {
@@ -286,5 +297,5 @@ fn needs_critical_constraint(cluster: &ClusterState) -> bool {
 /// Returns true if `issuer` is due for a new key at `at`. One that already expires with the root cannot be extended.
 fn is_due(issuer: &Certificate, cluster: &ClusterState, root: &SigningRoot, at: UnixTime) -> bool {
     let half = i64::from(cluster.settings.issuer_lifetime.secs()) * i64::from(LIFETIMES) / 2;
-    issuer.not_after.secs_since(at) < half && issuer.not_after < root.not_after
+    at < issuer.not_before || (issuer.not_after.secs_since(at) < half && issuer.not_after < root.not_after)
 }

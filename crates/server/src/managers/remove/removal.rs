@@ -300,7 +300,7 @@ impl Removal {
             let answers = |id| poll.present.iter().any(|present| present.member == id);
             self.managers.state.replica.require_remaining_majority(member, answers)
         };
-        match check(&self.managers.poll_until(|poll| check(poll).is_ok()).await?) {
+        match check(&self.managers.poll_until(Default::default(), |poll| check(poll).is_ok()).await?) {
             Err(MembershipError::TooFewLeft { id, voters, silent }) => {
                 Err(self.too_few_left(id, voters, &silent))
             }

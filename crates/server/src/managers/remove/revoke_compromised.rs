@@ -238,7 +238,7 @@ fn all_rows<T>(list: impl Fn(Option<&Cursor>) -> Result<Page<T>, StoreError>) ->
 
 /// Returns the error for a manager that was removed while not everything that it may have created was
 /// revoked.
-fn incomplete(node: &SpiffeId, error: &StateError) -> StateError {
+pub(crate) fn incomplete(node: &SpiffeId, error: &StateError) -> StateError {
     let why = error.explain();
     let message = format!("{} is removed, but not all that it may have created is revoked", node.id);
     let why = Diagnostic::new(why.code, message).fact("because", &why.message).hint(format!(

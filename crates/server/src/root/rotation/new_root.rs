@@ -25,6 +25,7 @@ impl RootRotator {
     ) -> Result<NewRoot, Diagnostic> {
         let roots =
             self.managers.state.read(|view| certus_ca::roots(view)).map_err(|error| error.explain())?;
+        self.managers.state.check_clock().map_err(|error| error.explain())?;
         let validity = Validity::starting(self.managers.state.now(), ROOT_LIFETIME);
         let plan = CaPlan::root(cluster, validity);
         let plan = CaPlan { common_name: format!("{} {}", plan.common_name, roots.len() + 1), ..plan };

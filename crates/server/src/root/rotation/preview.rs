@@ -18,7 +18,7 @@ impl RootRotator {
         &self,
         request: &v1::RotateRootRequest,
         by: &SpiffeId,
-    ) -> Result<Effects, Diagnostic> {
+    ) -> Result<Vec<v1::Effect>, Diagnostic> {
         let state = &self.managers.state;
         state.catch_up().await;
         let adoption = adoption_of(&self.managers, &[certus_pki::Feature::LifeCycle], None)
@@ -42,6 +42,12 @@ impl RootRotator {
         if request.step() == Step::Begin || (finishes && self.is_held().map_err(|error| error.explain())?) {
             effects.effects.extend(self.effect_on_programs().await.map_err(|error| error.explain())?);
         }
+        let mut effects = crate::effects::to_wire(&effects);
+        let ends_urls = match request.step() {
+            Step::Begin => state.read(|view| certus_ca::ends_urls(view, false, state.now())),
+            step => Ok(matches!(step, Step::Compromised | Step::Undo)),
+        };
+        effects.extend(ends_urls.map_err(|error| error.explain())?.then(|| ended_urls(request.step())));
         Ok(effects)
     }
 
@@ -89,5 +95,20 @@ impl RootRotator {
             root_der,
             by: by.clone(),
         })
+    }
+}
+
+fn ended_urls(step: Step) -> v1::Effect {
+    let root = match step {
+        Step::Begin => "the oldest former root",
+        Step::Undo => "the undone root",
+        _ => "any former root",
+    };
+    v1::Effect {
+        subject: "url".to_owned(),
+        outcome: "ended".to_owned(),
+        text: format!("URLs with the pin of {root}: no longer work for logins, CI jobs and new machines"),
+        remedy: Some("give those that keep such a URL the current one: certus cluster status".to_owned()),
+        ..v1::Effect::default()
     }
 }

@@ -160,6 +160,8 @@ fn effect(call: &str) -> Effect {
         | "Cluster/SetPolicy"
         | "Cluster/SetSettings"
         | "Cluster/SetWebhook"
+        | "Cluster/AcceptClocks"
+        | "Cluster/EndStep"
         | "Cluster/CompanyRoot"
         | "Cluster/SetRule"
         | "Cluster/SetGrant" => Effect::Rules,

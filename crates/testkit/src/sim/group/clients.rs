@@ -56,15 +56,27 @@ impl<W: Workload> Group<W> {
     /// Sends a client's command to this manager.
     pub(super) fn propose(&mut self, id: MemberId) {
         let Some(host) = self.hosts.get(&id) else { return };
-        let Some(replica) = host.replica.clone() else { return };
+        if host.replica.is_some() {
+            let command = self.clients.command(&mut self.rng, self.history.known(), host.now());
+            self.send(id, command);
+        }
+    }
+
+    pub(super) fn send(&mut self, id: MemberId, command: <W::Machine as certus_raft::Machine>::Command) {
+        let Ok(replica) = self.replica(id) else { return };
         self.next_id += 1;
-        let command = self.clients.command(&mut self.rng, self.history.known(), host.now());
         let command = (self.next_id, command);
+        let answers = self.answers.0.clone();
         self.commands.push(PendingCommand {
             id: self.next_id,
             floor: self.history.floor(),
             begin: Instant::now(),
-            task: tokio::spawn(async move { replica.propose(&command).await }),
+            task: tokio::spawn(async move {
+                let answer = replica.propose(&command).await;
+                answer.inspect(|_| {
+                    let _ = answers.send(id);
+                })
+            }),
         });
     }
 
@@ -75,6 +87,10 @@ impl<W: Workload> Group<W> {
         let (Ok(asked), Ok(reader)) = (self.replica(asked), self.replica(member)) else { return };
         let task = tokio::spawn(async move {
             let index = asked.read_index().await.ok()?;
+            // A follower learns the leader's time with the read index.
+            if let Some(time) = asked.confirmed_time().ok().filter(|_| !reader.leads()) {
+                reader.confirm_time(time);
+            }
             if !reader.wait_applied(index, READ).await {
                 return None;
             }
@@ -123,9 +139,13 @@ impl<W: Workload> Group<W> {
                     self.outcome.refused += u64::from(!receipt.accepted);
                     self.history.acknowledged(receipt, floor)?;
                 }
-                Ok(Err(error @ (ProposeError::NotLeading { .. } | ProposeError::ClockError { .. }))) => {
+                Ok(Err(
+                    error @ (ProposeError::NotLeading { .. }
+                    | ProposeError::ClockError { .. }
+                    | ProposeError::ClockJumped { .. }),
+                )) => {
                     self.outcome.not_proposed += 1;
-                    self.outcome.clock_off += u64::from(matches!(error, ProposeError::ClockError { .. }));
+                    self.outcome.clock_off += u64::from(!matches!(error, ProposeError::NotLeading { .. }));
                     self.history.not_proposed(id, error)?;
                 }
                 Ok(Err(_)) | Err(_) => {

@@ -28,11 +28,26 @@ impl<W: Workload> Group<W> {
             18 if self.rng.once_in(4) => self.cut_all_power(),
             19 => self.stop_removed().await?,
             20 | 21 => self.copy_disks(),
-            22 | 23 => self.roll_back().await?,
+            22 | 23 | 38 | 39 => self.roll_back().await?,
             24 | 25 => self.transfer_leadership(),
+            26 if self.rng.once_in(2) => self.all_clocks_jump(),
+            27..=30 if self.common_skew != 0 => self.correct_clocks(),
+            31 => self.kills_after_answer = true,
+            32..=37 => self.kills_after_answer = false,
             _ => {}
         }
         Ok(())
+    }
+
+    /// Cuts the power of a manager that has just answered a command, and starts it again.
+    pub(super) async fn kill_after_answer(&mut self, id: MemberId) -> Result<(), Broken> {
+        let is_catching_up = self.is_catching_up();
+        let Some(host) = self.hosts.get_mut(&id).filter(|host| !host.removed && !is_catching_up) else {
+            return Ok(());
+        };
+        host.crash(&self.bus, true);
+        self.outcome.kills_after_answer += 1;
+        self.start(id).await
     }
 
     /// Starts a leadership transfer, which the next faults may interrupt.
@@ -185,22 +200,36 @@ impl<W: Workload> Group<W> {
         self.bus.slow_down(id, 50 + self.rng.below(800));
     }
 
-    /// Only one clock is far off at a time: with two equal ones, the right time would be undecidable. For the
-    /// same reason every jump has another size: other managers may still use an earlier one.
+    /// Every jump has another size: other managers may still use an earlier one, and two equal ones can be a majority.
     fn clock_jumps(&mut self) {
         self.correct_clocks();
         let leader = self.leader().filter(|_| self.rng.once_in(2));
         let Some(id) = leader.or_else(|| self.any_running()) else { return };
-        let by = 200 + 300 * (self.outcome.clock_jumps % 16) + self.rng.below(100);
-        let by = by.cast_signed();
-        let back = self.rng.once_in(2);
+        let by = self.jump();
         if let Some(host) = self.hosts.get(&id) {
-            host.set_skew(host.skew() + if back { -by } else { by });
-            self.outcome.clock_jumps += 1;
+            host.set_skew(host.skew() + by);
         }
     }
 
+    /// A common time source is wrong.
+    fn all_clocks_jump(&mut self) {
+        self.correct_clocks();
+        self.common_skew = self.jump();
+        self.outcome.common_jumps += 1;
+        self.hosts.values().for_each(|host| host.set_skew(host.skew() + self.common_skew));
+    }
+
+    /// Returns the seconds of the next jump: from minutes to a year, forwards or back.
+    fn jump(&mut self) -> i64 {
+        const DAY: u64 = 86_400;
+        let size = [0, 7_200, 10 * DAY, 100 * DAY, 365 * DAY][self.rng.below(5) as usize];
+        let by = (size + 200 + 300 * (self.outcome.clock_jumps % 16) + self.rng.below(100)).cast_signed();
+        self.outcome.clock_jumps += 1;
+        if self.rng.once_in(2) { -by } else { by }
+    }
+
     fn correct_clocks(&mut self) {
+        self.common_skew = 0;
         let skews: Vec<i64> = (0..self.hosts.len()).map(|_| self.small_skew()).collect();
         for (host, skew) in self.hosts.values().zip(skews) {
             host.set_skew(skew);

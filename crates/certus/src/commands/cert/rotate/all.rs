@@ -83,10 +83,15 @@ pub(crate) async fn run(context: &Context, rotate: &Rotate) -> Result<Exit, Diag
         last_report: now,
         running: JoinSet::new(),
     };
-    rotation.role(Role::Worker, rotate.at_once.into()).await?;
-    rotation.role(Role::Manager, MANAGERS_AT_ONCE).await?;
-    rotation.clients().await?;
-    rotation.services().await?;
+    let all = async {
+        rotation.role(Role::Worker, rotate.at_once.into()).await?;
+        rotation.role(Role::Manager, MANAGERS_AT_ONCE).await?;
+        rotation.clients().await?;
+        rotation.services().await
+    };
+    all.await.map_err(|why| {
+        why.after("some holders may have renewed", "repeat the command: another renewal does no harm")
+    })?;
     Ok(rotation.end())
 }
 

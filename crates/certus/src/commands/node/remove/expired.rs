@@ -42,8 +42,14 @@ pub(crate) async fn run(context: &Context, remove: &RemoveNode, since: Lifetime)
     if !remove.yes && !found.is_empty() {
         confirm(context.terminal, found.len())?;
     }
-    for node in &found {
-        managers.revoke(&node.node, remove.reason).await?;
+    for (done, node) in found.iter().enumerate() {
+        managers.revoke(&node.node, remove.reason).await.map_err(|why| match done {
+            0 => why,
+            _ => why.after(
+                format!("{done} of {} nodes are removed", found.len()),
+                "repeat the command for the rest",
+            ),
+        })?;
     }
     let report = Report { nodes: found };
     context.terminal.report(&report, || {

@@ -6,7 +6,7 @@ use certus_client::files::NodeDir;
 use certus_node::NodeOptions;
 use certus_pki::jwt::PodToken;
 use certus_pki::token::Pin;
-use certus_pki::{Diagnostic, Explain, KeyType, NodeId, error_code};
+use certus_pki::{Diagnostic, Explain, KeyType, Lifetime, NodeId, error_code};
 use certus_sources::oidc::{OidcSource, TokenSource};
 
 use super::approval;
@@ -61,7 +61,8 @@ pub(super) fn hint_for_pod(why: Diagnostic) -> Diagnostic {
 }
 
 /// Joins, unless the worker has a valid certificate, and puts the id that it has into `options`. Waits for a manager
-/// that does not answer yet, for `--join-timeout` at most.
+/// that does not answer yet, for `--join-timeout` at most. A worker whose certificate has expired tries once, and
+/// goes on trying when it runs.
 ///
 /// # Errors
 /// There is no token, or the managers do not admit it.
@@ -72,15 +73,13 @@ pub(super) async fn join(
     pin: Option<Pin>,
     start: &Start,
 ) -> Result<(), Diagnostic> {
-    let limit = start.join_timeout;
     let enrolled = dir.enrolled(options.role).map_err(|error| error.explain())?;
     let Some(id) = options.id.clone().or_else(|| enrolled.first().cloned()) else { return Ok(()) };
     let files = dir.identity(options.role, &id);
     let stored = files.look().map_err(|error| error.explain())?;
     // Without a pin, a node with an expired certificate verifies the managers by its roots, once it runs.
-    if stored
-        .is_some_and(|stored| !stored.removed && (pin.is_none() || format::now() <= stored.leaf.not_after))
-    {
+    let not_after = stored.filter(|stored| !stored.removed).map(|stored| stored.leaf.not_after);
+    if not_after.is_some_and(|not_after| pin.is_none() || format::now() <= not_after) {
         if start.oidc.is_some() && matches!(dir.token_source(), Ok(None)) {
             tracing::warn!(
                 hint = "to join by a rule, start it with an empty data directory",
@@ -96,9 +95,17 @@ pub(super) async fn join(
     };
     // The key is stored before its id is known: a token admits one key, which may repeat it.
     let key = files.joining_key(KeyType::P256).map_err(|error| error.explain())?;
-    let (manager, joined) = Joining { managers: &managers, pin, role: options.role, key: &key, limit }
-        .with_source(source)
-        .await?;
+    let limit = if not_after.is_some() { Lifetime::from_secs(0) } else { start.join_timeout };
+    let joined =
+        Joining { managers: &managers, pin, role: options.role, key: &key, limit }.with_source(source).await;
+    let (manager, joined) = match joined {
+        // The managers or the issuer may be down, and the pin older than the roots that the worker has.
+        Err(why) if not_after.is_some() && why.code != error_code::REVOKED => {
+            tracing::warn!(code = %why.code, %why, "cannot join now; starting with the expired certificate, and trying again");
+            return Ok(());
+        }
+        joined => joined?,
+    };
     if start.oidc.is_some() {
         dir.keep_token_source(&source.source.to_string()).map_err(|error| error.explain())?;
     }

@@ -141,6 +141,8 @@ pub(super) fn nodes(book: &Book) {
     ask("certus node remove", &["node", "remove", "away", "--yes", "--wait"]);
     ask("certus node remove --expired", &["node", "remove", "--expired", "1d", "--yes"]);
     ask("certus cluster audit", &["cluster", "audit"]);
+    ask("certus cluster clock", &["cluster", "clock"]);
+    ask("certus cluster clock --accept", &["cluster", "clock", "--accept"]);
     ask("certus cert list", &["cert", "list", "--all"]);
     ask("certus node info", &["node", "info", "away"]);
     ask("certus cluster operators create", &["cluster", "operator", "--data-dir", "m1"]);
@@ -287,6 +289,8 @@ pub(super) fn adopted(book: &Book) {
         let confirmed: &[&str] = if command.contains("distrust") { &["--yes"] } else { &[] };
         book.holds(&format!("certus {command}"), &json(&world, &[&words[..], confirmed].concat()));
     }
+    world.line("cluster root rotate --compromised --yes").ok();
+    book.holds("certus cluster done", &world.line("cluster done urls --json").ok().json());
     let holds = |command: &str, options: &str| {
         book.holds(
             &format!("certus {command}"),

@@ -1,0 +1,260 @@
+//! Opens the tasks that an event leaves to operators, and closes each with the command that does it.
+
+use std::collections::BTreeSet;
+
+use certus_pki::{Feature, Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
+
+use super::{ChangeSet, withdraw};
+use crate::command::{Command, LifeCycleCommand, Reply, RotateRoot};
+use crate::plan::{Abort, require_grant};
+use crate::read::{self, HolderKind, ends_urls, open_tasks};
+use crate::record::{BlockTarget, Cause, Compromise, OpenTask, RootRotation, Task, Withdrawal};
+use crate::refusal::Refusal;
+use crate::store::Table;
+use crate::tables::META_TASK;
+
+/// Updates the tasks for a command that was carried out. Compromises do that themselves.
+pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Reply) -> Result<(), Abort> {
+    match command {
+        Command::RotateRoot(rotate) => root_replaced(change_set, rotate, reply),
+        Command::FinishRootRotation { signing, .. } => {
+            open(change_set, &Cause::Rotation(*signing), [Task::Backup])
+        }
+        Command::UndoRootRotation { signing, .. } => {
+            let cause = Cause::Rotation(*signing);
+            close(change_set, |open| open.cause == cause)?;
+            // Programs and URLs may have got the undone root.
+            open(change_set, &cause, [Task::RootFiles, Task::Urls])
+        }
+        Command::TakeRootOffline { .. } => close(change_set, |open| open.task == Task::TakeOffline),
+        Command::BringRootOnline { .. } => root_brought_online(change_set),
+        Command::RegisterManager(registration)
+        | Command::RegisterManagerWithFeatures { registration, .. } => {
+            manager_joined(change_set, &registration.node)
+        }
+        Command::LifeCycle(command) => match command {
+            LifeCycleCommand::BeginGeneration(begin) => {
+                generation_begun(change_set, begin.backup_made_at.is_some(), &begin.by)
+            }
+            LifeCycleCommand::BeginDrill { .. } => close(change_set, |_| true),
+            LifeCycleCommand::RecordBackup { .. } => backup_made(change_set),
+            LifeCycleCommand::SetTimeBack { .. } => {
+                open(change_set, &Cause::Clock, [Task::RepeatMistimed, Task::Backup])
+            }
+            _ => Ok(()),
+        },
+        _ => Ok(()),
+    }
+}
+
+/// Opens the tasks after the compromise of a manager.
+pub(super) fn manager_compromised(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    compromise: &Compromise,
+) -> Result<(), Abort> {
+    let view = change_set.view;
+    let mut tasks = after_theft_of_keys(change_set, true)?;
+    let address = read::manager(view, node)?.map(|manager| manager.address);
+    tasks.extend(address.map(|address| Task::Rejoin { id: node.id.clone(), address }));
+    tasks.extend(operators(change_set, compromise.operators.iter())?);
+    tasks.extend((compromise.tokens > 0).then_some(Task::Tokens));
+    tasks.extend(pods(change_set)?);
+    open(change_set, &Cause::Manager(node.id.clone()), tasks)
+}
+
+/// Opens the tasks after the compromise of an operator, who has given rights to `traced`. Their revocations are in `change_set`.
+pub(super) fn operator_compromised(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    traced: &BTreeSet<SpiffeId>,
+) -> Result<(), Abort> {
+    let mut tasks = vec![Task::Review, Task::Backup];
+    tasks.extend(
+        read::webhook(change_set.view)?.filter(|hook| traced.contains(&hook.by)).map(|_| Task::Webhook),
+    );
+    let revoked =
+        change_set.revoked_nodes.iter().filter(|other| other.role == Role::Client && *other != node);
+    tasks.extend(operators(change_set, revoked)?);
+    if read::uses(change_set.view, Feature::Checklist)? {
+        withdraw::backups(change_set)?;
+    }
+    open(change_set, &Cause::Operator(node.id.clone()), tasks)
+}
+
+/// Opens the tasks of a compromise again, if a node has returned it after the restore at `lost_at`.
+pub(super) fn withdrawal_returned(
+    change_set: &mut ChangeSet<'_>,
+    withdrawal: &Withdrawal,
+    lost_at: UnixTime,
+) -> Result<(), Abort> {
+    let cause = match withdrawal {
+        Withdrawal::Block { target: BlockTarget::Id(node), block: Some(block) }
+            if block.reason == Reason::KeyCompromise =>
+        {
+            match node.role {
+                Role::Manager => Cause::Manager(node.id.clone()),
+                Role::Client => {
+                    return open(change_set, &Cause::Operator(node.id.clone()), [Task::Review, Task::Backup]);
+                }
+                _ => return Ok(()),
+            }
+        }
+        // The entry for its manager's block is gone if the id has joined again.
+        Withdrawal::Issuer { .. } => Cause::Restore,
+        _ => return Ok(()),
+    };
+    let is_new = |rotation: RootRotation| rotation.began_at > lost_at && rotation.replaced.is_none();
+    let mut tasks =
+        after_theft_of_keys(change_set, !read::root_rotation(change_set.view)?.is_some_and(is_new))?;
+    // The cause that names the manager stays.
+    let earlier = open_tasks(change_set.view)?;
+    tasks.retain(|task| {
+        cause != Cause::Restore || !earlier.iter().any(|open| open.task == *task && !open.cause.is_planned())
+    });
+    open(change_set, &cause, tasks)
+}
+
+/// Returns the tasks that each stolen manager leaves. `had_root`: it was there while a trusted root was.
+fn after_theft_of_keys(change_set: &ChangeSet<'_>, had_root: bool) -> Result<Vec<Task>, Abort> {
+    let view = change_set.view;
+    let mut tasks = vec![Task::CheckManagers, Task::Review, Task::Backup, Task::OldBackups];
+    if read::signing_root(view)?.is_some_and(|root| root.is_offline()) {
+        tasks.extend(had_root.then_some(Task::JudgeRoot));
+        tasks.push(Task::SignList);
+        // Their lists cannot grow.
+        tasks.extend((!read::former_roots(view, change_set.at)?.is_empty()).then_some(Task::RootFiles));
+    } else {
+        tasks.extend(had_root.then_some(Task::ReplaceRoot));
+    }
+    tasks.extend(read::webhook(view)?.map(|_| Task::Webhook));
+    Ok(tasks)
+}
+
+/// Returns the task for these revoked operators, with those of an earlier incident.
+fn operators<'a>(
+    change_set: &ChangeSet<'_>,
+    revoked: impl Iterator<Item = &'a SpiffeId>,
+) -> Result<Option<Task>, Abort> {
+    let mut ids: Vec<NodeId> = revoked.map(|one| one.id.clone()).collect();
+    for earlier in open_tasks(change_set.view)? {
+        if let Task::Operators(earlier) = earlier.task {
+            ids.extend(earlier);
+        }
+    }
+    ids.truncate(NAMED_MAX);
+    Ok((!ids.is_empty()).then_some(Task::Operators(ids)))
+}
+
+/// A backup counts once no other task can change what it should hold. A timer may make one at any time.
+fn backup_made(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    if open_tasks(change_set.view)?.iter().any(|open| open.task.precedes_backup()) {
+        return Ok(());
+    }
+    close(change_set, |open| open.task == Task::Backup)
+}
+
+/// Ends a step by an admin's word.
+pub(super) fn end(
+    change_set: &mut ChangeSet<'_>,
+    name: &str,
+    skip: bool,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    require_grant(change_set.view, by, Grant::Admin)?;
+    let all = open_tasks(change_set.view)?;
+    let may_end = |open: &OpenTask| skip || open.task.needs_tick();
+    if !all.iter().any(|open| open.task.name() == name && may_end(open)) {
+        let names = Vec::from_iter(all.iter().filter(|open| may_end(open)).map(|open| open.task.name()));
+        let allowed = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        return Err(Refusal::out_of_bounds("step that an admin can end", allowed, name).into());
+    }
+    close(change_set, |open| open.task.name() == name)
+}
+
+fn root_replaced(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot, reply: &Reply) -> Result<(), Abort> {
+    let Reply::RootsReplaced { signing, tokens, .. } = *reply else { return Ok(()) };
+    let view = change_set.view;
+    let is_compromised = rotate.cross.is_none();
+    let mut tasks = vec![Task::RootFiles, Task::Backup];
+    tasks.extend(ends_urls(view, is_compromised, change_set.at)?.then_some(Task::Urls));
+    tasks.extend(read::signing_root(view)?.filter(|former| former.is_offline()).map(|_| Task::TakeOffline));
+    if !is_compromised {
+        // Undoing this rotation must not end the tasks of an earlier one.
+        let earlier = open_tasks(view)?;
+        tasks.retain(|task| !earlier.iter().any(|open| open.task == *task && open.cause.is_planned()));
+        return open(change_set, &Cause::Rotation(signing), tasks);
+    }
+    close(change_set, |open| matches!(open.task, Task::ReplaceRoot | Task::JudgeRoot | Task::SignList))?;
+    tasks.push(Task::OldBackups);
+    tasks.extend((tokens > 0).then_some(Task::Tokens));
+    tasks.extend(pods(change_set)?);
+    open(change_set, &Cause::Root, tasks)
+}
+
+/// If a task needed the root's key, that goes offline again afterwards.
+fn root_brought_online(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    let mut all = open_tasks(change_set.view)?.into_iter();
+    let needed =
+        all.find(|open| matches!(open.task, Task::SignList | Task::Rejoin { .. } | Task::RepeatLost));
+    close(change_set, |open| open.task == Task::SignList)?;
+    needed.map_or(Ok(()), |needed| open(change_set, &needed.cause, [Task::TakeOffline]))
+}
+
+/// A new manager takes the place of the one with its id, or else of any other.
+fn manager_joined(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<(), Abort> {
+    let mut missing = open_tasks(change_set.view)?;
+    missing.retain(|open| matches!(open.task, Task::Rejoin { .. }));
+    if read::manager(change_set.view, node)?.is_some() {
+        return Ok(());
+    }
+    let own = missing.iter().find(|open| matches!(&open.task, Task::Rejoin { id, .. } if *id == node.id));
+    let replaced = own.or(missing.first());
+    close(change_set, |open| Some(open) == replaced)
+}
+
+fn generation_begun(change_set: &mut ChangeSet<'_>, is_restore: bool, by: &SpiffeId) -> Result<(), Abort> {
+    let mut lost = read::managers(change_set.view)?;
+    lost.retain(|manager| manager.removed_at.is_none() && manager.node != *by);
+    let mut tasks = vec![Task::RepeatLost, Task::Backup];
+    if !lost.is_empty() {
+        tasks.push(Task::StopLost(lost.iter().map(|manager| manager.node.id.clone()).collect()));
+    }
+    tasks.extend(lost.into_iter().map(|lost| Task::Rejoin { id: lost.node.id, address: lost.address }));
+    open(change_set, if is_restore { &Cause::Restore } else { &Cause::Recovery }, tasks)
+}
+
+fn pods(change_set: &ChangeSet<'_>) -> Result<Option<Task>, Abort> {
+    let mut certs = read::live_service_certs(change_set.view, change_set.at)?.into_iter();
+    Ok(certs
+        .any(|cert| read::Holder::Service(cert).kind() == HolderKind::PodCertificate)
+        .then_some(Task::Pods))
+}
+
+fn open(
+    change_set: &mut ChangeSet<'_>,
+    cause: &Cause,
+    tasks: impl IntoIterator<Item = Task>,
+) -> Result<(), Abort> {
+    if read::uses(change_set.view, Feature::Checklist)? {
+        for task in tasks {
+            let open = OpenTask { task, cause: cause.clone(), since: change_set.at };
+            change_set.put(Table::Meta, row_of(&open), &open);
+        }
+    }
+    Ok(())
+}
+
+fn close(change_set: &mut ChangeSet<'_>, is_done: impl Fn(&OpenTask) -> bool) -> Result<(), Abort> {
+    for open in open_tasks(change_set.view)?.into_iter().filter(is_done) {
+        change_set.delete(Table::Meta, row_of(&open));
+    }
+    Ok(())
+}
+
+fn row_of(open: &OpenTask) -> Vec<u8> {
+    [META_TASK, open.task.name().as_bytes(), &[b'/', open.cause.is_planned().into()]].concat()
+}
+
+/// The most operators that a task names.
+const NAMED_MAX: usize = 20;

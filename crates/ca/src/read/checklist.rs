@@ -1,0 +1,26 @@
+//! Reads what the steps after an event depend on.
+
+use certus_pki::UnixTime;
+
+use crate::limits::FORMER_ROOTS_MAX;
+use crate::record::OpenTask;
+use crate::store::{StoreError, Table, View};
+use crate::tables::{META_TASK, decode, walk_meta};
+
+/// Returns true if the next rotation makes URLs useless that work now. Managers present only a few former roots, and a URL
+/// pins one.
+pub fn ends_urls(view: &dyn View, is_compromised: bool, now: UnixTime) -> Result<bool, StoreError> {
+    let trusted = super::trusted_roots(view)?.without_expired(now);
+    let former = trusted.intermediates.iter().filter(|ca| ca.issuer_der == ca.subject_der);
+    Ok(is_compromised || former.count() >= FORMER_ROOTS_MAX)
+}
+
+/// Returns the open tasks by name. A task of an incident precedes the same one of planned work.
+pub(crate) fn open_tasks(view: &dyn View) -> Result<Vec<OpenTask>, StoreError> {
+    let mut all = Vec::new();
+    walk_meta(view, META_TASK, &[], |(_, value)| {
+        all.push(decode(Table::Meta, &value)?);
+        Ok(true)
+    })?;
+    Ok(all)
+}

@@ -1,0 +1,146 @@
+//! The persisted records of the feature `checklist`: the tasks that an event leaves to operators.
+
+use std::fmt;
+
+use certus_pki::{NodeId, Sha256, UnixTime};
+
+/// A task that is not done yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct OpenTask {
+    pub(crate) task: Task,
+    pub(crate) cause: Cause,
+    pub(crate) since: UnixTime,
+}
+
+/// The event that has left a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// A manager was reported as compromised.
+    Manager(NodeId),
+    /// An operator was reported as compromised.
+    Operator(NodeId),
+    /// A compromised root was replaced.
+    Root,
+    /// A planned rotation to this root.
+    Rotation(Sha256),
+    /// A backup was restored.
+    Restore,
+    /// One manager has continued the cluster.
+    Recovery,
+    /// The cluster's time was set back.
+    Clock,
+}
+
+impl Cause {
+    /// Returns true if nothing has gone wrong.
+    pub fn is_planned(&self) -> bool {
+        matches!(self, Cause::Rotation(_))
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Cause::Manager(id) => write!(f, "the compromise of manager {id}"),
+            Cause::Operator(id) => write!(f, "the compromise of operator {id}"),
+            Cause::Root => f.write_str("the compromise of the root"),
+            Cause::Rotation(_) => f.write_str("the rotation of the root"),
+            Cause::Restore => f.write_str("the restore"),
+            Cause::Recovery => f.write_str("the recovery"),
+            Cause::Clock => f.write_str("the wrong clocks"),
+        }
+    }
+}
+
+/// Work for an operator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Task {
+    /// Keep the lost managers from starting again.
+    StopLost(Vec<NodeId>),
+    /// Look for managers that an intruder has added.
+    CheckManagers,
+    /// Replace the root, whose key an intruder could decrypt.
+    ReplaceRoot,
+    /// Decide whether an intruder came before the root's key went offline.
+    JudgeRoot,
+    /// Let the offline root list the distrusted issuers.
+    SignList,
+    /// Look for what an intruder has made.
+    Review,
+    /// Repeat the changes that a restore or a recovery has lost.
+    RepeatLost,
+    /// Repeat the changes that were made with a wrong time.
+    RepeatMistimed,
+    /// Give other programs the current roots.
+    RootFiles,
+    /// Replace the URLs that pin a root which has ended.
+    Urls,
+    /// Restart the pods whose certificates are refused.
+    Pods,
+    /// Replace a manager that had this id and address.
+    Rejoin { id: NodeId, address: String },
+    /// Admit the real ones among the revoked operators again.
+    Operators(Vec<NodeId>),
+    /// Create the closed tokens again.
+    Tokens,
+    /// Replace the webhook's secrets.
+    Webhook,
+    /// Take the root's key offline again.
+    TakeOffline,
+    /// Make a backup.
+    Backup,
+    /// Destroy the backups that have stolen keys.
+    OldBackups,
+}
+
+impl Task {
+    /// Returns the name of its step, which never changes.
+    pub(crate) fn name(&self) -> String {
+        let name = match self {
+            Task::StopLost(_) => "stop-lost",
+            Task::CheckManagers => "check-managers",
+            Task::ReplaceRoot => "replace-root",
+            Task::JudgeRoot => "judge-root",
+            Task::SignList => "root-online",
+            Task::Review => "review",
+            Task::RepeatLost => "repeat-lost",
+            Task::RepeatMistimed => "repeat-mistimed",
+            Task::RootFiles => "root-files",
+            Task::Urls => "urls",
+            Task::Pods => "pods",
+            Task::Rejoin { id, .. } => return format!("join-{id}"),
+            Task::Operators(_) => "operators",
+            Task::Tokens => "tokens",
+            Task::Webhook => "webhook",
+            Task::TakeOffline => "root-offline",
+            Task::Backup => "backup",
+            Task::OldBackups => "old-backups",
+        };
+        name.to_owned()
+    }
+
+    /// Returns true if the cluster cannot see whether it is done, so that a person ticks it off.
+    pub(crate) fn needs_tick(&self) -> bool {
+        !matches!(
+            self,
+            Task::ReplaceRoot | Task::SignList | Task::Rejoin { .. } | Task::TakeOffline | Task::Backup
+        )
+    }
+
+    /// Returns true if a backup from before it is done would bring back an intruder's work, or a key.
+    pub(crate) fn precedes_backup(&self) -> bool {
+        use Task::*;
+        matches!(
+            self,
+            CheckManagers
+                | ReplaceRoot
+                | JudgeRoot
+                | SignList
+                | Review
+                | RepeatLost
+                | RepeatMistimed
+                | Webhook
+                | TakeOffline
+        )
+    }
+}

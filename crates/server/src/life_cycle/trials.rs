@@ -1,0 +1,140 @@
+//! Tries what a manager is there for: its clock, issuing, the root's key, and its revocation lists.
+//!
+//! `/ready`, the status and `certus doctor` all show the result. Nothing is written, and the trial certificate never
+//! leaves this file (I4).
+
+use std::time::{Duration, Instant};
+
+use certus_ca::{ClusterState, IssuerPurpose, IssuerState, IssuerView};
+use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::verify::verify_peer;
+use certus_pki::{Certificate, Purpose, UnixTime, error_code};
+
+use crate::context::ManagerContext;
+use crate::context::health::Health;
+use crate::keys::signing_root::SigningRoot;
+use crate::state::replicated_state::StateError;
+
+/// How long a success is reused: anybody who reaches the port for probes can ask.
+const REUSED_FOR: Duration = Duration::from_secs(1);
+
+/// Runs the trials. With a wrong time, the others would only repeat that fault.
+pub(crate) fn run(context: &ManagerContext) -> Health {
+    let state = &context.state;
+    let times = Health {
+        now: state.now(),
+        cluster_time: state.cluster_time().unwrap_or_default(),
+        ..Health::default()
+    };
+    if let Err(StateError::Clock(wrong)) = state.check_clock() {
+        return Health { clock: Some(wrong.explain()), ..times };
+    }
+    let mut last = context.trials.last.lock();
+    if let Some((_, health)) = last
+        .as_ref()
+        .filter(|(at, health)| at.elapsed() < REUSED_FOR && health.cluster_time == times.cluster_time)
+    {
+        return Health { now: times.now, ..health.clone() };
+    }
+    let health = match context.issuers.signing_root() {
+        Ok((cluster, root)) => Health {
+            issuing: try_issuing(context, &cluster, &root, times.now).err(),
+            root: try_root(context, &cluster, &root).err(),
+            lists: context.revocation_lists.fault(times.now),
+            ..times
+        },
+        Err(error) => Health { issuing: Some(error.explain()), ..times },
+    };
+    *last = Some((Instant::now(), health.clone()));
+    health
+}
+
+/// Signs a certificate as for a renewal, and verifies it as a node would.
+fn try_issuing(
+    context: &ManagerContext,
+    cluster: &ClusterState,
+    root: &SigningRoot,
+    now: UnixTime,
+) -> Result<(), Diagnostic> {
+    let issuing = context.issuance.key();
+    check_validity("nodes", issuing.issuer.certificate(), cluster, root, now)?;
+    let issuers =
+        context.state.read(|view| certus_ca::all_issuers(view, now)).map_err(|error| error.explain())?;
+    let signs_services =
+        |one: &IssuerView| one.purpose == IssuerPurpose::Services && one.state == IssuerState::Signing;
+    match context.services.key() {
+        Some(key) => check_validity("services", key.issuer.certificate(), cluster, root, now)?,
+        // With the root's key it makes one at once.
+        None if root.is_offline() && issuers.iter().any(signs_services) => {
+            return Err(needs_root("it has no issuer for services, as other managers have"));
+        }
+        None => {}
+    }
+    let state = issuers.iter().find(|one| one.key_hash == issuing.issuer.key_hash()).map(|one| one.state);
+    if state != Some(IssuerState::Signing) {
+        let why = Diagnostic::new(
+            error_code::ISSUER_NOT_ACTIVE,
+            "the cluster does not take certificates of its issuer",
+        );
+        return Err(why.hint("if that lasts, remove the manager, and let it join anew"));
+    }
+    if issuing.key.in_memory().is_none() {
+        return context.trials.token_fault.lock().clone().map_or(Ok(()), Err);
+    }
+    let snapshot = context.publisher.current();
+    let Some(own) = snapshot.identity() else { return Ok(()) };
+    let plan =
+        cluster.settings.plan(context.identity.clone(), own.leaf().public_key.clone(), Vec::new(), now);
+    let form = context.state.read(|view| certus_ca::node_subject(view)).map_err(|error| error.explain())?;
+    let leaf = issuing.sign(&plan, form, None).map_err(|error| error.explain())?;
+    let chain = context.trust.current_chain(&[leaf, issuing.issuer.certificate().der.clone()]);
+    verify_peer(&chain, snapshot.bundle(), now, Purpose::Client).map(drop).map_err(|rejection| {
+        Diagnostic::new(rejection.explain().code, format!("nodes would refuse its certificates: {rejection}")).hint(
+            "if the root was made while the clocks were ahead: certus cluster root rotate --undo, or --compromised",
+        )
+    })
+}
+
+fn check_validity(
+    purpose: &str,
+    issuer: &Certificate,
+    cluster: &ClusterState,
+    root: &SigningRoot,
+    now: UnixTime,
+) -> Result<(), Diagnostic> {
+    let message = if now < issuer.not_before {
+        format!("its issuer for {purpose} is not valid before {}", issuer.not_before)
+    } else if issuer.not_after < now.plus(cluster.settings.leaf_lifetime) {
+        format!("its issuer for {purpose} ends at {}, before a new certificate would", issuer.not_after)
+    } else {
+        return Ok(());
+    };
+    Err(match root.is_offline() {
+        true => needs_root(&message),
+        false => Diagnostic::new(error_code::ISSUER_TOO_SHORT, message).hint(
+            "it replaces the issuer by itself; if that lasts, its log has the reason. A root that expires needs: certus cluster root rotate",
+        ),
+    })
+}
+
+fn needs_root(why: &str) -> Diagnostic {
+    Diagnostic::new(error_code::ROOT_OFFLINE, why)
+        .hint("let the root sign a new issuer: certus cluster root bring-online FILE --data-dir DIR")
+}
+
+/// Decrypts the root's key. A key in a token is tried by the managers that have the token.
+fn try_root(context: &ManagerContext, cluster: &ClusterState, root: &SigningRoot) -> Result<(), Diagnostic> {
+    if root.is_offline() {
+        return Ok(());
+    }
+    let key = context.dir.cluster_key().and_then(|key| context.dir.root_key(&cluster.name, &key, root));
+    key.map(drop).map_err(|error| {
+        let why = error.explain();
+        Diagnostic::new(
+            why.code,
+            "it cannot decrypt the root's key, so it can sign no issuer and no list of the root",
+        )
+        .fact("because", why.message)
+        .hint(crate::root::data_key::WAY_OUT)
+    })
+}
