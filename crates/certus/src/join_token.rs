@@ -47,8 +47,7 @@ pub(crate) fn read(
     {
         token
     } else if let Some(file) = given.file {
-        // The configuration may still name a file that was deleted after joining.
-        if has_identity && given.asked.is_none() && !file.exists() {
+        if has_identity && given.asked.is_none() && is_gone(file) {
             return Ok(None);
         }
         read_token(terminal, file)?
@@ -62,6 +61,11 @@ pub(crate) fn read(
             .hint("run `certus token create --role worker`")
     });
     parsed.map(Some)
+}
+
+/// Returns true if a token's file was deleted or emptied. A configuration or a unit may still name it after the join.
+pub(crate) fn is_gone(file: &Path) -> bool {
+    file != Path::new("-") && file.metadata().map_or(true, |found| found.is_file() && found.len() == 0)
 }
 
 /// Returns the text of `CERTUS_TOKEN`.

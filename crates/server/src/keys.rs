@@ -243,6 +243,17 @@ impl ManagerDir {
         }
     }
 
+    /// Checks that a start would find the keys that this process has in memory.
+    pub(crate) fn check_key_files(&self, cluster: &ClusterName) -> Result<(), KeysError> {
+        let key = match self.stored_cluster_key()? {
+            StoredKey::Plain(key) => key,
+            StoredKey::Locked(_) => self.cluster_key()?,
+        };
+        let mut purposes = vec![IssuerPurpose::Nodes];
+        purposes.extend(Some(IssuerPurpose::Services).filter(|purpose| self.has_issuer(*purpose)));
+        purposes.into_iter().try_for_each(|purpose| self.issuing_key(purpose, cluster, &key).map(drop))
+    }
+
     /// Writes this manager's number in Raft's membership.
     pub(crate) fn write_member(&self, member: u64) -> Result<(), KeysError> {
         self.put(MEMBER, format!("{member}\n").as_bytes())

@@ -1106,6 +1106,9 @@ pub struct Health {
     /// The time of the last change that it has applied.
     #[prost(int64, tag = "6")]
     pub cluster_time: i64,
+    /// Its key files are missing or damaged, so it would not start again.
+    #[prost(message, optional, tag = "7")]
+    pub files_fault: ::core::option::Option<Explanation>,
 }
 /// The steps that an incident or a root rotation has left to operators, in the order in which to take them.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -302,9 +302,9 @@ impl List<'_> {
                 "repeat the changes that were lost: rules, workloads, names, tokens and ACME accounts, and each withdrawal that no node has returned. Your --audit-log has them",
                 "certus approve --restored --dry-run",
             ),
-            Task::RepeatMistimed => step(
-                "repeat what you did while the clocks were ahead: tokens and certificates by hand from then are useless, and a revoked account or token may have kept certificates. The tokens that seemed to have expired stay closed",
-                "certus cluster audit",
+            Task::RepeatMistimed => (
+                "repeat what you did while the clocks were ahead: tokens and certificates by hand from then are useless, and tokens that seemed to have expired stay closed. Nodes that are `untrusted` are refused until they have connected and renewed".to_owned(),
+                vec!["certus cluster audit --all --since PERIOD".to_owned(), "certus node list".to_owned()],
             ),
             Task::RootFiles if cause.is_planned() => step(
                 "give the current roots to the other programs whose file no worker keeps. They need a new root before the former one expires",

@@ -165,7 +165,12 @@ impl<'a> Standings<'a> {
             let signing = trusted.roots.iter().find(|root| root.key_hash() == rotation.signing);
             Roots {
                 signing: key_id(rotation.signing).unwrap_or_default(),
-                signing_since: signing.map_or(rotation.began_at, |root| root.not_before().plus(BACKDATE)),
+                signing_since: signing.map_or(rotation.began_at, |root| {
+                    // A later root is valid since the cluster was created.
+                    let by_expiry =
+                        root.not_after().minus(certus_pki::defaults::ROOT_LIFETIME).min(rotation.began_at);
+                    root.not_before().plus(BACKDATE).max(by_expiry)
+                }),
                 replaced: rotation.replaced.and_then(key_id),
                 is_held,
                 cross_signed: trusted

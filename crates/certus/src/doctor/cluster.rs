@@ -173,7 +173,7 @@ pub(super) fn issuing(replies: &ManagerReplies) -> Check {
     }
     let is_well = |health: &&&v1::Health| health.clock_fault.is_none() && health.issuing_fault.is_none();
     let can_issue = if status.undecided.is_some() { 0 } else { tried.iter().filter(is_well).count() };
-    let found = findings(status, &[Kind::CannotIssue, Kind::ListInvalid]);
+    let found = findings(status, &[Kind::CannotIssue, Kind::ListInvalid, Kind::KeysDamaged]);
     if can_issue == 0 && found.is_empty() {
         return Check::skipped("issuing", "needs a quorum and the right time");
     }
@@ -347,7 +347,7 @@ pub(super) fn root(replies: &ManagerReplies, processes: &[Process]) -> Check {
     let until = UnixTime::from_secs(state.issuing_until);
     findings.extend(self::findings(status, &[Kind::RootNeeded, Kind::RootUnusable]));
     let location = match state.offline {
-        true => format!("offline; issuers are valid until {}", until.relative_to(now)),
+        true => format!("offline; issuing ends {}", until.relative_to(now)),
         false if !state.key_uri.is_empty() => format!("in {}", state.key_uri),
         false => "in the cluster".to_owned(),
     };

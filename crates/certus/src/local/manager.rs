@@ -76,7 +76,14 @@ impl LocalManager {
         route: &str,
         body: String,
     ) -> Result<T, Diagnostic> {
-        self.parse_reply(admin::post(&admin_socket(&self.data_dir), route, body).await)
+        let socket = admin_socket(&self.data_dir);
+        let was_running = self.readiness().await.is_some();
+        self.parse_reply(admin::post(&socket, route, body).await).map_err(|why| match why.code {
+            error_code::LISTEN if was_running => why.hint(
+                "the manager has stopped meanwhile, and may have made the change: start it, and see `certus cluster status`",
+            ),
+            _ => why,
+        })
     }
 
     /// Returns `Ok` if the manager is ready, or else the reasons. Returns `None` if it does not answer.

@@ -333,7 +333,7 @@ fn to_stdout(content: &[u8]) -> Result<bool, Diagnostic> {
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(Diagnostic::new(error_code::FILE, "cannot write to standard output")
             .fact("the system says", &error)
-            .hint(certus_os::files::hint_of(&error))),
+            .hint("only the output is lost: what the command has changed stays changed. Check the result before you repeat it")),
     }
 }
 

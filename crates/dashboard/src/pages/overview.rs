@@ -150,6 +150,7 @@ fn place(kind: Kind) -> (&'static str, &'static str) {
         | Kind::CannotIssue
         | Kind::RootUnusable
         | Kind::ListInvalid
+        | Kind::KeysDamaged
         | Kind::PlannedSteps
         | Kind::OlderData
         | Kind::FormerManager

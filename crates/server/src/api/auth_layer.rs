@@ -10,7 +10,9 @@ use std::time::Instant;
 use certus_ca::store::StoreError;
 use certus_ca::{BlockTarget, NodeRecord, NodeState};
 use certus_pki::escape::shorten;
-use certus_pki::{Diagnostic, Explain, Grant, Peer, Role, Sha256, SpiffeId, error_code};
+use certus_pki::{
+    Diagnostic, Explain, Grant, Peer, Purpose, Role, Sha256, SpiffeId, error_code, verify_peer,
+};
 use certus_raft::storage::StateView;
 use certus_tls::PeerIdentity;
 use certus_wire::status::to_status;
@@ -208,7 +210,13 @@ fn decide(context: &ManagerContext, call: &str, caller: Option<&Caller>) -> Resu
                 caller_rights(view, context, identity, &peer.peer, record)
             });
             let rights = read.map_err(|error| error.explain())??;
-            Some(CallerRights { expired_at: peer.peer.expired.then_some(peer.peer.not_after), ..rights })
+            // A clock may have been wrong at the handshake.
+            let is_valid_now = || {
+                let trust = context.publisher.current();
+                verify_peer(&caller.chain, trust.bundle(), context.state.now(), Purpose::Client).is_ok()
+            };
+            let is_expired = peer.peer.expired && !is_valid_now();
+            Some(CallerRights { expired_at: is_expired.then_some(peer.peer.not_after), ..rights })
         }
     };
     let decided = authorise::decide(call, rights.as_ref());

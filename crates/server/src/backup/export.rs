@@ -16,7 +16,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use certus_ca::LifeCycleCommand;
 use certus_pki::{Explain, Feature, UnixTime};
-use certus_raft::storage::blocking;
+use certus_raft::storage::{StateView, blocking};
 use certus_raft::{Outgoing, SnapshotRows, SnapshotVerifier};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -27,7 +27,8 @@ use super::BackupError;
 use super::encryption::{BackupKey, FIRST_FORMAT, HEAD, Head, Sealer};
 use super::records::{self, Kind, LISTS, Manifest, RECORD_HEAD, is_plain_name};
 use crate::context::ManagerContext;
-use crate::keys::ManagerDir;
+use crate::keys::signing_root::signing_root;
+use crate::keys::{KeysError, ManagerDir};
 use crate::state::replicated_state::StateError;
 
 /// The maximum number of concurrent backups: each backup keeps old pages from being freed, and reads the
@@ -126,6 +127,7 @@ impl Export {
         let made_at = context.state.now();
         let cluster = certus_ca::cluster(&*view).map_err(BackupError::Store)?;
         let cluster = cluster.ok_or_else(|| BackupError::Refused { why: "there is no cluster".into() })?;
+        check_keys(&context.dir, &view)?;
         let (term, applied) = certus_raft::applied_in(&view).map_err(BackupError::Rows)?;
         let manifest = Manifest {
             cluster: cluster.name.to_string(),
@@ -280,6 +282,25 @@ fn secrets(dir: &ManagerDir) -> Result<Secrets, BackupError> {
         std::thread::sleep(Duration::from_millis(50));
     }
     Err(BackupError::Refused { why: "the manager's issuer is being replaced; try again".into() })
+}
+
+/// Fails if a restore would lack a key. Such a backup must not replace a good one.
+fn check_keys(dir: &ManagerDir, view: &StateView) -> Result<(), BackupError> {
+    let Some((cluster, root)) = signing_root(view).map_err(BackupError::Store)? else { return Ok(()) };
+    let check = || {
+        dir.check_key_files(&cluster.name)?;
+        match dir.root_key(&cluster.name, &dir.cluster_key()?, &root) {
+            // Its key is offline, or in a token that this manager need not have.
+            Err(KeysError::RootOffline { .. } | KeysError::Explained(_)) => Ok(()),
+            opened => opened.map(drop),
+        }
+    };
+    check().or_else(|_| check()).map_err(|error: KeysError| BackupError::Refused {
+        why: format!(
+            "it lacks a key ({}); use another manager, and see certus cluster status",
+            error.explain().message
+        ),
+    })
 }
 
 /// Reads the secret files once. Returns `None` if a file was removed meanwhile.

@@ -26,6 +26,8 @@ pub(crate) struct Health {
     pub(crate) issuing: Option<Diagnostic>,
     pub(crate) root: Option<Diagnostic>,
     pub(crate) lists: Option<ListFault>,
+    /// The manager works until it stops, so it stays ready.
+    pub(crate) files: Option<Diagnostic>,
 }
 
 impl Health {
@@ -42,6 +44,7 @@ impl Health {
             clock_fault: self.clock.as_ref().map(explanation_to_wire),
             issuing_fault: self.issuing.as_ref().map(explanation_to_wire),
             root_fault: self.root.as_ref().map(explanation_to_wire),
+            files_fault: self.files.as_ref().map(explanation_to_wire),
             list_fault: self.lists.as_ref().map(|fault| explanation_to_wire(&fault.why)),
         }
     }

@@ -71,6 +71,7 @@ impl RevocationLists {
             Some(key) => (key, 1),
             None => (Vec::new(), wait_secs),
         };
+        self.discard_damaged();
         let request = v1::RevocationListsRequest { have: self.numbers(), wait_secs, ocsp_key };
         let answer = tokio::time::timeout(WAIT * 2, client.revocation_lists(request)).await;
         let Ok(Ok(answer)) = answer else {
@@ -122,6 +123,19 @@ impl RevocationLists {
             );
         }
         if self.without_signer(&unlisted).away.is_empty() { Vec::new() } else { unlisted }
+    }
+
+    /// Discards the CRLs from this manager's disk whose signature is bad.
+    fn discard_damaged(&self) {
+        let Ok(catalogue) = self.last_catalogue() else { return };
+        for list in self.store.lists().iter().filter(|list| list.is_from_disk) {
+            let Some(ca) = catalogue.ca(&list.ca) else { continue };
+            if list.short.iter().chain([&list.long]).any(|crl| crl.check_signed_by(&ca.certificate).is_err())
+            {
+                tracing::warn!(ca = %list.ca, "a stored revocation list is damaged, and is fetched again");
+                self.store.discard(list);
+            }
+        }
     }
 
     fn numbers(&self) -> Vec<v1::RevocationListNumber> {

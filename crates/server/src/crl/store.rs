@@ -112,6 +112,13 @@ impl ListStore {
         Ok(())
     }
 
+    /// Forgets a CRL, so that an intact one with the same number can replace it.
+    pub(super) fn discard(&self, damaged: &Arc<SignedList>) {
+        let _one_at_a_time = self.writing.lock();
+        self.lists.lock().retain(|_, list| !Arc::ptr_eq(list, damaged));
+        self.changes.send_modify(|count| *count += 1);
+    }
+
     fn serve(&self, list: SignedList) {
         self.lists.lock().insert(list.ca, Arc::new(list));
         self.changes.send_modify(|count| *count += 1);

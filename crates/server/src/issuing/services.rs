@@ -108,6 +108,10 @@ impl ServiceIssuance {
             }
         };
         self.nodes.gate.require(issuing.issuer.certificate()).await?;
+        if state.now() < issuing.issuer.certificate().not_before {
+            let why = Diagnostic::new(error_code::UNAVAILABLE, "this manager's issuer is not valid yet");
+            return Err(StateError::Explained(why.hint("certus cluster status shows what to do")).into());
+        }
         let issuer_ends = issuing.issuer.certificate().not_after;
         if matches!(request.holder, ServiceHolder::Manual { .. }) && issuer_ends < plan.validity.not_after {
             return Err(StateError::Explained(outlives_issuer(issuer_ends, planned_at)).into());

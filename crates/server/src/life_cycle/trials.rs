@@ -40,6 +40,7 @@ pub(crate) fn run(context: &ManagerContext) -> Health {
         Ok((cluster, root)) => Health {
             issuing: try_issuing(context, &cluster, &root, times.now).err(),
             root: try_root(context, &cluster, &root).err(),
+            files: try_files(context, &cluster).err(),
             lists: context.revocation_lists.fault(times.now),
             ..times
         },
@@ -90,7 +91,7 @@ fn try_issuing(
     let chain = context.trust.current_chain(&[leaf, issuing.issuer.certificate().der.clone()]);
     verify_peer(&chain, snapshot.bundle(), now, Purpose::Client).map(drop).map_err(|rejection| {
         Diagnostic::new(rejection.explain().code, format!("nodes would refuse its certificates: {rejection}")).hint(
-            "if the root was made while the clocks were ahead: certus cluster root rotate --undo, or --compromised",
+            "check the clocks: certus cluster clock. If they are right: certus cluster root rotate --compromised",
         )
     })
 }
@@ -103,9 +104,9 @@ fn check_validity(
     now: UnixTime,
 ) -> Result<(), Diagnostic> {
     let message = if now < issuer.not_before {
-        format!("its issuer for {purpose} is not valid before {}", issuer.not_before)
+        format!("the issuer for {purpose} is not valid before {}", issuer.not_before)
     } else if issuer.not_after < now.plus(cluster.settings.leaf_lifetime) {
-        format!("its issuer for {purpose} ends at {}, before a new certificate would", issuer.not_after)
+        format!("the issuer for {purpose} ends at {}, before a new certificate would", issuer.not_after)
     } else {
         return Ok(());
     };
@@ -122,6 +123,17 @@ fn needs_root(why: &str) -> Diagnostic {
         .hint("let the root sign a new issuer: certus cluster root bring-online FILE --data-dir DIR")
 }
 
+fn try_files(context: &ManagerContext, cluster: &ClusterState) -> Result<(), Diagnostic> {
+    // An issuer may be replaced between the reads of its two files.
+    let check = || context.dir.check_key_files(&cluster.name);
+    check().or_else(|_| check()).map_err(|error| {
+        let why = error.explain();
+        Diagnostic::new(why.code, "a key file is missing or damaged, so the next start would fail")
+            .fact("because", why.message)
+            .hint("keep it running while another manager joins, then remove it: certus manager remove ID")
+    })
+}
+
 /// Decrypts the root's key. A key in a token is tried by the managers that have the token.
 fn try_root(context: &ManagerContext, cluster: &ClusterState, root: &SigningRoot) -> Result<(), Diagnostic> {
     if root.is_offline() {
@@ -129,12 +141,10 @@ fn try_root(context: &ManagerContext, cluster: &ClusterState, root: &SigningRoot
     }
     let key = context.dir.cluster_key().and_then(|key| context.dir.root_key(&cluster.name, &key, root));
     key.map(drop).map_err(|error| {
-        let why = error.explain();
         Diagnostic::new(
-            why.code,
-            "it cannot decrypt the root's key, so it can sign no issuer and no list of the root",
+            error.explain().code,
+            "the root's key is missing there, so no issuer and no list of the root can be signed",
         )
-        .fact("because", why.message)
         .hint(crate::root::data_key::WAY_OUT)
     })
 }

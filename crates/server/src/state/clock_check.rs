@@ -175,10 +175,12 @@ fn off(now: UnixTime, right: UnixTime, if_earlier: &str) -> String {
 /// tolerance lies.
 fn apart(later: UnixTime, earlier: UnixTime) -> String {
     let secs = later.secs_since(earlier);
+    // Both were read a moment apart.
+    let near = secs.saturating_add(30);
     match secs {
         ..=299 => format!("{secs} s"),
         300..=7_199 => format!("{} min", secs / 60),
-        7_200..=172_799 => format!("{} h", secs / 3_600),
-        _ => format!("{} d", secs / 86_400),
+        7_200..=172_799 => format!("{} h", near / 3_600),
+        _ => format!("{} d", near / 86_400),
     }
 }

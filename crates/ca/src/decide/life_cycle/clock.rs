@@ -15,8 +15,8 @@ use crate::read::{self, AnyToken};
 use crate::record::{
     AdoptedCert, Block, CertRecord, Compromise, DayCount, Incident, IssuerEnd, IssuerRecord, ManagerRecord,
     NameProof, NodeRecord, NodeState, OpenTask, Restore, RootRotation, RuleRecord, ServiceAccount,
-    ServiceCert, ServiceIssuer, ServiceToken, Since, Suspension, TimeCorrection, TokenRecord, Webhook,
-    WorkloadRule,
+    ServiceCert, ServiceHolder, ServiceIssuer, ServiceToken, Since, Suspension, TimeCorrection, TokenRecord,
+    Webhook, WorkloadRule,
 };
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table};
@@ -42,6 +42,7 @@ pub(super) fn set_back(change_set: &mut ChangeSet<'_>, from: UnixTime, by: &Spif
     // These write some of the same rows again.
     close_tokens(change_set, from)?;
     revoke_missed(change_set)?;
+    revoke_missed_services(change_set, from)?;
     // A node that has received a bundle meanwhile lacks the revocations of what seemed to have expired.
     change_set.send_bundle();
     Ok(())
@@ -92,6 +93,29 @@ fn revoke_missed(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
                 let cert = ServiceCert { issued_at: cert.issued_at.min(to), ..cert };
                 withdraw::service_cert(change_set, cert, reason);
             }
+        }
+    }
+    Ok(())
+}
+
+/// Revokes the certificates that seemed to have expired when their token, account or rule for workloads ended.
+fn revoke_missed_services(change_set: &mut ChangeSet<'_>, from: UnixTime) -> Result<(), Abort> {
+    let (view, to) = (change_set.view, change_set.at);
+    for cert in read::live_service_certs(view, to)?.into_iter().filter(|cert| cert.not_after <= from) {
+        let has_ended = match &cert.holder {
+            ServiceHolder::Account { account, .. } => {
+                let of_account = read::service_account(view, account)?.and_then(|one| one.deactivated_at);
+                let of_token = read::service_token(view, &account.token)?.and_then(|one| one.revoked_at);
+                of_account.max(of_token) > Some(to)
+            }
+            ServiceHolder::Workload { node, workload } => {
+                !read::workload_rules(view, Some(workload))?.iter().any(|rule| rule.matches(&node.id))
+            }
+            _ => false,
+        };
+        if has_ended {
+            let cert = ServiceCert { issued_at: cert.issued_at.min(to), ..cert };
+            withdraw::service_cert(change_set, cert, Reason::PrivilegeWithdrawn);
         }
     }
     Ok(())

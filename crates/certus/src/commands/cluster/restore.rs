@@ -258,7 +258,10 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
         format!("tokens    {} invalidated: they admit nobody new", thousands(report.tokens_voided)),
     ];
     if report.new_issuer {
-        lines.push("issuer    replaced, because that of the backup would have expired soon".to_owned());
+        lines.push(
+            "issuer    replaced, because that of the backup was unusable, or would have expired soon"
+                .to_owned(),
+        );
     }
     if report.root_brought_online {
         let again = "when the other managers have joined: certus cluster root take-offline FILE";

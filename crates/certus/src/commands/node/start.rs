@@ -323,11 +323,11 @@ fn worker_options(
     let has_identity = id.as_ref().map_or(!enrolled.is_empty(), |id| enrolled.contains(id));
     let token_file = start.token_file.clone().or(config.token_file);
     let mut options = NodeOptions::new(dir.root(), Role::Worker);
-    let given = TokenSources {
-        token: start.token.as_ref(),
-        asked: start.token_file.as_deref(),
-        file: token_file.as_deref(),
-    };
+    let mut asked = start.token_file.as_deref();
+    if let Some(file) = asked.take_if(|file| has_identity && join_token::is_gone(file)) {
+        context.terminal.note(&format!("there is no token in {}: going on without one", file.display()));
+    }
+    let given = TokenSources { token: start.token.as_ref(), asked, file: token_file.as_deref() };
     // An operator's approval takes the place of a token.
     let needs_none = has_identity || start.oidc.is_some() || start.pin.or(context.pin).is_some();
     options.token = join_token::read(context.terminal, &given, needs_none)?;

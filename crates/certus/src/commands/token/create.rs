@@ -111,8 +111,8 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
 
 /// Returns the error for a token whose secret could not be printed.
 pub(super) fn not_shown(why: Diagnostic, id: &str) -> Diagnostic {
-    why.after(
-        "the token is created, and its secret is lost",
-        format!("certus token revoke {id}, and create another"),
+    Diagnostic { hint: None, ..why }.after(
+        "the token is created",
+        format!("its secret is lost: certus token revoke {id}, and create another"),
     )
 }

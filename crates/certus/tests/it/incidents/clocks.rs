@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use super::{fault, status, until_green, verifies_by_list, works};
 use crate::support::cluster::Group;
 use crate::support::harness::{World, ask, until};
+use crate::support::openssl::openssl;
 use crate::support::process::log_index;
 
 const DAY: i64 = 86_400;
@@ -63,6 +64,8 @@ fn i5_one_command_ends_a_time_that_is_ahead_and_revives_nothing() {
             let operator = || world.line("cluster operator --data-dir m1 --id ahead").code == 0;
             until("an operator of that time", operator, || group.logs());
         }
+        works(world, "ahead");
+        world.line("cluster root rotate").ok();
         until("a change", || world.line("token create").code == 0, || group.logs());
         set_all(world, 0);
         world.shell("rm -r home; mv home-before home").ok();
@@ -112,6 +115,18 @@ fn a_follower_whose_clock_is_ahead_signs_its_lists_with_the_leaders_time() {
     world.line(&format!("--manager {} cert revoke bob", group.place(&group.leader()).address)).ok();
     let is_current = || !verifies_by_list(world, "bob") && verifies_by_list(world, "carl");
     until("the follower's list has the revocation, and is valid", is_current, || group.logs());
+    // Managers that connect to it now seem to have expired.
+    set(world, &format!("{follower}.clock"), 100 * DAY);
+    group.daemon(&follower).wait_for_log("accepted an expired certificate");
     set(world, &format!("{follower}.clock"), 0);
     until_green(world);
+    world.line("cert revoke carl").ok();
+    let leader = &group.place(&group.leader()).address;
+    let is_listed = || {
+        world.line(&format!("--manager {leader} cluster crl --output lists --force")).ok();
+        openssl(world, "verify -CAfile roots -untrusted carl.crt -CRLfile lists -crl_check carl.crt")
+            .1
+            .contains("revoked")
+    };
+    until("the others get its lists again", is_listed, || group.logs());
 }

@@ -64,3 +64,43 @@ fn an_issuer_that_an_offline_root_cannot_replace_is_reported_and_the_hint_leads_
     world.line("cluster root bring-online root.key --data-dir m1 --passphrase-file pass").ok();
     manager.ready(&world.path("m1"));
 }
+
+#[test]
+fn a_manager_whose_key_files_are_gone_says_so_and_makes_no_backup() {
+    let world = World::new();
+    let _manager = world.manager();
+    world.write_secret("pass", "correct horse");
+    world.shell("cp -a m1/manager intact").ok();
+    let backup = || world.line("cluster backup backup --force --data-dir m1 --passphrase-file pass").code;
+    for (file, kind) in [
+        ("cluster.key", "keys_damaged"),
+        ("*.issuer-key.sealed", "keys_damaged"),
+        ("root-data-key.sealed", "root_unusable"),
+    ] {
+        world.shell(&format!("rm m1/manager/{file}")).ok();
+        fault(&world, kind);
+        assert_eq!([world.line("doctor").code, backup()], [3, 1], "{file}");
+        world.shell(&format!("cp -a intact/{file} m1/manager")).ok();
+        until_green(&world);
+        assert_eq!(backup(), 0);
+    }
+}
+
+#[test]
+fn a_damaged_copy_of_a_list_is_fetched_again() {
+    let mut group = Group::of_three();
+    works(&group.world, "ann");
+    let (follower, address) = ("m2", group.place("m2").address.clone());
+    let lists = |world: &World| world.line(&format!("--manager {address} cluster crl --json")).stdout;
+    until("it has the lists", || lists(&group.world).contains("issuer m1"), String::new);
+    group.kill(follower);
+    for file in std::fs::read_dir(group.world.path("m2/manager/lists")).unwrap().flatten() {
+        let mut content = std::fs::read(file.path()).unwrap();
+        *content.last_mut().unwrap() ^= 1;
+        std::fs::write(file.path(), content).unwrap();
+    }
+    group.start(follower);
+    group.daemon(follower).wait_for_log("a stored revocation list is damaged");
+    until("it has them again", || lists(&group.world).contains("issuer m1"), || group.logs());
+    until_green(&group.world);
+}

@@ -15,6 +15,10 @@ fn an_expired_worker_with_its_used_token_waits_for_the_manager() {
     let start = format!("{start} --join-timeout 1s --data-dir web-1");
     let worker = world.daemon(&Vec::from_iter(start.split(' ')));
     worker.wait_for_log("certificate expired");
+    drop(worker);
+    world.shell("rm token").ok();
+    let worker = world.daemon(&Vec::from_iter(start.split(' ')));
+    worker.wait_for_log("certificate expired");
     let _manager = world.start("m1", "manager start");
     worker.ready(&world.path("web-1"));
     assert_eq!(worker.end(), 0);

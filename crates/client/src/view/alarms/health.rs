@@ -13,11 +13,12 @@ impl Found<'_> {
     /// Adds one alarm for each fault. Managers that have the same one share it.
     pub(super) fn trials(&mut self) {
         let status = self.status;
-        let faults: [(Kind, FaultOf); 4] = [
+        let faults: [(Kind, FaultOf); 5] = [
             (Kind::ClockWrong, |health| &health.clock_fault),
             (Kind::CannotIssue, |health| &health.issuing_fault),
             (Kind::RootUnusable, |health| &health.root_fault),
             (Kind::ListInvalid, |health| &health.list_fault),
+            (Kind::KeysDamaged, |health| &health.files_fault),
         ];
         for (kind, fault_of) in faults {
             let mut groups: Vec<(Diagnostic, Vec<String>)> = Vec::new();

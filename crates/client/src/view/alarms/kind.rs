@@ -61,8 +61,8 @@ macro_rules! kinds {
 
 impl Kind {
     /// The kinds that a manager finds by trying.
-    pub const TRIALS: [Kind; 4] =
-        [Kind::ClockWrong, Kind::CannotIssue, Kind::RootUnusable, Kind::ListInvalid];
+    pub const TRIALS: [Kind; 5] =
+        [Kind::ClockWrong, Kind::CannotIssue, Kind::RootUnusable, Kind::ListInvalid, Kind::KeysDamaged];
 
     /// The kinds by which a withdrawal or a renewal is not fully in force.
     pub const GAPS: [Kind; 4] =
@@ -86,6 +86,7 @@ kinds! {
     Refused, "node_refused", Critical, 10, "node refused";
     Overdue, "renewal_overdue", Critical, 5, "renewal overdue";
     TokenFails, "hardware_fails", Critical, 10, "PKCS#11 token fails";
+    KeysDamaged, "keys_damaged", Critical, 10, "key files of a manager damaged";
     StepsLeft, "steps_left", Warning, 0, "incident not over";
     ManagerAway, "manager_away", Warning, 20, "manager away";
     ConnectionKept, "connection_kept", Warning, 10, "revoked peer still connected";

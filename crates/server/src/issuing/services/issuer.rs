@@ -173,11 +173,13 @@ impl ServiceIssuance {
             return Ok(Some(Step::SignAgain(current)));
         }
         let soon = now.plus(Lifetime::from_secs(cluster.settings.issuer_lifetime.secs() / AHEAD_PART));
-        if suits(&current, certificate, soon) {
+        if !is_outdated && suits(&current, certificate, soon) {
             return Ok(None);
         }
         let mut later = self.recorded_since(cluster, added_at, now)?.into_iter();
-        Ok(match later.find(|next| suits(next, next.issuer.certificate(), soon)) {
+        let is_successor =
+            |next: &IssuingKey| [now, soon].into_iter().all(|at| suits(next, next.issuer.certificate(), at));
+        Ok(match later.find(is_successor) {
             Some(next) => is_outdated.then(|| Step::HandOver { current, next: Box::new(next) }),
             None => Some(Step::Prepare),
         })

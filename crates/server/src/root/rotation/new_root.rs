@@ -2,7 +2,7 @@
 
 use certus_ca::IssuerPurpose;
 use certus_hsm::{CaKey, KeyPlace};
-use certus_pki::defaults::ROOT_LIFETIME;
+use certus_pki::defaults::{BACKDATE, ROOT_LIFETIME};
 use certus_pki::{
     CaPlan, Certificate, ClusterName, Diagnostic, Explain, Feature, Issuer, KeyType, Subject, UnixTime,
     Validity, error_code,
@@ -26,7 +26,7 @@ impl RootRotator {
         let roots =
             self.managers.state.read(|view| certus_ca::roots(view)).map_err(|error| error.explain())?;
         self.managers.state.check_clock().map_err(|error| error.explain())?;
-        let validity = Validity::starting(self.managers.state.now(), ROOT_LIFETIME);
+        let validity = self.validity_after(former)?;
         let plan = CaPlan::root(cluster, validity);
         let plan = CaPlan { common_name: format!("{} {}", plan.common_name, roots.len() + 1), ..plan };
         let subject = (!request.subject.is_empty()).then(|| Subject::from_der(&request.subject));
@@ -61,6 +61,20 @@ impl RootRotator {
             key,
             replaces: former.key_hash,
         })
+    }
+
+    /// Returns the validity of the next root. It begins with the cluster: a root from clocks that are ahead would lock
+    /// everybody out, also the operator who could replace it.
+    fn validity_after(&self, former: &SigningRoot) -> Result<Validity, Diagnostic> {
+        let state = &self.managers.state;
+        let from_now = Validity::starting(state.now(), ROOT_LIFETIME);
+        let cluster = state.read(|view| certus_ca::cluster(view)).map_err(|error| error.explain())?;
+        let is_known = state.uses(Feature::TimeCorrection).map_err(|error| error.explain())?;
+        let Some(cluster) = cluster.filter(|_| is_known) else { return Ok(from_now) };
+        // The former root cross-signs it for the same time.
+        let former = Certificate::from_der(&former.der).map_err(|error| error.explain())?;
+        let not_before = cluster.founded_at.minus(BACKDATE).max(former.not_before);
+        Ok(Validity { not_before: not_before.min(from_now.not_before), ..from_now })
     }
 
     /// Returns the key of the next root. That of a root in a token is followed by one in the same token, unless it is

@@ -103,3 +103,23 @@ fn a_time_in_the_future_confirms_no_account() {
     let confirm = LifeCycleCommand::Confirm { account: None, unchanged_since, by: operator() };
     assert!(matches!(world.apply(&confirm.into()), Err(Refusal::OutOfBounds { .. })));
 }
+
+#[test]
+fn i10_a_token_that_ends_while_the_time_is_ahead_takes_its_certificates_along() {
+    for is_revoked in [false, true] {
+        let mut services = Services::new();
+        adopt(&mut services.world);
+        let account = services.account(true);
+        let cert = services.issue(&request(account, 1, "web.apps.internal", &key())).unwrap().1.cert;
+        let world = &mut services.world;
+        let (right, by) = (world.now, operator());
+        world.wait(Lifetime::from_days(100));
+        if is_revoked {
+            let (selection, reason) = (crate::Selection::Token(TOKEN), certus_pki::Reason::KeyCompromise);
+            world.apply(&LifeCycleCommand::RevokeAll { selection, reason, by: by.clone() }.into()).unwrap();
+        }
+        let from = std::mem::replace(&mut world.now, right);
+        world.apply(&LifeCycleCommand::SetTimeBack { from, by }.into()).unwrap();
+        assert_eq!(service_cert(&world.store, &cert).unwrap().unwrap().revoked.is_some(), is_revoked);
+    }
+}
