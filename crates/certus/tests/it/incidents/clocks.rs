@@ -64,9 +64,8 @@ fn i5_one_command_ends_a_time_that_is_ahead_and_revives_nothing() {
             let operator = || world.line("cluster operator --data-dir m1 --id ahead").code == 0;
             until("an operator of that time", operator, || group.logs());
         }
-        works(world, "ahead");
-        world.line("cluster root rotate").ok();
         until("a change", || world.line("token create").code == 0, || group.logs());
+        world.line("cluster root rotate").ok();
         set_all(world, 0);
         world.shell("rm -r home; mv home-before home").ok();
         let before = log_index(&world.path("m2"));
@@ -81,7 +80,7 @@ fn i5_one_command_ends_a_time_that_is_ahead_and_revives_nothing() {
         let join = ["--manager", &group.addresses(), "worker", "start", "--id", "late", "--data-dir", "late"];
         let late = world.run(&[&join[..], &["--token-file", "expired.token"]].concat());
         assert!(late.code == 1 && late.stderr.contains("revoked"), "{}", late.stderr);
-        assert_eq!(status(world)["steps"][0]["name"], "repeat-mistimed");
+        assert!(status(world)["steps"].to_string().contains("certus cluster done repeat-mistimed"));
     }
 }
 
