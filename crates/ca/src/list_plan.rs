@@ -7,6 +7,7 @@
 use certus_pki::defaults::{BACKDATE, MANUAL_LIFETIME_MAX};
 use certus_pki::{Crl, CrlPlan, Lifetime, RevokedCert, UnixTime};
 
+use crate::limits::PLAN_TOLERANCE;
 use crate::read::ListingCa;
 use crate::record::ClusterState;
 
@@ -37,12 +38,17 @@ pub fn plan_lists(ca: &ListingCa, cluster: &ClusterState, previous: Option<u64>,
     let previous = previous.max(ca.adopted_after);
     // RFC 5280 5.2.3: CRL numbers only grow. The time ensures that after a restore, which has lost the last number.
     let number = u64::try_from(now.secs()).unwrap_or(0).max(previous.map_or(0, |previous| previous + 1));
+    // Java accepts a certificate until the date of its revocation, which clocks that were ahead have set.
+    let not_from_future = |entry: &RevokedCert| match entry.at > now.plus(PLAN_TOLERANCE) {
+        true => RevokedCert { at: now, ..*entry },
+        false => *entry,
+    };
     let short = CrlPlan {
         number,
         previous,
         this_update: now.minus(BACKDATE),
         next_update: long_until.min(now.plus(SHORT_LIFETIME)),
-        revoked: ca.revoked.clone(),
+        revoked: ca.revoked.iter().map(not_from_future).collect(),
     };
     let long =
         CrlPlan { number: number + 1, previous: Some(number), next_update: long_until, ..short.clone() };

@@ -3,7 +3,7 @@
 //! The manager that proposes the command has signed the certificates. Everything is checked here again,
 //! because every node trusts the result.
 
-use certus_pki::{Certificate, Change, Root, Sha256, SpiffeId, TrustedRoots};
+use certus_pki::{Certificate, Change, Feature, Root, Sha256, SpiffeId, TrustedRoots};
 
 use super::admit::{check_issuer, parse_certificate};
 use super::{ChangeSet, withdraw};
@@ -131,7 +131,10 @@ pub(super) fn finish(
 pub(super) fn end_former_root(change_set: &mut ChangeSet<'_>, signing: &Sha256) -> Result<(), Abort> {
     let (mut rotation, former) = unfinished_rotation(change_set, signing)?;
     let signing = rotation.signing;
-    rotation.trusted = rotation.trusted.without_expired(change_set.at);
+    // The leader finishes a rotation by itself, also if the clocks are ahead. The issuers need their path afterwards.
+    if !read::uses(change_set.view, Feature::TimeCorrection)? {
+        rotation.trusted = rotation.trusted.without_expired(change_set.at);
+    }
     rotation.trusted.roots.retain(|root| root.key_hash() == signing);
     rotation.replaced = None;
     rotation.before = None;

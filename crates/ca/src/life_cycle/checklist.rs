@@ -232,7 +232,7 @@ impl List<'_> {
     fn add_services(&mut self, outstanding: &Outstanding) {
         if !outstanding.refused_services.is_empty() {
             let text = format!(
-                "replace the refused certificates ({}): run each ACME client with its option to force a renewal, and issue those by hand again. End those that are not yours, or that nothing uses: certus cert revoke NAME",
+                "check the refused certificates ({}). End those that are not yours, or that nothing uses: certus cert revoke NAME. Replace the others: run each ACME client with its option to force a renewal, and issue those by hand again",
                 named(&outstanding.refused_services)
             );
             self.add("services", text, &["certus cert list --services"]);

@@ -45,7 +45,7 @@ impl RevocationLists {
             }
             Some(manager) if ca.is_frozen => {
                 format!(
-                    "nobody can sign another, so end that issuer: certus manager remove {} --compromised",
+                    "nobody can sign another. Renew its certificates, or end that issuer, which has further effects: certus manager remove {} --compromised --dry-run",
                     manager.id
                 )
             }

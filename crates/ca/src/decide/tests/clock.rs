@@ -84,3 +84,16 @@ fn setting_the_time_back_hides_no_change_and_renews_no_foreign_token() {
         assert_eq!(had_expired(&world.store, day(issued), day(expires)).unwrap(), is_over);
     }
 }
+
+#[test]
+fn no_list_has_a_revocation_date_from_the_future() {
+    let mut world = world();
+    let stolen = world.worker(1, "web-1");
+    write_ahead(&mut world, 10);
+    world.revoke(Target::Node(stolen.identity)).unwrap();
+    // The clocks are right again, and the time is not set back yet.
+    let cluster = crate::cluster(&world.store).unwrap().unwrap();
+    let cas = crate::listing_cas(&world.store, START).unwrap();
+    let entries = cas.iter().flat_map(|ca| crate::plan_lists(ca, &cluster, None, START).long.revoked);
+    assert_eq!(Vec::from_iter(entries.map(|entry| entry.at)), [START]);
+}

@@ -129,3 +129,20 @@ fn a_follower_whose_clock_is_ahead_signs_its_lists_with_the_leaders_time() {
     };
     until("the others get its lists again", is_listed, || group.logs());
 }
+
+/// The first issuers seem to have expired then.
+#[test]
+fn a_rotation_that_finishes_while_the_clocks_are_a_year_ahead_locks_nobody_out() {
+    let Some(world) = World::with_clock() else { return };
+    let manager = world.manager();
+    world.line("cluster root rotate").ok();
+    set(&world, "clock", 400 * DAY);
+    world.line("cluster clock --accept --data-dir m1").ok();
+    let has_finished = || manager.log().contains("the rotation of the root is finished");
+    until("the rotation finishes", has_finished, || manager.log());
+    set(&world, "clock", 0);
+    world.line("cluster clock --accept --data-dir m1").ok();
+    let operator = || world.line("cluster operator --data-dir m1").code == 0;
+    until("an operator", operator, || manager.log());
+    works(&world, "after");
+}
