@@ -3,6 +3,7 @@
 //! What happened at a later time counts as having happened now, so that recorded times keep their order with
 //! those to come. What has expired meanwhile stays expired, and what was revoked meanwhile stays out.
 
+use std::collections::BTreeMap;
 use std::ops::Bound::Unbounded;
 
 use certus_pki::{Grant, Reason, Revocation, Role, SpiffeId, UnixTime};
@@ -13,10 +14,10 @@ use crate::limits::CHUNK;
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, AnyToken};
 use crate::record::{
-    AdoptedCert, Block, CertRecord, Compromise, DayCount, Incident, IssuerEnd, IssuerRecord, ManagerRecord,
-    NameProof, NodeRecord, NodeState, OpenTask, Restore, RootRotation, RuleRecord, ServiceAccount,
-    ServiceCert, ServiceHolder, ServiceIssuer, ServiceToken, Since, Suspension, TimeCorrection, TokenRecord,
-    Webhook, WorkloadRule,
+    AdoptedCert, Block, CertRecord, Compromise, DayCount, Event, Incident, IssuerEnd, IssuerRecord,
+    LifeCycleEvent, ManagerRecord, NameProof, NodeRecord, NodeState, OpenTask, Restore, RootRotation,
+    RuleRecord, ServiceAccount, ServiceCert, ServiceHolder, ServiceIssuer, ServiceToken, Since, Suspension,
+    TimeCorrection, TokenRecord, Webhook, WorkloadRule,
 };
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table};
@@ -64,35 +65,40 @@ fn close_tokens(change_set: &mut ChangeSet<'_>, from: UnixTime) -> Result<(), Ab
     Ok(())
 }
 
-/// Revokes the certificates that seemed to have expired when their node was revoked or replaced.
+/// Revokes the certificates that seemed to have expired when their node was revoked, replaced or forgotten. No later
+/// withdrawal would find them.
 fn revoke_missed(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let (view, to) = (change_set.view, change_set.at);
-    let mut nodes = Vec::new();
+    // Each with the reason, and the time from which its certificates stay.
+    let mut nodes = BTreeMap::new();
+    // The record of a node that a rule has admitted is deleted.
+    read::each_change(view, |record| match record.event {
+        Event::LifeCycle(LifeCycleEvent::Forgotten { node }) if record.at > to => {
+            nodes.insert(node, (Reason::Superseded, UnixTime::NO_END));
+        }
+        _ => {}
+    })?;
     walk(view, Table::Nodes, Unbounded, Unbounded, CHUNK, |(_, value)| {
         let node: NodeRecord = decode(Table::Nodes, &value)?;
-        match node.state {
-            NodeState::Revoked { at, reason } if at > to => nodes.push((node, reason)),
-            NodeState::Active if node.admitted_at > to => nodes.push((node, Reason::Superseded)),
-            _ => {}
-        }
+        nodes.extend(match node.state {
+            NodeState::Revoked { at, reason } if at > to => Some((node.identity, (reason, UnixTime::NO_END))),
+            NodeState::Active if node.admitted_at > to => {
+                Some((node.identity, (Reason::Superseded, node.admitted_at)))
+            }
+            _ => None,
+        });
         Ok(true)
     })?;
-    for (node, reason) in nodes {
-        // It has only been away, and asks for approval with its key.
-        if read::is_forgotten(view, &node.identity)? {
-            continue;
+    for (node, (reason, kept_from)) in nodes {
+        for cert in read::live_certs(view, &node, to)?.into_iter().filter(|cert| cert.issued_at < kept_from) {
+            change_set.revoke(&CertRecord { issued_at: cert.issued_at.min(to), ..cert }, reason);
         }
-        let is_former = |issued_at| node.state != NodeState::Active || issued_at < node.admitted_at;
-        for cert in read::live_certs(view, &node.identity, to)? {
-            if is_former(cert.issued_at) {
-                change_set.revoke(&CertRecord { issued_at: cert.issued_at.min(to), ..cert }, reason);
-            }
-        }
-        for cert in read::dependents(view, &node.identity, to)? {
-            if is_former(cert.issued_at) {
-                let cert = ServiceCert { issued_at: cert.issued_at.min(to), ..cert };
-                withdraw::service_cert(change_set, cert, reason);
-            }
+        for cert in read::dependents(view, &node, to)?.into_iter().filter(|cert| cert.issued_at < kept_from) {
+            withdraw::service_cert(
+                change_set,
+                ServiceCert { issued_at: cert.issued_at.min(to), ..cert },
+                reason,
+            );
         }
     }
     Ok(())

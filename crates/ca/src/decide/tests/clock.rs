@@ -2,6 +2,7 @@
 
 use certus_pki::{Feature, Lifetime, SpiffeId, UnixTime};
 
+use super::rules;
 use crate::read::{earliest_record_of, had_expired};
 use crate::tests::{START, World, key, manager, operator};
 use crate::{Command, LifeCycleCommand, Refusal, Reply, Target, bundle};
@@ -96,4 +97,15 @@ fn no_list_has_a_revocation_date_from_the_future() {
     let cas = crate::listing_cas(&world.store, START).unwrap();
     let entries = cas.iter().flat_map(|ca| crate::plan_lists(ca, &cluster, None, START).long.revoked);
     assert_eq!(Vec::from_iter(entries.map(|entry| entry.at)), [START]);
+}
+
+#[test]
+fn i10_a_node_that_was_deleted_while_the_time_was_ahead_keeps_no_certificate() {
+    let mut world = rules::world();
+    let joined = rules::join(&mut world, "vms", "vm-1").unwrap();
+    rules::pass(&mut world, 72);
+    assert!(!rules::is_on_record(&world, &joined.node));
+    set_back(&mut world, START, operator()).unwrap();
+    assert!(bundle(&world.store).unwrap().unwrap().revocation(&joined.cert).is_some());
+    rules::join(&mut world, "vms", "vm-1").unwrap();
 }
