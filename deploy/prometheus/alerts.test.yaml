@@ -139,7 +139,22 @@ tests:
         values: '0x30'
       - series: 'certus_manager_nodes_expired{instance="n1:9743"}'
         values: '0x30'
+      - series: 'certus_manager_alarms{instance="m1:9743", alarm="route_refused", severity="warning"}'
+        values: '2x30'
+      - series: 'certus_manager_alarms{instance="m1:9743", alarm="route_fails", severity="warning"}'
+        values: '1x30'
+      - series: 'certus_manager_alarms{instance="n1:9743", alarm="backup_old", severity="notice"}'
+        values: '1x30'
     alert_rule_test:
+      - alertname: CertusCallsFail
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              cluster: 'prod'
+            exp_annotations:
+              summary: 'Calls on 3 routes of prod are refused or fail'
+              description: 'certus cluster status names them (CT-3325, CT-3326).'
       - alertname: CertusNodesOverdue
         eval_time: 20m
         exp_alerts:
@@ -489,7 +504,7 @@ tests:
               cluster: 'prod'
             exp_annotations:
               summary: 'The root of prod expires within two years'
-              description: 'Replace it: certus cluster root rotate (CT-3308).'
+              description: 'Replace it: certus cluster root rotate (CT-3332).'
   - interval: 1m
     input_series:
       - series: 'certus_accept_failures_total{instance="w1:9744"}'

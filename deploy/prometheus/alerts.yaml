@@ -106,6 +106,14 @@ groups:
         annotations:
           summary: 'The certificates of {{ $value }} nodes of {{ $labels.cluster }} have expired'
           description: 'certus cluster status says how each comes back. If they are gone: certus node remove --expired 1d.'
+      - alert: CertusCallsFail
+        expr: 'sum by (cluster) (max by (cluster, alarm) (certus_manager_alarms{alarm=~"route_refused|route_fails"} * on (job, instance) group_left (cluster) certus_cluster_info)) > 0'
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: 'Calls on {{ $value }} routes of {{ $labels.cluster }} are refused or fail'
+          description: 'certus cluster status names them (CT-3325, CT-3326).'
       - alert: CertusRenewalsFail
         expr: 'increase(certus_renewals_total{outcome="failed"}[1h]) > 3 and ignoring (outcome) increase(certus_renewals_total{outcome="ok"}[1h]) == 0'
         labels:
@@ -143,7 +151,7 @@ groups:
           severity: warning
         annotations:
           summary: 'The root of {{ $labels.cluster }} expires within two years'
-          description: 'Replace it: certus cluster root rotate (CT-3308).'
+          description: 'Replace it: certus cluster root rotate (CT-3332).'
       - alert: CertusRootNeeded
         expr: 'certus_manager_root_offline == 1 and certus_manager_issuing_until_timestamp_seconds - time() < 30 * 86400'
         labels:

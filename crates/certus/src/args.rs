@@ -75,7 +75,7 @@ pub(crate) use options::keys::{
 };
 pub(crate) use options::server::{ServerArgs, Starttls};
 pub(crate) use parsing::tree::{commands_and_aliases, commands_to_complete};
-pub(crate) use token::{Create, OrDefault, SetToken, TokenCommand, TokenRole, TokenTerms};
+pub(crate) use token::{Create, ListTokens, OrDefault, SetToken, TokenCommand, TokenRole, TokenTerms};
 pub(crate) use trust::{TrustArgs, TrustCommand, TrustStoreName};
 pub(crate) use workload::{AllowWorkload, ForbidWorkload, WorkloadCommand};
 

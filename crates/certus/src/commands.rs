@@ -122,7 +122,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         }
         Command::Token(TokenCommand::Create(create)) => token::create::run(context, create).await,
         Command::Token(TokenCommand::Set(set)) => token::set::run(context, set).await,
-        Command::Token(TokenCommand::List) => token::list::run(context).await,
+        Command::Token(TokenCommand::List(list)) => token::list::run(context, list).await,
         Command::Token(TokenCommand::Revoke { id, .. }) => token::revoke::run(context, id).await,
         Command::Cert(CertCommand::Issue(issue)) => {
             cert::issue::run(context, *issue).await.map_err(|why| cert::name_cluster(context, why))

@@ -97,6 +97,7 @@ pub(crate) async fn run_checks(targets: &Targets, asked: &Doctor) -> Vec<Check> 
         cluster::renewals(&replies),
         operators::check(&replies),
         cluster::copies(&replies),
+        cluster::routes(&replies),
         machine::disk(targets, asked.min_free),
         store::check(targets, &processes),
         process::limits(targets, &processes),

@@ -95,7 +95,7 @@ pub(crate) async fn join_as_operator(
         joined.map_err(|error| error.map_or_else(no_manager, |error| error.explain()))
     };
     let joined = join(id).await;
-    match joined.as_ref().err().filter(|_| !is_id_given).and_then(admitted) {
+    match joined.as_ref().err().filter(|_| !is_id_given).and_then(certus_wire::status::admitted_id) {
         Some(admitted) => join(&admitted).await,
         None => joined,
     }
@@ -167,12 +167,6 @@ fn ask() -> Result<Zeroizing<String>, Diagnostic> {
         Diagnostic::new(error_code::NOT_ENROLLED, format!("no token was given: {error}"))
             .hint("add --token-file FILE, or set CERTUS_TOKEN")
     })
-}
-
-/// Returns the id for which a refused token is valid.
-pub(crate) fn admitted(why: &Diagnostic) -> Option<NodeId> {
-    let (expected, _) = why.comparison().filter(|_| why.code == error_code::TOKEN_WRONG_ID)?;
-    expected.parse().ok()
 }
 
 /// Deletes the pending request of an id that was only tried.

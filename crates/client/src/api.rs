@@ -61,6 +61,7 @@ pub type ClusterClient = v1::cluster_client::ClusterClient<Failover>;
 #[derive(Clone)]
 pub struct Api {
     connections: Arc<Connections>,
+    is_hurried: bool,
 }
 
 impl Api {
@@ -100,7 +101,13 @@ impl Api {
         options.issuers = Issuers::AnyBelowRoot;
         options.alpn = vec![dial::ALPN.to_vec()];
         let client = Client::new(credentials, options);
-        Api { connections: Arc::new(Connections::new(book, Dialer { client, metrics, avoided })) }
+        let connections = Arc::new(Connections::new(book, Dialer { client, metrics, avoided }));
+        Api { connections, is_hurried: false }
+    }
+
+    /// Returns a client whose calls have [`certus_wire::HURRY_HEADER`].
+    pub(crate) fn hurried(&self) -> Api {
+        Api { is_hurried: true, ..self.clone() }
     }
 
     /// Selects a manager anew: the next call opens a connection. Open streams continue.
@@ -237,7 +244,8 @@ impl Api {
     }
 
     fn failover(&self, limit: Duration) -> Failover {
-        Failover { connections: self.connections.clone(), call: Arc::new(Call::within(limit)) }
+        let Api { connections, is_hurried } = self.clone();
+        Failover { connections, call: Arc::new(Call::within(limit)), is_hurried }
     }
 }
 

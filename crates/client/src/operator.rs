@@ -1,6 +1,7 @@
 //! The client for the managers' API, with this user's identity. One method for each call.
 
 mod events;
+mod hurried;
 mod reports;
 pub mod restored;
 mod rules;

@@ -1,16 +1,19 @@
 //! What the managers' replies mean to an operator. Commands, the dashboard and the webhook all say it in these words.
 //!
-//! Functions of replies and the time: no calls, no output.
+//! Functions of replies and the time: no calls, no output. [`judgement`] decides each state, and the others show it.
 
 pub mod alarms;
 pub mod blocks;
 pub mod flows;
 pub mod format;
 pub mod gaps;
+pub mod judgement;
 pub mod manual;
 pub mod node;
 pub mod node_state;
 pub mod reach;
 pub mod records;
 pub mod restore;
+pub mod selection;
 pub mod steps;
+pub mod workload;

@@ -1,4 +1,5 @@
 // Fetches the page again while it is visible, and changes only what differs: focus, input and scrolling stay.
+// Copies commands.
 // @ts-check
 
 const INTERVAL_MS = 5000;
@@ -41,4 +42,12 @@ async function refresh() {
   setTimeout(refresh, INTERVAL_MS);
 }
 
-setTimeout(refresh, INTERVAL_MS);
+if ("live" in document.body.dataset) setTimeout(refresh, INTERVAL_MS);
+
+if (navigator.clipboard) document.documentElement.classList.add("can-copy");
+document.addEventListener("click", async ({ target }) => {
+  if (!(target instanceof HTMLElement && target.matches(".copy"))) return;
+  await navigator.clipboard.writeText(target.previousElementSibling?.textContent ?? "");
+  target.classList.add("done");
+  setTimeout(() => target.classList.remove("done"), 1500);
+});

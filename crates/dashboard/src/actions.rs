@@ -31,7 +31,7 @@ pub(crate) async fn run(visit: &Visit) -> Result<Option<Page>, Diagnostic> {
         "/revoke-token" => tokens::revoke(visit).await,
         _ => return Ok(None),
     };
-    if page.as_ref().is_err_and(|why| [error_code::USAGE, error_code::KEY_MISMATCH].contains(&why.code)) {
+    if page.as_ref().is_err_and(|why| why.code == error_code::USAGE) {
         visit.session.return_form(once);
     }
     page.map(Some)

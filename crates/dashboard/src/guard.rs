@@ -39,6 +39,8 @@ const HEADERS: [(&str, &str); 6] = [
 pub(crate) struct Guard {
     pub(crate) port: u16,
     hosts: [String; 2],
+    /// The page that the link opens.
+    first_page: &'static str,
     key: Zeroizing<String>,
     is_used: AtomicBool,
     /// The cookie's name and value.
@@ -46,12 +48,13 @@ pub(crate) struct Guard {
 }
 
 impl Guard {
-    pub(crate) fn new(port: u16) -> Result<Guard, Diagnostic> {
+    pub(crate) fn new(port: u16, first_page: &'static str) -> Result<Guard, Diagnostic> {
         // Browsers leave the default port out.
         let at = if port == 80 { String::new() } else { format!(":{port}") };
         Ok(Guard {
             port,
             hosts: [format!("certus-{}.localhost{at}", &random()?[..12]), format!("127.0.0.1{at}")],
+            first_page,
             key: random()?,
             is_used: AtomicBool::new(false),
             cookie: Zeroizing::new(format!("certus-{port}={}", *random()?)),
@@ -91,7 +94,7 @@ impl Guard {
 
     /// Exchanges the link for the cookie. The redirect takes the secret out of the browser's address.
     fn enter(&self, query: &str, has_cookie: bool) -> Response {
-        let home = [(header::LOCATION, "/")];
+        let home = [(header::LOCATION, self.first_page)];
         if has_cookie {
             return (StatusCode::SEE_OTHER, home).into_response();
         }

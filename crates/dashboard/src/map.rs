@@ -5,7 +5,7 @@ mod layout;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 
-use certus_client::view::flows::{FlowState, Party, Row, is_called};
+use certus_client::view::flows::{FlowState, Party, Row, STRANGERS, is_called, is_stranger};
 use certus_client::view::format::count;
 
 use crate::address::address;
@@ -16,8 +16,8 @@ const BOXES_MAX: usize = 48;
 const LINES_MAX: usize = 96;
 /// The most lines on the word of one party alone, so that a node that lies cannot fill the drawing.
 const UNCONFIRMED_MAX: usize = 10;
-/// The characters that fit into a box.
-const LABEL_CHARS_MAX: usize = 19;
+/// The characters that fit into a box. One that is not ASCII may be twice as wide.
+const LABEL_CHARS_MAX: usize = 20;
 /// A wider drawing scrolls, because its text would shrink too much.
 const FITTED_WIDTH_MAX: u32 = 1_500;
 
@@ -54,6 +54,7 @@ pub(crate) struct Line {
 impl Drawing {
     /// Draws `rows`. `has_more` is true if the managers have further ones.
     pub(crate) fn of(rows: &[Row<'_>], has_more: bool, focus: &str) -> Drawing {
+        let rows = &with_one_stranger(rows);
         let mut drawn = select(rows, focus);
         // The worst lines lie on top.
         drawn.sort_by_key(|row| (row.state, &row.caller.name, &row.server.name));
@@ -91,15 +92,26 @@ impl Drawing {
     }
 }
 
-/// Returns the rows that fit: those that both ends report first, and among them the failures.
+/// Returns the rows with one caller in the place of all networks of strangers, and its worst row for each server.
+fn with_one_stranger<'a>(rows: &[Row<'a>]) -> Vec<Row<'a>> {
+    let (mut strangers, known): (Vec<_>, Vec<_>) =
+        rows.iter().cloned().partition(|row| is_stranger(&row.caller.name));
+    strangers.sort_by_cached_key(|row| (row.server.name.clone(), Reverse(row.state)));
+    strangers.dedup_by(|one, other| one.server.name == other.server.name);
+    let caller = Party { name: STRANGERS.to_owned(), label: STRANGERS.to_owned(), ..Party::default() };
+    known.into_iter().chain(strangers.into_iter().map(|row| Row { caller: caller.clone(), ..row })).collect()
+}
+
+/// Returns the rows that fit: the worst first, and among equal ones those that both ends report.
 fn select<'a, 'b>(rows: &'a [Row<'b>], focus: &str) -> Vec<&'a Row<'b>> {
     let mut ranked: Vec<&Row<'_>> = rows.iter().collect();
-    ranked.sort_by_key(|row| Reverse((row.is_confirmed(), row.state >= FlowState::Failing, row.state)));
+    ranked.sort_by_key(|row| (row.rank(), Reverse(row.is_confirmed())));
     let mut parties: Vec<&str> = Vec::new();
     let mut unconfirmed: HashMap<&str, usize> = HashMap::new();
     let mut drawn = Vec::new();
     for row in ranked {
-        let reporter = if row.flow.by_caller.is_some() { &row.caller.name } else { &row.server.name };
+        let is_callers = row.flow.by_caller.is_some() || row.caller.name == STRANGERS;
+        let reporter = if is_callers { &row.caller.name } else { &row.server.name };
         let claims = unconfirmed.entry(reporter).or_default();
         let is_limited = !row.is_confirmed() && !is_called(reporter, focus);
         let new: Vec<&str> = [&*row.caller.name, &row.server.name]
@@ -121,27 +133,36 @@ fn select<'a, 'b>(rows: &'a [Row<'b>], focus: &str) -> Vec<&'a Row<'b>> {
 fn shape(party: &Party, x: i32, y: i32, focus: &str) -> Shape {
     let (kind, detail) = match party.reporting {
         _ if party.is_revoked => ("revoked", "revoked".to_owned()),
+        0 if party.name == STRANGERS => ("other", "no trusted certificate".to_owned()),
+        0 if party.label.starts_with("workload/") => ("other", "does its own TLS".to_owned()),
         0 => ("other", "sends no report".to_owned()),
         1 => ("node", "worker".to_owned()),
         nodes => ("service", count(nodes, "node")),
     };
-    let mut label: String = party.label.chars().take(LABEL_CHARS_MAX).collect();
-    if label.len() < party.label.len() {
-        label.pop();
-        label.push('…');
-    }
     let short = party.name.strip_prefix("spiffe://").and_then(|_| party.name.splitn(4, '/').nth(3));
     let href = address("/map", &[("node", short.filter(|_| party.reporting > 0).unwrap_or(&party.name))]);
     Shape {
         x,
         y,
         name: party.name.clone(),
-        label,
+        label: fitted(&party.label),
         detail,
         kind,
         is_focus: is_called(&party.name, focus),
         href,
     }
+}
+
+/// Shortens a label in its middle: names often differ only at their end.
+fn fitted(label: &str) -> String {
+    let letters = Vec::from_iter(certus_pki::escape::line(label).chars());
+    let room = if label.is_ascii() { LABEL_CHARS_MAX } else { LABEL_CHARS_MAX / 2 };
+    if letters.len() <= room {
+        return String::from_iter(letters);
+    }
+    String::from_iter(
+        letters[..room / 2].iter().chain(&['…']).chain(&letters[letters.len() + 1 - room / 2..]),
+    )
 }
 
 fn line(row: &Row<'_>, route: layout::Route) -> Line {

@@ -7,8 +7,12 @@ pub(crate) mod explain;
 mod managers;
 mod nodes;
 mod overview;
+mod rules;
+mod search;
+mod timeline;
 pub(crate) mod tokens;
 mod waiting;
+mod workloads;
 
 use certus_pki::Diagnostic;
 
@@ -25,12 +29,17 @@ pub(crate) async fn show(visit: &Visit) -> Result<Option<Page>, Diagnostic> {
         "/certs" => certs::list(visit).await,
         "/tokens" => tokens::tokens(visit).await,
         "/accounts" => tokens::accounts(visit).await,
+        "/rules" => rules::list(visit).await,
+        "/workloads" => workloads::list(visit).await,
+        "/search" => search::show(visit).await,
         "/waiting" => waiting::list(visit).await,
         "/audit" => audit::list(visit).await,
         "/managers" | "/rotation" => managers::show(visit).await,
-        path => match path.strip_prefix("/nodes/") {
-            Some(name) => nodes::one(visit, name).await,
-            None => return Ok(None),
+        path => match path.get(1..).and_then(|path| path.split_once('/')) {
+            Some(("nodes", name)) => nodes::one(visit, name).await,
+            Some(("certs", serial)) => certs::one(visit, serial).await,
+            Some(("workloads", name)) => workloads::one(visit, name).await,
+            _ => return Ok(None),
         },
     };
     page.map(Some)

@@ -69,6 +69,8 @@ async fn answer(State(session): State<Arc<Session>>, method: Method, uri: Uri, b
         }
         let (managers, grant) = session.client().await?;
         mode = if grant > Grant::Read { "read and write" } else { "read-only" };
+        // A change and its dry run wait for every manager.
+        let managers = if is_action { managers } else { managers.hurried() };
         let path = uri.path().to_owned();
         let visit = Visit { session: session.clone(), managers, grant, now: format::now(), path, params };
         if is_action { Box::pin(actions::run(&visit)).await } else { Box::pin(pages::show(&visit)).await }
@@ -90,7 +92,9 @@ async fn answer(State(session): State<Arc<Session>>, method: Method, uri: Uri, b
     }
     let operator = &session.operator;
     let is_live = !is_action && !status.is_client_error();
-    let document = Document { page: &page, path: uri.path(), operator, mode, is_live, version: &VERSION };
+    let program = &session.options.program;
+    let document =
+        Document { page: &page, path: uri.path(), operator, mode, program, is_live, version: &VERSION };
     match document.html() {
         Ok(html) => (status, Html(html)).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),

@@ -49,7 +49,7 @@ impl Dashboard {
         })?;
         Ok(Dashboard {
             listener,
-            guard: Arc::new(Guard::new(port)?),
+            guard: Arc::new(Guard::new(port, options.first_page)?),
             session: Arc::new(Session::new(options)?),
         })
     }

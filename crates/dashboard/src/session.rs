@@ -27,6 +27,8 @@ pub struct Options {
     pub may_write: bool,
     /// The beginning of the commands that pages show, such as `certus`.
     pub program: String,
+    /// The path of the page that the link opens.
+    pub first_page: &'static str,
     /// The text of `docs/troubleshooting.md`.
     pub manual: &'static str,
 }
@@ -77,15 +79,18 @@ impl Session {
         self.open_forms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a client, and the grant by which pages offer changes.
+    /// Returns a client whose manager answers, and the grant by which pages offer changes.
     pub(crate) async fn client(&self) -> Result<(ManagerClient, Grant), Diagnostic> {
         let mut current = self.client.lock().await;
-        if let Some(client) = current.as_ref().filter(|client| client.made_at.elapsed() < CLIENT_LIFETIME) {
-            return Ok((client.managers.clone(), client.grant));
+        if let Some(client) = current.as_mut() {
+            client.managers = client.managers.with_answering_manager().await;
+            if client.made_at.elapsed() < CLIENT_LIFETIME {
+                return Ok((client.managers.clone(), client.grant));
+            }
         }
         let Options { home, managers, may_write, .. } = &self.options;
         if let Some(old) = current.take() {
-            old.managers.remember(home).await;
+            old.managers.hurried().remember(home).await;
         }
         let identity = home.require_identity()?.identity;
         // The pages name one cluster and one operator.
@@ -93,9 +98,14 @@ impl Session {
             let why = Diagnostic::new(error_code::USAGE, "this user has another identity now");
             return Err(why.compared(&self.operator, identity).hint("run `certus dashboard` again"));
         }
-        let managers = ManagerClient::of(home, managers).await?;
+        let managers = ManagerClient::of(home, managers).await?.with_answering_manager().await;
         let grant = match may_write {
-            true => managers.node(&identity.to_string()).await?.node.and_then(|node| node.grant.parse().ok()),
+            true => managers
+                .hurried()
+                .node(&identity.to_string())
+                .await?
+                .node
+                .and_then(|node| node.grant.parse().ok()),
             false => None,
         };
         let grant = grant.unwrap_or(Grant::Read);

@@ -43,6 +43,11 @@ impl Visit {
         self.params.get(name).map_or("", String::as_str)
     }
 
+    /// Returns a parameter, if it is there.
+    pub(crate) fn given(&self, name: &str) -> Option<String> {
+        self.params.get(name).cloned()
+    }
+
     pub(crate) fn parsed<T: FromStr<Err: std::fmt::Display>>(
         &self,
         name: &str,
@@ -73,8 +78,11 @@ impl Visit {
     /// Returns a command with the options that have a value.
     pub(crate) fn command(&self, words: &str, options: &[(&str, &str)]) -> String {
         let options = options.iter().filter(|(_, value)| !value.is_empty());
-        let options =
-            options.map(|(name, value)| format!(" {name} {}", in_shell(value)).replacen("  ", " ", 1));
+        let options = options.map(|(name, value)| match (*name, in_shell(value)) {
+            ("", value) => format!(" {value}"),
+            (name, value) if value.trim_start_matches('\'').starts_with('-') => format!(" {name}={value}"),
+            (name, value) => format!(" {name} {value}"),
+        });
         format!("{} {}{}", self.session.options.program, words.trim_end(), options.collect::<String>())
     }
 
@@ -106,33 +114,49 @@ impl Visit {
     /// Fills a table from a list of the managers. `call` gets a cursor and a limit, and returns rows and a cursor.
     pub(crate) async fn list<F>(
         &self,
-        mut table: Table,
+        table: Table,
         call: impl Fn(Vec<u8>, u32) -> F,
     ) -> Result<Table, Diagnostic>
     where
         F: Future<Output = Result<(Vec<Vec<Cell>>, Vec<u8>), Diagnostic>>,
     {
-        let mut after = from_hex(self.get(AFTER))
-            .ok_or_else(|| invalid(AFTER, &"it does not name a page of this list"))?;
+        let (rows, next) = self.items(self.get(AFTER), call).await?;
+        Ok(self.paged(Table { rows, ..table }, next.as_deref()))
+    }
+
+    /// Returns the items of one page of a list from the cursor `after`, and the next cursor.
+    pub(crate) async fn items<T, F>(
+        &self,
+        after: &str,
+        call: impl Fn(Vec<u8>, u32) -> F,
+    ) -> Result<(Vec<T>, Option<String>), Diagnostic>
+    where
+        F: Future<Output = Result<(Vec<T>, Vec<u8>), Diagnostic>>,
+    {
+        let mut after = from_hex(after).ok_or_else(no_such_page)?;
         let (rows_max, calls_max) = self.limits();
+        let mut all = Vec::new();
         for number in 0..calls_max {
             let limit = if number == 0 { u32::try_from(rows_max).unwrap_or(PAGE).min(PAGE) } else { PAGE };
-            let (rows, next) = call(after, limit).await?;
-            table.rows.extend(rows);
+            let (items, next) = call(after, limit).await?;
+            all.extend(items);
             after = next;
-            if after.is_empty() || table.rows.len() >= rows_max {
+            if after.is_empty() || all.len() >= rows_max {
                 break;
             }
         }
-        let next: String = after.iter().map(|byte| format!("{byte:02x}")).collect();
-        Ok(self.paged(table, Some(next.as_str()).filter(|next| !next.is_empty())))
+        Ok((all, (!after.is_empty()).then(|| after.iter().map(|byte| format!("{byte:02x}")).collect())))
     }
+}
+
+pub(crate) fn no_such_page() -> Diagnostic {
+    invalid(AFTER, &"it does not name a page of this list")
 }
 
 pub(crate) fn invalid(name: &str, why: &dyn std::fmt::Display) -> Diagnostic {
     Diagnostic::new(error_code::USAGE, format!("the value of `{name}` is not valid")).fact("because", why)
 }
 
-pub(crate) fn from_hex(text: &str) -> Option<Vec<u8>> {
+fn from_hex(text: &str) -> Option<Vec<u8>> {
     (0..text.len()).step_by(2).map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
 }

@@ -170,8 +170,9 @@ pub(crate) async fn waiting_here(context: &ManagerContext) -> Result<Vec<v1::Wai
 /// Returns the requests at all managers, oldest first, including recently approved requests. A machine that
 /// polled several managers is listed once, with the code that it shows.
 pub(crate) async fn waiting(context: &ManagerContext) -> Result<Vec<v1::Waiting>, Diagnostic> {
-    let mut all = context.managers.waiting_elsewhere(String::new()).await;
-    all.extend(waiting_here(context).await?);
+    let (mut all, here) =
+        tokio::join!(context.managers.waiting_elsewhere(String::new()), waiting_here(context));
+    all.extend(here?);
     all.sort_by_key(|waiting| std::cmp::Reverse(waiting.asked));
     let mut keys = std::collections::HashSet::new();
     all.retain(|waiting| keys.insert(waiting.key_hash.clone()));

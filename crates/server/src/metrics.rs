@@ -2,6 +2,7 @@
 //!
 //! Values that no event changes are updated when the metrics are read.
 
+mod alarms;
 mod outstanding;
 
 use std::sync::Arc;
@@ -48,6 +49,7 @@ struct Values {
     token_fails: Gauge,
     last_backup: Gauge,
     outstanding: outstanding::OutstandingValues,
+    alarms: Family<alarms::ByAlarm, Gauge>,
     revocation_lists_incomplete: Gauge,
 }
 
@@ -143,6 +145,7 @@ impl Default for Values {
             token_fails: Gauge::default(),
             last_backup: Gauge::default(),
             outstanding: outstanding::OutstandingValues::default(),
+            alarms: Family::default(),
             revocation_lists_incomplete: Gauge::default(),
         }
     }
@@ -184,6 +187,11 @@ impl ManagerMetrics {
         registry.register("tokens_usable", "Tokens that can still admit a node", n.tokens.clone());
         self.register_log(registry);
         n.outstanding.register(registry);
+        registry.register(
+            "alarms",
+            "Subjects of each alarm that lasts; known to the leader only",
+            n.alarms.clone(),
+        );
         registry.register("root_offline", "1 while the root's key is offline", n.root_offline.clone());
         registry.register(
             "issuing_until_timestamp_seconds",

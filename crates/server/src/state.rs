@@ -2,7 +2,7 @@
 //!
 //! - Reading the tables and proposing commands: `replicated_state`, `forward`, `changes`, `features`,
 //!   `requester`, `fan_out`.
-//! - The other managers: `group`, `manager_clients`, `poll`, `contact`.
+//! - The other managers: `group`, `manager_clients`, `poll`, `contact`, `hurry`.
 //! - The connected nodes, which are never replicated: `presence`, `copies`, `rejected_nodes`, `reports`, `view`.
 //! - Checks of a single manager's clock and data: `clock_check`, `older_data`.
 
@@ -14,6 +14,7 @@ pub(crate) mod fan_out;
 pub(crate) mod features;
 pub(crate) mod forward;
 pub(crate) mod group;
+pub(crate) mod hurry;
 pub(crate) mod manager_clients;
 pub(crate) mod older_data;
 pub(crate) mod poll;

@@ -1,9 +1,12 @@
-//! Tells the cluster's webhook of each alarm when it begins and when it ends.
+//! Tells the cluster's webhook of each alarm when it begins and when it ends, and sets the metric of alarms.
 //!
 //! The leader sends. Without a leader, the first of the managers that reach each other does. What was sent is not in
 //! the replicated log, because a cluster without a quorum must still raise its alarm: managers copy it from each other.
 //! One task does all of this, and nothing else waits for it.
 
+mod announce;
+mod format;
+mod message;
 mod outbox;
 pub(crate) mod target;
 
@@ -11,7 +14,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use certus_client::view::alarms;
+use certus_client::view::alarms::{self, Alarm, Ending, Kind};
 use certus_os::files::replace::Replacement;
 use certus_pki::{Diagnostic, Explain, Sha256, error_code};
 use certus_raft::storage::blocking;
@@ -26,18 +29,36 @@ use tracing::{info, warn};
 
 use crate::keys::ManagerDir;
 use crate::keys::sealing::Purpose;
+use crate::metrics::ManagerMetrics;
 use crate::state::group::{Managers, REPLY_WITHIN};
 use crate::state::manager_clients::ManagerClient;
 use crate::state::replicated_state::StateError;
-use outbox::Observations;
-use target::Target;
+use announce::Observations;
+use target::{Failure, Target};
 
 /// The time between two looks at the cluster.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// The most messages in one round: chat services take about one a second.
+/// Without a webhook, only every this many looks are taken, for the metric.
+const LOOKS_FOR_METRIC: u64 = 6;
+/// The most messages in one round.
 const SENT_AT_ONCE: usize = 5;
+/// The pause between two messages to a chat service, which takes about one a second.
+const CHAT_PAUSE: Duration = Duration::from_secs(1);
 /// The file with the outbox, in the data directory.
 const FILE: &str = "webhook-outbox";
+
+/// The view of the cluster that alarms follow from.
+pub(crate) trait Observer: Sync {
+    /// Returns the status of the cluster.
+    fn status(&self) -> impl Future<Output = Option<v1::ClusterStatus>> + Send;
+
+    /// Returns the fate of each subject whose alarm is not among `alarms` any more.
+    fn endings(
+        &self,
+        vanished: &[(Kind, String)],
+        alarms: &[Alarm],
+    ) -> impl Future<Output = Vec<Ending>> + Send;
+}
 
 /// The webhook, and this manager's copy of its outbox.
 pub(crate) struct Webhook {
@@ -67,6 +88,10 @@ impl Webhook {
         let set = v1::WebhookStatus {
             set_at: record.set_at.secs(),
             by: record.by.to_string(),
+            format: self
+                .open(&record.sealed)
+                .map(|target| target.format.name().to_owned())
+                .unwrap_or_default(),
             ..Default::default()
         };
         let outbox = self.outbox.lock();
@@ -100,40 +125,57 @@ impl Webhook {
     /// Sends a message that shows whether `target` works.
     pub(crate) async fn send_test(&self, target: &Target) -> Result<(), Diagnostic> {
         let now = self.managers.state.now();
-        let mut message = outbox::test_message(&self.managers.own, now);
+        let mut message = message::Sender { own: &self.managers.own, now }.test();
         // Receivers drop a message whose id they know, and two tests in one second have the same text.
         message.id += &Sha256::of(&target.reveal()).to_string()[..8];
-        target.send(&self.client(), &message, now).await
+        target.send(&self.client(), &message, now).await.map_err(|failure| failure.why)
     }
 
-    /// Runs until the manager stops. `status` returns the status of the cluster.
-    pub(crate) async fn run<F: Future<Output = Option<v1::ClusterStatus>>>(&self, status: impl Fn() -> F) {
+    /// Runs until the manager stops.
+    pub(crate) async fn run(&self, cluster: &impl Observer, metrics: &ManagerMetrics) {
         let mut observations = Observations::default();
-        loop {
+        for look in 1_u64.. {
             tokio::time::sleep(INTERVAL).await;
             let Ok(record) = self.record() else { continue };
             let Some(record) = record else {
                 self.metrics.task_failing(SideTask::Webhook, false);
+                if look.is_multiple_of(LOOKS_FOR_METRIC) {
+                    metrics.alarms(&self.alarms(cluster).await.unwrap_or_default());
+                }
                 continue;
             };
             let mut outbox = self.merged_outbox(&record).await;
-            let replica = &self.managers.state.replica;
-            let status = if replica.leads() || !replica.has_leader() { status().await } else { None };
-            match status.filter(|status| self.is_sender(status)) {
-                Some(status) => {
-                    let before = outbox.clone();
-                    let own = &self.managers.own;
-                    observations.update(&mut outbox, &alarms::of(&status), own, self.managers.state.now());
-                    self.deliver(&record, &mut outbox).await;
-                    if outbox != before {
-                        *outbox.changes.entry(own.id.to_string()).or_default() += 1;
-                    }
+            let alarms = self.alarms(cluster).await;
+            metrics.alarms(alarms.as_deref().unwrap_or_default());
+            if let Some(alarms) = alarms {
+                let before = outbox.clone();
+                let vanished = announce::vanished(&outbox, &alarms);
+                let endings =
+                    if vanished.is_empty() { Vec::new() } else { cluster.endings(&vanished, &alarms).await };
+                let sender = message::Sender { own: &self.managers.own, now: self.managers.state.now() };
+                observations.update(
+                    &mut outbox,
+                    &alarms,
+                    &vanished.into_iter().zip(endings).collect(),
+                    &sender,
+                );
+                self.deliver(&record, &mut outbox).await;
+                if outbox != before {
+                    *outbox.changes.entry(sender.own.id.to_string()).or_default() += 1;
                 }
-                None => observations = Observations::default(),
+            } else {
+                observations = Observations::default();
             }
             self.metrics.task_failing(SideTask::Webhook, outbox.fault.is_some());
             self.store(outbox);
         }
+    }
+
+    /// Returns the alarms, if this manager is the one that tells of them.
+    async fn alarms(&self, cluster: &impl Observer) -> Option<Vec<Alarm>> {
+        let replica = &self.managers.state.replica;
+        let status = if replica.leads() || !replica.has_leader() { cluster.status().await } else { None };
+        status.filter(|status| self.is_sender(status)).map(|status| alarms::of(&status))
     }
 
     fn record(&self) -> Result<Option<certus_ca::Webhook>, StateError> {
@@ -155,24 +197,40 @@ impl Webhook {
         all.fold(outbox::empty(record), outbox::merge)
     }
 
-    /// Sends the oldest messages, until one fails.
+    /// Sends the messages that are due. One that the receiver refuses waits, and the next is sent.
     async fn deliver(&self, record: &certus_ca::Webhook, outbox: &mut v1::WebhookOutbox) {
-        for _ in 0..SENT_AT_ONCE {
-            let Some(message) = outbox.waiting.first() else { return };
-            let now = self.managers.state.now();
-            let sent = async { self.open(&record.sealed)?.send(&self.client(), message, now).await }.await;
-            if let Err(why) = sent {
-                if outbox.fault.replace(explanation_to_wire(&why)).is_none() {
-                    outbox.failing_since = now.secs();
-                    warn!(code = %why.code, %why, hint = why.hint, "alarms are not delivered; trying again");
+        let was_failing = outbox.fault.is_some();
+        let mut tried = Vec::new();
+        while tried.len() < SENT_AT_ONCE
+            && let Some(message) = outbox::next(outbox, &tried, self.managers.state.now()).cloned()
+        {
+            let sent = async {
+                let target = self.open(&record.sealed)?;
+                if target.format.is_chat() && !tried.is_empty() {
+                    tokio::time::sleep(CHAT_PAUSE).await;
                 }
-                return;
+                target.send(&self.client(), &message, self.managers.state.now()).await
+            };
+            let (sent, now) = (sent.await, self.managers.state.now());
+            tried.push(message.id.clone());
+            let Err(Failure { why, scope }) = sent else {
+                outbox::delivered(outbox, &message, now);
+                continue;
+            };
+            if outbox.fault.replace(explanation_to_wire(&why)).is_none() {
+                outbox.failing_since = now.secs();
+                warn!(code = %why.code, %why, hint = why.hint, "alarms are not delivered; trying again");
             }
-            if outbox.fault.take().is_some() {
-                info!("alarms are delivered again");
+            outbox::failed(outbox, &message, scope, now);
+            if scope != outbox::Scope::Message {
+                break;
             }
-            outbox.waiting.remove(0);
-            outbox.delivered_at = now.secs();
+        }
+        if outbox.waiting.iter().all(|message| message.failures == 0)
+            && outbox.fault.take().is_some()
+            && was_failing
+        {
+            info!("alarms are delivered again");
         }
     }
 

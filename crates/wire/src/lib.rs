@@ -84,6 +84,8 @@ impl std::fmt::Debug for v1::ServiceToken {
 
 /// The largest accepted message: a bundle with 100,000 revocations has about 10 MB.
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
+/// The header of a call that only reads, and prefers a quick answer to one that includes a slow manager.
+pub const HURRY_HEADER: &str = "certus-hurry";
 
 /// The number of certificates whose holders a node can request in one report, and receive in one update.
 pub const HOLDERS_AT_ONCE: usize = 256;

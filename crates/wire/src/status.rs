@@ -1,7 +1,7 @@
 //! Converts errors to and from gRPC: a diagnostic is sent completely in the details of a status.
 
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{ErrorCode, error_code};
+use certus_pki::{ErrorCode, NodeId, error_code};
 use prost::Message;
 use tonic::Status;
 
@@ -68,6 +68,11 @@ pub fn explanation_from_wire(carried: v1::Explanation) -> Option<Diagnostic> {
         facts: carried.facts.into_iter().map(|fact| (fact.label, fact.value)).collect(),
         hint: carried.hint,
     })
+}
+
+/// Returns the id that a join token admits, from the refusal of another id. The protocol has it as the expected value.
+pub fn admitted_id(refusal: &Diagnostic) -> Option<NodeId> {
+    refusal.comparison().filter(|_| refusal.code == error_code::TOKEN_WRONG_ID)?.0.parse().ok()
 }
 
 /// Returns the diagnostic in `status`; without one, it is created from the status' code and message.

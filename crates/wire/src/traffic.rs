@@ -16,6 +16,8 @@ pub const REPORT_BYTES_MAX: usize = 48 << 10;
 pub const CODES_MAX: usize = 4;
 /// The peer of the link that has the sums of those without a place in a report.
 pub const OTHERS: &str = "others";
+/// The peer of the links whose callers were accepted without any proof.
+pub const UNKNOWN_CALLER: &str = "an unknown caller";
 /// The most certificates of one link: callers without an identity can share a link.
 const CERTS_MAX: usize = 8;
 /// The most groups of kept connections that a node names.
@@ -36,6 +38,11 @@ pub fn bound(traffic: &mut v1::Traffic, bytes_max: usize) {
     traffic.endpoints.retain_mut(|endpoint| {
         let texts = [&mut endpoint.name, &mut endpoint.transport, &mut endpoint.address, &mut endpoint.peer];
         texts.into_iter().for_each(bound_text);
+        endpoint
+            .settings
+            .iter_mut()
+            .flat_map(|one| [&mut one.path, &mut one.server_name])
+            .for_each(bound_text);
         // A shortened condition would give wrong answers, so it is left out.
         if endpoint.encoded_len() > room / 2 {
             endpoint.allow = None;

@@ -182,7 +182,7 @@ pub struct WorkloadList {
     #[prost(message, repeated, tag = "1")]
     pub rules: ::prost::alloc::vec::Vec<WorkloadRule>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WorkloadRule {
     #[prost(string, tag = "1")]
     pub workload: ::prost::alloc::string::String,
@@ -200,6 +200,9 @@ pub struct WorkloadRule {
     /// The workers that it is for and that have a valid certificate of the workload.
     #[prost(message, optional, tag = "6")]
     pub running: ::core::option::Option<Names>,
+    /// The first failures of the workload that connected workers report.
+    #[prost(message, repeated, tag = "7")]
+    pub failures: ::prost::alloc::vec::Vec<ProgramFailure>,
 }
 /// The certificates that a worker keeps for programs and workloads.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -654,6 +657,32 @@ pub struct ClusterStatus {
     pub restore: ::core::option::Option<RestoreState>,
     #[prost(message, optional, tag = "112")]
     pub checklist: ::core::option::Option<Checklist>,
+    /// The flows between services whose last attempt has failed within the last hour.
+    #[prost(message, optional, tag = "113")]
+    pub failing_routes: ::core::option::Option<FlowList>,
+    /// The lists of nodes that have only their first entries.
+    #[prost(message, optional, tag = "114")]
+    pub cut: ::core::option::Option<CutLists>,
+    /// The number of connected nodes. `connected` begins with those that do not enforce `epoch`.
+    #[prost(uint64, tag = "115")]
+    pub connected_count: u64,
+    /// `issuers` has those for nodes.
+    #[prost(message, repeated, tag = "116")]
+    pub issuers_for_services: ::prost::alloc::vec::Vec<Authority>,
+}
+/// True for each list of a ClusterStatus that has reached its limit.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CutLists {
+    #[prost(bool, tag = "1")]
+    pub overdue: bool,
+    #[prost(bool, tag = "2")]
+    pub offline: bool,
+    #[prost(bool, tag = "3")]
+    pub refused: bool,
+    #[prost(bool, tag = "4")]
+    pub copied: bool,
+    #[prost(bool, tag = "5")]
+    pub gaps: bool,
 }
 /// The settings that operators can change while the cluster runs.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1464,6 +1493,15 @@ pub struct NodeRecord {
     /// The admission rule that has admitted it.
     #[prost(string, optional, tag = "21")]
     pub rule: ::core::option::Option<::prost::alloc::string::String>,
+    /// True for a manager that does not answer.
+    #[prost(bool, tag = "22")]
+    pub is_silent: bool,
+    /// The first of its programs and workloads that fail.
+    #[prost(message, repeated, tag = "23")]
+    pub program_failures: ::prost::alloc::vec::Vec<ProgramFailure>,
+    /// Set if it reports a gap.
+    #[prost(message, optional, tag = "24")]
+    pub gaps: ::core::option::Option<Gaps>,
 }
 /// Begins with the fields of ListRequest, which the first version used here.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1490,6 +1528,9 @@ pub struct ListNodesRequest {
     /// the pods and the other workers of rules that are not connected.
     #[prost(bool, tag = "8")]
     pub without_forgotten: bool,
+    /// Lists the nodes that need attention before the others.
+    #[prost(bool, tag = "9")]
+    pub worst_first: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetNodeRequest {
@@ -1545,7 +1586,7 @@ pub struct NodeList {
     #[prost(bytes = "vec", tag = "2")]
     pub next: ::prost::alloc::vec::Vec<u8>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Cert {
     #[prost(message, optional, tag = "1")]
     pub id: ::core::option::Option<CertId>,
@@ -1575,6 +1616,9 @@ pub struct Cert {
     /// True if the certificate's issuer is no longer trusted.
     #[prost(bool, tag = "12")]
     pub untrusted: bool,
+    /// For the certificate of a program: see ServiceCert.
+    #[prost(message, optional, tag = "13")]
+    pub fault: ::core::option::Option<Explanation>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListCertsRequest {
@@ -1613,6 +1657,9 @@ pub struct ListCertsRequest {
     /// The certificates of services instead of the nodes', by expiry. `id_prefix` is that of a name.
     #[prost(bool, tag = "13")]
     pub services: bool,
+    /// Only certificates that expire at this time or later.
+    #[prost(int64, optional, tag = "14")]
+    pub expiring_after: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CertList {
@@ -1626,7 +1673,7 @@ pub struct CertList {
     pub services: ::prost::alloc::vec::Vec<ServiceCert>,
 }
 /// A certificate of a service, which has names and no identity.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ServiceCert {
     #[prost(message, optional, tag = "1")]
     pub id: ::core::option::Option<CertId>,
@@ -1680,6 +1727,9 @@ pub struct ServiceCert {
     /// workload/NAME, or the common name that this operator chose.
     #[prost(string, tag = "20")]
     pub own_name: ::prost::alloc::string::String,
+    /// Why its program or workload does not have or does not use its current certificate, as the worker reports.
+    #[prost(message, optional, tag = "21")]
+    pub fault: ::core::option::Option<Explanation>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateServiceTokenRequest {
@@ -2613,6 +2663,49 @@ pub struct Endpoint {
     /// True unless both sides show the cluster's certificates and verify them by the cluster's roots.
     #[prost(bool, tag = "9")]
     pub other_trust: bool,
+    /// Missing from older nodes.
+    #[prost(message, optional, tag = "10")]
+    pub settings: ::core::option::Option<EndpointSettings>,
+}
+/// The other settings of a listener or peer entry that decide whether a call succeeds.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EndpointSettings {
+    /// When these settings, and those of the Endpoint, came into force.
+    #[prost(int64, tag = "1")]
+    pub since: i64,
+    /// True if a listener has `forward`, or a peer entry has `listen`.
+    #[prost(bool, tag = "2")]
+    pub carries_data: bool,
+    /// The path of a WebSocket, without its query.
+    #[prost(string, tag = "3")]
+    pub path: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub plaintext: bool,
+    /// True if the certificate, or the roots, are not the cluster's.
+    #[prost(bool, tag = "5")]
+    pub own_certificate: bool,
+    #[prost(bool, tag = "6")]
+    pub own_roots: bool,
+    /// True if a listener checks bearer tokens, or a peer entry shows one.
+    #[prost(bool, tag = "7")]
+    pub uses_tokens: bool,
+    /// True for `e2e: never`.
+    #[prost(bool, tag = "8")]
+    pub without_sessions: bool,
+    #[prost(bool, tag = "9")]
+    pub allows_expired: bool,
+    /// Listeners: `proxy_protocol.accept`, `mtls: false` and `mtls: permissive`.
+    #[prost(bool, tag = "10")]
+    pub needs_proxy_header: bool,
+    #[prost(bool, tag = "11")]
+    pub asks_no_certificate: bool,
+    #[prost(bool, tag = "12")]
+    pub is_permissive: bool,
+    /// Peer entries: the name that the server's certificate must have, if any, and `intermediary`.
+    #[prost(string, tag = "13")]
+    pub server_name: ::prost::alloc::string::String,
+    #[prost(bool, tag = "14")]
+    pub has_intermediary: bool,
 }
 /// A condition of `allow`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2640,7 +2733,7 @@ pub struct NodeReport {
     #[prost(int64, optional, tag = "4")]
     pub left_at: ::core::option::Option<i64>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListFlowsRequest {
     /// Only the flows of this party: an id, role/id, a whole name, or a service such as `web-*`.
     #[prost(string, tag = "1")]
@@ -2666,6 +2759,12 @@ pub struct ListFlowsRequest {
     /// And those of these nodes, which go on running but whose issuer is distrusted.
     #[prost(string, repeated, tag = "9")]
     pub distrusted_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Only flows whose last attempt has failed since this time, except for those of strangers.
+    #[prost(int64, optional, tag = "10")]
+    pub failing_since: ::core::option::Option<i64>,
+    /// Only these flows, each without its ends.
+    #[prost(message, repeated, tag = "11")]
+    pub only: ::prost::alloc::vec::Vec<Flow>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FlowList {
@@ -2732,6 +2831,9 @@ pub struct FlowEnd {
     /// The first of the listeners or peer entries that keep them, without `peer` and `live`.
     #[prost(message, repeated, tag = "11")]
     pub kept_by: ::prost::alloc::vec::Vec<KeptConnections>,
+    /// The other party of `last_failure`. It differs from the flow's if that is a service.
+    #[prost(string, tag = "12")]
+    pub failure_with: ::prost::alloc::string::String,
 }
 /// A node, a service, or another caller or server.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2762,7 +2864,7 @@ pub struct OutlookReply {
 /// The current certificates or the open tokens of one kind.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Expiries {
-    /// node, operator, service, program, manual, adopted, token, issuer or root.
+    /// node, operator, service, program, manual, adopted, token, issuer or root. `worker` and `manager` divide `node`.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// One for each period.
@@ -2773,6 +2875,9 @@ pub struct Expiries {
     pub first: ::prost::alloc::string::String,
     #[prost(int64, tag = "4")]
     pub first_at: i64,
+    /// For each period, those whose renewal is late.
+    #[prost(uint64, repeated, tag = "5")]
+    pub late: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetWebhookRequest {
@@ -2782,6 +2887,9 @@ pub struct SetWebhookRequest {
     /// The key that signs the messages, `whsec_` and base64; empty for a new one.
     #[prost(string, tag = "2")]
     pub secret: ::prost::alloc::string::String,
+    /// json, slack, teams or google-chat; empty to choose by the URL.
+    #[prost(string, tag = "3")]
+    pub format: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetWebhookReply {
@@ -2810,6 +2918,9 @@ pub struct WebhookStatus {
     /// The number of messages that wait.
     #[prost(uint32, tag = "6")]
     pub waiting: u32,
+    /// As in SetWebhookRequest. Empty from an older manager.
+    #[prost(string, tag = "7")]
+    pub format: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OutboxRequest {}
@@ -2834,6 +2945,9 @@ pub struct WebhookOutbox {
     pub fault: ::core::option::Option<Explanation>,
     #[prost(int64, tag = "8")]
     pub failing_since: i64,
+    /// The time until which the receiver has asked for no message.
+    #[prost(int64, tag = "9")]
+    pub paused_until: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ActiveAlarm {
@@ -2841,6 +2955,9 @@ pub struct ActiveAlarm {
     pub kind: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "2")]
     pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// When it was last announced as critical; zero if it is not critical.
+    #[prost(int64, tag = "3")]
+    pub critical_at: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Notification {
@@ -2849,6 +2966,21 @@ pub struct Notification {
     /// JSON.
     #[prost(string, tag = "2")]
     pub body: ::prost::alloc::string::String,
+    /// The kind of its alarm, and all subjects. Empty from older managers.
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if it ends that alarm.
+    #[prost(bool, tag = "5")]
+    pub is_end: bool,
+    /// The number of failed deliveries, the time of the first one, and that of the next attempt.
+    #[prost(uint32, tag = "6")]
+    pub failures: u32,
+    #[prost(int64, tag = "7")]
+    pub failed_at: i64,
+    #[prost(int64, tag = "8")]
+    pub retry_at: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]

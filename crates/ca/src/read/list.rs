@@ -43,6 +43,8 @@ pub struct CertFilter {
     pub issuers: Option<Vec<Sha256>>,
     /// Only certificates that expire before this time.
     pub expiring_before: Option<UnixTime>,
+    /// Only certificates that expire at this time or later.
+    pub expiring_after: Option<UnixTime>,
     /// Only certificates that are neither revoked nor expired at this time. With `newest`, also expired ones
     /// of active managers and workers, which have missed their renewal.
     pub live_at: Option<UnixTime>,
@@ -83,6 +85,7 @@ impl CertFilter {
             && self.issuers.as_ref().is_none_or(|issuers| issuers.contains(&record.cert.issuer))
             && self.live_at.is_none_or(|at| self.newest || record.is_live(at))
             && self.expiring_before.is_none_or(|before| record.not_after < before)
+            && self.expiring_after.is_none_or(|after| record.not_after >= after)
             && (!self.revoked || record.revoked.is_some())
     }
 
@@ -182,7 +185,8 @@ pub fn certs(
             }
         });
     }
-    if let (true, Some(at)) = (filter.newest && !filter.uses_node_index(), filter.live_at)
+    if let (true, Some(at)) =
+        (filter.newest && !filter.uses_node_index() && filter.expiring_after.is_none(), filter.live_at)
         && let Some(page) = expired_page(view, filter, at, after, limit)?
     {
         return Ok(page);
@@ -190,7 +194,8 @@ pub fn certs(
     let (table, ranges) = if filter.uses_node_index() {
         (Table::ByNode, by_node(Table::ByNode))
     } else {
-        let from = filter.live_at.map(|at| key::time(at).to_vec()).unwrap_or_default();
+        let from = filter.live_at.max(filter.expiring_after);
+        let from = from.map(|at| key::time(at).to_vec()).unwrap_or_default();
         let to = filter.expiring_before.map(|before| key::time(before).to_vec());
         (Table::ByExpiry, vec![Range { table: Table::ByExpiry, from, to }])
     };

@@ -1,5 +1,6 @@
 //! `certus acme …`.
 
+use certus_client::view::selection::ACCOUNT_STATES;
 use certus_pki::{Lifetime, UnixTime};
 use clap::{Args, Subcommand};
 
@@ -23,8 +24,15 @@ Examples:
 
 Examples:
   certus acme accounts
-  certus acme accounts --json")]
-    Accounts,
+  certus acme accounts --state suspended --json")]
+    Accounts {
+        /// Only accounts in this state
+        #[arg(long, value_name = "STATE", value_parser = ACCOUNT_STATES)]
+        state: Option<String>,
+        /// Only accounts that may have a name with this text in it
+        #[arg(long, value_name = "TEXT")]
+        name: Option<String>,
+    },
     /// Let accounts get certificates again that were suspended after a compromise
     Confirm(AcmeConfirm),
     /// End the account of an ACME client; its certificates stay valid

@@ -85,6 +85,9 @@ pub(crate) struct List {
     /// Only certificates that expire within this time
     #[arg(long, alias = "within", value_name = "TIME")]
     pub(crate) expiring: Option<Lifetime>,
+    /// Only certificates that do not expire within this time
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["unknown", "adopted"])]
+    pub(crate) expiring_after: Option<Lifetime>,
     /// Only revoked certificates; with --all also those that have expired
     #[arg(long)]
     pub(crate) revoked: bool,
@@ -115,6 +118,10 @@ pub(crate) struct List {
     /// Only certificates of other programs: by ACME, by a worker, or by hand
     #[arg(long, conflicts_with_all = ["node", "role", "issuer", "sort", "unknown", "adopted"])]
     pub(crate) services: bool,
+    /// Only those of them that the service renews itself, that a worker renews, or a person
+    #[arg(long, value_name = "WHO", value_parser = certus_client::view::selection::HELD_BY,
+        conflicts_with_all = ["node", "role", "issuer", "sort", "unknown", "adopted"])]
+    pub(crate) held_by: Option<String>,
 }
 
 /// The order of a list of certificates.

@@ -104,7 +104,7 @@ pub(crate) struct Clock {
 /// `certus cluster connections`.
 #[derive(Args)]
 #[command(
-    after_help = "Workers report their connections to the managers, at most every 10 s. A row that only one end
+    after_help = "Workers report their connections to the managers, within 10 s. A row that only one end
 reports is that node's word. Two numbers, as 2/3, are those of the caller and of the server.
 
 Examples:

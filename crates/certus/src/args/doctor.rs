@@ -63,13 +63,15 @@ Examples:
   certus explain web-1
       its state, its lifetime and where that comes from, and what to do
   certus explain web-2 db-1
-      why web-2 can or cannot reach db-1, with the condition of `allow` that decides"
+      why web-2 can or cannot reach db-1, with the condition of `allow` that decides
+  certus explain workload/shop db-1
+      the same for a workload, as the caller or as the server"
 )]
 pub(crate) struct Explanation {
-    /// An error code, or a node: its id, or ROLE/ID
+    /// An error code, or a node: its id, ROLE/ID, or workload/NAME
     #[arg(value_name = "CODE|NODE")]
     pub(crate) subject: String,
-    /// The node that the first one connects to
+    /// The node or workload that the first one connects to
     #[arg(value_name = "SERVER")]
     pub(crate) server: Option<String>,
 }

@@ -4,6 +4,7 @@ pub(super) mod deliver;
 
 use std::path::PathBuf;
 
+use certus_client::view::node_state::NodeState;
 use certus_config::MtlsWord;
 use certus_hsm::KeyPlace;
 use certus_pki::token::Pin;
@@ -114,12 +115,20 @@ pub(crate) struct ListNodes {
     /// Only workers that are not connected
     #[arg(long, conflicts_with = "revoked")]
     pub(crate) offline: bool,
+    /// Only nodes in this state, as --json names it: ok, away, overdue, expired, program_fails, …
+    #[arg(long, value_name = "STATE", value_parser = node_state)]
+    pub(crate) state: Option<NodeState>,
     /// Print at most this many
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) limit: Option<u32>,
     /// Continue after this cursor of an earlier list with the same options
     #[arg(long, value_name = "CURSOR")]
     pub(crate) after: Option<String>,
+}
+
+fn node_state(text: &str) -> Result<NodeState, String> {
+    let found = NodeState::ALL.into_iter().find(|state| state.name() == text.replace([' ', '-'], "_"));
+    found.ok_or_else(|| format!("expected one of: {}", NodeState::ALL.map(NodeState::name).join(", ")))
 }
 
 /// `certus node remove`.

@@ -2,6 +2,7 @@
 
 use std::str::FromStr;
 
+use certus_client::view::selection::{TOKEN_ROLES, TOKEN_STATES};
 use certus_pki::{Lifetime, NodeId, TokenId};
 use certus_server::TokenName;
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
@@ -19,8 +20,10 @@ pub(crate) enum TokenCommand {
     /// List the tokens
     #[command(after_help = "Examples:
   certus token list
+  certus token list --state ok --role worker
+      those that can still admit a worker
   certus token list --json")]
-    List,
+    List(ListTokens),
     /// Revoke a token; nodes that joined with it stay, ACME accounts end
     #[command(after_help = "Examples:
   certus token revoke 3f09c1a2b4d5")]
@@ -31,6 +34,20 @@ pub(crate) enum TokenCommand {
         #[command(flatten)]
         no_question: super::options::withdrawal::NoQuestion,
     },
+}
+
+/// `certus token list`.
+#[derive(Args)]
+pub(crate) struct ListTokens {
+    /// Only tokens in this state
+    #[arg(long, value_name = "STATE", value_parser = TOKEN_STATES)]
+    pub(crate) state: Option<String>,
+    /// Only tokens for this role
+    #[arg(long, value_name = "ROLE", value_parser = TOKEN_ROLES)]
+    pub(crate) role: Option<String>,
+    /// Only tokens whose id begins with this text
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) prefix: Option<String>,
 }
 
 /// The roles for which a token can be created.

@@ -64,7 +64,7 @@ pub(crate) async fn run(context: &Context, command: AcmeCommand) -> Result<Exit,
             });
             Ok(Exit::Done)
         }
-        AcmeCommand::Accounts => accounts::list(context).await,
+        AcmeCommand::Accounts { state, name } => accounts::list(context, state, name).await,
         AcmeCommand::Confirm(confirm) => accounts::confirm(context, confirm).await,
         AcmeCommand::Deactivate { id, .. } => accounts::deactivate(context, id).await,
     }

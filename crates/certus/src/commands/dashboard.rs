@@ -34,6 +34,7 @@ pub(super) fn options(home: &Home, program: String) -> Options {
         port: None,
         may_write: false,
         program,
+        first_page: "/",
         manual: super::explain::MANUAL,
     }
 }

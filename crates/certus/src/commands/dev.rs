@@ -3,10 +3,12 @@
 //! It never uses `~/.certus`: the operator's identity has its own directory.
 
 pub(crate) mod cluster;
+mod http;
 pub(crate) mod service;
 #[cfg(test)]
 mod tests;
 pub(crate) mod tour;
+mod traffic;
 
 use std::path::{Path, PathBuf};
 
@@ -85,10 +87,12 @@ pub(crate) async fn run(context: &Context, dev: Dev) -> Result<Exit, Diagnostic>
     let cluster = cluster?;
     let program =
         format!("{} --home {}", in_shell(&program()), in_shell(&cluster.home.dir().display().to_string()));
-    let options = Options { may_write: true, ..super::dashboard::options(&cluster.home, program) };
+    let options =
+        Options { may_write: true, first_page: "/map", ..super::dashboard::options(&cluster.home, program) };
     let dashboard = Dashboard::bind(options).await?;
     let report = Report::of(&cluster, dashboard.links()[0].to_string());
     let dashboard = tokio::spawn(dashboard.serve());
+    let traffic = tokio::spawn(traffic::call_until_cut(cluster.entrance()));
     let is_persistent = matches!(work_dir, WorkDir::Persistent(_));
     context.terminal.report(&report, || report_text(&report, &cluster, is_persistent));
     let failure = tokio::select! {
@@ -97,6 +101,7 @@ pub(crate) async fn run(context: &Context, dev: Dev) -> Result<Exit, Diagnostic>
     };
     announce_end(context.terminal, is_persistent);
     dashboard.abort();
+    traffic.abort();
     cluster.shut_down().await;
     drop(work_dir);
     failure.map_or(Ok(Exit::Done), Err)
@@ -151,6 +156,7 @@ try    {curl:<wide$}   through mutual TLS
        {listing:<wide$}   what has been issued
        {revoking}
 see    {dashboard}
+       web-2 calls web-1 every second: keep the map open while you revoke it
 {end}"
     )
 }

@@ -1,18 +1,19 @@
-//! `certus explain`: an error code, the state of a node, or why one node can or cannot reach another.
+//! `certus explain`: an error code, the state of a node or workload, or why one can or cannot reach another.
 
 use certus_client::view::manual;
 use certus_client::view::node::{
-    failures, lifetime_text, next_step, party_text, state_text, token_of, traffic_of,
+    failures, faults, lifetime_text, next_step, party_text, state_text, token_of, traffic_of,
 };
 use certus_client::view::node_state::NodeState;
-use certus_client::view::reach::Verdict;
+use certus_client::view::reach::{Known, Verdict};
+use certus_client::view::workload::{Workload, WorkloadState};
 use certus_pki::{Diagnostic, ErrorCode, error_code, escape};
 use serde::Serialize;
 
 use crate::args::Explanation;
 use crate::context::Context;
 use crate::output::flows::FailureData;
-use crate::output::format;
+use crate::output::format::{self, DiagnosticData};
 use crate::output::terminal::Exit;
 
 /// `docs/troubleshooting.md`, by a link that keeps it in the crate's package.
@@ -40,6 +41,20 @@ struct NodeReport {
     expires_at: String,
     /// The last failure of each link whose last attempt failed.
     failing: Vec<FailureData>,
+    /// What it reports of itself and of its programs.
+    faults: Vec<DiagnosticData>,
+    hint: Option<String>,
+}
+
+#[derive(Serialize)]
+struct WorkloadReport {
+    workload: String,
+    state: WorkloadState,
+    text: String,
+    /// The patterns of its rules, and the workers that have a valid certificate for it.
+    on: Vec<String>,
+    workers: Vec<String>,
+    faults: Vec<DiagnosticData>,
     hint: Option<String>,
 }
 
@@ -64,14 +79,19 @@ fn entry(context: &Context, code: ErrorCode) -> Result<Exit, Diagnostic> {
 
 async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
-    let (detail, reported) = managers.node_with_report(name).await?;
+    let (detail, reported) = match managers.known(name).await? {
+        Known::Node { detail, report, .. } => (*detail, report),
+        Known::Workload(_, known) => return Ok(workload(context, &known)),
+    };
     let now = format::now();
     let record = detail.node.clone().unwrap_or_default();
     let cert = record.newest.clone().unwrap_or_default();
     let traffic = traffic_of(&reported).cloned().unwrap_or_default();
     let mut failing = failures(&traffic);
     failing.retain(|(link, failure, _)| link.failing && link.failures.first() == Some(failure));
+    let faults = faults(&record);
     let report = NodeReport {
+        faults: faults.iter().map(DiagnosticData::from).collect(),
         state: NodeState::of(&record, now),
         text: state_text(&detail, now),
         lifetime_secs: Some(detail.lifetime_secs).filter(|secs| *secs > 0),
@@ -102,6 +122,7 @@ async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
                 },
             ));
         }
+        lines.extend(faults.iter().map(|why| ("fault", why.to_string())));
         for (link, failure, why) in failing.iter().take(FAILING_MAX) {
             let party = party_text(link, managers.cluster().as_str());
             let when = format::at(failure.last_at).relative_to(now);
@@ -109,15 +130,36 @@ async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
         }
         let details = (!failing.is_empty()).then(|| context.next_command(&format!("node failures {name}")));
         lines.push(("do", report.hint.clone().or(details).unwrap_or_else(|| "nothing".to_owned())));
-        let lines = lines.iter().map(|(label, value)| format!("\n  {label:<9} {}", escape::line(value)));
-        format!(
-            "{}: {}{}",
-            format::short_node(&report.node),
-            report.state.as_str(),
-            lines.collect::<String>()
-        )
+        text(&format::short_node(&report.node), report.state.as_str(), &lines)
     });
     Ok(if report.hint.is_some() { Exit::Problems } else { Exit::Done })
+}
+
+fn workload(context: &Context, workload: &Workload) -> Exit {
+    let now = format::now();
+    let ((said, hint), faults) = (workload.text(now), workload.faults());
+    let report = WorkloadReport {
+        workload: workload.identity.clone(),
+        state: workload.state(now),
+        text: said,
+        on: workload.rules.iter().map(|rule| rule.nodes.clone()).collect(),
+        workers: workload.workers(now),
+        faults: faults.iter().map(DiagnosticData::from).collect(),
+        hint,
+    };
+    context.terminal.report(&report, || {
+        let mut lines = vec![("state", report.text.clone())];
+        lines.extend((!report.on.is_empty()).then(|| ("allowed", format!("on {}", report.on.join(", ")))));
+        lines.extend(faults.iter().take(FAILING_MAX).map(|why| ("fault", why.to_string())));
+        lines.push(("do", report.hint.clone().unwrap_or_else(|| "nothing".to_owned())));
+        text(&format!("workload/{}", workload.name), report.state.as_str(), &lines)
+    });
+    if report.hint.is_some() { Exit::Problems } else { Exit::Done }
+}
+
+fn text(name: &str, state: &str, lines: &[(&str, String)]) -> String {
+    let lines = lines.iter().map(|(label, value)| format!("\n  {label:<9} {}", escape::line(value)));
+    format!("{name}: {state}{}", lines.collect::<String>())
 }
 
 async fn pair(context: &Context, caller: &str, server: &str) -> Result<Exit, Diagnostic> {

@@ -1,5 +1,6 @@
 //! `certus workload`: the rules that say on which workers a workload may run.
 
+use certus_client::view::workload::WorkloadState;
 use certus_pki::{ClusterName, Diagnostic, NodeId, Serial, error_code};
 use certus_server::EffectReport;
 use certus_wire::v1::{self, preview_request};
@@ -28,6 +29,7 @@ struct Rule {
     by: String,
     allowed_at: String,
     suspended_at: Option<String>,
+    state: WorkloadState,
     /// The number of workers that have a valid certificate by this rule, and the first of them.
     running: u64,
     workers: Vec<String>,
@@ -168,6 +170,7 @@ fn data(cluster: &ClusterName, rules: &[v1::WorkloadRule]) -> Rules {
             by: rule.by.clone(),
             allowed_at: format::rfc3339(rule.allowed_at),
             suspended_at: rule.suspended_at.map(format::rfc3339),
+            state: WorkloadState::of_rule(rule),
             running: running.count,
             workers: running.names,
         }
@@ -191,7 +194,7 @@ fn text(rules: &[v1::WorkloadRule]) -> String {
             running,
             format::short_node(&rule.by),
             format::at(rule.allowed_at).relative_to(now),
-            suspended.unwrap_or_else(|| "ok".to_owned()),
+            suspended.unwrap_or_else(|| WorkloadState::of_rule(rule).as_str().to_owned()),
         ]
     });
     table(&["WORKLOAD", "ON", "WORKERS", "BY", "ALLOWED", "STATE"], rows)

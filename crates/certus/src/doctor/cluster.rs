@@ -205,6 +205,19 @@ pub(super) fn renewals(replies: &ManagerReplies) -> Check {
     Check::of("renewals", seen, findings)
 }
 
+pub(super) fn routes(replies: &ManagerReplies) -> Check {
+    let status = match status("routes", replies) {
+        Ok(status) => status,
+        Err(check) => return check,
+    };
+    if status.failing_routes.is_none() {
+        return Check::skipped("routes", "the managers are of an older version");
+    }
+    let found = findings(status, &Kind::ROUTES);
+    let seen = if found.is_empty() { "no node reports a failing call" } else { "nodes report failing calls" };
+    Check::of("routes", seen, found)
+}
+
 pub(super) fn copies(replies: &ManagerReplies) -> Check {
     let status = match status("copies", replies) {
         Ok(status) => status,

@@ -37,6 +37,13 @@ const SYSTEM_INSTEAD: &str = "a function of `certus_os::system`, which has a fil
 
 const BANS: &[Ban] = &[
     Ban {
+        crates: &[],
+        words: &["comparison()"],
+        instead: "carry the value in a typed error: the wording of facts is free to change",
+        // There, a fact is a field of the protocol.
+        except: |file| file.path == "crates/wire/src/status.rs",
+    },
+    Ban {
         crates: &["pki", "ca", "cadir", "acme", "wire", "tls"],
         words: &["SystemTime::now", "UnixTime::now", "Timestamp::now", "Zoned::now"],
         instead: "take the time as an argument",

@@ -5,4 +5,6 @@ mod connections;
 mod dashboard;
 mod fixture;
 mod kept;
+mod pages;
+mod routes;
 pub(crate) mod webhook;

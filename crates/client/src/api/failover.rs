@@ -41,6 +41,7 @@ const BODY_BYTES_MAX: usize = MESSAGE_BYTES_MAX + 1024;
 pub struct Failover {
     pub(super) connections: Arc<Connections>,
     pub(super) call: Arc<Call>,
+    pub(super) is_hurried: bool,
 }
 
 /// A call in progress.
@@ -104,8 +105,11 @@ impl tower::Service<Request<Body>> for Failover {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        let Failover { connections, call } = self.clone();
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let Failover { connections, call, is_hurried } = self.clone();
+        if is_hurried {
+            request.headers_mut().insert(certus_wire::HURRY_HEADER, http::HeaderValue::from_static("1"));
+        }
         Box::pin(async move {
             let repeat = repeat(request.uri().path());
             let request_copy = StoredRequest::of(request, repeat).await?;

@@ -34,12 +34,7 @@ impl ManagerClient {
 
     /// Returns the record and the report of a node. An older manager has no report.
     pub async fn node_with_report(&self, name: &str) -> CallResult<(v1::NodeDetail, v1::NodeReport)> {
-        let mut detail = self.node(name).await?;
-        // The record has the leader's view, and there may be no leader.
-        if let Some(manager) = &mut detail.manager {
-            let states = self.status().await?.manager_states;
-            manager.away |= states.iter().any(|state| state.node == manager.node && !state.answers);
-        }
+        let detail = self.node(name).await?;
         let node = detail.node.as_ref().map(|node| node.identity.clone()).unwrap_or_default();
         match self.report(&node).await {
             Err(why) if why.code == error_code::VERSIONS_DIFFER => {
@@ -49,16 +44,27 @@ impl ManagerClient {
         }
     }
 
-    /// Explains why the node `caller` can or cannot reach the node `server`.
+    /// Explains why the node or workload `caller` can or cannot reach `server`.
     pub async fn reach(&self, caller: &str, server: &str, now: UnixTime) -> CallResult<Reach> {
         let (caller, server) = tokio::try_join!(self.known(caller), self.known(server))?;
         Ok(reach::explain(&caller, &server, now))
     }
 
-    async fn known(&self, name: &str) -> CallResult<Known> {
-        let (detail, report) = self.node_with_report(name).await?;
+    /// Returns all that the managers know of a node, or of a workload. A bare name means the node if there is one.
+    pub async fn known(&self, name: &str) -> CallResult<Known> {
+        let path = name.strip_prefix(&format!("{}/", self.cluster.uri())).unwrap_or(name);
+        let of_workload = |workload| Known::Workload(self.cluster.clone(), workload);
+        if let Some(name) = path.strip_prefix("workload/") {
+            return self.workload(name).await.map(of_workload);
+        }
+        let (detail, report) = match self.node_with_report(name).await {
+            Err(why) if why.code == error_code::UNKNOWN_NODE => {
+                return self.workload(name).await.map(of_workload).map_err(|_| why);
+            }
+            found => found?,
+        };
         let certificate = self.cert(&report.node).await?.into_iter().next().unwrap_or_default().der;
-        Ok(Known { detail, certificate, report })
+        Ok(Known::Node { detail: Box::new(detail), certificate, report })
     }
 
     /// Counts what expires in the periods with these ends.

@@ -2,20 +2,25 @@
 
 use std::collections::HashMap;
 
-use certus_pki::{Diagnostic, ErrorCode, UnixTime, error_code};
+use certus_pki::{Diagnostic, ErrorCode, UnixTime};
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
-use serde::Serialize;
 
 use super::format::{at, count, short_node, thousands};
+pub use super::judgement::FlowState;
+use super::judgement::{End, Failure, Judged, Reporter, Route};
 
-/// A failure that no attempt has followed marks its flow for this many seconds.
-const FAILING_FOR_SECS: i64 = 3_600;
+/// The service of the networks whose callers have shown no certificate of a trusted CA.
+pub const STRANGERS: &str = "strangers";
 /// The characters of the random parts in the names of pods.
 const POD_ALPHABET: &str = "bcdfghjklmnpqrstvwxz2456789";
 
-/// Returns the service of a node: its identity with `*` for a trailing number or the suffix of a pod. Other names stay.
+/// Returns the service of a node: its identity with `*` for a trailing number or the suffix of a pod. That of
+/// a network is [`STRANGERS`]. Other names stay.
 pub fn service_of(name: &str) -> String {
+    if is_stranger(name) {
+        return STRANGERS.to_owned();
+    }
     let Some((path, id)) = name.rsplit_once('/').filter(|_| name.starts_with("spiffe://")) else {
         return name.to_owned();
     };
@@ -23,13 +28,19 @@ pub fn service_of(name: &str) -> String {
     let is_hash = |hash: &str| hash.len() == 16 && hash.bytes().all(|digit| digit.is_ascii_hexdigit());
     let id = id.rsplit_once('_').filter(|(_, hash)| is_hash(hash)).map_or(id, |(start, _)| start);
     let (host, domain) = id.split_at(id.find('.').unwrap_or(id.len()));
+    let is_pod = !name.ends_with(id) || domain.matches('.').count() == 1;
     let without = |text: &str, lengths: std::ops::RangeInclusive<usize>| {
         let (start, last) = text.rsplit_once('-')?;
         (lengths.contains(&last.len()) && last.chars().all(|c| POD_ALPHABET.contains(c)))
             .then_some(start.len())
     };
-    let stem = match without(host, 5..=5) {
-        Some(end) => &host[..=without(&host[..end], 6..=10).unwrap_or(end)],
+    // Five such characters may also be a word, as `https`.
+    let pod = without(host, 5..=5).and_then(|end| without(&host[..end], 6..=10).or(is_pod.then_some(end)));
+    let is_address = host.rsplit('-').take_while(|part| part.parse::<u8>().is_ok()).count() >= 4;
+    let stem = match pod {
+        Some(end) => &host[..=end],
+        // Clouds name a host by its address, whatever it runs.
+        None if is_address => host,
         None => {
             let letters = host.trim_end_matches(|c: char| c.is_ascii_digit() || c == '-' || c == '_');
             let separator = host[letters.len()..].starts_with(['-', '_']);
@@ -37,6 +48,18 @@ pub fn service_of(name: &str) -> String {
         }
     };
     if stem == host || stem.is_empty() { name.to_owned() } else { format!("{path}/{stem}*{domain}") }
+}
+
+/// Returns true if `name` is a network of callers that have shown no certificate of a trusted CA, or all of them.
+pub fn is_stranger(name: &str) -> bool {
+    name == STRANGERS || name.split_once('/').is_some_and(|(ip, _)| ip.parse::<std::net::IpAddr>().is_ok())
+}
+
+/// Returns true if the last attempt at one end of `flow` has failed at `since` or later. Strangers do not count.
+pub fn has_failed_since(flow: &v1::Flow, since: i64) -> bool {
+    let is_recent =
+        |end: &v1::FlowEnd| end.failing && end.last_failure.as_ref().is_some_and(|one| one.last_at >= since);
+    flow.by_caller.iter().chain(&flow.by_server).any(is_recent) && !is_stranger(&flow.caller)
 }
 
 /// Returns true if `name` is `wanted`, or an identity that ends in it.
@@ -50,7 +73,7 @@ pub fn is_called(name: &str, wanted: &str) -> bool {
 pub fn label(name: &str, cluster: &str) -> String {
     let own = name.strip_prefix("spiffe://").and_then(|rest| rest.strip_prefix(cluster)?.strip_prefix('/'));
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.*/".contains(c);
-    let is_network = name.split('/').next().is_some_and(|ip| ip.parse::<std::net::IpAddr>().is_ok());
+    let is_network = is_stranger(name) || name.parse::<std::net::IpAddr>().is_ok();
     match own {
         Some(own) => own.strip_prefix("worker/").unwrap_or(own).to_owned(),
         None if name.chars().all(is_plain) && !is_network => format!("\"{name}\""),
@@ -58,40 +81,13 @@ pub fn label(name: &str, cluster: &str) -> String {
     }
 }
 
-/// Returns true if a failure with this code is a refusal, and not a fault of the network or of the service.
-pub fn is_refusal(code: ErrorCode) -> bool {
-    let is_broken = [error_code::HANDSHAKE_FAILED, error_code::HANDSHAKE_TIMEOUT].contains(&code);
-    ((1100..1200).contains(&code.number()) && !is_broken)
-        || [error_code::WRONG_NAME, error_code::TRUST_STALE].contains(&code)
-}
-
-/// The state of a flow; if several apply, the last.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum FlowState {
-    /// No connection is open.
-    Idle,
-    /// Connections are open.
-    Live,
-    /// The last attempt failed, within the last hour.
-    Failing,
-    /// The last attempt was refused, within the last hour.
-    Refused,
-    /// One of its parties is a revoked node.
-    Revoked,
-}
-
-impl FlowState {
-    /// Returns the word of the JSON output.
-    pub const fn as_str(self) -> &'static str {
-        match self {
-            FlowState::Idle => "idle",
-            FlowState::Live => "live",
-            FlowState::Failing => "failing",
-            FlowState::Refused => "refused",
-            FlowState::Revoked => "revoked",
-        }
-    }
+/// Converts the report of one end.
+pub(super) fn end_of(live: u64, last_at: i64, failure: Option<&v1::Failure>, is_last_attempt: bool) -> End {
+    let failure = failure.and_then(|failure| {
+        let code = u16::try_from(failure.why.as_ref()?.code).ok().filter(|code| *code > 0)?;
+        Some(Failure { code: ErrorCode::from_number(code), at: at(failure.last_at), is_last_attempt })
+    });
+    End { is_open: live > 0, accepted_at: (last_at > 0).then(|| at(last_at)), failure }
 }
 
 /// A party of a flow.
@@ -129,6 +125,8 @@ pub struct Row<'a> {
     pub server: Party,
     /// The state.
     pub state: FlowState,
+    /// All that follows from the reports.
+    pub judged: Judged,
     /// The failure that explains most, its time, and the id of the node that reports it.
     pub failure: Option<(Diagnostic, UnixTime, String)>,
 }
@@ -152,27 +150,60 @@ pub fn rows<'a>(list: &'a v1::FlowList, cluster: &str, now: UnixTime) -> Vec<Row
 
 impl<'a> Row<'a> {
     fn of(flow: &'a v1::Flow, caller: Party, server: Party, now: UnixTime) -> Row<'a> {
-        let ends = || flow.by_caller.iter().chain(&flow.by_server);
-        let failed = ends().filter_map(|end| {
+        let end = |end: &Option<v1::FlowEnd>| {
+            let convert =
+                |end: &v1::FlowEnd| end_of(end.live, end.last_at, end.last_failure.as_ref(), end.failing);
+            end.as_ref().map(convert).unwrap_or_default()
+        };
+        let route = Route {
+            caller: end(&flow.by_caller),
+            server: end(&flow.by_server),
+            is_revoked: caller.is_revoked || server.is_revoked,
+            is_of_strangers: is_stranger(&flow.caller),
+        };
+        let judged = route.judge(now);
+        let row = Row { flow, caller, server, state: judged.state, judged, failure: None };
+        let failure = row.failed_end().and_then(|(_, end)| {
             let failure = end.last_failure.as_ref()?;
-            let is_current = end.failing && now.secs() - failure.last_at < FAILING_FOR_SECS;
             Some((
-                is_current,
                 explanation_from_wire(failure.why.clone()?)?,
                 at(failure.last_at),
                 short_node(&end.failure_by),
             ))
         });
-        // The server knows the reason, and the caller only the alert. Of equal ones, `max_by_key` takes the last.
-        let failed = failed.max_by_key(|(is_current, ..)| *is_current);
-        let state = match &failed {
-            _ if caller.is_revoked || server.is_revoked => FlowState::Revoked,
-            Some((true, why, ..)) if is_refusal(why.code) => FlowState::Refused,
-            Some((true, ..)) => FlowState::Failing,
-            _ if ends().any(|end| end.live > 0) => FlowState::Live,
-            _ => FlowState::Idle,
-        };
-        Row { flow, caller, server, state, failure: failed.map(|(_, why, at, by)| (why, at, by)) }
+        Row { failure, ..row }
+    }
+
+    fn failed_end(&self) -> Option<(Reporter, &'a v1::FlowEnd)> {
+        let (reporter, _) = self.judged.failure?;
+        let end = if reporter == Reporter::Caller { &self.flow.by_caller } else { &self.flow.by_server };
+        Some((reporter, end.as_ref()?))
+    }
+
+    /// Returns the caller and the server that an explanation should be about: for a service, those of the failure.
+    pub fn example(&self) -> [&str; 2] {
+        match self
+            .failed_end()
+            .filter(|(_, end)| !end.failure_with.is_empty() && self.state >= FlowState::Failing)
+        {
+            Some((Reporter::Caller, end)) => [&end.failure_by, &end.failure_with],
+            Some((Reporter::Server, end)) => [&end.failure_with, &end.failure_by],
+            None => [&self.caller.name, &self.server.name],
+        }
+    }
+
+    /// Returns the arguments of `certus explain` for [`Row::example`], if both are nodes or workloads of `cluster`.
+    pub fn to_explain(&self, cluster: &str) -> Option<[String; 2]> {
+        let prefix = format!("spiffe://{cluster}/");
+        let [caller, server] = self
+            .example()
+            .map(|name| (name.starts_with(&prefix) && !name.contains('*')).then(|| label(name, cluster)));
+        Some([caller?, server?])
+    }
+
+    /// Returns the key that sorts the worst row first, and strangers last.
+    pub fn rank(&self) -> impl Ord + use<> {
+        (is_stranger(&self.flow.caller), std::cmp::Reverse((self.judged.needs_attention, self.state)))
     }
 
     /// Returns true if both parties report the flow.
@@ -241,7 +272,11 @@ mod tests {
         for (id, service) in [
             ("web-12", "web-*"),
             ("web12", "web*"),
-            ("ip-10-0-3-7.ec2.internal", "ip-*.ec2.internal"),
+            ("ip-10-0-3-7.ec2.internal", "ip-10-0-3-7.ec2.internal"),
+            ("auth-https", "auth-https"),
+            ("auth-grpc2", "auth-grpc*"),
+            ("auth-https.example.com", "auth-https.example.com"),
+            ("shop-api-7d9f8c6b5-x2x4z", "shop-api-*"),
             ("shop-api-7d9f8c6b5-x2x4z.prod", "shop-api-*.prod"),
             ("agent-x2x4z.kube-system", "agent-*.kube-system"),
             ("db-0.data", "db-*.data"),
@@ -254,7 +289,7 @@ mod tests {
                 format!("spiffe://prod/worker/{service}")
             );
         }
-        assert_eq!(service_of("10.0.0.0/24"), "10.0.0.0/24");
+        assert_eq!(service_of("10.0.0.0/24"), STRANGERS);
     }
 
     #[test]

@@ -4,6 +4,9 @@ use certus_pki::{Diagnostic, Reason, Serial, Sha256, SpiffeId, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
 
+use super::judgement;
+pub use super::judgement::State;
+
 /// Returns the current time.
 pub fn now() -> UnixTime {
     certus_runtime::clock::system_clock()()
@@ -121,39 +124,34 @@ impl From<&Diagnostic> for DiagnosticData {
     }
 }
 
-/// The state of an issued certificate.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum State {
-    /// The node's newest certificate, valid and not due for renewal.
-    Ok,
-    /// The node's newest certificate, valid but not renewed in time.
-    Overdue,
-    /// There is a newer certificate.
-    Replaced,
-    /// Its issuer or its root is no longer trusted.
-    Untrusted,
-    /// The certificate was revoked.
-    Revoked,
-    /// The certificate has expired.
-    Expired,
+/// Returns the facts in the record of a certificate.
+pub fn facts_of(cert: &v1::Cert) -> judgement::Certificate {
+    judgement::Certificate {
+        not_after: at(cert.not_after),
+        renew_by: at(cert.renew_by),
+        is_revoked: cert.revoked_at.is_some(),
+        is_replaced: !cert.newest,
+        is_untrusted: cert.untrusted,
+        is_failing: cert.fault.is_some(),
+    }
 }
 
 impl State {
     /// Returns the state of `cert` at `now`.
     pub fn of(cert: &v1::Cert, now: UnixTime) -> State {
-        if cert.revoked_at.is_some() {
-            State::Revoked
-        } else if at(cert.not_after) < now {
-            State::Expired
-        } else if !cert.newest {
-            State::Replaced
-        } else if cert.untrusted {
-            State::Untrusted
-        } else if at(cert.renew_by) < now {
-            State::Overdue
-        } else {
-            State::Ok
+        facts_of(cert).state(now)
+    }
+
+    /// Returns the word of the JSON output.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            State::Ok => "ok",
+            State::Overdue => "overdue",
+            State::Failing => "failing",
+            State::Replaced => "replaced",
+            State::Untrusted => "untrusted",
+            State::Revoked => "revoked",
+            State::Expired => "expired",
         }
     }
 
@@ -163,6 +161,7 @@ impl State {
             State::Ok => "ok".to_owned(),
             State::Overdue => "not renewed in time: check the node's log".to_owned(),
             State::Replaced => "replaced".to_owned(),
+            State::Failing => format!("failing: {}", cert.fault.as_ref().map_or("", |why| &why.message)),
             State::Untrusted => {
                 "must be renewed: the issuer or root in its chain is no longer trusted".to_owned()
             }
@@ -303,6 +302,24 @@ pub fn of_service(cert: &v1::ServiceCert) -> v1::Cert {
         reason: cert.reason,
         der: cert.der.clone(),
         untrusted: cert.untrusted,
+        fault: cert.fault.clone(),
+    }
+}
+
+/// Converts a certificate of the adopted CA likewise. Nobody renews it.
+pub fn of_adopted(cert: &v1::AdoptedCert) -> v1::Cert {
+    let v1::AdoptedCert { id, issued_at, not_after, revoked_at, reason, untrusted, .. } = cert.clone();
+    let renew_by = not_after;
+    v1::Cert {
+        id,
+        issued_at,
+        not_after,
+        renew_by,
+        revoked_at,
+        reason,
+        untrusted,
+        newest: true,
+        ..Default::default()
     }
 }
 
@@ -324,18 +341,5 @@ mod tests {
         let after = |secs: i64| expiry(at(1_800_000_000 + secs), now);
         assert_eq!([after(300), after(86_400)], ["08:05", "2027-01-16 08:00"]);
         assert_eq!(after(2 * 86_400), "2027-01-17");
-    }
-
-    #[test]
-    fn the_worst_state_of_a_certificate_is_shown() {
-        let now = at(1000);
-        let good = v1::Cert { not_after: 2000, renew_by: 1500, newest: true, ..v1::Cert::default() };
-        assert_eq!(State::of(&good, now), State::Ok);
-        assert_eq!(State::of(&v1::Cert { renew_by: 900, ..good.clone() }, now), State::Overdue);
-        assert_eq!(State::of(&v1::Cert { newest: false, ..good.clone() }, now), State::Replaced);
-        assert_eq!(State::of(&v1::Cert { untrusted: true, ..good.clone() }, now), State::Untrusted);
-        assert_eq!(State::of(&v1::Cert { not_after: 999, ..good.clone() }, now), State::Expired);
-        let revoked = v1::Cert { revoked_at: Some(940), reason: 1, ..good };
-        assert_eq!(State::of(&revoked, now).text(&revoked, now), "revoked 60 s ago, key-compromise");
     }
 }

@@ -8,6 +8,7 @@ use certus_wire::v1;
 use super::blocks::target_arguments;
 use super::flows::label;
 use super::format::{self, at, short_node};
+use super::gaps;
 use super::node_state::{NodeState, refusal};
 
 /// Returns the public id of the token that a node joined with.
@@ -32,8 +33,14 @@ pub fn state_text(detail: &v1::NodeDetail, now: UnixTime) -> String {
     let cert = node.newest.clone().unwrap_or_default();
     let ago = |secs: i64| at(secs).relative_to(now);
     match NodeState::of(&node, now) {
-        NodeState::Ok if detail.manager.as_ref().is_some_and(|manager| manager.away) => {
+        NodeState::Away if node.is_silent => {
             "its certificate is valid, but this manager does not answer".to_owned()
+        }
+        NodeState::ConnectionKept => "it keeps a connection with a revoked peer open".to_owned(),
+        NodeState::CannotStore => "it cannot store a change, and would forget it at a restart".to_owned(),
+        NodeState::ProgramFails => {
+            let names = Vec::from_iter(node.program_failures.iter().map(|failure| failure.name.clone()));
+            format!("its own certificate is valid, but a program fails: {}", format::named(&names))
         }
         NodeState::Ok if node.connected_since.is_some() => {
             "its certificate is valid, and it is connected to a manager".to_owned()
@@ -129,12 +136,27 @@ pub fn next_step(detail: &v1::NodeDetail, now: UnixTime) -> Option<String> {
         NodeState::Revoked => {
             Some(format!("to admit it again: {}", NodeState::Refused.advice(&node.identity)?))
         }
-        NodeState::Ok if detail.manager.as_ref().is_some_and(|manager| manager.away) => Some(format!(
-            "start it. If it is lost for good: `certus manager remove {}`",
-            short_node(&node.identity)
-        )),
+        NodeState::ConnectionKept | NodeState::CannotStore | NodeState::ProgramFails => {
+            Some(faults(node).into_iter().find_map(|why| why.hint).unwrap_or_else(|| "check its log".to_owned()))
+        }
         state => state.advice(&node.identity),
     }
+}
+
+/// Returns the faults that a node reports of itself and of its programs.
+pub fn faults(node: &v1::NodeRecord) -> Vec<Diagnostic> {
+    let of_gaps = node
+        .gaps
+        .iter()
+        .flat_map(|one| [gaps::kept(one), gaps::unsaved_trust(one), gaps::unsaved_certificate(one)]);
+    of_gaps.flatten().chain(node.program_failures.iter().filter_map(program_fault)).collect()
+}
+
+/// Explains the failure of a program or a workload.
+pub fn program_fault(failure: &v1::ProgramFailure) -> Option<Diagnostic> {
+    let why = explanation_from_wire(failure.why.clone()?)?;
+    let message = format!("{} at {}: {}", failure.name, short_node(&failure.node), why.message);
+    Some(Diagnostic { message, ..why })
 }
 
 /// Returns what a node has reported, or says why there is no report.

@@ -1,66 +1,51 @@
-//! The state of a node, from the managers' record and observations. Every output uses this one.
+//! The state of a node in words, and what to do about it.
 
 use certus_pki::{SpiffeId, UnixTime};
 use certus_wire::v1;
-use serde::Serialize;
 
-use super::format::{self, State};
+use super::format;
+pub use super::judgement::NodeState;
+use super::judgement::{Contact, Node};
 
-/// The state of a node; if several apply, the worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum NodeState {
-    /// Valid certificate; connected to a manager if it is a worker.
-    Ok,
-    /// A worker without a connection to a manager: stopped, or disconnected.
-    Away,
-    /// Not renewed in time, but its certificate is still valid.
-    Overdue,
-    /// Its certificate has expired.
-    Expired,
-    /// The issuer of its newest certificate is no longer trusted.
-    Untrusted,
-    /// Its newest certificate was revoked, but not the node.
-    CertificateRevoked,
-    /// Several installations use its identity at the same time.
-    InUseTwice,
-    /// The node connects, but the managers reject its certificate.
-    Refused,
-    /// The node is in a later generation than the cluster, and ignores every change of trust.
-    LaterGeneration,
-    /// The node was revoked or removed.
-    Revoked,
+/// Returns the facts in the record of a node.
+pub fn facts_of(node: &v1::NodeRecord) -> Node {
+    // Only workers stay connected: managers use the log, and clients connect for each command.
+    let is_missing =
+        node.is_silent || node.connected_since.is_none() && format::role(&node.identity) == "worker";
+    let facts = Node {
+        is_revoked: node.revoked,
+        certificate: node.newest.as_ref().map(format::facts_of),
+        contact: match (node.refused.is_some(), is_missing) {
+            (true, _) => Contact::Refused,
+            (false, true) => Contact::Missing,
+            (false, false) => Contact::AsExpected,
+        },
+        is_copied: node.copied.is_some(),
+        is_ahead: node.later_generation.is_some(),
+        has_failing_program: !node.program_failures.is_empty(),
+        ..Node::default()
+    };
+    node.gaps.iter().fold(facts, with_gaps)
+}
+
+/// Adds a node's report of its gaps to the facts about it.
+pub(super) fn with_gaps(node: Node, gaps: &v1::Gaps) -> Node {
+    let cannot_store = gaps.unsaved_trust.is_some() || gaps.unsaved_certificate.is_some();
+    Node { keeps_revoked_peer: gaps.kept > 0, cannot_store, ..node }
 }
 
 impl NodeState {
     /// Returns the state of `node` at `now`.
     pub fn of(node: &v1::NodeRecord, now: UnixTime) -> NodeState {
-        if node.revoked {
-            return NodeState::Revoked;
-        }
-        if node.later_generation.is_some() {
-            return NodeState::LaterGeneration;
-        }
-        if node.refused.is_some() {
-            return NodeState::Refused;
-        }
-        if node.copied.is_some() {
-            return NodeState::InUseTwice;
-        }
-        match node.newest.as_ref().map(|cert| State::of(cert, now)) {
-            Some(State::Revoked) => NodeState::CertificateRevoked,
-            Some(State::Expired) => NodeState::Expired,
-            Some(State::Untrusted) => NodeState::Untrusted,
-            Some(State::Overdue) => NodeState::Overdue,
-            Some(State::Ok | State::Replaced) | None => {
-                // Only workers stay connected: managers use the log, and clients connect for each command.
-                let is_away = node.connected_since.is_none() && format::role(&node.identity) == "worker";
-                if is_away { NodeState::Away } else { NodeState::Ok }
-            }
-        }
+        facts_of(node).state(now)
     }
 
-    /// Returns the text for lists: the word of the JSON output.
+    /// Returns the word of the JSON output.
+    pub fn name(self) -> String {
+        self.as_str().replace(' ', "_")
+    }
+
+    /// Returns the text for lists.
     pub const fn as_str(self) -> &'static str {
         match self {
             NodeState::Ok => "ok",
@@ -72,6 +57,9 @@ impl NodeState {
             NodeState::InUseTwice => "in use twice",
             NodeState::Refused => "refused",
             NodeState::LaterGeneration => "later generation",
+            NodeState::ConnectionKept => "connection kept",
+            NodeState::CannotStore => "cannot store",
+            NodeState::ProgramFails => "program fails",
             NodeState::Revoked => "revoked",
         }
     }
@@ -81,6 +69,15 @@ impl NodeState {
         let back = || node.parse::<SpiffeId>().ok().map(|node| crate::readmission::readmission_hint(&node));
         match self {
             NodeState::Ok | NodeState::Revoked => None,
+            NodeState::ConnectionKept | NodeState::CannotStore | NodeState::ProgramFails => Some(format!(
+                "`certus explain {}/{}` has the reason",
+                format::role(node),
+                format::short_node(node)
+            )),
+            NodeState::Away if format::role(node) == "manager" => Some(format!(
+                "start it. If it is lost for good: `certus manager remove {}`",
+                format::short_node(node)
+            )),
             NodeState::Away => Some(
                 "check that it runs and reaches a manager: run `certus doctor --data-dir DIR` on its machine"
                     .to_owned(),

@@ -63,9 +63,9 @@ pub fn compare_key(given: &str, key: &str) -> Result<(), Diagnostic> {
     if digits.len() >= KEY_DIGITS_MIN && key.starts_with(digits) {
         return Ok(());
     }
-    let actual = key.chars().take(8).collect::<String>();
+    // The right digits would make the next attempt no proof.
     Err(Diagnostic::new(error_code::KEY_MISMATCH, "another key asks for this")
-        .compared(format!("a key that begins with {digits}, at least {KEY_DIGITS_MIN} digits"), actual)
+        .compared(format!("at least {KEY_DIGITS_MIN} digits of the key that asks"), digits)
         .hint("somebody else may have begun this request: certus approve CODE --refuse"))
 }
 

@@ -100,7 +100,7 @@ pub fn returned_root(one: &v1::ReturnedRoot) -> Diagnostic {
         (false, false) => ("ended", "end it again: certus cluster root rotate --finish"),
     };
     Diagnostic::new(
-        error_code::RESTORE_WAITS,
+        if one.is_stolen { error_code::STOLEN_ROOT } else { error_code::FORMER_ROOT },
         format!("the root {root} was {what} after the backup, and is trusted again"),
     )
     .hint(hint)

@@ -1,13 +1,15 @@
 //! Approves or refuses a request that waits.
+//!
+//! No page has the key of a request for an operator: the admin types its digits from the other terminal, once.
 
 use certus_client::view::format::{at, full_hash, short_hash};
 use certus_client::view::records::{compare_key, request_code};
-use certus_pki::{Diagnostic, Grant, error_code};
+use certus_pki::{Diagnostic, Grant, Sha256, error_code};
 use certus_wire::v1;
 
 use super::{confirmation, done, dry_run, is_confirmed};
 use crate::page::{Block, Field, Message, Page, Tone};
-use crate::visit::{Visit, from_hex};
+use crate::visit::Visit;
 
 const LIST: (&str, &str) = ("Waiting", "/waiting");
 
@@ -25,7 +27,7 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
     if !is_confirmed(visit) {
         let mut form =
             confirmation(visit, if approves { "Approve now" } else { "Refuse now" }, &["name"], LIST.1);
-        form.hidden.push(("key", key));
+        form.hidden.push(("request", seal(found)));
         if has_grant {
             let record = if found.known {
                 visit.managers.node(&format!("client/{}", found.id)).await?.node
@@ -35,11 +37,15 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
             let value = record.map(|record| record.grant).unwrap_or_default();
             form.fields
                 .push(Field { value, ..Field::choice("grant", "Grant", "read", &["operate", "admin"]) });
-            form.fields.push(Field::text(
+            let digits = Field::text(
                 "digits",
-                "For more than read: the key's first digits, from the other terminal",
-                "",
-            ));
+                "The first digits of the key that the other terminal shows",
+                "at least 4",
+            );
+            form.fields.push(Field { is_required: true, ..digits });
+        } else if approves {
+            form.title = "Does the log of that machine show the same key?";
+            form.button = "Yes, approve now";
         }
         let title = format!("{} {who}?", if approves { "Approve" } else { "Refuse" });
         return Ok(Page {
@@ -52,14 +58,19 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
         .then(|| visit.parsed::<Grant>("grant"))
         .transpose()?
         .map(|grant| grant.unwrap_or(Grant::Read));
-    if grant > Some(Grant::Read) {
+    if visit.get("request") != seal(found) {
+        let why =
+            Diagnostic::new(error_code::KEY_MISMATCH, "another key asks with this code since the dry run");
+        return Err(why.hint("begin again at the list"));
+    }
+    if has_grant {
         compare_key(visit.get("digits"), &key)?;
     }
     let request = v1::ApproveRequest {
         name: found.code.clone(),
         grant: grant.map(|grant| grant.to_string()).unwrap_or_default(),
-        // The key of the dry run: the managers approve no other request with this code.
-        key_hash: from_hex(visit.get("key")).unwrap_or_default(),
+        // The managers approve no other request with this code.
+        key_hash: found.key_hash.clone(),
         refuse: !approves,
     };
     let reply = visit.managers.approve(request).await?;
@@ -73,22 +84,24 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
     Ok(done(format!("{title} {who}"), command, vec![message], LIST))
 }
 
+/// Returns a value that identifies the key of a request, and does not reveal its digits.
+fn seal(found: &v1::Waiting) -> String {
+    Sha256::of(&found.key_hash).to_string()
+}
+
 fn describe(visit: &Visit, found: &v1::Waiting, approves: bool) -> Message {
     let outcome = if approves { "becomes" } else { "does not become" };
-    let text = format!(
-        "The machine with the key `{}` {outcome} {} `{}`.",
-        short_hash(&found.key_hash),
-        found.role,
-        found.id
-    );
+    let which = match found.role.as_str() {
+        "worker" => format!("with the key `{}`", short_hash(&found.key_hash)),
+        _ => format!("with the code `{}`", request_code(found)),
+    };
+    let text = format!("The machine {which} {outcome} {} `{}`.", found.role, found.id);
     let (tone, proof) = match (found.known, found.older_key) {
         (true, _) => (Tone::Quiet, "It has the last key of that node."),
         (false, true) => {
             (Tone::Bad, "That node has a newer key since, so this machine is a copy of it or an old backup.")
         }
-        (false, false) => {
-            (Tone::Quiet, "It has a new key. The terminal of the machine that asks shows the same one.")
-        }
+        (false, false) => (Tone::Quiet, "It has a new key."),
     };
     let since = at(found.since).relative_to(visit.now);
     Message::new(if approves { "admits" } else { "refuses" }, tone, &text)

@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
-pub(crate) const BOX_WIDTH: i32 = 160;
+pub(crate) const BOX_WIDTH: i32 = 168;
 pub(crate) const BOX_HEIGHT: i32 = 44;
-const LAYER_GAP: i32 = 88;
+const LAYER_GAP: i32 = 80;
 /// The vertical space of a box, and of a line that passes a layer.
 const BOX_SLOT: i32 = BOX_HEIGHT + 20;
 const PASSING_SLOT: i32 = 14;

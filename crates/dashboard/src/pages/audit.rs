@@ -60,7 +60,7 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
     }
     let next = (unread > 0).then(|| (unread + 1).to_string());
     blocks.push(Block::Table(visit.paged(table, next.as_deref())));
-    let words = if only_refused { "cluster audit --refused" } else { "cluster audit" };
+    let words = if only_refused { "cluster audit --all --refused" } else { "cluster audit --all" };
     Ok(Page {
         title: "Audit log".to_owned(),
         command: visit.command(words, &[("--node", node), ("--event", &event)]),

@@ -1,120 +1,258 @@
-//! The certificates of nodes, of services, and of an adopted CA.
+//! The certificates of nodes, of services and of an adopted CA, and the page of one.
 
-use certus_client::view::format::{self, State};
-use certus_pki::{Diagnostic, Grant, Lifetime};
+use certus_client::view::format::{self, State, at};
+use certus_client::view::selection::{self, HELD_BY};
+use certus_pki::{Certificate, Diagnostic, Grant, error_code};
+use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 
-use crate::page::{Block, Cell, Field, Form, Page, Table, Tone};
-use crate::visit::Visit;
+use crate::address::address;
+use crate::page::{Block, Cell, Field, Form, Message, Page, Table, Tone};
+use crate::visit::{AFTER, Visit, invalid};
 
 pub(super) const HEADINGS: [&str; 7] = ["Holder", "Serial", "State", "Issued", "Renewal due", "Expires", ""];
 const KINDS: [&str; 2] = ["services", "adopted"];
 const SHOWN: [&str; 2] = ["revoked", "all"];
 const ROLES: [&str; 3] = ["worker", "manager", "client"];
+/// The part of a cursor for a list that has ended.
+const ENDED: &str = "-";
 
 pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
     let kind = visit.choice("kind", &KINDS)?;
-    let show = visit.choice("show", &SHOWN)?;
-    let role = visit.choice("role", &ROLES)?;
-    let given = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());
-    let request = v1::ListCertsRequest {
-        node: given(visit.get("node")),
-        role: given(role),
-        id_prefix: visit.get("prefix").to_owned(),
-        expiring_before: visit.parsed::<Lifetime>("expiring")?.map(|within| visit.now.plus(within).secs()),
-        all: show == "all",
-        revoked: show == "revoked",
-        services: kind == "services",
-        adopted: kind == "adopted",
-        without_der: true,
-        ..Default::default()
+    let mut fields = vec![Field::choice("kind", "Of", "nodes and services", &KINDS)];
+    let table = Table::new("", &HEADINGS, "No certificate matches.");
+    // The managers apply no filter to the adopted ones.
+    let (table, command) = if kind == "adopted" {
+        let table = visit.list(table, |after, limit| async move {
+            let page = visit
+                .managers
+                .certs(v1::ListCertsRequest { after, limit, adopted: true, ..Default::default() })
+                .await?;
+            Ok((page.adopted.iter().map(|cert| adopted(visit, cert)).collect(), page.next))
+        });
+        (table.await?, visit.command("cert list --adopted", &[]))
+    } else {
+        fields.extend([
+            Field::text("prefix", "Name begins with", "web-"),
+            Field::text("expiring", "Expires within", "7d"),
+            Field::text("expiring_after", "But not within", "1d"),
+            Field::choice("show", "Show", "current", &SHOWN),
+            Field::choice("role", "Nodes with the role", "any", &ROLES),
+            Field::text("node", "Only the node", "web-1"),
+            Field::choice("held_by", "Services renewed by a", "any", &HELD_BY),
+        ]);
+        (selected(visit, &selection(visit)?, table).await?, command(visit))
     };
-    let table = visit.list(Table::new("", &HEADINGS, "No certificate matches."), |after, limit| {
-        let request = v1::ListCertsRequest { after, limit, ..request.clone() };
-        async move {
-            let page = visit.managers.certs(request).await?;
-            let rows = page.certs.iter().map(|cert| row(visit, cert));
-            let rows = rows.chain(page.services.iter().map(|cert| service(visit, cert)));
-            Ok((rows.chain(page.adopted.iter().map(|cert| adopted(visit, cert))).collect(), page.next))
+    let blocks = vec![Block::Form(visit.filter(fields)), Block::Table(table)];
+    Ok(Page { title: "Certificates".to_owned(), command, blocks })
+}
+
+/// Reads the filters. Refuses those that the command refuses together.
+fn selection(visit: &Visit) -> Result<selection::Certs, Diagnostic> {
+    let show = visit.choice("show", &SHOWN)?;
+    visit.choice("role", &ROLES).and(visit.choice("held_by", &HELD_BY))?;
+    let selection = selection::Certs {
+        node: visit.given("node"),
+        role: visit.given("role"),
+        issuer: None,
+        prefix: visit.given("prefix"),
+        expiring: visit.parsed("expiring")?,
+        expiring_after: visit.parsed("expiring_after")?,
+        revoked: show == "revoked",
+        all: show == "all",
+        services: visit.get("kind") == "services",
+        held_by: visit.given("held_by"),
+    };
+    match selection {
+        _ if !selection.has_nodes() && !selection.has_services() => {
+            Err(invalid("role", &"a service is no node, and has no role"))
         }
-    });
-    // The managers apply no other filter to the other kinds.
-    let mut fields = vec![Field::choice("kind", "Of", "nodes", &KINDS)];
-    let mut options = Vec::new();
-    let mut words = if kind.is_empty() { "cert list".to_owned() } else { format!("cert list --{kind}") };
-    if kind != "adopted" {
-        fields.push(Field::text("prefix", "Name begins with", "web-"));
-        fields.push(Field::text("expiring", "Expires within", "7d"));
-        fields.push(Field::choice("show", "Show", "current", &SHOWN));
-        options.extend([("--prefix", visit.get("prefix")), ("--expiring", visit.get("expiring"))]);
-        words.extend((!show.is_empty()).then(|| format!(" --{show}")));
+        selection::Certs { node: Some(_), prefix: Some(_), .. } => {
+            Err(invalid("node", &"choose a node, or the beginning of a name"))
+        }
+        selection => Ok(selection),
     }
-    if kind.is_empty() {
-        fields.extend([Field::choice("role", "Role", "all", &ROLES), Field::text("node", "Node", "web-1")]);
-        options.extend([("--role", role), ("--node", visit.get("node"))]);
-    }
-    let blocks = vec![Block::Form(visit.filter(fields)), Block::Table(table.await?)];
-    Ok(Page { title: "Certificates".to_owned(), command: visit.command(&words, &options), blocks })
+}
+
+fn command(visit: &Visit) -> String {
+    let flags = [visit.get("kind"), visit.get("show")].into_iter().filter(|flag| !flag.is_empty());
+    let words = flags.fold("cert list".to_owned(), |words, flag| format!("{words} --{flag}"));
+    let names = ["prefix", "expiring", "expiring_after", "role", "node", "held_by"];
+    let options = names.map(|name| (format!("--{}", name.replace('_', "-")), visit.get(name)));
+    visit.command(&words, &options.each_ref().map(|(option, value)| (option.as_str(), *value)))
+}
+
+/// Returns one page of each list, of nodes and of services, so that neither buries the other. The worst come first.
+async fn selected(visit: &Visit, selection: &selection::Certs, table: Table) -> Result<Table, Diagnostic> {
+    let cursors = visit.get(AFTER).split_once('.').unwrap_or((visit.get(AFTER), ""));
+    let part = async |services: bool, is_listed: bool, after: &str| {
+        if !is_listed || after == ENDED {
+            return Ok((Vec::new(), None));
+        }
+        let call = |after, limit| async move {
+            let request = v1::ListCertsRequest { after, limit, services, ..selection.request(visit.now) };
+            let mut page = visit.managers.certs(request).await?;
+            selection.retain(&mut page, visit.now);
+            // An older manager knows no services, and lists nodes again.
+            let of_nodes =
+                page.certs.iter().filter(|_| !services).map(|cert| (rank(visit, cert), row(visit, cert)));
+            let of_services = page
+                .services
+                .iter()
+                .map(|cert| (rank(visit, &format::of_service(cert)), service(visit, cert)));
+            Ok((of_nodes.chain(of_services).collect(), page.next))
+        };
+        visit.items(after, call).await
+    };
+    let ((mut rows, of_nodes), (more, of_services)) = tokio::try_join!(
+        part(false, selection.has_nodes(), cursors.0),
+        part(true, selection.has_services(), cursors.1)
+    )?;
+    rows.extend(more);
+    rows.sort_by_key(|(rank, _)| *rank);
+    let next = (of_nodes.is_some() || of_services.is_some())
+        .then(|| [of_nodes, of_services].map(|next| next.unwrap_or_else(|| ENDED.to_owned())).join("."));
+    Ok(visit.paged(Table { rows: rows.into_iter().map(|(_, row)| row).collect(), ..table }, next.as_deref()))
+}
+
+fn rank(visit: &Visit, cert: &v1::Cert) -> (State, i64) {
+    let state = State::of(cert, visit.now);
+    (if state == State::Expired && !cert.newest { State::Replaced } else { state }, cert.not_after)
+}
+
+fn badge(visit: &Visit, cert: &v1::Cert) -> (&'static str, Tone) {
+    let state = State::of(cert, visit.now);
+    let tone = match state {
+        State::Ok => Tone::Good,
+        State::Overdue | State::Failing => Tone::Warning,
+        State::Expired if !cert.newest => Tone::Quiet,
+        State::Replaced => Tone::Quiet,
+        State::Untrusted | State::Revoked | State::Expired => Tone::Bad,
+    };
+    (state.as_str(), tone)
+}
+
+fn serial_of(cert: &v1::Cert) -> String {
+    format::serial(cert).map(|serial| serial.to_string()).unwrap_or_default()
+}
+
+fn revocation(visit: &Visit, cert: &v1::Cert, is_of_node: bool) -> Option<Form> {
+    // A manager is revoked by its removal.
+    let may = visit.may(Grant::Operate)
+        && !matches!(State::of(cert, visit.now), State::Revoked | State::Expired)
+        && !(is_of_node && cert.newest && format::role(&cert.node) == "manager");
+    may.then(|| Form::post("/revoke", "Revoke", &serial_of(cert)))
 }
 
 pub(super) fn row(visit: &Visit, cert: &v1::Cert) -> Vec<Cell> {
-    let state = State::of(cert, visit.now);
-    let (word, tone) = match state {
-        State::Ok => ("ok", Tone::Good),
-        State::Overdue => ("overdue", Tone::Warning),
-        State::Replaced => ("replaced", Tone::Quiet),
-        State::Untrusted => ("untrusted", Tone::Bad),
-        State::Revoked => ("revoked", Tone::Bad),
-        State::Expired => ("expired", if cert.newest { Tone::Bad } else { Tone::Quiet }),
-    };
+    let (word, tone) = badge(visit, cert);
     let reason = cert.revoked_at.map(|_| format::reason(cert.reason)).unwrap_or_default();
-    let serial = format::serial(cert).map(|serial| serial.to_string()).unwrap_or_default();
-    let may_revoke = visit.may(Grant::Operate)
-        && !matches!(state, State::Revoked | State::Expired)
-        && !(cert.newest && format::role(&cert.node) == "manager");
-    let is_current = cert.newest && state != State::Revoked;
+    let serial = serial_of(cert);
+    let is_current = cert.newest && cert.revoked_at.is_none();
     vec![
         Cell::node(&cert.node, visit.cluster()),
-        Cell::mono(&serial).tone(Tone::Quiet),
+        Cell::mono(&serial).link(format!("/certs/{serial}")),
         Cell::badge(word, tone).below(reason),
         Cell::time(cert.issued_at, visit.now),
         Cell::time(if is_current { cert.renew_by } else { 0 }, visit.now),
         Cell::time(cert.not_after, visit.now),
-        Cell::buttons(may_revoke.then(|| Form::post("/revoke", "Revoke", &serial)).into_iter().collect()),
+        Cell::buttons(Vec::from_iter(revocation(visit, cert, true))),
     ]
 }
 
-fn service(visit: &Visit, cert: &v1::ServiceCert) -> Vec<Cell> {
-    let mut cells = row(visit, &format::of_service(cert));
-    cells[0] = Cell::prose(format::service_name(cert)).below(format::service_holder(cert));
-    if visit.may(Grant::Operate) && cert.revoked_at.is_none() && visit.now.secs() <= cert.not_after {
-        let serial =
-            format::serial(&format::of_service(cert)).map(|serial| serial.to_string()).unwrap_or_default();
-        let name = format!("service/{}", format::service_name(cert));
-        cells[6] = Cell::buttons(vec![
-            Form::post("/revoke", "Revoke", &serial),
-            Form::post("/revoke", "Revoke name", &name),
-        ]);
-    }
+pub(super) fn service(visit: &Visit, service: &v1::ServiceCert) -> Vec<Cell> {
+    let cert = format::of_service(service);
+    let mut cells = row(visit, &cert);
+    cells[0] = Cell::prose(format::service_name(service)).below(format::service_holder(service));
+    let by_name = |one| {
+        [one, Form::post("/revoke", "Revoke name", &format!("service/{}", format::service_name(service)))]
+    };
+    cells[6] = Cell::buttons(revocation(visit, &cert, false).into_iter().flat_map(by_name).collect());
     cells
 }
 
 fn adopted(visit: &Visit, cert: &v1::AdoptedCert) -> Vec<Cell> {
-    let v1::AdoptedCert { id, name, names, issued_at, not_after, revoked_at, reason, untrusted } =
-        cert.clone();
-    let record = v1::Cert {
-        id,
-        issued_at,
-        not_after,
-        renew_by: not_after,
-        revoked_at,
-        reason,
-        untrusted,
-        newest: true,
-        ..Default::default()
-    };
-    let mut cells = row(visit, &record);
-    cells[0] = Cell::prose(name).below(names.join(", "));
+    let mut cells = row(visit, &format::of_adopted(cert));
+    cells[0] = Cell::prose(&cert.name).below(cert.names.join(", "));
+    // The cluster has no copy of it.
+    cells[1].href.clear();
     cells[4] = Cell::default();
     cells
+}
+
+pub(super) async fn one(visit: &Visit, serial: &str) -> Result<Page, Diagnostic> {
+    let unknown = || Diagnostic::new(error_code::UNKNOWN_CERTIFICATE, "no certificate has this serial");
+    let found = visit.managers.find_certs(serial).await?;
+    let service = found.services.first();
+    let cert =
+        service.map(format::of_service).or_else(|| found.certs.first().cloned()).ok_or_else(unknown)?;
+    let (word, tone) = badge(visit, &cert);
+    let serial = serial_of(&cert);
+    let ago = |secs| at(secs).relative_to(visit.now);
+    let mut message = match (State::of(&cert, visit.now), cert.fault.clone().and_then(explanation_from_wire))
+    {
+        (State::Failing, Some(why)) => Message::of(word, tone, &why),
+        (State::Ok, _) => {
+            Message::new(word, tone, &format!("it is valid, and expires {}", ago(cert.not_after)))
+        }
+        (State::Replaced, _) => Message::new(
+            word,
+            tone,
+            &format!("a newer one has replaced it, but it is valid until it expires {}", ago(cert.not_after)),
+        ),
+        (State::Overdue, _) => Message::new(
+            word,
+            tone,
+            &format!("its renewal was due {}, and it expires {}", ago(cert.renew_by), ago(cert.not_after)),
+        ),
+        (State::Expired, _) => Message::new(word, tone, &format!("it expired {}", ago(cert.not_after))),
+        (state, _) => Message::new(word, tone, &state.text(&cert, visit.now)),
+    };
+    message.links.push(Cell::buttons(Vec::from_iter(revocation(visit, &cert, service.is_none()))));
+    let name = service.map_or_else(|| format::short_node(&cert.node), format::service_name);
+    let (holder, others) = match service {
+        Some(service) => (Cell::prose(format::service_holder(service)), ("prefix", &name)),
+        None => (Cell::node(&cert.node, visit.cluster()), ("node", &cert.node)),
+    };
+    message.links.insert(
+        0,
+        Cell::new("All with this name").link(address("/certs", &[(others.0, others.1), ("show", "all")])),
+    );
+    let time = |secs| Cell::time(secs, visit.now).below(format::rfc3339(secs));
+    let mut facts = vec![
+        ("Holder", holder),
+        ("Serial", Cell::prose(format!("`{serial}`"))),
+        ("Issued", time(cert.issued_at)),
+    ];
+    facts.extend((cert.newest && cert.revoked_at.is_none()).then(|| ("Renewal due", time(cert.renew_by))));
+    facts.push(("Expires", time(cert.not_after)));
+    let mut blocks = vec![Block::Messages("", vec![message]), Block::Facts("On record", facts)];
+    blocks.extend(contents(&cert.der).map(|facts| Block::Facts("In the certificate", facts)));
+    Ok(Page {
+        title: format!("Certificate of {name}"),
+        command: visit.command("cert info", &[("", &serial)]),
+        blocks,
+    })
+}
+
+/// Returns `None` if only the name of the certificate is on record.
+fn contents(der: &[u8]) -> Option<Vec<(&'static str, Cell)>> {
+    let cert = Certificate::from_der(der).ok()?;
+    let details = cert.details().ok()?;
+    let facts = [
+        ("Subject", details.subject),
+        ("Names", details.names.join(", ")),
+        ("Issuer", details.issuer),
+        ("Purposes", details.purposes.join(", ")),
+        ("Key", format!("{}, `{}`", details.key.kind, details.key.hash)),
+        ("Fingerprint", format!("`{}`", cert.fingerprint())),
+        ("Revocation lists", details.crl_urls.join(", ")),
+    ];
+    Some(
+        facts
+            .into_iter()
+            .filter(|(_, text)| !text.is_empty())
+            .map(|(label, text)| (label, Cell::prose(text)))
+            .collect(),
+    )
 }

@@ -1,5 +1,6 @@
 //! The page of an error code, and the reasons why one node can or cannot reach another.
 
+use certus_client::view::format::short_node;
 use certus_client::view::manual;
 use certus_client::view::reach::{Step, Verdict};
 use certus_pki::Diagnostic;
@@ -14,13 +15,15 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
         (visit.command("explain --help", &[]), vec![pair_form(from, to), code_form("")])
     } else {
         let reach = visit.managers.reach(from, to, visit.now).await?;
-        let summary = Message::new(reach.verdict.as_str(), tone(reach.verdict), &reach.summary);
+        let names = [&reach.caller, &reach.server].map(|party| short_node(party));
+        let summary = Message::about(&names, reach.verdict.as_str(), tone(reach.verdict), &reach.summary);
         let step = |step: &Step| {
-            Message::new(step.verdict.as_str(), tone(step.verdict), &step.text).detail(step.hint.as_ref())
+            Message::about(&names, step.verdict.as_str(), tone(step.verdict), &step.text)
+                .hint(step.hint.as_ref())
         };
         let mut blocks = vec![pair_form(from, to), Block::Messages("Answer", vec![summary])];
         blocks.extend(reach.steps.chunk_by(|_, next| next.about != "peer").map(|steps| {
-            let title = if steps[0].about == "peer" { "Route" } else { "The two nodes" };
+            let title = if steps[0].about == "peer" { "Route" } else { "The two parties" };
             Block::Messages(title, steps.iter().map(step).collect())
         }));
         (visit.command("explain", &[("", from), ("", to)]), blocks)
@@ -46,7 +49,7 @@ fn form(title: &'static str, button: &'static str, fields: Vec<(Field, &str)>) -
 fn pair_form(from: &str, to: &str) -> Block {
     let fields =
         vec![(Field::text("from", "Caller", "web-2"), from), (Field::text("to", "Server", "db-1"), to)];
-    form("Why can one node reach another, or not?", "Explain", fields)
+    form("Why can one node or workload reach another, or not?", "Explain", fields)
 }
 
 fn code_form(code: &str) -> Block {

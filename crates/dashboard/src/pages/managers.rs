@@ -1,20 +1,20 @@
 //! The managers, the roots and issuers, the rotation of the root, and the cluster's settings.
 
+use certus_client::view::alarms::{self, Severity};
 use certus_client::view::format::{at, count, short_hash, short_node, thousands};
 use certus_pki::{Diagnostic, Lifetime};
-use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 
+use super::overview;
 use crate::page::{Block, Cell, Message, Page, Table, Tone};
 use crate::visit::Visit;
 
 pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
     let (status, list) = tokio::try_join!(visit.managers.status(), visit.managers.list())?;
-    let undecided = status.undecided.clone().and_then(explanation_from_wire);
-    let mut blocks: Vec<Block> = undecided
-        .iter()
-        .map(|why| Block::Messages("", vec![Message::of("critical", Tone::Bad, why)]))
-        .collect();
+    let mut alarms = alarms::of(&status);
+    alarms.retain(|alarm| alarm.severity > Severity::Notice && overview::place(alarm.kind).1 == "/managers");
+    let mut blocks =
+        Vec::from_iter((!alarms.is_empty()).then(|| Block::Messages("", overview::messages_of(&alarms))));
     blocks.extend([
         Block::Table(visit.paged(managers(visit, &status, &list), None)),
         Block::Messages("Rotation of the root", rotation(visit, &status)),
@@ -49,7 +49,9 @@ fn managers(visit: &Visit, status: &v1::ClusterStatus, list: &v1::ManagerList) -
         ]
     };
     let headings = ["Manager", "State", "Address", "Version", "Entries behind", "Last contact", "Joined"];
-    Table { rows: list.managers.iter().map(row).collect(), ..Table::new("", &headings, "") }
+    let mut rows = Vec::from_iter(list.managers.iter().map(row));
+    rows.sort_by_key(|cells| cells[1].tone != Tone::Bad);
+    Table { rows, ..Table::new("", &headings, "") }
 }
 
 fn rotation(visit: &Visit, status: &v1::ClusterStatus) -> Vec<Message> {
@@ -118,7 +120,11 @@ fn authorities(visit: &Visit, status: &v1::ClusterStatus) -> Table {
     };
     let rows = status.roots.iter().map(|root| row("root", root));
     let rows = rows.chain(status.adopted.iter().map(|root| row("adopted CA", root)));
-    let rows = rows.chain(status.issuers.iter().map(|issuer| row("issuer", issuer))).collect();
+    let issuers =
+        [("issuer for nodes", &status.issuers), ("issuer for services", &status.issuers_for_services)];
+    let issuers = issuers.into_iter().flat_map(|(kind, all)| all.iter().map(move |issuer| (kind, issuer)));
+    let issuers = issuers.filter(|(_, issuer)| visit.now <= at(issuer.not_after));
+    let rows = rows.chain(issuers.map(|(kind, issuer)| row(kind, issuer))).collect();
     Table { rows, ..Table::new("Roots and issuers", &["Kind", "Key", "Subject", "State", "Expires"], "") }
 }
 

@@ -1,6 +1,7 @@
 //! The tokens, without their secrets, and the ACME accounts.
 
 use certus_client::view::records::{is_until_revoked, token_id, token_state, token_terms};
+use certus_client::view::selection::{ACCOUNT_STATES, Accounts, TOKEN_ROLES, Tokens, account_state};
 use certus_pki::{Diagnostic, Grant};
 use certus_wire::v1;
 
@@ -8,32 +9,48 @@ use crate::page::{Block, Cell, Field, Form, Page, Table, Tone};
 use crate::visit::Visit;
 
 pub(crate) const HEADINGS: [&str; 9] = ["Token", "Role", "Id", "State", "Used", "Expires", "By", "Names", ""];
-const TOKEN_STATES: [&str; 4] = ["ok", "used up", "expired", "revoked"];
-const ROLES: [&str; 4] = ["worker", "manager", "client", "service"];
-const ACCOUNT_STATES: [&str; 3] = ["active", "suspended", "ended"];
+const STATES: [&str; 5] = ["ok", "used up", "expired", "revoked", "all"];
 
 pub(super) async fn tokens(visit: &Visit) -> Result<Page, Diagnostic> {
-    let state = visit.choice("state", &TOKEN_STATES)?;
-    let role = visit.choice("role", &ROLES)?;
-    let table = visit.list(Table::new("", &HEADINGS, "No token matches."), |after, limit| async move {
+    // Most tokens are used up soon, and would bury the others.
+    let state = match visit.choice("state", &STATES)? {
+        "" if visit.get("id").is_empty() => "ok".to_owned(),
+        "all" => String::new(),
+        state => state.replace(' ', "_"),
+    };
+    let role = visit.choice("role", &TOKEN_ROLES)?;
+    let selection = &Tokens {
+        state: Some(state.clone()).filter(|state| !state.is_empty()),
+        role: visit.given("role"),
+        prefix: visit.given("id"),
+    };
+    let if_empty = if state == "ok" {
+        "No usable token matches. The state “all” has the others."
+    } else {
+        "No token matches."
+    };
+    let table = visit.list(Table::new("", &HEADINGS, if_empty), |after, limit| async move {
         let page = visit.managers.token_page(v1::ListRequest { after, limit }).await?;
-        let is_wanted = |token: &&v1::Token| {
-            ["", state_of(visit, token)].contains(&state)
-                && ["", &token.role].contains(&role)
-                && token_id(token).starts_with(visit.get("id"))
-        };
-        Ok((page.tokens.iter().filter(is_wanted).map(|token| row(visit, token)).collect(), page.next))
+        let wanted = page.tokens.iter().filter(|token| selection.has(token, visit.now));
+        Ok((wanted.map(|token| row(visit, token)).collect(), page.next))
     });
     let filter = visit.filter(vec![
         Field::text("id", "Token begins with", ""),
-        Field::choice("role", "Role", "all", &ROLES),
-        Field::choice("state", "State", "all", &TOKEN_STATES),
+        Field::choice("role", "Role", "all", &TOKEN_ROLES),
+        Field::choice(
+            "state",
+            "State",
+            if visit.get("id").is_empty() { "usable" } else { "any" },
+            &STATES[1..],
+        ),
     ]);
     let mut blocks = vec![Block::Form(filter), Block::Table(table.await?)];
     if visit.may(Grant::Operate) {
         blocks.insert(0, Block::Form(creation(visit)));
     }
-    Ok(Page { title: "Tokens".to_owned(), command: visit.command("token list", &[]), blocks })
+    let command =
+        visit.command("token list", &[("--state", &state), ("--role", role), ("--prefix", visit.get("id"))]);
+    Ok(Page { title: "Tokens".to_owned(), command, blocks })
 }
 
 fn creation(visit: &Visit) -> Form {
@@ -78,18 +95,19 @@ pub(crate) fn row(visit: &Visit, token: &v1::Token) -> Vec<Cell> {
 
 pub(super) async fn accounts(visit: &Visit) -> Result<Page, Diagnostic> {
     let wanted = visit.choice("state", &ACCOUNT_STATES)?;
+    let selection = &Accounts { state: visit.given("state"), name: visit.given("name") };
     let row = |account: &v1::Account| {
-        let (state, tone) = match (account.ended_at, account.suspended_at) {
-            (Some(_), _) => ("ended", Tone::Quiet),
-            (None, Some(_)) => ("suspended", Tone::Warning),
-            (None, None) => ("active", Tone::Good),
+        let state = account_state(account);
+        let tone = match state {
+            "active" => Tone::Good,
+            "suspended" => Tone::Warning,
+            _ => Tone::Quiet,
         };
-        let names = account.names.join(", ");
-        (["", state].contains(&wanted) && names.contains(visit.get("name"))).then(|| {
+        selection.has(account).then(|| {
             vec![
                 Cell::mono(&account.id),
                 Cell::badge(state, tone),
-                Cell::prose(names),
+                Cell::prose(account.names.join(", ")),
                 Cell::new(if account.proven { "not needed" } else { "needed" }),
                 Cell::prose(account.contacts.join(", ")),
                 Cell::time(account.created_at, visit.now),
@@ -100,7 +118,8 @@ pub(super) async fn accounts(visit: &Visit) -> Result<Page, Diagnostic> {
     let if_empty =
         "No account matches. ACME clients create one with a token of `certus token create --service`.";
     let table = visit.list(Table::new("", &headings, if_empty), |after, limit| async move {
-        let page = visit.managers.account_page(v1::ListRequest { after, limit }).await?;
+        let mut page = visit.managers.account_page(v1::ListRequest { after, limit }).await?;
+        page.accounts.sort_by_key(|account| (account.ended_at.is_some(), account.suspended_at.is_none()));
         Ok((page.accounts.iter().filter_map(row).collect(), page.next))
     });
     let filter = visit.filter(vec![
@@ -108,5 +127,9 @@ pub(super) async fn accounts(visit: &Visit) -> Result<Page, Diagnostic> {
         Field::choice("state", "State", "all", &ACCOUNT_STATES),
     ]);
     let blocks = vec![Block::Form(filter), Block::Table(table.await?)];
-    Ok(Page { title: "ACME accounts".to_owned(), command: visit.command("acme accounts", &[]), blocks })
+    Ok(Page {
+        title: "ACME accounts".to_owned(),
+        command: visit.command("acme accounts", &[("--state", wanted), ("--name", visit.get("name"))]),
+        blocks,
+    })
 }

@@ -5,15 +5,12 @@ use certus_client::view::records::{request_code, request_proof};
 use certus_pki::{Diagnostic, Grant};
 use certus_wire::v1;
 
-use crate::page::{Block, Cell, Field, Form, Page, Table, Tone};
+use crate::page::{Block, Cell, Form, Page, Table, Tone};
 use crate::visit::Visit;
 
-const ROLES: [&str; 2] = ["worker", "client"];
-
 pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
-    let role = visit.choice("role", &ROLES)?;
     let mut waiting = visit.managers.waiting().await?;
-    waiting.retain(|one| one.approved_by.is_empty() && ["", &one.role].contains(&role));
+    waiting.retain(|one| one.approved_by.is_empty());
     let row = |one: &v1::Waiting| {
         let may = visit.may(if one.role == "worker" { Grant::Operate } else { Grant::Admin });
         let buttons =
@@ -24,7 +21,12 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
             Cell::new(&one.id),
             Cell::prose(one.machine.replace('`', "'")).below(&one.address),
             Cell::time(one.since, visit.now),
-            Cell::mono(short_hash(&one.key_hash)),
+            // The approval of an operator asks for it.
+            if one.role == "worker" {
+                Cell::mono(short_hash(&one.key_hash))
+            } else {
+                Cell::new("on its terminal").tone(Tone::Quiet)
+            },
             Cell::badge(request_proof(one), if one.older_key { Tone::Bad } else { Tone::Quiet }),
             Cell::buttons(buttons.into_iter().filter(|_| may).collect()),
         ]
@@ -33,11 +35,10 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
     let table = Table {
         rows: waiting.iter().map(row).collect(),
         note:
-            "The machine chooses its id and its name. Compare the key with the one that its terminal shows."
+            "The machine chooses its id and its name. Only the key tells who asks: get it from the terminal of that machine."
                 .to_owned(),
         ..Table::new("", &headings, "Nobody waits. `certus login` on another machine appears here.")
     };
-    let filter = visit.filter(vec![Field::choice("role", "Role", "all", &ROLES)]);
-    let blocks = vec![Block::Form(filter), Block::Table(visit.paged(table, None))];
+    let blocks = vec![Block::Table(visit.paged(table, None))];
     Ok(Page { title: "Waiting for approval".to_owned(), command: visit.command("approve", &[]), blocks })
 }

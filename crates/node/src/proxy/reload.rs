@@ -118,6 +118,7 @@ impl Proxy {
         new_listeners.into_iter().for_each(|bound| self.serve_listener(bound));
         new_peers.into_iter().for_each(|bound| self.serve_peer(bound));
         self.context.wallet.retain(&wanted_credentials).await;
+        self.context.links.changed.notify_one();
         Ok(done)
     }
 

@@ -74,23 +74,26 @@ impl Tokens {
         server.retain_bearers(&self.check().map(|check| check.key_ids()).unwrap_or_default()).len()
     }
 
-    /// Returns the admission of a stream whose request showed `token`.
+    /// Returns the admission of a stream whose request showed `token`. The error has the caller's name if the token is
+    /// valid.
     pub(crate) async fn admit(
         &self,
         token: Option<&str>,
         is_e2e: bool,
         admission: &Admission,
         server: &Server,
-    ) -> Result<Admission, Diagnostic> {
+    ) -> Result<Admission, (Diagnostic, Option<String>)> {
         let Some((check, token)) = self.check().zip(token) else { return Ok(admission.clone()) };
-        let (claims, key) = check.check(token, server.now()).await?;
+        let (claims, key) = check.check(token, server.now()).await.map_err(|why| (why, None))?;
+        let name = format!("jwt:{}", claims.subject);
         let caller = BearerCaller { subject: claims.subject.into(), expires_at: claims.expires_at };
-        let admission =
-            admission.for_bearer_of_key(caller, key, is_e2e).map_err(|rejection| rejection.explain())?;
+        let admission = admission
+            .for_bearer_of_key(caller, key, is_e2e)
+            .map_err(|rejection| (rejection.explain(), Some(name)))?;
         // A later key change finds the stream in the registry. A change since the check is enforced here.
         let keys = self.check().map(|check| check.key_ids()).unwrap_or_default();
         if !keys.contains(&key) {
-            return Err(certus_pki::jwt::JwtRejection::UnknownKey { kid: String::new() }.explain());
+            return Err((certus_pki::jwt::JwtRejection::UnknownKey { kid: String::new() }.explain(), None));
         }
         Ok(admission)
     }

@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use certus_pki::defaults::REPORT_INTERVAL;
 use certus_pki::{CertId, KeyPolicy, UnixTime};
@@ -12,14 +13,22 @@ use certus_tls::LiveConnection;
 use certus_wire::traffic::{REPORT_BYTES_MAX, bound, condition_to_wire, serial_end};
 use certus_wire::v1;
 use tokio::sync::{RwLock, watch};
+use tokio::time::Instant;
 
+use crate::proxy::dialer::dial::{Dialer, accept_policy, party_of};
+use crate::proxy::listener::inbound::Inbound;
 use crate::proxy::running::Proxy;
-use crate::spec::{ListenerSpec, Mtls, PeerId, PeerSpec, TlsSpec};
+use crate::spec::{E2e, Mtls, PeerId, TlsSpec, Transport};
 
 /// The name of the dialer by which a node calls its managers.
 const MANAGERS: &str = "managers";
 
-/// Publishes a report after each change, at most one in [`REPORT_INTERVAL`]. Publishes nothing while `is_on` is `None`.
+/// After a quiet time, this many further reports follow a change within [`PAUSE_MIN`].
+const BURST: u32 = 3;
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+
+/// Publishes a report after each change, on average at most one in [`REPORT_INTERVAL`]. Publishes nothing while
+/// `is_on` is `None`.
 pub(crate) async fn publish(
     proxy: Weak<RwLock<Proxy>>,
     mut is_on: watch::Receiver<Option<bool>>,
@@ -27,6 +36,8 @@ pub(crate) async fn publish(
     since: UnixTime,
 ) {
     let interval = duration(REPORT_INTERVAL);
+    // The time until which the reports so far have used up the rate (GCRA).
+    let mut used_until = Instant::now();
     loop {
         let Some(shared) = proxy.upgrade() else { return };
         let (links, report) = {
@@ -42,7 +53,9 @@ pub(crate) async fn publish(
         drop(shared);
         if *reports.borrow() != report {
             reports.send_replace(report);
-            tokio::time::sleep(interval).await;
+            let now = Instant::now();
+            used_until = used_until.max(now) + interval;
+            tokio::time::sleep((used_until - now).saturating_sub(BURST * interval).max(PAUSE_MIN)).await;
             continue;
         }
         // No event announces the end of a connection, or those of the library's endpoints.
@@ -68,17 +81,28 @@ impl Proxy {
             if is_dialed && *name == *MANAGERS && entry.is_none_or(|entry| entry.id.to_string() != peer) {
                 continue;
             }
-            let link = links.entry((is_dialed, name.to_string(), entry.map_or(peer, party_of))).or_default();
+            let peer = entry.map_or_else(|| peer.clone(), |entry| party_of(entry, Some(peer.clone())));
+            let link = links.entry((is_dialed, name.to_string(), peer)).or_default();
             count(link, cert, kept_by);
         }
-        let links =
-            links.into_iter().map(|((dialed, name, peer), link)| v1::Link { dialed, name, peer, ..link });
+        // No success can end the failure of a listener or peer entry that is gone, or that has another party now.
+        let is_configured = |dialed, name: &str, peer: &str| match dialed {
+            true => outbound.iter().map(|one| &one.dialer.spec).any(|spec| {
+                spec.name == name
+                    && (party_of(spec, None) == peer
+                        || spec.id == PeerId::ByName && peer.starts_with("spiffe://"))
+            }),
+            false => inbound.iter().any(|(one, _)| one.spec.name == name),
+        };
+        let links = links.into_iter().map(|((dialed, name, peer), link)| {
+            let failing = link.failing && is_configured(dialed, &name, &peer);
+            v1::Link { dialed, name, peer, failing, ..link }
+        });
         let mut links: Vec<v1::Link> = links.collect();
         // The last ones may become sums.
         links.sort_by_key(|link| Reverse((link.peer.starts_with("spiffe://"), link.failing, link.live > 0)));
-        let listeners =
-            inbound.iter().map(|(one, bound)| of_listener(&one.spec, bound.map(|at| at.to_string())));
-        let endpoints = listeners.chain(outbound.iter().map(|one| of_peer(&one.dialer.spec))).collect();
+        let listeners = inbound.iter().map(|(one, bound)| of_listener(one, bound.map(|at| at.to_string())));
+        let endpoints = listeners.chain(outbound.iter().map(|one| of_peer(&one.dialer))).collect();
         let mut traffic =
             v1::Traffic { links, endpoints, since: since.secs(), tells_kept: true, ..v1::Traffic::default() };
         bound(&mut traffic, REPORT_BYTES_MAX);
@@ -104,44 +128,80 @@ fn count(link: &mut v1::Link, cert: Option<CertId>, kept_by: Option<String>) {
     }
 }
 
-fn party_of(spec: &PeerSpec) -> String {
-    if spec.id == PeerId::ByName { spec.address.clone() } else { spec.id.to_string() }
-}
-
-fn of_listener(spec: &ListenerSpec, bound: Option<String>) -> v1::Endpoint {
+fn of_listener(Inbound { spec, since, .. }: &Inbound, bound: Option<String>) -> v1::Endpoint {
     let allow = if spec.bearer.is_some() { spec.allow.requiring_tokens() } else { spec.allow.clone() };
-    let endpoint = of_tls(&spec.tls);
+    let (endpoint, settings) = of_tls(&spec.tls);
+    let settings = v1::EndpointSettings {
+        since: since.secs(),
+        carries_data: spec.forward.is_some(),
+        // With a query, it matches no request.
+        path: path_of(spec.transport, &spec.path) + if spec.path.contains('?') { "?" } else { "" },
+        plaintext: spec.plaintext,
+        own_certificate: settings.own_certificate || spec.acme.is_some(),
+        uses_tokens: spec.bearer.is_some(),
+        without_sessions: spec.e2e == E2e::Never,
+        needs_proxy_header: spec.proxy_protocol.accept,
+        asks_no_certificate: spec.tls.mtls == Mtls::Off,
+        is_permissive: matches!(spec.tls.mtls, Mtls::Permissive { .. }),
+        ..settings
+    };
     v1::Endpoint {
         name: spec.name.clone(),
         transport: spec.transport.to_string(),
         address: bound.unwrap_or_else(|| spec.address.clone()),
         allow: Some(condition_to_wire(&allow)),
         other_trust: endpoint.other_trust
-            || spec.plaintext
-            || spec.acme.is_some()
-            || spec.tls.mtls == Mtls::Off,
+            || settings.plaintext
+            || settings.own_certificate
+            || settings.asks_no_certificate,
+        settings: Some(settings),
         ..endpoint
     }
 }
 
-fn of_peer(spec: &PeerSpec) -> v1::Endpoint {
-    let endpoint = of_tls(&spec.tls);
+fn of_peer(Dialer { spec, since, context, .. }: &Dialer) -> v1::Endpoint {
+    let (endpoint, settings) = of_tls(&spec.tls);
+    let policy = accept_policy(spec, context.wallet.own());
+    let settings = v1::EndpointSettings {
+        since: since.secs(),
+        carries_data: spec.listen.is_some(),
+        path: path_of(spec.transport, &spec.path),
+        plaintext: spec.plaintext,
+        uses_tokens: spec.bearer.is_some() || spec.bearer_file.is_some(),
+        without_sessions: spec.e2e == E2e::Never,
+        server_name: policy.server_name().map(ToString::to_string).unwrap_or_default(),
+        has_intermediary: spec.intermediary,
+        ..settings
+    };
     v1::Endpoint {
         dialed: true,
         name: spec.name.clone(),
         transport: spec.transport.to_string(),
         address: spec.address.clone(),
-        peer: party_of(spec),
+        peer: party_of(spec, None),
         other_trust: endpoint.other_trust || spec.plaintext || spec.intermediary,
+        settings: Some(settings),
         ..endpoint
     }
 }
 
-fn of_tls(tls: &TlsSpec) -> v1::Endpoint {
-    v1::Endpoint {
+fn of_tls(tls: &TlsSpec) -> (v1::Endpoint, v1::EndpointSettings) {
+    let endpoint = v1::Endpoint {
         required_sans: tls.required_sans.iter().map(ToString::to_string).collect(),
         key_types: if tls.keys == KeyPolicy::any() { Vec::new() } else { tls.keys.names() },
-        other_trust: tls.material != Default::default(),
+        other_trust: !tls.material.is_empty(),
         ..v1::Endpoint::default()
-    }
+    };
+    let settings = v1::EndpointSettings {
+        own_certificate: tls.material.cert.is_some(),
+        own_roots: tls.material.ca.is_some(),
+        allows_expired: tls.allow_expired.is_some(),
+        ..v1::EndpointSettings::default()
+    };
+    (endpoint, settings)
+}
+
+/// A query may be secret, and selects no listener.
+fn path_of(transport: Transport, path: &str) -> String {
+    path.split('?').next().filter(|_| transport == Transport::Ws).unwrap_or_default().to_owned()
 }

@@ -9,20 +9,17 @@ use certus_pki::defaults::REPORT_ROWS_MAX;
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_runtime::metrics::Side;
 use certus_wire::status::explanation_to_wire;
-use certus_wire::traffic::{CODES_MAX, OTHERS, add};
+use certus_wire::traffic::{CODES_MAX, OTHERS, UNKNOWN_CALLER, add};
 use certus_wire::v1;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::report::audit::ConnectionDetails;
-use crate::spec::PeerId;
 
 /// The most links of callers without an identity, so that a scan cannot displace the others.
 const ANONYMOUS_MAX: usize = 32;
 /// A link without any event for this many seconds is dropped: its pod or its configuration is probably gone.
 const KEPT_SECS: i64 = 86_400;
-/// The name of a caller without any proof, in [`certus_tls::Admission::peer_name`].
-const UNKNOWN_CALLER: &str = "an unknown caller";
 
 /// The side of a link (true for a peer entry), the name of its listener or peer entry, and the other party.
 pub(crate) type LinkKey = (bool, String, String);
@@ -53,27 +50,34 @@ struct Row {
 }
 
 impl Links {
-    /// Counts a connection or stream that is proxied. `remote` is the address that was dialed.
-    pub(crate) fn accepted(&self, side: Side, name: &str, peer: &str, remote: &str, now: UnixTime) {
+    /// Counts a connection or stream that is proxied.
+    pub(crate) fn accepted(&self, side: Side, name: &str, peer: &str, now: UnixTime) {
         if self.is_off.load(Ordering::Relaxed) {
             return;
         }
-        self.change(key(side, name, peer, remote), false, now, |link| {
+        self.change(key(side, name, peer), false, now, |link| {
             link.accepted += 1;
             link.last_at = now.secs();
             link.failing = false;
         });
     }
 
+    /// Ends the failure of a peer entry under `address`, after it has reached a server that has an identity.
+    pub(crate) fn reached(&self, name: &str, address: &str) {
+        if let Some(row) = self.table.lock().rows.get_mut(&key(Side::Client, name, address)) {
+            row.link.failing = false;
+        }
+    }
+
     /// Takes back [`Links::accepted`]: in TLS 1.3, a dialer learns of its refusal after the handshake.
-    pub(crate) fn retract(&self, name: &str, peer: &str, remote: &str) {
-        if let Some(row) = self.table.lock().rows.get_mut(&key(Side::Client, name, peer, remote)) {
+    pub(crate) fn retract(&self, name: &str, peer: &str) {
+        if let Some(row) = self.table.lock().rows.get_mut(&key(Side::Client, name, peer)) {
             row.link.accepted = row.link.accepted.saturating_sub(1);
             row.link.last_at = if row.link.accepted == 0 { 0 } else { row.link.last_at };
         }
     }
 
-    /// Counts a failed attempt, or a cut. The peer is empty if the handshake did not end.
+    /// Counts a failed attempt, or a cut. The peer is empty if the handshake has named none.
     pub(crate) fn failed(
         &self,
         details: ConnectionDetails<'_>,
@@ -85,17 +89,13 @@ impl Links {
         if self.is_off.load(Ordering::Relaxed) {
             return;
         }
-        let refused =
-            why.comparison().filter(|_| side == Side::Server && why.code == error_code::NOT_ALLOWED);
-        let peer = refused.map_or(peer, |(_, caller)| caller);
         // Everybody can make the key of an agent.
-        let is_anonymous = side == Side::Server
-            && (["", UNKNOWN_CALLER, "plaintext"].contains(&peer) || peer.starts_with("agent:"));
-        let key = if is_anonymous {
-            (false, name.to_owned(), network(remote))
-        } else {
-            key(side, name, peer, remote)
-        };
+        let has_no_name = ["", UNKNOWN_CALLER, "plaintext"].contains(&peer) || peer.starts_with("agent:");
+        // Such a caller was accepted, and its next success must end the failure.
+        let is_accepted =
+            !peer.is_empty() && [error_code::BACKEND, error_code::NO_SERVICE].contains(&why.code);
+        let is_anonymous = side == Side::Server && has_no_name && !is_accepted;
+        let key = if is_anonymous { key(side, name, &network(remote)) } else { key(side, name, peer) };
         let why = explanation_to_wire(why);
         self.change(key, is_anonymous, now, |link| {
             let same = link
@@ -154,11 +154,8 @@ impl Table {
     }
 }
 
-/// A server that is verified by its name stands under its address.
-fn key(side: Side, name: &str, peer: &str, remote: &str) -> LinkKey {
-    let is_dialed = side == Side::Client;
-    let peer = if is_dialed && peer == PeerId::BY_NAME { remote } else { peer };
-    (is_dialed, name.to_owned(), peer.to_owned())
+fn key(side: Side, name: &str, peer: &str) -> LinkKey {
+    (side == Side::Client, name.to_owned(), peer.to_owned())
 }
 
 /// Returns the /24 or /48 network of an address.
@@ -179,7 +176,7 @@ mod tests {
     #[test]
     fn i6_a_scan_is_counted_by_network_and_displaces_no_identity() {
         let (links, now) = (Links::default(), UnixTime::from_secs(1_000));
-        links.accepted(Side::Server, "web", "spiffe://prod/worker/a", "", now);
+        links.accepted(Side::Server, "web", "spiffe://prod/worker/a", now);
         let why = Diagnostic::new(error_code::NO_CERTIFICATE, "none");
         for number in 0..1_000 {
             let from = format!("10.0.{}.{}:1", number / 4, number % 4);

@@ -69,10 +69,12 @@ pub const BACKOFF_MAX: Lifetime = Lifetime::from_minutes(10);
 pub const HEARTBEAT: Lifetime = Lifetime::from_secs(10);
 /// A watch stream without messages for this long is closed.
 pub const SILENCE_MAX: Lifetime = Lifetime::from_secs(30);
-/// The shortest time between two reports of a node's connections.
+/// The shortest time between two reports of a node's connections, on average.
 pub const REPORT_INTERVAL: Lifetime = Lifetime::from_secs(10);
 /// The most rows in such a report.
 pub const REPORT_ROWS_MAX: usize = 200;
+/// The time after which the webhook is told again of a critical alarm that lasts.
+pub const ALARM_REPEAT: Lifetime = Lifetime::from_secs(3_600);
 /// The port of `certus dashboard` on loopback.
 pub const DASHBOARD_PORT: u16 = 7446;
 /// The time after which `certus dashboard` ends.
@@ -264,6 +266,7 @@ table! {
     "heartbeat of the watch stream", HEARTBEAT, "fixed", "three fit into the silence that closes it";
     "time between reports of connections", REPORT_INTERVAL, "fixed; `report_connections: false` turns them off", "10,000 busy nodes send 1,000 reports a second at most";
     "rows in a report of connections", REPORT_ROWS_MAX, "fixed", "the report fits into one request; the rest is one row of sums";
+    "repetition of a critical alarm", ALARM_REPEAT, "fixed", "one message in a chat is easily missed";
     "port of the dashboard", DASHBOARD_PORT, "`dashboard --port`", "another one is used if it is taken";
     "lifetime of the dashboard", DASHBOARD_LIFETIME, "fixed", "a forgotten one acts with its operator's identity";
     "silence that closes a watch stream", SILENCE_MAX, "fixed", "a blocked stream is noticed in half a minute";

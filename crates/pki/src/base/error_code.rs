@@ -212,6 +212,8 @@ codes! {
     TOO_MANY_CONNECTIONS = 3111;
     /// A connection exceeded its idle timeout.
     IDLE_TIMEOUT = 3112;
+    /// A caller sent data to a listener without `forward`.
+    NO_SERVICE = 3113;
     /// The revocations are stale: no manager was reachable for too long.
     TRUST_STALE = 3120;
     /// An ACME CA issued no certificate.
@@ -254,7 +256,7 @@ codes! {
     CORE_DUMPS = 3306;
     /// A renewal that was due did not happen.
     RENEWAL_OVERDUE = 3307;
-    /// A CA certificate of the cluster expires soon.
+    /// The newest issuer of the cluster expires soon.
     AUTHORITY_ENDS = 3308;
     /// Several installations use one identity at the same time.
     COPIED_IDENTITY = 3312;
@@ -264,12 +266,52 @@ codes! {
     UNRESOLVED = 3314;
     /// The webhook does not take the cluster's alarms.
     WEBHOOK = 3315;
-    /// A request waits for approval, or no recent backup is on record.
+    /// A request waits for approval.
     ACTION_DUE = 3316;
     /// Certificates have the bare id of their node as the common name.
     BARE_ID = 3317;
     /// A connection with a revoked or distrusted peer stays open.
     CONNECTION_KEPT = 3318;
+    /// A manager does not answer.
+    MANAGER_SILENT = 3320;
+    /// A worker is connected to no manager.
+    WORKER_AWAY = 3321;
+    /// The certificate of a node has expired without a renewal.
+    NODE_EXPIRED = 3322;
+    /// A connected node does not enforce the last change of trust.
+    NODE_BEHIND = 3323;
+    /// A node is in a later generation than the cluster.
+    LATER_GENERATION = 3324;
+    /// The last call from one party to another was refused.
+    ROUTE_REFUSED = 3325;
+    /// The last call from one party to another has failed.
+    ROUTE_FAILS = 3326;
+    /// An ACME client did not renew its certificate in time.
+    SERVICE_OVERDUE = 3327;
+    /// A person must renew a certificate.
+    DUE_BY_HAND = 3328;
+    /// An ACME account is suspended.
+    ACCOUNT_SUSPENDED = 3329;
+    /// A rule for a workload is suspended.
+    WORKLOAD_SUSPENDED = 3330;
+    /// An admission rule is suspended.
+    ADMISSION_SUSPENDED = 3331;
+    /// The cluster's root expires soon.
+    ROOT_ENDS = 3332;
+    /// The rotation of the root is due to finish, and waits for renewals.
+    ROTATION_WAITS = 3333;
+    /// The rotation of the root has left steps.
+    ROTATION_STEPS = 3334;
+    /// An incident has left steps.
+    STEPS_LEFT = 3335;
+    /// Programs have not loaded the revocation list of a new CA.
+    LISTS_AWAITED = 3336;
+    /// The revocation list of an adopted CA is missing, incomplete or expires soon.
+    ADOPTED_LIST_DUE = 3337;
+    /// Earlier certificates with a bare id as the common name are still valid.
+    FORMER_SUBJECTS = 3338;
+    /// No recent backup is on record.
+    BACKUP_OLD = 3339;
 
     /// There is already data at the place for new data.
     ALREADY_EXISTS = 4101;
@@ -325,6 +367,14 @@ codes! {
     RESTORE_WAITS = 4143;
     /// A revocation is in no list, because the key of its issuer was lost.
     NOT_LISTED = 4144;
+    /// A restore trusts a root again that was reported as stolen.
+    STOLEN_ROOT = 4145;
+    /// A restore trusts a root again that had ended.
+    FORMER_ROOT = 4146;
+    /// Nodes report revocations that a restore has lost.
+    REVOCATIONS_LOST = 4147;
+    /// A certificate is in use, but not on record since a restore.
+    NOT_ON_RECORD = 4148;
 
     /// The command or its options are invalid.
     USAGE = 5101;

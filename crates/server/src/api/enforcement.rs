@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use certus_ca::store::{StoreError, View};
 use certus_ca::{Cursor, NodeFilter, NodeState};
 use certus_pki::{Role, SpiffeId, UnixTime};
 use certus_raft::MemberId;
@@ -16,7 +17,7 @@ use crate::state::presence::MOVES_WITHIN;
 use crate::state::view::Connected;
 
 /// The maximum number of nodes that one reply lists for each state.
-const NAMED_MAX: usize = 1000;
+pub(super) const NAMED_MAX: usize = 1000;
 /// The longest time that a call waits for nodes to enforce a change.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// How often to check whether the nodes of a removed or silent manager have connected to another manager.
@@ -83,24 +84,24 @@ pub(super) async fn cluster_wide(
 /// Returns the reports of the first nodes that have a gap.
 pub(super) fn gaps(context: &ManagerContext, connected: &Connected) -> Result<Vec<v1::Gaps>, Status> {
     let read = context.state.scan(|view| {
-        let mut all = Vec::new();
-        for node in connected.values() {
-            let lists_fail = node.dependents.as_ref().is_some_and(|report| report.has_failing_lists);
-            let mut gaps = v1::Gaps { lists_fail, ..node.gaps.clone().unwrap_or_default() };
-            for expired in std::mem::take(&mut gaps.expired) {
-                let Ok(cert) = certus_wire::cert_id(expired.cert.as_ref()) else { continue };
-                if certus_ca::has_lost_right(view, &cert)? {
-                    gaps.kept = gaps.kept.saturating_add(expired.live);
-                    gaps.first_kept.push(expired);
-                }
-            }
-            if gaps != v1::Gaps::default() && all.len() < NAMED_MAX {
-                all.push(v1::Gaps { node: node.node.clone(), ..gaps });
-            }
-        }
-        Ok(all)
+        let all = connected.values().filter_map(|node| gaps_of(view, node).transpose());
+        all.take(NAMED_MAX).collect()
     });
     read.map_err(|error| refuse(&error))
+}
+
+/// Returns the report of a node if it has a gap.
+pub(super) fn gaps_of(view: &dyn View, node: &v1::Presence) -> Result<Option<v1::Gaps>, StoreError> {
+    let lists_fail = node.dependents.as_ref().is_some_and(|report| report.has_failing_lists);
+    let mut gaps = v1::Gaps { lists_fail, ..node.gaps.clone().unwrap_or_default() };
+    for expired in std::mem::take(&mut gaps.expired) {
+        let Ok(cert) = certus_wire::cert_id(expired.cert.as_ref()) else { continue };
+        if certus_ca::has_lost_right(view, &cert)? {
+            gaps.kept = gaps.kept.saturating_add(expired.live);
+            gaps.first_kept.push(expired);
+        }
+    }
+    Ok((gaps != v1::Gaps::default()).then(|| v1::Gaps { node: node.node.clone(), ..gaps }))
 }
 
 /// Returns the generation of a connected node if it is later than that of the cluster.

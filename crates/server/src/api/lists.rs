@@ -1,65 +1,27 @@
-//! Lists of nodes and certificates, and the details of one node.
+//! Lists of tokens and certificates, and the details of one node.
 //!
 //! Every list is paged, and every page reads a bounded number of rows.
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{
-    AdoptedCert, AnyToken, CertFilter, CertOrder, CertRecord, NodeFilter, NodeRecord, NodeState, Standings,
-};
+use certus_ca::{AdoptedCert, AnyToken, CertFilter, CertOrder, CertRecord, NodeState, Standings};
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{Role, UnixTime, error_code};
-use certus_wire::{cert_id_to_wire, parsed, v1};
+use certus_pki::{UnixTime, error_code};
+use certus_wire::{cert_id_to_wire, v1};
 use tonic::Status;
 
 use super::cluster::Cluster;
 use super::cluster::blocks::block_to_wire;
-use super::enforcement::later_generation;
+use super::node_list::{certificate, node_record, non_empty, role};
 use super::page::{cursor, page_of};
 use super::resolve_name::{self, Named};
 use super::tokens::tokens_to_wire;
 use super::{refuse, services};
-use crate::state::view::Seen;
+use crate::state::view::failures_of;
 
 /// Valid certificates listed for one name: a healthy holder has two.
 const LISTED_CERTS_MAX: usize = 100;
 
 impl Cluster {
-    pub(super) async fn nodes(&self, request: v1::ListNodesRequest) -> Result<v1::NodeList, Status> {
-        let (after, limit) = page_of(&request.after, request.limit);
-        let hides_ended = request.without_forgotten && request.id_prefix.is_empty();
-        let filter = NodeFilter {
-            role: role(request.role.as_deref())?,
-            id_prefix: non_empty(request.id_prefix),
-            active: request.revoked == Some(false) || request.connected == Some(false),
-            revoked: request.revoked == Some(true),
-            without_forgotten: request.without_forgotten,
-        };
-        let seen = self.context.view.seen_everywhere().await;
-        let read = self.context.state.scan(|view| {
-            let page = certus_ca::nodes(view, &filter, after.as_ref(), limit)?;
-            let standings = Standings::read(view, self.context.state.now())?;
-            let mut nodes = Vec::with_capacity(page.items.len());
-            for node in page.items {
-                let is_connected = seen.connected.contains_key(&node.identity);
-                // Only workers hold a watch stream: managers read the log, and clients connect only for their
-                // calls.
-                let wanted = match request.connected {
-                    None => is_connected || !hides_ended || !certus_ca::is_transient(view, &node.identity)?,
-                    Some(true) => is_connected,
-                    Some(false) => !is_connected && node.identity.role == Role::Worker,
-                };
-                if wanted {
-                    let newest = certus_ca::cert(view, &node.newest)?;
-                    let newest = newest.map(|cert| certificate(&standings, cert, true, request.without_der));
-                    let rule = certus_ca::admission(view, &node.identity)?.and_then(|one| one.rule);
-                    nodes.push(node_record(node, newest, rule.map(|rule| rule.to_string()), &seen));
-                }
-            }
-            Ok(v1::NodeList { nodes, next: cursor(page.next) })
-        });
-        read.map_err(|error| refuse(&error))
-    }
-
     /// Returns one page of tokens. Node tokens come first, then service tokens.
     pub(super) fn tokens(&self, request: &v1::ListRequest) -> Result<v1::TokenList, Status> {
         if let Some(listed) = services::tokens(&self.context, request).map_err(|error| refuse(&error))? {
@@ -80,7 +42,8 @@ impl Cluster {
 
     pub(super) async fn certs(&self, request: v1::ListCertsRequest) -> Result<v1::CertList, Status> {
         if request.services {
-            return services::certs(&self.context, request).map_err(|error| refuse(&error));
+            let list = services::certs(&self.context, request).map_err(|error| refuse(&error))?;
+            return Ok(self.with_faults(list).await);
         }
         let (after, limit) = page_of(&request.after, request.limit);
         let now = self.context.state.now();
@@ -118,6 +81,7 @@ impl Cluster {
             id_prefix: non_empty(request.id_prefix),
             issuers,
             expiring_before: request.expiring_before.map(UnixTime::from_secs),
+            expiring_after: request.expiring_after.map(UnixTime::from_secs),
             live_at: (!request.all && !request.revoked).then_some(now),
             newest: !request.all && !request.revoked,
             revoked: request.revoked,
@@ -151,6 +115,23 @@ impl Cluster {
             Ok(v1::CertList { certs, next: cursor(page.next), ..v1::CertList::default() })
         });
         read.map_err(|error| refuse(&error))
+    }
+
+    /// Adds to the current certificates of programs and workloads the failures that their workers report.
+    pub(super) async fn with_faults(&self, mut list: v1::CertList) -> v1::CertList {
+        if list.services.iter().all(|cert| cert.worker.is_empty()) {
+            return list;
+        }
+        let connected = self.context.view.connected_everywhere().await;
+        for cert in list.services.iter_mut().filter(|cert| !cert.replaced) {
+            let Some(worker) = cert.worker.parse().ok().and_then(|worker| connected.get(&worker)) else {
+                continue;
+            };
+            let name = if cert.program.is_empty() { &cert.own_name } else { &cert.program };
+            cert.fault =
+                failures_of(worker).find(|failure| failure.name == *name).and_then(|failure| failure.why);
+        }
+        list
     }
 
     /// Returns the certificate with a serial, or the newest one of a name and then its other valid ones.
@@ -210,8 +191,7 @@ impl Cluster {
         let identity = node.identity.clone();
         let read = self.context.state.scan(|view| {
             let standings = Standings::read(view, now)?;
-            let newest =
-                certus_ca::cert(view, &node.newest)?.map(|cert| certificate(&standings, cert, true, true));
+            let record = node_record(view, &standings, &node, &seen, true)?;
             let all = certus_ca::live_certs(view, &identity, now)?;
             let more = all.len() > LISTED_CERTS_MAX;
             let live = all
@@ -219,9 +199,9 @@ impl Cluster {
                 .rev()
                 .take(LISTED_CERTS_MAX)
                 .map(|cert| cert_to_wire(view, &standings, cert, true));
-            Ok((newest, live.collect::<Result<Vec<_>, StoreError>>()?, more))
+            Ok((record, live.collect::<Result<Vec<_>, StoreError>>()?, more))
         });
-        let (newest, live, more) = read.map_err(|error| refuse(&error))?;
+        let (record, live, more) = read.map_err(|error| refuse(&error))?;
         let managers = self.context.managers.on_record().map_err(|error| refuse(&error))?;
         let lifetimes = self.context.state.read(|view| {
             let terms = node.admitted_by.map(|token| certus_ca::terms(view, &token)).transpose()?.flatten();
@@ -234,7 +214,6 @@ impl Cluster {
             NodeState::Revoked { at, reason } => (Some(at.secs()), reason.number().into()),
         };
         let (admission, of_rule) = self.admission_of(&identity)?.unzip();
-        let rule = admission.as_ref().and_then(|one| non_empty(one.rule.clone()));
         let blocks = self.context.state.read(|view| {
             let origin = certus_ca::admission(view, &identity)?;
             let blocks =
@@ -255,43 +234,11 @@ impl Cluster {
             admitted_by: node.admitted_by.map(|token| token.as_bytes().to_vec()).unwrap_or_default(),
             enforced: seen.connected.get(&identity).and_then(|presence| presence.enforced),
             departed_at: self.context.presence.departed_at(&identity).map(UnixTime::secs),
-            node: Some(node_record(*node, newest, rule, &seen)),
+            node: Some(record),
             live,
             more,
             manager: managers.into_iter().find(|manager| manager.node == identity.to_string()),
         })
-    }
-}
-
-fn role(text: Option<&str>) -> Result<Option<Role>, Status> {
-    text.map(|role| parsed("role", role)).transpose().map_err(|error| refuse(&error))
-}
-
-fn non_empty(text: String) -> Option<String> {
-    (!text.is_empty()).then_some(text)
-}
-
-fn node_record(
-    node: NodeRecord,
-    newest: Option<v1::Cert>,
-    rule: Option<String>,
-    seen: &Seen,
-) -> v1::NodeRecord {
-    v1::NodeRecord {
-        rule,
-        connected_since: seen.connected.get(&node.identity).map(|presence| presence.since),
-        identity: node.identity.to_string(),
-        grant: node.grant.to_string(),
-        revoked: node.state != NodeState::Active,
-        admitted_at: node.admitted_at.secs(),
-        sans: node.sans.iter().map(ToString::to_string).collect(),
-        newest,
-        copied: seen.copied.get(&node.identity.to_string()).cloned(),
-        refused: seen.refused.get(&node.identity.to_string()).cloned(),
-        later_generation: seen
-            .connected
-            .get(&node.identity)
-            .and_then(|node| later_generation(node, seen.generation)),
     }
 }
 
@@ -316,28 +263,5 @@ fn adopted_cert(untrusted: bool, cert: AdoptedCert) -> v1::AdoptedCert {
         not_after: cert.not_after.secs(),
         revoked_at: cert.revoked.map(|(at, _)| at.secs()),
         reason: cert.revoked.map_or(0, |(_, reason)| reason.number().into()),
-    }
-}
-
-fn certificate(standings: &Standings<'_>, cert: CertRecord, newest: bool, without_der: bool) -> v1::Cert {
-    v1::Cert {
-        id: Some(cert_id_to_wire(cert.cert)),
-        node: cert.node.to_string(),
-        issued_at: cert.issued_at.secs(),
-        not_after: cert.not_after.secs(),
-        renew_by: cert.renew_by.secs(),
-        key_hash: cert.key_hash.as_bytes().to_vec(),
-        how: match cert.how {
-            certus_ca::IssueReason::Initialised => "founded",
-            certus_ca::IssueReason::Joined => "joined",
-            certus_ca::IssueReason::Renewed => "renewed",
-            certus_ca::IssueReason::Unrecorded => "unrecorded",
-        }
-        .to_owned(),
-        revoked_at: cert.revoked.map(|(at, _)| at.secs()),
-        reason: cert.revoked.map_or(0, |(_, reason)| reason.number().into()),
-        newest,
-        untrusted: !standings.trusts(&cert.cert.issuer),
-        der: if without_der { Vec::new() } else { cert.der },
     }
 }

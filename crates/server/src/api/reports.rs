@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use certus_ca::{Holder, NodeState};
 use certus_client::view::gaps;
+use certus_client::view::judgement::FAILING_FOR;
 use certus_pki::{CertId, SpiffeId};
 use certus_raft::storage::blocking;
 use certus_wire::traffic::serial_end;
@@ -18,6 +19,9 @@ use crate::state::reports::flows;
 /// How long the reply to a revocation waits for the reports at other managers. One that hangs must not hold it up.
 const AFTER_COMMIT_WITHIN: Duration = Duration::from_millis(300);
 
+/// The most failing flows in a status: several times the rows of one node's report.
+const FAILING_MAX: u32 = 1_000;
+
 /// Returns the flows of the nodes that are connected to this manager.
 pub(super) fn flows_here(context: &ManagerContext, request: &v1::ListFlowsRequest) -> v1::FlowList {
     let list = blocking(|| context.reports.flows(request));
@@ -30,7 +34,29 @@ pub(super) async fn flows(
     context: &ManagerContext,
     request: &v1::ListFlowsRequest,
 ) -> Result<v1::FlowList, StateError> {
-    flows_within(context, request, REPLY_WITHIN).await
+    let list = flows_within(context, request, REPLY_WITHIN).await?;
+    if list.flows.is_empty() || !request.failed && request.failing_since.is_none() {
+        return Ok(list);
+    }
+    // A failure selects a flow, whose other links may be at any manager.
+    let name = |flow: &v1::Flow| v1::Flow {
+        caller: flow.caller.clone(),
+        server: flow.server.clone(),
+        ..Default::default()
+    };
+    let only = list.flows.iter().map(name).collect();
+    let request = v1::ListFlowsRequest { only, failed: false, failing_since: None, ..request.clone() };
+    Ok(v1::FlowList { more: list.more, ..flows_within(context, &request, REPLY_WITHIN).await? })
+}
+
+/// Returns the first flows between services whose last attempt has failed, for the status.
+pub(super) async fn failing(context: &ManagerContext) -> Result<v1::FlowList, StateError> {
+    let failing_since = Some(context.state.now().minus(FAILING_FOR).secs());
+    flows(
+        context,
+        &v1::ListFlowsRequest { by_service: true, failing_since, limit: FAILING_MAX, ..Default::default() },
+    )
+    .await
 }
 
 async fn flows_within(

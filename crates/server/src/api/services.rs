@@ -233,15 +233,17 @@ pub(super) fn certs(
 ) -> Result<v1::CertList, Diagnostic> {
     let (after, limit) = page_of(&request.after, request.limit);
     let now = context.state.now();
+    let from = UnixTime::from_secs(request.expiring_after.unwrap_or_default());
     let filter = ServiceCertFilter {
-        live_at: (!request.all).then_some(now).filter(|_| !request.revoked),
+        live_at: (!request.all && !request.revoked).then(|| from.max(now)),
         newest: false,
         revoked: request.revoked,
         expiring_before: request.expiring_before.map(UnixTime::from_secs),
         prefix: request.id_prefix,
     };
     // The expiry of a renewed certificate needs no attention.
-    let asks_what_expires = request.expiring_before.is_some() && filter.live_at.is_some();
+    let asks_what_expires =
+        request.expiring_before.or(request.expiring_after).is_some() && filter.live_at.is_some();
     let is_listed = |cert: &ServiceCert| !request.revoked || request.all || cert.not_after >= now;
     let read = context.state.scan(|view| {
         let page = certus_ca::service_certs(view, &filter, after.as_ref(), limit)?;
@@ -293,6 +295,7 @@ pub(super) fn cert_to_wire(
         reason: cert.revoked.map_or(0, |(_, reason)| reason.number().into()),
         untrusted: standing.acceptance == Acceptance::Untrusted,
         renew_now: standing.renew_now.is_some(),
+        fault: None,
         der: if without_der { Vec::new() } else { cert.der },
     })
 }

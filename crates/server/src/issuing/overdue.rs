@@ -4,6 +4,7 @@ use std::collections::HashMap;
 
 use certus_ca::AnyToken;
 use certus_ca::store::StoreError;
+use certus_client::view::judgement::{Certificate, State};
 use certus_pki::diagnostic::Explain;
 use certus_pki::{SpiffeId, UnixTime};
 use certus_raft::storage::StateView;
@@ -11,7 +12,7 @@ use certus_runtime::renewal_schedule::CHECK_INTERVAL;
 use tracing::warn;
 
 use crate::metrics::ManagerMetrics;
-use crate::state::view::ClusterView;
+use crate::state::view::{ClusterView, Connected};
 
 /// The maximum number of overdue nodes that are counted and logged.
 const OVERDUE_MAX: usize = 1000;
@@ -61,9 +62,16 @@ pub(crate) async fn watch_deadlines(nodes: &ClusterView, metrics: &ManagerMetric
         if let Ok((outstanding, issuers)) = read {
             metrics.outstanding(&outstanding, &issuers);
         }
-        match state.scan(|view| overdue(view, now, OVERDUE_MAX, |_| false)) {
+        // The other managers are asked only if their answer can matter.
+        let has_late = state.scan(|view| overdue(view, now, 1, |_| true)).is_ok_and(|late| !late.is_empty());
+        let connected = if has_late { nodes.connected_everywhere().await } else { Connected::new() };
+        match state.scan(|view| overdue(view, now, OVERDUE_MAX, |node| connected.contains_key(node))) {
             Ok(overdue) => {
-                let has_expired = |node: &&Overdue| node.not_after.is_some_and(|end| end < now);
+                let has_expired = |node: &&Overdue| {
+                    let not_after = node.not_after.unwrap_or(now);
+                    Certificate { not_after, renew_by: node.renew_by, ..Certificate::default() }.state(now)
+                        == State::Expired
+                };
                 metrics.overdue(overdue.len(), overdue.iter().filter(has_expired).count());
                 // Only the leader logs overdue nodes.
                 let leads = state.replica.leads();

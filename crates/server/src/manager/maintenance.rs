@@ -70,7 +70,7 @@ const TASKS: &[Task] = &[
     |context| {
         Box::pin(async move {
             let cluster = Cluster { context: context.clone() };
-            context.webhook.run(|| async { cluster.current_status().await.ok() }).await;
+            context.webhook.run(&cluster, &context.metrics).await;
         })
     },
 ];

@@ -80,7 +80,7 @@ impl Forecast {
         let of_root = is_soon.then(|| {
             let end = self.root_not_after;
             let message = format!("the root of the cluster expires {}", end.relative_to(now));
-            Diagnostic::new(error_code::AUTHORITY_ENDS, message)
+            Diagnostic::new(error_code::ROOT_ENDS, message)
                 .compared(format!("more than {ROOT_ENDS_SOON} left"), end)
                 .hint("certus cluster root rotate")
         });

@@ -16,6 +16,7 @@ use futures_util::future::join_all;
 use tokio::sync::watch;
 use tonic::{Response, Status};
 
+use crate::state::hurry::Slow;
 use crate::state::manager_clients::{KnownManager, ManagerClient};
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
@@ -31,11 +32,12 @@ pub(crate) struct Managers {
     pub(crate) state: Arc<ReplicatedState>,
     /// Their addresses on record. Nodes are sent each change.
     pub(crate) addresses: watch::Sender<Vec<String>>,
+    pub(super) slow: Slow,
 }
 
 impl Managers {
     pub(crate) fn new(own: SpiffeId, state: Arc<ReplicatedState>) -> Managers {
-        Managers { own, state, addresses: watch::Sender::new(Vec::new()) }
+        Managers { own, state, addresses: watch::Sender::new(Vec::new()), slow: Slow::default() }
     }
 
     /// Returns the managers on record that were not removed, ordered by member number.
@@ -133,12 +135,12 @@ impl Managers {
         Ok(roots.iter().any(|root| root.active && !root.key_sealed.is_empty()))
     }
 
-    /// Returns the connected, copied and rejected nodes of the other managers.
-    pub(crate) async fn connected_elsewhere(&self) -> Vec<v1::ConnectedList> {
+    /// Returns the connected, copied and rejected nodes of each other manager that answers.
+    pub(crate) async fn connected_elsewhere(&self) -> Vec<(MemberId, v1::ConnectedList)> {
         let request = |mut client: ManagerClient| async move {
             client.connected(v1::ConnectedRequest::default()).await
         };
-        self.request_others(request, REPLY_WITHIN).await
+        self.request_those(|_| true, request, REPLY_WITHIN).await
     }
 
     /// Asks the other managers which of the nodes in `here` also watch there.
@@ -180,7 +182,8 @@ impl Managers {
         let timeout = Duration::from_millis(request.wait_ms.into()) * 2 + REPLY_WITHIN;
         let request = *request;
         let call = |mut client: ManagerClient| async move { client.enforcement_here(request).await };
-        self.request_those(|member| members.contains(&member), call, timeout).await
+        let replies = self.request_those(|member| members.contains(&member), call, timeout).await;
+        replies.into_iter().map(|(_, reply)| reply).collect()
     }
 
     /// Tells the other managers that this one stops, and which `nodes` they should expect.
@@ -203,7 +206,7 @@ impl Managers {
         T: Send + 'static,
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
-        self.request_those(|_| true, request, within).await
+        self.request_those(|_| true, request, within).await.into_iter().map(|(_, reply)| reply).collect()
     }
 
     async fn request_those<T, F>(
@@ -211,7 +214,7 @@ impl Managers {
         is_asked: impl Fn(MemberId) -> bool,
         request: impl Fn(ManagerClient) -> F,
         within: Duration,
-    ) -> Vec<T>
+    ) -> Vec<(MemberId, T)>
     where
         T: Send + 'static,
         F: Future<Output = Result<Response<T>, Status>> + Send,
@@ -223,16 +226,13 @@ impl Managers {
             });
         let others: Vec<(MemberId, ManagerClient)> = others.collect();
         let replies = others.into_iter().map(|(member, client)| {
-            let reply = tokio::time::timeout(within, request(client));
+            let reply = request(client.clone());
             async move {
-                match reply.await {
-                    Ok(Ok(reply)) => Some(reply.into_inner()),
-                    Ok(Err(status)) => {
-                        tracing::debug!(member, %status, "another manager does not answer");
-                        None
-                    }
-                    Err(_) => None,
-                }
+                let reply = self.slow.reply(member, &client, within, reply).await?;
+                let reply = reply.inspect_err(
+                    |status| tracing::debug!(member, %status, "another manager does not answer"),
+                );
+                Some((member, reply.ok()?.into_inner()))
             }
         });
         join_all(replies).await.into_iter().flatten().collect()

@@ -337,12 +337,11 @@ impl Managers {
         manager: &ManagerRecord,
         request: v1::RollCallRequest,
     ) -> Option<v1::RollCallReply> {
-        let mut client = self.state.clients()?.client(manager.member, Some(&manager.address))?;
-        let reply = client.roll_call(request);
-        match tokio::time::timeout(REPLY_WITHIN, reply).await {
-            Ok(Ok(reply)) => Some(reply.into_inner()),
-            Ok(Err(status)) if !status.details().is_empty() => Some(v1::RollCallReply::default()),
-            Ok(Err(_)) | Err(_) => None,
+        let client = self.state.clients()?.client(manager.member, Some(&manager.address))?;
+        let mut caller = client.clone();
+        match self.slow.reply(manager.member, &client, REPLY_WITHIN, caller.roll_call(request)).await? {
+            Ok(reply) => Some(reply.into_inner()),
+            Err(status) => (!status.details().is_empty()).then(v1::RollCallReply::default),
         }
     }
 

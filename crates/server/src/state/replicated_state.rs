@@ -254,7 +254,7 @@ impl ReplicatedState {
                     return false;
                 };
                 let reply = client.read_index(self.read_index_request());
-                match tokio::time::timeout(APPLIED_WITHIN, reply).await {
+                match tokio::time::timeout(super::hurry::wait(APPLIED_WITHIN), reply).await {
                     Ok(Ok(reply)) => {
                         reply.get_ref().now.into_iter().for_each(|now| self.replica.confirm_time(now));
                         reply.into_inner().index

@@ -29,6 +29,8 @@ pub(crate) struct Seen {
     pub(crate) generation: u64,
     /// True if every manager has answered.
     pub(crate) is_complete: bool,
+    /// The managers that have not.
+    pub(crate) silent: Vec<SpiffeId>,
 }
 
 /// Combines what this manager knows of nodes with what the others know.
@@ -81,8 +83,10 @@ impl ClusterView {
     /// Returns the connected nodes, the identities in use twice and the rejected nodes of all managers that
     /// answer.
     pub(crate) async fn seen_everywhere(&self) -> Seen {
-        let elsewhere = self.managers.connected_elsewhere().await;
-        let is_complete = elsewhere.len() >= self.managers.others().len();
+        let (answered, elsewhere): (Vec<_>, Vec<_>) =
+            self.managers.connected_elsewhere().await.into_iter().unzip();
+        let silent = self.managers.others().into_iter().filter(|manager| !answered.contains(&manager.member));
+        let silent = Vec::from_iter(silent.map(|manager| manager.node));
         let mut copied: BTreeMap<String, v1::Copied> = BTreeMap::new();
         let copied_elsewhere = elsewhere.iter().flat_map(|list| list.copied.iter().cloned());
         for found in self.copies.copied().into_iter().chain(copied_elsewhere) {
@@ -112,8 +116,14 @@ impl ClusterView {
         // If the state cannot be read, the caller's own read fails.
         let generation =
             self.managers.state.read(|view| certus_ca::epoch(view)).unwrap_or_default().generation;
-        Seen { connected, copied, refused, generation, is_complete }
+        Seen { connected, copied, refused, generation, is_complete: silent.is_empty(), silent }
     }
+}
+
+/// Returns the first failures of programs and workloads that a worker reports.
+pub(crate) fn failures_of(worker: &v1::Presence) -> impl Iterator<Item = v1::ProgramFailure> {
+    let all = worker.dependents.iter().flat_map(|report| &report.failures);
+    all.map(|failure| v1::ProgramFailure { node: worker.node.clone(), ..failure.clone() })
 }
 
 /// Returns true if a worker reports that one of its programs does not have the root with this key.

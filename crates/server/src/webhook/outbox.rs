@@ -1,21 +1,29 @@
-//! Turns the alarms of successive looks at the cluster into messages, and merges the outboxes of managers.
+//! The messages that wait for the webhook: which is sent next, and how the outboxes of managers merge.
 //!
 //! No clock, no network.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use certus_client::view::alarms::{Alarm, Kind, named};
-use certus_pki::{Sha256, SpiffeId, UnixTime, escape};
+use certus_pki::{Sha256, UnixTime};
 use certus_wire::v1;
-use serde_json::json;
 
 /// The most messages that wait. The oldest is dropped first.
 const WAITING_MAX: usize = 100;
-/// The most subjects of one kind that count as announced, and the most that a message lists.
-const ACTIVE_MAX: usize = 2_000;
-const LISTED_MAX: usize = 100;
-/// An alarm has ended when it was absent for this many seconds, so that one that flickers is announced once.
-const ENDS_AFTER_SECS: i64 = 10;
+/// The seconds after which a refused message is sent again. They double up to the second value.
+const RETRY_SECS: [i64; 2] = [5, 60];
+/// A message that has failed for this many seconds is dropped.
+const GIVEN_UP_SECS: i64 = 86_400;
+/// The longest pause that a receiver can ask for.
+const PAUSE_SECS_MAX: i64 = 600;
+
+/// The messages that a failure says something about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// The receiver has answered, and may take the next one.
+    Message,
+    /// It has not answered, or wants no message for this many seconds.
+    All(i64),
+}
 
 /// Returns the outbox of a new webhook.
 pub(super) fn empty(record: &certus_ca::Webhook) -> v1::WebhookOutbox {
@@ -44,202 +52,172 @@ pub(super) fn merge(mut one: v1::WebhookOutbox, other: v1::WebhookOutbox) -> v1:
         let known = one.changes.entry(manager).or_default();
         *known = count.max(*known);
     }
-    let mut active = active_of(&one);
-    other.active.into_iter().for_each(|alarm| active.entry(alarm.kind).or_default().extend(alarm.subjects));
-    set_active(&mut one, active);
+    for alarm in other.active {
+        let known = active(&mut one, &alarm.kind);
+        known.subjects = Vec::from_iter(BTreeSet::from_iter(known.subjects.drain(..).chain(alarm.subjects)));
+        known.critical_at = known.critical_at.max(alarm.critical_at);
+    }
     for message in other.waiting {
-        if !one.waiting.contains(&message) {
+        if one.waiting.iter().all(|known| known.id != message.id) {
             push(&mut one, message);
         }
     }
     one
 }
 
-/// The times since which the observed alarms differ from the announced ones.
-#[derive(Default)]
-pub(super) struct Observations {
-    differs_since: BTreeMap<(Kind, String), UnixTime>,
+/// Returns the announced subjects of the alarm `kind`.
+pub(super) fn active<'a>(outbox: &'a mut v1::WebhookOutbox, kind: &str) -> &'a mut v1::ActiveAlarm {
+    let at = outbox.active.partition_point(|alarm| *alarm.kind < *kind);
+    if outbox.active.get(at).is_none_or(|alarm| alarm.kind != kind) {
+        outbox.active.insert(at, v1::ActiveAlarm { kind: kind.to_owned(), ..Default::default() });
+    }
+    &mut outbox.active[at]
 }
 
-impl Observations {
-    /// Adds a message for each kind of alarm that has begun or ended for some subjects.
-    pub(super) fn update(
-        &mut self,
-        outbox: &mut v1::WebhookOutbox,
-        alarms: &[Alarm],
-        own: &SpiffeId,
-        now: UnixTime,
-    ) {
-        let earlier = std::mem::take(&mut self.differs_since);
-        let mut active = active_of(outbox);
-        // A manager without a quorum sees only a part of the cluster.
-        let has_quorum = alarms.iter().all(|alarm| alarm.kind != Kind::NoQuorum);
-        let is_sent = |kind: &Kind| *kind != Kind::WebhookFails && (has_quorum || *kind == Kind::NoQuorum);
-        for kind in Kind::ALL.iter().copied().filter(is_sent) {
-            let of_kind: Vec<&Alarm> = alarms.iter().filter(|alarm| alarm.kind == kind).collect();
-            let observed: BTreeSet<String> =
-                of_kind.iter().flat_map(|alarm| alarm.subjects.iter().cloned()).collect();
-            let announced = active.entry(kind.name().to_owned()).or_default();
-            let mut has_lasted = |subject: &&String, secs: i64| {
-                let key = (kind, (*subject).clone());
-                let since = earlier.get(&key).copied().unwrap_or(now);
-                let has_lasted = now.secs_since(since) >= secs;
-                self.differs_since.extend((!has_lasted).then_some((key, since)));
-                has_lasted
-            };
-            let room = ACTIVE_MAX.saturating_sub(announced.len());
-            let hold = i64::from(kind.hold().secs());
-            let begun: Vec<String> = observed
-                .difference(announced)
-                .filter(|one| has_lasted(one, hold))
-                .take(room)
-                .cloned()
-                .collect();
-            // A subject that a shortened list lacks may still have the alarm.
-            let is_complete = of_kind.iter().all(|alarm| alarm.is_complete);
-            let ended: Vec<String> = announced
-                .difference(&observed)
-                .filter(|one| is_complete && has_lasted(one, ENDS_AFTER_SECS))
-                .cloned()
-                .collect();
-            announced.retain(|subject| !ended.contains(subject));
-            announced.extend(begun.iter().cloned());
-            if let Some(alarm) =
-                of_kind.iter().find(|alarm| alarm.subjects.iter().any(|one| begun.contains(one)))
-            {
-                push(outbox, began(alarm, &begun, own, now));
-            }
-            if !ended.is_empty() {
-                let text = format!("resolved: {}{}", kind.title(), list(&ended));
-                push(
-                    outbox,
-                    message(json!({ "event": "end", "alarm": kind.name() }), &text, &ended, own, now),
-                );
-            }
-        }
-        set_active(outbox, active);
+pub(super) fn push(outbox: &mut v1::WebhookOutbox, message: v1::Notification) {
+    outbox.waiting.push(message);
+    if outbox.waiting.len() > WAITING_MAX {
+        drop_message(outbox, 0, &[]);
     }
 }
 
-fn active_of(outbox: &v1::WebhookOutbox) -> BTreeMap<String, BTreeSet<String>> {
-    outbox.active.iter().map(|alarm| (alarm.kind.clone(), alarm.subjects.iter().cloned().collect())).collect()
-}
-
-fn set_active(outbox: &mut v1::WebhookOutbox, active: BTreeMap<String, BTreeSet<String>>) {
-    let active = active.into_iter().filter(|(_, subjects)| !subjects.is_empty());
-    outbox.active = active
-        .map(|(kind, subjects)| v1::ActiveAlarm { kind, subjects: subjects.into_iter().collect() })
-        .collect();
-}
-
-fn push(outbox: &mut v1::WebhookOutbox, message: v1::Notification) {
-    outbox.waiting.push(message);
-    outbox.waiting.drain(..outbox.waiting.len().saturating_sub(WAITING_MAX));
-}
-
-fn began(alarm: &Alarm, subjects: &[String], own: &SpiffeId, now: UnixTime) -> v1::Notification {
-    let why = &alarm.diagnostic;
-    let hint = why.hint.as_ref().map(|hint| format!(" Next: {hint}")).unwrap_or_default();
-    let text = format!(
-        "{}: {}{}. {}: {}.{hint}",
-        alarm.severity.name(),
-        alarm.kind.title(),
-        list(subjects),
-        why.code,
-        why.message
-    );
-    let fields = json!({
-        "event": "begin",
-        "alarm": alarm.kind.name(),
-        "severity": alarm.severity.name(),
-        "code": why.code.to_string(),
-        "message": why.message,
-        "hint": why.hint,
-    });
-    message(fields, &text, subjects, own, now)
-}
-
-/// Returns the message that is sent when the webhook is set.
-pub(super) fn test_message(own: &SpiffeId, now: UnixTime) -> v1::Notification {
-    message(json!({ "event": "test" }), "the alarms of this cluster arrive here", &[], own, now)
-}
-
-/// The subject of an alarm about the whole cluster is empty.
-fn list(subjects: &[String]) -> String {
-    if subjects.iter().all(String::is_empty) { String::new() } else { format!(" ({})", named(subjects)) }
-}
-
-fn message(
-    mut body: serde_json::Value,
-    text: &str,
-    subjects: &[String],
-    own: &SpiffeId,
+/// Returns the message to send, other than those `tried` in this round: the oldest new one, or else the one that has
+/// waited longest for its next attempt. An earlier message about the same subject is offered first.
+pub(super) fn next<'a>(
+    outbox: &'a v1::WebhookOutbox,
+    tried: &[String],
     now: UnixTime,
-) -> v1::Notification {
-    let subjects: Vec<&String> = subjects.iter().filter(|subject| !subject.is_empty()).collect();
-    body["text"] = format!("Certus {}: {}", own.cluster, for_chat(text)).into();
-    body["cluster"] = own.cluster.as_str().into();
-    body["manager"] = own.id.as_str().into();
-    body["at"] = now.to_string().into();
-    body["count"] = subjects.len().into();
-    body["subjects"] = json!(subjects[..subjects.len().min(LISTED_MAX)]);
-    let body = escape::json(&body.to_string()).into_owned();
-    let mut id = format!("msg_{}", Sha256::of(body.as_bytes()));
-    id.truncate(36);
-    v1::Notification { id, body }
+) -> Option<&'a v1::Notification> {
+    // A time that is far ahead comes from a wrong clock.
+    let has_come = |time: i64| !(1..=PAUSE_SECS_MAX).contains(&time.saturating_sub(now.secs()));
+    let left = || outbox.waiting.iter().filter(|message| !tried.contains(&message.id));
+    let due = left().filter(|message| has_come(message.retry_at)).min_by_key(|message| message.retry_at)?;
+    left()
+        .find(|message| message.id == due.id || is_related(message, due))
+        .filter(|_| has_come(outbox.paused_until))
 }
 
-/// Replaces the characters by which a node's text could mention people or disguise a link in a chat.
-fn for_chat(text: &str) -> String {
-    let inert = |c| match c {
-        '<' => '‹',
-        '>' => '›',
-        '@' => '＠',
-        '[' => '(',
-        ']' => ')',
-        other => other,
+/// Removes a message that the receiver has taken, and the earlier ones that would contradict it.
+pub(super) fn delivered(outbox: &mut v1::WebhookOutbox, message: &v1::Notification, now: UnixTime) {
+    outbox.delivered_at = now.secs();
+    let Some(at) = outbox.waiting.iter().position(|known| known.id == message.id) else { return };
+    outbox.waiting.remove(at);
+    for earlier in (0..at).rev() {
+        if is_related(&outbox.waiting[earlier], message) {
+            drop_message(outbox, earlier, &message.subjects);
+        }
+    }
+}
+
+/// Records that a message was not delivered.
+pub(super) fn failed(
+    outbox: &mut v1::WebhookOutbox,
+    message: &v1::Notification,
+    scope: Scope,
+    now: UnixTime,
+) {
+    let Some(at) = outbox.waiting.iter().position(|known| known.id == message.id) else { return };
+    let (message, now) = (&mut outbox.waiting[at], now.secs());
+    let pause = match scope {
+        Scope::Message => (RETRY_SECS[0] << message.failures.min(8)).min(RETRY_SECS[1]),
+        Scope::All(pause) => {
+            outbox.paused_until = now + pause.clamp(0, PAUSE_SECS_MAX);
+            0
+        }
     };
-    escape::line(text).chars().map(inert).collect()
+    message.failed_at = if message.failures == 0 { now } else { message.failed_at };
+    message.failures = message.failures.saturating_add(1);
+    message.retry_at = now + pause;
+    if scope == Scope::Message && now - message.failed_at >= GIVEN_UP_SECS {
+        drop_message(outbox, at, &[]);
+    }
+}
+
+fn is_related(one: &v1::Notification, other: &v1::Notification) -> bool {
+    one.kind == other.kind && one.subjects.iter().any(|subject| other.subjects.contains(subject))
+}
+
+/// Drops a message that was not delivered. Its subjects, except for those `told` since, are announced anew.
+fn drop_message(outbox: &mut v1::WebhookOutbox, at: usize, told: &[String]) {
+    let message = outbox.waiting.remove(at);
+    let later = &outbox.waiting[at..];
+    let is_outdated = |subject: &String| {
+        told.contains(subject)
+            || later.iter().any(|one| one.kind == message.kind && one.subjects.contains(subject))
+    };
+    let untold = Vec::from_iter(message.subjects.iter().filter(|subject| !is_outdated(subject)).cloned());
+    let subjects = &mut active(outbox, &message.kind).subjects;
+    subjects.retain(|subject| !untold.contains(subject));
+    if message.is_end {
+        subjects.extend(untold);
+        subjects.sort();
+    }
+    outbox.active.retain(|alarm| !alarm.subjects.is_empty());
 }
 
 #[cfg(test)]
 mod tests {
-    use certus_client::view::alarms;
-
     use super::*;
 
-    /// Looks at a cluster whose workers `away` are offline, and returns the new messages.
-    fn look(
-        observations: &mut Observations,
-        outbox: &mut v1::WebhookOutbox,
-        secs: i64,
-        away: &[&str],
-    ) -> Vec<String> {
-        let offline =
-            away.iter().map(|id| v1::Offline { node: format!("spiffe://prod/worker/{id}"), since: None });
-        let status = v1::ClusterStatus { offline: offline.collect(), ..Default::default() };
-        let own = "spiffe://prod/manager/m1".parse().unwrap();
-        observations.update(outbox, &alarms::of(&status), &own, UnixTime::from_secs(secs));
-        let line = |message: v1::Notification| {
-            let body: serde_json::Value = serde_json::from_str(&message.body).unwrap();
-            format!("{} {}", body["event"], body["subjects"]).replace(['"', '[', ']'], "")
-        };
-        outbox.waiting.drain(..).map(line).collect()
+    /// Returns an outbox with the messages `+a`, which begins an alarm for `a`, and `-a`, which ends it.
+    fn waiting(messages: &[&str]) -> v1::WebhookOutbox {
+        let mut outbox = v1::WebhookOutbox::default();
+        for id in messages {
+            let (is_end, subjects) = (id.starts_with('-'), Vec::from_iter(id[1..].chars().map(String::from)));
+            let announced = &mut active(&mut outbox, "k").subjects;
+            announced.retain(|subject| !subjects.contains(subject));
+            announced.extend(subjects.iter().filter(|_| !is_end).cloned());
+            push(
+                &mut outbox,
+                v1::Notification {
+                    id: (*id).into(),
+                    kind: "k".into(),
+                    subjects,
+                    is_end,
+                    ..Default::default()
+                },
+            );
+        }
+        outbox
+    }
+
+    /// Offers all that is due to a receiver that refuses `refused`. Returns what was offered.
+    fn round(outbox: &mut v1::WebhookOutbox, secs: i64, refused: &[&str]) -> String {
+        let (now, mut tried) = (UnixTime::from_secs(secs), Vec::new());
+        while let Some(message) = next(outbox, &tried, now).cloned() {
+            match refused.contains(&&*message.id) {
+                true => failed(outbox, &message, Scope::Message, now),
+                false => delivered(outbox, &message, now),
+            }
+            tried.push(message.id);
+        }
+        tried.join(" ")
     }
 
     #[test]
-    fn an_alarm_is_sent_once_for_each_subject_after_it_has_lasted() {
-        let (mut observations, mut outbox) = Default::default();
-        let mut look = |secs, away: &[&str]| look(&mut observations, &mut outbox, secs, away).join("; ");
-        assert_eq!([look(0, &["a", "b"]), look(10, &["a"]), look(20, &["a", "b"])], ["", "", ""]);
-        assert_eq!(
-            [look(300, &["a", "b"]), look(320, &["a", "b"]), look(330, &["a", "b"])],
-            ["begin a", "begin b", ""]
-        );
-        assert_eq!(
-            [look(340, &["b"]), look(345, &["a", "b"]), look(350, &[]), look(360, &[])],
-            ["", "", "", "end a,b"]
-        );
+    fn a_refused_message_holds_up_no_other_and_is_tried_again() {
+        let mut outbox = waiting(&["+a", "+b"]);
+        let offered = [1, 5, 6, 15, 16].map(|secs| round(&mut outbox, secs, &["+a"]));
+        assert_eq!(offered, ["+a +b", "", "+a", "", "+a"]);
+        round(&mut outbox, 1 + GIVEN_UP_SECS, &["+a"]);
+        assert!(outbox.waiting.is_empty() && outbox.active[0].subjects == ["b"], "`a` is announced anew");
+    }
+
+    #[test]
+    fn no_beginning_arrives_after_its_end() {
+        let mut outbox = waiting(&["+a", "-a"]);
+        assert_eq!([round(&mut outbox, 1, &["+a", "-a"]), round(&mut outbox, 9, &[])], ["+a -a", "+a -a"]);
+        let mut outbox = waiting(&["+ab", "-a"]);
+        assert_eq!([round(&mut outbox, 1, &["+ab"]), round(&mut outbox, 99, &[])], ["+ab -a", ""]);
+        assert!(outbox.active.is_empty(), "`b` is announced anew");
+    }
+
+    #[test]
+    fn a_receiver_gets_the_pause_that_it_asks_for() {
+        let mut outbox = waiting(&["+a", "+b"]);
+        let first = outbox.waiting[0].clone();
+        failed(&mut outbox, &first, Scope::All(30), UnixTime::from_secs(1));
+        assert_eq!([30, 31].map(|secs| round(&mut outbox, secs, &[])), ["", "+b +a"]);
     }
 
     #[test]
@@ -248,17 +226,16 @@ mod tests {
             changes: changes.iter().map(|(manager, count)| ((*manager).to_owned(), *count)).collect(),
             active: kinds
                 .iter()
-                .map(|kind| v1::ActiveAlarm { kind: (*kind).into(), subjects: vec![String::new()] })
+                .map(|kind| v1::ActiveAlarm {
+                    kind: (*kind).into(),
+                    subjects: vec![String::new()],
+                    critical_at: 0,
+                })
                 .collect(),
             ..Default::default()
         };
         let (old, new) = (outbox(&[("m1", 1)], &["a"]), outbox(&[("m1", 1), ("m2", 1)], &["b"]));
         assert_eq!([merge(old.clone(), new.clone()), merge(new.clone(), old)], [new.clone(), new.clone()]);
         assert_eq!(merge(outbox(&[("m1", 2)], &["c"]), new), outbox(&[("m1", 2), ("m2", 1)], &["b", "c"]));
-    }
-
-    #[test]
-    fn text_of_others_mentions_nobody() {
-        assert_eq!(for_chat("<!channel> @all [a](b)\n"), "‹!channel› ＠all (a)(b)\\n");
     }
 }

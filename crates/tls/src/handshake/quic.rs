@@ -88,6 +88,17 @@ impl Server {
         incoming: Incoming,
         streams: u32,
     ) -> Result<QuicConnection, HandshakeError> {
+        self.accept_quic_naming(incoming, streams, &mut None).await
+    }
+
+    /// Performs the handshake like [`Server::accept_quic`], and sets `refused` like [`Server::accept_naming`].
+    #[doc(hidden)]
+    pub async fn accept_quic_naming(
+        &self,
+        incoming: Incoming,
+        streams: u32,
+        refused: &mut Option<String>,
+    ) -> Result<QuicConnection, HandshakeError> {
         let notes = SharedNotes::default();
         let (config, own) = self.config()?;
         let crypto = WithNotes { inner: server_config(config)?, notes: notes.clone() };
@@ -95,7 +106,9 @@ impl Server {
         quic.transport_config(transport(streams));
         let connecting =
             incoming.accept_with(Arc::new(quic)).map_err(|error| from_quic_error(&error, &notes))?;
-        finish(connecting, self.authorizer(), own, &notes, HandshakeNotes::chain_of).await
+        let finished = finish(connecting, self.authorizer(), own, &notes, HandshakeNotes::chain_of).await;
+        *refused = notes.lock().refused.take();
+        finished
     }
 }
 

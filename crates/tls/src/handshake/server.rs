@@ -176,6 +176,20 @@ impl Server {
     where
         IO: AsyncRead + AsyncWrite + Unpin + Send,
     {
+        self.accept_naming(io, &mut None).await
+    }
+
+    /// Performs the handshake like [`Server::accept`]. Sets `refused` to the name of a rejected client whose
+    /// certificate a trusted CA has signed. That client has not proved that it has the key.
+    #[doc(hidden)]
+    pub async fn accept_naming<IO>(
+        &self,
+        io: IO,
+        refused: &mut Option<String>,
+    ) -> Result<TlsStream<IO>, HandshakeError>
+    where
+        IO: AsyncRead + AsyncWrite + Unpin + Send,
+    {
         let challenges = self.challenges.get().filter(|challenges| challenges.has_pending());
         let (config, own) = match self.config() {
             Ok((config, own)) => (Ok(config), own),
@@ -191,6 +205,7 @@ impl Server {
                 if let Some(io) = io.filter(|_| failure.sent_alert()) {
                     linger(io).await;
                 }
+                refused.clone_from(&notes.refused);
                 return Err(failure.into_error(&notes));
             }
         };

@@ -18,7 +18,7 @@ use crate::connections::expiry_grace;
 use crate::connections::lifecycle::Lifecycle;
 use crate::connections::registry::{EndpointRules, Registration, Registry};
 use crate::credentials::Credentials;
-use crate::peer_check::handshake_notes::HandshakeNotes;
+use crate::peer_check::handshake_notes::{HandshakeNotes, update_notes};
 use crate::trust::chain_cache::{ChainCache, chain_hash};
 use crate::trust::identity::Identity;
 use crate::trust::pinned_keys::PinnedPeerKeys;
@@ -150,9 +150,11 @@ impl PeerAuthorizer {
             (Err(early @ Rejection::NotYetValid { .. }), Some(pinned)) => {
                 pinned.verify_early(query, chain, early)?
             }
-            (verified, _) => verified?,
+            (verified, _) => verified.inspect_err(|rejection| note_unverified(query, chain, rejection))?,
         };
-        view.accept.check_caller(&Caller::named(&peer))?;
+        view.accept.check_caller(&Caller::named(&peer)).inspect_err(|_| {
+            update_notes(|notes| notes.refused = Some(peer.name()));
+        })?;
         self.chain_cache.insert(view, hash, now, &peer);
         Ok(peer)
     }
@@ -382,4 +384,22 @@ impl Drop for PeerAuthorizer {
     fn drop(&mut self) {
         self.registry.remove_endpoint(self.endpoint);
     }
+}
+
+/// Notes the name of a peer whose certificate a trusted CA has signed, but that is revoked or has expired.
+fn note_unverified<C: AsRef<[u8]>>(query: PeerQuery<'_>, chain: &[C], rejection: &Rejection) {
+    let name = match rejection {
+        // Revocations are checked after the path.
+        Rejection::Revoked { .. } => {
+            chain.first().and_then(|leaf| certus_pki::Certificate::from_der(leaf.as_ref()).ok()).map(|leaf| {
+                let uri = leaf.uris.first().filter(|uri| uri.bytes().all(|byte| byte.is_ascii_graphic()));
+                uri.cloned().or_else(|| leaf.sans.first().map(ToString::to_string)).unwrap_or_default()
+            })
+        }
+        Rejection::Expired { not_after, .. } => {
+            PeerQuery { now: *not_after, ..query }.verify_names(chain).ok().map(|peer| peer.name())
+        }
+        _ => None,
+    };
+    update_notes(|notes| notes.refused = name);
 }

@@ -24,6 +24,8 @@ pub(crate) struct HandshakeNotes {
     pub(crate) verifier_called: bool,
     /// The reason why the peer was rejected.
     pub(crate) rejection: Option<Rejection>,
+    /// The name of the rejected peer, if a trusted CA has certified it.
+    pub(crate) refused: Option<String>,
     /// The peer of the session that was offered for resumption.
     pub(crate) session_peer: Option<VerifiedPeer>,
     /// The chain that was accepted, or the one that the session started with.

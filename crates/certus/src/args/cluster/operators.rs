@@ -88,7 +88,8 @@ Examples:
   certus cluster set --url http://ca.internal:7444
       certificates say where their revocation list is; --url '' ends that
   certus cluster set --notify-file webhook.txt
-      the URL in this file gets each alarm when it begins and ends")]
+      the URL in this file gets each alarm when it begins and ends
+  certus cluster set --notify-file webhook.txt --notify-format teams")]
 pub(crate) struct SetPolicy {
     /// Lifetime of the certificates of nodes and services, unless their token has another
     #[arg(long, value_name = "TIME")]
@@ -117,6 +118,9 @@ pub(crate) struct SetPolicy {
     /// File with the URL of a webhook for alarms, and optionally its signing secret; `-` reads standard input
     #[arg(long, value_name = "FILE|-")]
     pub(crate) notify_file: Option<std::path::PathBuf>,
+    /// Form of its messages [default: that of the chat service in the URL, else json]
+    #[arg(long, value_name = "FORMAT", requires = "notify_file", value_parser = ["json", "slack", "teams", "google-chat"])]
+    pub(crate) notify_format: Option<String>,
     /// Remove the webhook
     #[arg(long, conflicts_with = "notify_file")]
     pub(crate) no_notify: bool,

@@ -1,5 +1,6 @@
 //! `certus acme accounts`, `confirm` and `deactivate`: the accounts of the cluster's ACME server.
 
+use certus_client::view::selection::Accounts;
 use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
@@ -34,8 +35,14 @@ struct Deactivated {
     deactivated: String,
 }
 
-pub(super) async fn list(context: &Context) -> Result<Exit, Diagnostic> {
-    let accounts = context.managers().await?.accounts().await?;
+pub(super) async fn list(
+    context: &Context,
+    state: Option<String>,
+    name: Option<String>,
+) -> Result<Exit, Diagnostic> {
+    let mut accounts = context.managers().await?.accounts().await?;
+    let selection = Accounts { state, name };
+    accounts.retain(|account| selection.has(account));
     let report = Report { accounts: accounts.iter().map(data).collect() };
     context.terminal.report(&report, || report_text(&accounts, format::now()));
     Ok(Exit::Done)

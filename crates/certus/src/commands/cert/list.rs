@@ -11,7 +11,7 @@ use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
 
-use self::order::{Collected, request};
+use self::order::{Collected, request, selection};
 use crate::args::{List, SortOrder};
 use crate::context::Context;
 use crate::output::cursor::{Cursor, Kind};
@@ -43,9 +43,11 @@ pub(crate) async fn run(context: &Context, list: List) -> Result<Exit, Diagnosti
     if list.adopted {
         return adopted::show(context, &managers, now).await;
     }
-    let order = list.sort.unwrap_or_else(|| default_order(&list));
+    let selected = selection(&list);
+    // The managers have an index for the default.
+    let order = list.sort.unwrap_or(if selected.is_by_node() { SortOrder::Node } else { SortOrder::Expires });
     let mut listing = Listing::new(context.terminal, "certificates", HEADINGS);
-    let mut next = if list.services || Cursor::is_of(list.after.as_deref(), Kind::Services) {
+    let mut next = if !selected.has_nodes() || Cursor::is_of(list.after.as_deref(), Kind::Services) {
         None
     } else if order::has_index(order, &list) {
         stream(&managers, &list, order, now, &mut listing).await?
@@ -55,7 +57,7 @@ pub(crate) async fn run(context: &Context, list: List) -> Result<Exit, Diagnosti
         next
     };
     let of_nodes = listing.shown();
-    if next.is_none() && services::are_listed(&list) {
+    if next.is_none() && selected.has_services() {
         next = services::stream(&managers, &list, now, &mut listing).await?;
     }
     let nodes = managers.status().await?.nodes;
@@ -64,12 +66,6 @@ pub(crate) async fn run(context: &Context, list: List) -> Result<Exit, Diagnosti
     let of_services = listing.shown() - of_nodes;
     listing.end(&rest, || footer(&list, of_nodes, of_services, &rest));
     Ok(Exit::Done)
-}
-
-/// Returns the default order, for which the managers have an index.
-fn default_order(list: &List) -> SortOrder {
-    let named = list.node.is_some() || list.role.is_some() || list.prefix.is_some();
-    if named && list.expiring.is_none() { SortOrder::Node } else { SortOrder::Expires }
 }
 
 /// Prints page by page. Returns the next cursor if there is more.
@@ -85,7 +81,8 @@ async fn stream(
     let limit = list.limit.map_or(u64::MAX, u64::from);
     loop {
         let wanted = u32::try_from(limit - listing.shown()).unwrap_or(PAGE).min(PAGE);
-        let page = managers.certs(request(list, order, now, after, wanted)).await?;
+        let mut page = managers.certs(request(list, order, now, after, wanted)).await?;
+        selection(list).retain(&mut page, now);
         let has_reader = print(listing, &page.certs, now);
         if page.next.is_empty() || !has_reader {
             return Ok(None);
@@ -109,7 +106,9 @@ fn row(cert: &v1::Cert, now: UnixTime) -> Vec<String> {
         State::Overdue => {
             format::at(now.secs()).relative_to(format::at(cert.renew_by)).replace("in ", "overdue ")
         }
-        State::Replaced | State::Untrusted | State::Revoked | State::Expired => "-".to_owned(),
+        State::Failing | State::Replaced | State::Untrusted | State::Revoked | State::Expired => {
+            "-".to_owned()
+        }
     };
     vec![
         format::short_node(&cert.node),
@@ -126,7 +125,7 @@ fn footer(list: &List, shown: u64, of_services: u64, rest: &ListEnd) -> String {
         || list.role.is_some()
         || list.prefix.is_some()
         || list.issuer.is_some()
-        || list.expiring.is_some()
+        || list.expiring.or(list.expiring_after).is_some()
         || list.after.is_some()
         || rest.more;
     let all = list.all || list.revoked;
@@ -136,8 +135,8 @@ fn footer(list: &List, shown: u64, of_services: u64, rest: &ListEnd) -> String {
         _ => count(shown, "certificate"),
     };
     let last = match of_services {
+        _ if !selection(list).has_nodes() => count(of_services, "certificate"),
         0 => last,
-        _ if list.services => count(of_services, "certificate"),
         _ => format!("{last}, and {} of services", thousands(of_services)),
     };
     match &rest.next {

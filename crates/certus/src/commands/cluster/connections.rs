@@ -1,6 +1,6 @@
 //! `certus cluster connections`: who talks to whom, from the reports of the nodes.
 
-use certus_client::view::flows::{self, FlowState, Row, coverage};
+use certus_client::view::flows::{self, Row, coverage};
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
@@ -41,8 +41,9 @@ pub(crate) async fn run(context: &Context, options: ClusterConnections) -> Resul
     };
     // A misspelt id must not look like a node without connections.
     if list.flows.is_empty()
+        && request.party != flows::STRANGERS
         && request.party.parse::<certus_pki::NodeId>().is_ok()
-        && let Err(why) = managers.node(&request.party).await
+        && let Err(why) = managers.known(&request.party).await
         && why.code == error_code::UNKNOWN_NODE
     {
         return Err(why);
@@ -56,7 +57,7 @@ pub(crate) async fn run(context: &Context, options: ClusterConnections) -> Resul
     let mut refused = None;
     loop {
         let rows = flows::rows(&list, cluster, now);
-        refused = refused.or_else(|| rows.iter().find_map(explaining));
+        refused = refused.or_else(|| rows.iter().find_map(|row| explaining(row, cluster)));
         let goes_on = listing.page(&rows, FlowData::of, |row| cells(row, now));
         let Some(last) = list.flows.last().filter(|_| goes_on && list.more) else { break };
         request.after_caller.clone_from(&last.caller);
@@ -77,11 +78,10 @@ pub(crate) async fn run(context: &Context, options: ClusterConnections) -> Resul
     Ok(Exit::Done)
 }
 
-/// Returns the command that explains a refusal between two nodes.
-fn explaining(row: &Row<'_>) -> Option<String> {
-    let are_nodes = [&row.caller, &row.server].iter().all(|party| !format::role(&party.name).is_empty());
-    let has_failed = matches!(row.state, FlowState::Refused | FlowState::Failing);
-    (are_nodes && has_failed).then(|| format!("explain {} {}", row.caller.label, row.server.label))
+/// Returns the command that explains a row that needs attention.
+fn explaining(row: &Row<'_>, cluster: &str) -> Option<String> {
+    let [caller, server] = row.to_explain(cluster).filter(|_| row.judged.needs_attention)?;
+    Some(format!("explain {caller} {server}"))
 }
 
 fn cells(row: &Row<'_>, now: UnixTime) -> Vec<String> {

@@ -79,6 +79,8 @@ pub(super) fn settings_text(settings: &v1::Settings) -> [(&'static str, String);
 
 pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagnostic> {
     let notify = set.notify_file.as_deref().map(webhook::read).transpose()?;
+    let format = set.notify_format.clone().unwrap_or_default();
+    let notify = notify.map(|request| v1::SetWebhookRequest { format, ..request });
     let notify = notify.or(set.no_notify.then(v1::SetWebhookRequest::default));
     let managers = context.managers().await?;
     let mut status = managers.status().await?;
@@ -197,6 +199,11 @@ pub(crate) async fn run(context: &Context, set: SetPolicy) -> Result<Exit, Diagn
             .warning(&why.clone().fact("state", "the webhook is set, but its test message failed")),
         None if set.notify_file.is_some() => context.terminal.info("the webhook took a test message"),
         None => {}
+    }
+    if set.notify_format.is_some() && status.webhook.is_some_and(|webhook| webhook.format.is_empty()) {
+        context
+            .terminal
+            .note("the manager is of an older version, and sends plain JSON: repeat this after the upgrade");
     }
     if set.key_type.is_some() && status.root_state.is_some_and(|root| root.offline) {
         context.terminal.note(

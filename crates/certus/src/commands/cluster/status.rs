@@ -101,6 +101,8 @@ struct Report {
     webhook: Option<WebhookData>,
     /// What the managers have tried without success: their clocks, issuing, the root's key, their lists.
     faults: Vec<GapData>,
+    /// The routes whose last call was refused or has failed.
+    routes: Vec<GapData>,
     /// The steps that an incident or a root rotation has left.
     steps: Vec<StepData>,
     /// True if there is no warning and no critical alarm.
@@ -234,7 +236,11 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     let lifetime = Lifetime::from_secs(status.leaf_lifetime_secs);
     line(
         "nodes",
-        format!("{}, {} connected, certificates of {lifetime}", status.nodes, status.connected.len()),
+        format!(
+            "{}, {} connected, certificates of {lifetime}",
+            status.nodes,
+            status.connected_count.max(status.connected.len() as u64)
+        ),
     );
     let generation = match epoch.generation {
         0 => String::new(),
@@ -256,13 +262,16 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         line("alert", nodes);
         line("", remedy);
     }
-    let gaps = of_kinds(status, &Kind::GAPS);
-    for alarm in gaps.iter().take(GAPS_SHOWN) {
-        line("alert", alarm.diagnostic.message.clone());
-        details(&alarm.diagnostic).for_each(|detail| line("", detail));
-    }
-    if gaps.len() > GAPS_SHOWN {
-        line("", format!("and {} more; --json has them", gaps.len() - GAPS_SHOWN));
+    for (label, alarms) in
+        [("alert", of_kinds(status, &Kind::GAPS)), ("route", of_kinds(status, &Kind::ROUTES))]
+    {
+        for alarm in alarms.iter().take(GAPS_SHOWN) {
+            line(label, alarm.diagnostic.message.clone());
+            details(&alarm.diagnostic).for_each(|detail| line("", detail));
+        }
+        if alarms.len() > GAPS_SHOWN {
+            line("", format!("and {} more; --json has them", alarms.len() - GAPS_SHOWN));
+        }
     }
     for node in &status.overdue {
         let id = format::short_node(&node.node);
@@ -525,6 +534,7 @@ impl Report {
             failing_programs: FailingPrograms::of(status),
             gaps: alarms_of(&Kind::GAPS),
             faults: alarms_of(&Kind::TRIALS),
+            routes: alarms_of(&Kind::ROUTES),
             steps: steps::data(certus_client::view::steps::of(status)),
             healthy: alarms::of(status).iter().all(|alarm| alarm.severity == Severity::Notice),
             webhook: status.webhook.as_ref().map(WebhookData::of),

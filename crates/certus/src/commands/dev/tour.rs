@@ -1,6 +1,5 @@
 //! `certus dev --tour`: a demonstration in steps. A step succeeds only if its effect was observed.
 
-mod http;
 mod refusals;
 mod renewal;
 mod revocation;

@@ -78,7 +78,7 @@ pub(crate) async fn run(context: &Context, join: Join) -> Result<Exit, Diagnosti
     let Some(mut joined) = signals.unless_stopped(joining).await else { return Ok(Exit::Done) };
     // Without --id the host name was tried. If the token is for another id, use that one.
     if let (None, Err(error)) = (&join.id, &joined)
-        && let Some(admitted) = join_token::admitted(&error.explain())
+        && let Some(admitted) = certus_wire::status::admitted_id(&error.explain())
     {
         let forgotten = join_token::forget_request(&data_dir, Role::Manager, &id);
         forgotten.map_err(|error| error.explain())?;

@@ -11,6 +11,7 @@ use crate::output::cursor::{Cursor, Kind};
 use crate::output::format::{self, IssuedData};
 use crate::output::terminal::{Exit, Listing, count};
 use certus_client::view::node_state::NodeState;
+use certus_client::view::selection::Nodes;
 
 /// The last part of the document.
 #[derive(Serialize)]
@@ -63,19 +64,19 @@ async fn stream(
 ) -> Result<Option<Cursor>, Diagnostic> {
     let mut after = Cursor::parse(list.after.as_deref(), Kind::Nodes)?;
     let limit = list.limit.map_or(u64::MAX, u64::from);
+    let selection = Nodes {
+        role: list.role.map(|role| role.to_string()),
+        prefix: list.prefix.clone(),
+        revoked: (list.revoked || list.active).then_some(list.revoked),
+        connected: (list.connected || list.offline).then_some(list.connected),
+        state: list.state,
+        all: list.all,
+    };
     loop {
         let wanted = u32::try_from(limit - listing.shown()).unwrap_or(PAGE).min(PAGE);
-        let request = v1::ListNodesRequest {
-            after,
-            limit: wanted,
-            role: list.role.map(|role| role.to_string()),
-            id_prefix: list.prefix.clone().unwrap_or_default(),
-            revoked: (list.revoked || list.active).then_some(list.revoked),
-            connected: (list.connected || list.offline).then_some(list.connected),
-            without_der: true,
-            without_forgotten: !list.all && !list.revoked,
-        };
-        let page = managers.nodes(request).await?;
+        let mut page =
+            managers.nodes(v1::ListNodesRequest { after, limit: wanted, ..selection.request() }).await?;
+        selection.retain(&mut page, now);
         let has_reader = listing.page(&page.nodes, |node| NodeData::of(node, now), |node| row(node, now));
         if page.next.is_empty() || !has_reader {
             return Ok(None);

@@ -141,7 +141,7 @@ async fn worker(context: &Context, start: &Start) -> Result<Exit, Diagnostic> {
             Node::start_with_programs(options.clone(), succession, crls.clone(), programs.clone()).await;
         let (Some(tried), Err(refused)) = (&tried, &started) else { return started };
         // If the token is for another id, use that one.
-        let Some(admitted) = join_token::admitted(&refused.explain()) else { return started };
+        let Some(admitted) = certus_wire::status::admitted_id(&refused.explain()) else { return started };
         join_token::forget_request(&data_dir, Role::Worker, tried).map_err(StartError::File)?;
         tracing::info!(id = %admitted, "using the id in the token");
         let options = NodeOptions { id: Some(admitted), ..options.clone() };

@@ -1,10 +1,12 @@
 //! `certus token list`: lists the tokens, without their secrets.
 
 use certus_client::view::records::{is_until_revoked, token_id, token_state, token_terms};
+use certus_client::view::selection::Tokens;
 use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 use serde::Serialize;
 
+use crate::args::ListTokens;
 use crate::context::Context;
 use crate::output::format;
 use crate::output::terminal::{Exit, count, table};
@@ -42,9 +44,13 @@ pub(super) struct TokenData {
     profiles: Vec<String>,
 }
 
-pub(crate) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
-    let tokens = context.managers().await?.tokens().await?;
-    let now = format::now();
+pub(crate) async fn run(
+    context: &Context,
+    ListTokens { state, role, prefix }: ListTokens,
+) -> Result<Exit, Diagnostic> {
+    let mut tokens = context.managers().await?.tokens().await?;
+    let (now, selection) = (format::now(), Tokens { state, role, prefix });
+    tokens.retain(|token| selection.has(token, now));
     let report = Report { tokens: tokens.iter().map(|token| data(token, now)).collect() };
     context.terminal.report(&report, || report_text(&tokens, now));
     Ok(Exit::Done)

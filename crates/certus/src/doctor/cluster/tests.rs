@@ -140,7 +140,7 @@ fn overdue_nodes_and_expiring_authorities_are_reported() {
     let ends_in = |days: i64| renewals(&status(|s| s.roots[0].not_after = days * 86_400));
     assert_eq!((ends_in(731).state, ends_in(-1).state), (State::Ok, State::Failure));
     let soon = ends_in(729);
-    assert_eq!((soon.state, codes(&soon)), (State::Warning, vec![error_code::AUTHORITY_ENDS]));
+    assert_eq!((soon.state, codes(&soon)), (State::Warning, vec![error_code::ROOT_ENDS]));
     let hint = soon.findings[0].diagnostic.hint.clone().unwrap();
     assert!(hint.contains("certus cluster root rotate"), "{hint}");
     let denied = Some(Err(Diagnostic::new(error_code::PERMISSION_DENIED, "no")));

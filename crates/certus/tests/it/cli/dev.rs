@@ -44,12 +44,17 @@ fn dev_runs_until_it_is_stopped_and_leaves_no_files() {
 
     let mut stream = std::net::TcpStream::connect(text("entrance")).unwrap();
     assert!(greets(&mut stream), "{}", dev.log());
+    let rows = || {
+        world.run(&["--home", &home, "cluster", "connections", "--json"]).ok().json()["connections"].clone()
+    };
+    until("its own calls are on the map", || rows()[0]["by_server"]["live"] == 2, || rows().to_string());
     let listed = world.run(&["--home", &home, "cert", "list"]).ok().stdout;
     assert!(listed.contains("web-1") && listed.contains("web-2"), "{listed}");
     let revoked = world.run(&["--home", &home, "cert", "revoke", "web-2", "--wait"]).ok().stdout;
     assert!(revoked.contains("enforced  1 of 1"), "{revoked}");
     assert!(!greets(&mut stream), "a revoked node still gets through");
     dev.wait_for_log("this node was removed from the cluster");
+    until("the map shows the revocation", || rows()[0]["state"] == "revoked", || rows().to_string());
     assert!(!dev.log().contains("no manager could be reached"), "the manager runs: {}", dev.log());
 
     assert_eq!(dev.end_by(rustix::process::Signal::INT), 0);

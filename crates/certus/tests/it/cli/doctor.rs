@@ -13,7 +13,7 @@ use test_requirements::skipped;
 
 use crate::support::harness::{Said, World, port, until};
 
-const CHECKS: [&str; 16] = [
+const CHECKS: [&str; 17] = [
     "clock",
     "daemons",
     "permissions",
@@ -23,6 +23,7 @@ const CHECKS: [&str; 16] = [
     "renewals",
     "operators",
     "copies",
+    "routes",
     "disk",
     "store",
     "limits",

@@ -186,7 +186,7 @@ fn the_steps_follow_a_rotation_and_only_admins_end_one() {
     let url = format!("certus://{}", world.manager_address());
     world.line(&format!("--home bob login {url} --token-file bob.token")).ok();
     assert_eq!(world.line("--home bob cluster done urls").code, 1);
-    world.line("cluster done backup").failed(1, "CT-3316");
+    world.line("cluster done backup").failed(1, "CT-3335");
     assert_eq!(names(&status(&world)), ["root-files", "urls", "backup", "old-backups"]);
     world.line("cluster done backup --skip").ok();
     world.line("cluster done urls").ok();

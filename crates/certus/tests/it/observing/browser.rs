@@ -8,7 +8,7 @@ use std::process::Command;
 use test_requirements::{has_program, missing};
 
 use super::fixture::{Dashboard, Shop, worker};
-use crate::support::approvals::login_url;
+use crate::support::approvals::{login_url, waiting};
 use crate::support::cluster::Group;
 
 #[test]
@@ -26,6 +26,10 @@ fn every_page_is_accessible_and_a_revocation_needs_only_the_keyboard() {
     let sleeper = worker(&shop.group, "sleeper", "listeners: []", &["--leaf-lifetime", "20s"]);
     let world = &shop.group.world;
     world.run(&["token", "create", "--service", "--san", "*.apps.internal"]).ok();
+    world.line("workload allow shop --on web-*").ok();
+    world.line("key new --out issuer.key").ok();
+    world.write("issuer.json", &world.line("jwt keys issuer.key").ok().stdout);
+    world.line("admit add ci --issuer ci --keys issuer.json --claim sub=job").ok();
     let _login = world.daemon(&["--home", "bob", "login", &login_url(world), "--id", "bob"]);
     shop.reported();
     if is_full {
@@ -39,7 +43,8 @@ fn every_page_is_accessible_and_a_revocation_needs_only_the_keyboard() {
     walk.arg(root.join("tests/it/observing/walk.mjs"))
         .arg(tools)
         .arg(&dashboard.url)
-        .arg(sleeper.pid().as_raw_nonzero().to_string());
+        .arg(sleeper.pid().as_raw_nonzero().to_string())
+        .arg(&waiting(world)[0]["key_hash"].as_str().unwrap()[..4]);
     walk.env("HOME", world.path("user"));
     world.run_with(walk, "").ok();
     assert_eq!(world.run(&["explain", "web-2", "--json"]).json()["state"], "revoked");

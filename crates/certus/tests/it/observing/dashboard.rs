@@ -71,20 +71,31 @@ fn a_request_is_approved_by_its_key_and_the_grant_read_changes_nothing() {
     let login = world.daemon(&["--home", "bob", "login", &login_url(&world), "--id", "bob"]);
     until("bob waits", || !waiting(&world).is_empty(), || login.log());
     let request = waiting(&world).remove(0);
-    let form = format!("name={}&confirmed=yes&key=", request["code"].as_str().unwrap().replace('-', ""));
-    let key = request["key_hash"].as_str().unwrap();
+    let name = format!("name={}", request["code"].as_str().unwrap().replace('-', ""));
+    let digits = &request["key_hash"].as_str().unwrap()[..4];
     assert!(dashboard.get("/").1.contains("client/bob"));
-    assert_eq!(
-        dashboard.post("/approve", &format!("{form}{key}&grant=admin")).0,
-        400,
-        "no digits were compared"
-    );
-    assert_ne!(
-        dashboard.post("/approve", &format!("{form}{}", "00".repeat(32))).0,
-        200,
-        "another key was shown"
-    );
-    assert_eq!(dashboard.post("/approve", &format!("{form}{key}")).0, 200);
+    let form = || {
+        let (_, dry_run) = dashboard.post("/approve", &name);
+        let hidden = dry_run.split("type=\"hidden\" name=\"").skip(1);
+        let hidden = hidden.map(|rest| rest.split("\">").next().unwrap().replace("\" value=\"", "="));
+        (hidden.collect::<Vec<_>>().join("&"), dry_run)
+    };
+    let (first, dry_run) = form();
+    let wrong = dashboard.post("/approve", &format!("{first}&grant=admin&digits=zzzz"));
+    assert_eq!(wrong.0, 400);
+    // Four digits may be part of another hash.
+    let short = &request["key_hash"].as_str().unwrap()[..6];
+    for page in [dry_run, wrong.1, dashboard.get("/waiting").1, dashboard.get("/waiting?format=csv").1] {
+        assert!(!page.contains(short) && !page.contains(&format!("{digits}…")), "{page}");
+    }
+    for (form, why) in [
+        (format!("{first}&digits={digits}"), "a form has one attempt"),
+        (form().0, "no digits were compared"),
+        (format!("{name}&confirmed=yes&request=00&digits={digits}"), "the dry run was for another key"),
+    ] {
+        assert_eq!(dashboard.post("/approve", &form).0, 400, "{why}");
+    }
+    assert_eq!(dashboard.post("/approve", &format!("{}&digits={digits}", form().0)).0, 200);
     assert_eq!(login.ended(), 0);
 
     let bobs = Dashboard::start(&world, &["--write", "--home", "bob"]).entered();
@@ -98,7 +109,11 @@ fn a_request_is_approved_by_its_key_and_the_grant_read_changes_nothing() {
         "{page}"
     );
     world.run(&["cluster", "operators", "remove", "bob"]).ok();
-    until("bob is told to log in", || bobs.get("/").1.contains("certus login"), || bobs.get("/").1);
+    until(
+        "bob is told to log in",
+        || bobs.get("/").1.contains("certus --home bob login"),
+        || bobs.get("/").1,
+    );
 }
 
 #[test]

@@ -1,9 +1,10 @@
-// Walks through the dashboard in Chromium: node walk.mjs TOOLS LINK PID. PID is a worker with a short lifetime.
+// Walks through the dashboard in Chromium: node walk.mjs TOOLS LINK PID DIGITS.
+// PID is a worker with a short lifetime, and DIGITS begin the key of an operator who waits.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { createRequire } from "node:module";
 
-const [tools, link, sleeper] = process.argv.slice(2);
+const [tools, link, sleeper, digits] = process.argv.slice(2);
 const require = createRequire(`${tools}/`);
 const { chromium } = require("playwright-core");
 const { HtmlValidate } = require("html-validate");
@@ -13,7 +14,7 @@ const isFull = process.env.CERTUS_BROWSER === "full";
 const pictures = process.env.CERTUS_SCREENSHOTS;
 const origin = new URL(link).origin;
 const PAGES = ["/", "/map", "/nodes/worker/db-1", "/explain?from=web-2&to=db-1", "/explain?code=CT-1108", "/nodes", "/certs",
-  "/tokens", "/accounts", "/waiting", "/audit", "/managers"];
+  "/tokens", "/accounts", "/waiting", "/audit", "/managers", "/rules", "/workloads", "/workloads/shop", "/certs/db-1", "/search?q=web"];
 const VIEWS = [[1280, "light"], [320, "dark"], [1280, "dark"], [320, "light"]];
 
 const browser = await chromium.launch({
@@ -34,7 +35,7 @@ await first.goto(link);
 assert.equal(first.url(), `${origin}/`);
 await first.getByRole("link", { name: "Roots" }).focus();
 process.kill(Number(sleeper), "SIGSTOP");
-const alarm = first.locator(".messages li", { hasText: "CT-3307" }).filter({ hasText: "sleeper" });
+const alarm = first.locator(".messages li", { hasText: /CT-3307|CT-3322/ }).filter({ hasText: "sleeper" });
 
 const page = await context.newPage();
 const validator = new HtmlValidate({ extends: ["html-validate:standard"] });
@@ -71,6 +72,19 @@ process.kill(Number(sleeper), "SIGCONT");
 await alarm.waitFor({ state: "detached" });
 assert.equal(await first.evaluate("document.activeElement.textContent"), "Roots", "the refresh took the focus");
 
+// The search box finds a node, and a button copies the command of its page.
+await page.bringToFront();
+await context.grantPermissions(["clipboard-read", "clipboard-write"]);
+await page.getByRole("searchbox").fill("db-");
+await page.keyboard.press("Enter");
+await page.getByRole("link", { name: "db-1" }).click();
+await page.getByRole("heading", { name: "db-1" }).waitFor();
+await page.getByRole("button", { name: "Copy the command" }).first().click();
+await page.locator(".copy.done").waitFor();
+assert.equal(await page.evaluate("navigator.clipboard.readText()"), "certus explain worker/db-1");
+const overflows = `[...document.querySelectorAll(".party text")].filter((text) => text.getBBox().width > 156).length`;
+assert.equal(await page.evaluate(overflows), 0);
+
 // The keyboard alone revokes a node, after the dry run.
 async function press(label) {
   for (let tabs = 0; !(await page.evaluate("document.activeElement.closest('button')?.textContent ?? ''")).startsWith(label); tabs++) {
@@ -105,6 +119,7 @@ for (const [path, button, confirm, heading] of [
 ]) {
   await bare.goto(origin + path);
   await bare.getByRole("button", { name: button }).first().click();
+  if (path === "/waiting") await bare.getByLabel("digits of the key").fill(digits);
   await bare.getByRole("button", { name: confirm }).click();
   await bare.getByRole("heading", { name: heading }).waitFor();
 }

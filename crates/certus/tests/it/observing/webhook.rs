@@ -7,11 +7,12 @@ use std::sync::{Arc, Mutex};
 
 use aws_lc_rs::hmac;
 use base64ct::{Base64, Encoding};
-use serde_json::Value;
+use serde_json::{Value, json};
 
+use super::fixture::worker;
 use crate::support::approvals::login_url;
 use crate::support::cluster::Group;
-use crate::support::harness::{World, until};
+use crate::support::harness::{World, ask, until};
 
 const PATH: &str = "hooks/T0-very-secret";
 
@@ -22,6 +23,8 @@ type Message = (String, String, Value);
 pub(crate) struct Receiver {
     messages: Arc<Mutex<Vec<Message>>>,
     hangs: Arc<AtomicBool>,
+    /// A message with this text is answered with 400.
+    refuses: Arc<Mutex<Option<&'static str>>>,
 }
 
 impl Receiver {
@@ -61,6 +64,9 @@ impl Receiver {
             reader.by_ref().lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
         let header = |name: &str| head.iter().find_map(|line| line.strip_prefix(name)?.strip_prefix(": "));
         let body = std::io::read_to_string(reader.take(header("content-length")?.parse().ok()?)).ok()?;
+        if self.refuses.lock().unwrap().is_some_and(|text| body.contains(text)) {
+            return stream.write_all(b"HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n").ok();
+        }
         let signed = format!("{}.{}.{body}", header("webhook-id")?, header("webhook-timestamp")?);
         let message = (signed, header("webhook-signature")?.to_owned(), serde_json::from_str(&body).ok()?);
         self.messages.lock().unwrap().push(message);
@@ -136,4 +142,58 @@ fn a_cluster_without_a_quorum_raises_its_alarm_and_ends_it() {
     assert_eq!(receiver.wait_for("begin", "no_quorum")["manager"], left.as_str());
     lost.iter().for_each(|id| group.start_with(id, &[]));
     receiver.wait_for("end", "no_quorum");
+}
+
+#[test]
+fn a_refused_message_holds_up_no_other_and_nothing_is_resolved_that_is_not_well() {
+    let group = Group::of_one(&[]);
+    let world = &group.world;
+    let (receiver, _) = Receiver::of(world);
+    *receiver.refuses.lock().unwrap() = Some("renewal_by_hand");
+    world.line("cert issue --cluster --role server printer.internal --lifetime 5d --output-dir out").ok();
+    drop(worker(&group, "web-1", "listeners: []", &["--leaf-lifetime", "50s"]));
+    receiver.wait_for("begin", "renewal_overdue");
+    receiver.wait_for("begin", "node_expired");
+    let metrics = ask(&world.path("m1"), "/metrics");
+    assert!(
+        metrics.contains("certus_manager_alarms{alarm=\"node_expired\",severity=\"critical\"} 1"),
+        "{metrics}"
+    );
+    assert_eq!(world.line("cluster status --json").json()["webhook"]["fault"]["code"], "CT-3315");
+
+    // By the end of this alarm, that of the overdue renewal would have come too.
+    world.line("cert issue --cluster --role server printer.internal --lifetime 80d --output-dir new").ok();
+    *receiver.refuses.lock().unwrap() = None;
+    assert_eq!(receiver.wait_for("end", "renewal_by_hand")["outcome"], "resolved");
+    world.line("node remove web-1 --yes").ok();
+    for alarm in ["renewal_overdue", "node_expired"] {
+        assert_eq!(receiver.wait_for("end", alarm)["outcome"], "withdrawn");
+    }
+}
+
+#[test]
+fn each_chat_service_gets_its_own_form() {
+    let world = World::new();
+    let _manager = world.manager();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    world.write("url", &format!("http://{}/{PATH}", listener.local_addr().unwrap()));
+    let receiver = Receiver::at(listener);
+    let text = json!("Certus prod: the alarms of this cluster arrive here");
+    for (format, keys, pointer) in [
+        ("slack", &["text", "unfurl_links"][..], "/text"),
+        ("google-chat", &["text"], "/text"),
+        ("teams", &["attachments", "type"], "/attachments/0/content/body/0/inlines/0/text"),
+    ] {
+        let set =
+            world.line(&format!("cluster set --notify-file url --notify-format {format} --json")).ok().json();
+        let (_, _, body) = receiver.messages.lock().unwrap().pop().unwrap();
+        let mut found = Vec::from_iter(body.as_object().unwrap().keys());
+        found.sort();
+        assert!(
+            found.iter().map(|key| key.as_str()).eq(keys.iter().copied())
+                && body.pointer(pointer) == Some(&text)
+                && set["webhook"]["format"] == format,
+            "{body}"
+        );
+    }
 }

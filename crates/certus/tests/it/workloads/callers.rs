@@ -45,6 +45,16 @@ fn listeners_know_a_workload_by_its_spiffe_id_until_it_is_revoked() {
     assert!(is_served("db", one) && is_served("db", all) && is_served("web", all), "{}", node.log());
     assert!(!is_served("web", one) && !is_served("db", workers));
     node.wait_for_log("spiffe://prod/workload/web");
+    let allows = |workload: &str| {
+        let steps = site.run(&format!("explain {workload} api-1 --json")).json()["steps"].clone();
+        let of_allow = steps.as_array().unwrap().iter().filter(|step| step["about"] == "allow");
+        Vec::from_iter(of_allow.map(|step| step["verdict"] == "yes"))
+    };
+    assert_eq!(
+        [allows("workload/db"), allows("web")],
+        [[true, true, false, true], [false, true, false, false]]
+    );
+    assert!(site.run("explain workload/db").ok().stdout.contains("valid certificate on db-1"));
 
     let mut openssl = Command::new("openssl");
     openssl.args([
@@ -71,6 +81,11 @@ fn listeners_know_a_workload_by_its_spiffe_id_until_it_is_revoked() {
         |line: &str| line.contains("cut a live connection") && line.contains("spiffe://prod/workload/db");
     site.until("the log names the workload", || node.log().lines().any(is_cut));
     assert!(!is_served("db", one) && is_served("web", all));
+    assert_eq!(site.run("explain workload/db api-1 --json").json()["verdict"], "no");
+    let failures = || site.run("cluster connections --node workload/db --json").stdout;
+    site.until("the refusal is counted under its name", || {
+        failures().contains("\"refused\"") && failures().contains("CT-1105")
+    });
     site.run("node remove db-1 --yes --wait").ok();
     assert!(!is_served("web", all));
 }
@@ -100,4 +115,44 @@ fn the_certificate_of_a_workload_calls_no_manager_and_starts_no_node() {
     site.world.write_secret(credentials, &fs::read_to_string(site.world.path("db.pem")).unwrap());
     let said = site.run(&format!("worker start --data-dir db-1 --manager {manager}"));
     assert!(said.code != 0 && said.stderr.contains("error CT-1110"), "{}", said.stderr);
+}
+
+#[test]
+fn explain_knows_a_workload_as_a_server_by_the_last_call() {
+    if !has_program("curl") || !has_program("openssl") {
+        return;
+    }
+    let site = Site::new();
+    let _manager = site.world.manager();
+    site.run("workload allow db --on db-1").ok();
+    let (address, entrance) = (port(), port());
+    let peer = format!(
+        "{{id: 'spiffe://prod/workload/db', transport: tcp, address: '127.0.0.1:{address}', listen: '127.0.0.1:{entrance}'}}"
+    );
+    let _caller = site.worker("web-1", &format!("peers: [{peer}]"));
+    let says = |verdict: &str| {
+        site.until(verdict, || site.run("explain web-1 workload/db --json").json()["verdict"] == verdict);
+    };
+    says("no");
+    let _host = site.worker("db-1", &site.section(&["db"]));
+    site.save("db");
+    says("unknown");
+    let call = || site.curl(&format!("http://127.0.0.1:{entrance}/")).contains("s_server");
+    // A failure in the second of the caller's start decides nothing.
+    let fails = || !call() && site.run("explain web-1 workload/db --json").json()["verdict"] == "no";
+    site.until("the failure decides", fails);
+    let mut openssl = Command::new("openssl");
+    openssl.args([
+        "s_server",
+        "-www",
+        "-cert",
+        "db.pem",
+        "-cert_chain",
+        "db.pem",
+        "-accept",
+        &format!("127.0.0.1:{address}"),
+    ]);
+    let _server = site.program("openssl", openssl);
+    site.until("the workload answers", call);
+    says("yes");
 }

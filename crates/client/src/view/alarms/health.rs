@@ -1,9 +1,9 @@
 //! The alarms from the managers' trials, and from the steps that an event has left.
 
-use certus_pki::{Diagnostic, error_code};
+use certus_pki::Diagnostic;
 use certus_wire::v1;
 
-use super::{Found, Kind, explained, named};
+use super::{Found, Kind, explained, named, own};
 use crate::view::format::{count, short_node};
 use crate::view::steps;
 
@@ -46,7 +46,7 @@ impl Found<'_> {
         let Some(first) = all.first() else { return };
         let kind = if all.iter().all(|step| step.is_planned) { Kind::PlannedSteps } else { Kind::StepsLeft };
         let message = format!("{} left{}", count(all.len() as u64, "step"), steps::causes(all));
-        let why = Diagnostic::new(error_code::ACTION_DUE, message).fact("next", &first.text);
+        let why = own(kind, message).fact("next", &first.text);
         self.of_cluster(
             kind,
             Some(why.hint("`certus cluster status` lists them, each with its command")),

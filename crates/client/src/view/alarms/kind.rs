@@ -1,6 +1,6 @@
 //! The kinds of alarms. Their names are part of the webhook's messages, and never change.
 
-use certus_pki::Lifetime;
+use certus_pki::{ErrorCode, Lifetime, error_code};
 
 /// The urgency of an alarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,8 +24,25 @@ impl Severity {
     }
 }
 
+/// The subjects of an alarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum About {
+    /// The whole cluster.
+    Cluster,
+    /// Nodes, by their ids.
+    Node,
+    /// Programs and workloads, as `NAME at WORKER`.
+    Program,
+    /// The certificates of services, by their names.
+    Certificate,
+    /// The calls from one service to another.
+    Route,
+    /// Work for an operator. It may also expire, or be skipped.
+    Task,
+}
+
 macro_rules! kinds {
-    ($($kind:ident, $name:literal, $severity:ident, $hold:literal, $title:literal;)*) => {
+    ($($kind:ident, $name:literal, $severity:ident, $hold:literal, $about:ident, $code:expr, $title:literal;)*) => {
         /// The condition of an alarm, the most urgent first.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Kind {
@@ -46,6 +63,16 @@ macro_rules! kinds {
                 match self { $(Kind::$kind => $title,)* }
             }
 
+            /// Returns the kind of its subjects.
+            pub const fn about(self) -> About {
+                match self { $(Kind::$kind => About::$about,)* }
+            }
+
+            /// Returns its error code; `None` if it passes on that of the error which a node has met.
+            pub const fn code(self) -> Option<ErrorCode> {
+                match self { $(Kind::$kind => $code,)* }
+            }
+
             /// Returns the usual urgency.
             pub const fn severity(self) -> Severity {
                 match self { $(Kind::$kind => Severity::$severity,)* }
@@ -64,57 +91,62 @@ impl Kind {
     pub const TRIALS: [Kind; 5] =
         [Kind::ClockWrong, Kind::CannotIssue, Kind::RootUnusable, Kind::ListInvalid, Kind::KeysDamaged];
 
+    /// The kinds about calls between parties.
+    pub const ROUTES: [Kind; 2] = [Kind::RouteRefused, Kind::RouteFails];
+
     /// The kinds by which a withdrawal or a renewal is not fully in force.
     pub const GAPS: [Kind; 4] =
         [Kind::ConnectionKept, Kind::TrustUnsaved, Kind::CertificateUnsaved, Kind::ReviewFails];
 }
 
 kinds! {
-    NoQuorum, "no_quorum", Critical, 10, "no quorum";
-    ClockWrong, "clock_wrong", Critical, 10, "clock of a manager wrong";
-    CannotIssue, "cannot_issue", Critical, 10, "manager cannot issue";
-    RootUnusable, "root_unusable", Critical, 10, "manager cannot use the root";
-    ListInvalid, "list_invalid", Critical, 20, "revocation list invalid";
-    OlderData, "older_data", Critical, 0, "older data of a manager";
-    LaterGeneration, "later_generation", Critical, 0, "node ignores revocations";
-    Copied, "identity_copied", Critical, 0, "identity in use twice";
-    RevocationsLost, "revocations_lost", Critical, 0, "revocations lost in a restore";
-    FormerManager, "former_manager", Critical, 0, "former manager runs";
-    RestoreWaits, "restore_waits", Critical, 0, "restore waits for approval";
-    StolenRoot, "stolen_root_trusted", Critical, 0, "stolen root trusted again";
-    Expired, "node_expired", Critical, 0, "certificate expired";
-    Refused, "node_refused", Critical, 10, "node refused";
-    Overdue, "renewal_overdue", Critical, 5, "renewal overdue";
-    TokenFails, "hardware_fails", Critical, 10, "PKCS#11 token fails";
-    KeysDamaged, "keys_damaged", Critical, 10, "key files of a manager damaged";
-    StepsLeft, "steps_left", Warning, 0, "incident not over";
-    ManagerAway, "manager_away", Warning, 20, "manager away";
-    ConnectionKept, "connection_kept", Warning, 10, "revoked peer still connected";
-    NotListed, "revocation_not_listed", Warning, 0, "revocation in no list";
-    AdoptedListDue, "adopted_list_due", Warning, 60, "list of an adopted CA due";
-    FormerRoot, "former_root_trusted", Warning, 0, "former root trusted again";
-    TrustUnsaved, "trust_unsaved", Warning, 10, "revocation not stored";
-    CertificateUnsaved, "certificate_unsaved", Warning, 10, "certificate not stored";
-    ReviewFails, "token_review_fails", Warning, 10, "TokenReview fails";
-    RootNeeded, "root_needed", Warning, 0, "offline root needed";
-    IssuerExpires, "issuer_expires", Warning, 60, "issuer expires";
-    RootExpires, "root_expires", Warning, 0, "root expires";
-    SignatureNeeded, "signature_needed", Warning, 0, "company's signature needed";
-    SubjectUnsafe, "subject_unsafe", Warning, 0, "ids pass for users and hosts";
-    WebhookFails, "webhook_fails", Warning, 0, "webhook fails";
-    Unrecorded, "certificate_unrecorded", Warning, 0, "certificate not on record";
-    ProgramFails, "program_fails", Warning, 60, "program without its certificate";
-    ServicesOverdue, "service_overdue", Warning, 60, "service not renewed";
-    DueByHand, "renewal_by_hand", Warning, 0, "renewal by hand due";
-    AccountsSuspended, "account_suspended", Warning, 0, "ACME account suspended";
-    RulesSuspended, "rule_suspended", Warning, 0, "workload rule suspended";
-    AdmissionSuspended, "admission_suspended", Warning, 0, "admission rule suspended";
-    RotationWaits, "rotation_waits", Warning, 60, "root rotation waits";
-    Away, "worker_away", Warning, 300, "worker away";
-    Approvals, "approval_waits", Notice, 0, "approval waits";
-    PlannedSteps, "planned_steps_left", Notice, 0, "root rotation not over";
-    Behind, "node_behind", Notice, 60, "node behind";
-    ListsAwaited, "lists_awaited", Notice, 120, "new CA waits for programs";
-    FormerSubjects, "former_subjects", Notice, 0, "former subjects still valid";
-    BackupOld, "backup_old", Notice, 0, "backup old";
+    NoQuorum, "no_quorum", Critical, 10, Cluster, Some(error_code::QUORUM), "no quorum";
+    ClockWrong, "clock_wrong", Critical, 10, Node, None, "clock of a manager wrong";
+    CannotIssue, "cannot_issue", Critical, 10, Node, None, "manager cannot issue";
+    RootUnusable, "root_unusable", Critical, 10, Node, None, "manager cannot use the root";
+    ListInvalid, "list_invalid", Critical, 20, Node, None, "revocation list invalid";
+    OlderData, "older_data", Critical, 0, Task, Some(error_code::OLDER_DATA), "older data of a manager";
+    LaterGeneration, "later_generation", Critical, 0, Node, Some(error_code::LATER_GENERATION), "node ignores revocations";
+    Copied, "identity_copied", Critical, 0, Node, Some(error_code::COPIED_IDENTITY), "identity in use twice";
+    RevocationsLost, "revocations_lost", Critical, 0, Task, Some(error_code::REVOCATIONS_LOST), "revocations lost in a restore";
+    FormerManager, "former_manager", Critical, 0, Task, Some(error_code::FORMER_MANAGER), "former manager runs";
+    RestoreWaits, "restore_waits", Critical, 0, Task, Some(error_code::RESTORE_WAITS), "restore waits for approval";
+    StolenRoot, "stolen_root_trusted", Critical, 0, Task, Some(error_code::STOLEN_ROOT), "stolen root trusted again";
+    Expired, "node_expired", Critical, 0, Node, Some(error_code::NODE_EXPIRED), "certificate expired";
+    Refused, "node_refused", Critical, 10, Node, None, "node refused";
+    Overdue, "renewal_overdue", Critical, 5, Node, Some(error_code::RENEWAL_OVERDUE), "renewal overdue";
+    TokenFails, "hardware_fails", Critical, 10, Node, None, "PKCS#11 token fails";
+    KeysDamaged, "keys_damaged", Critical, 10, Node, None, "key files of a manager damaged";
+    StepsLeft, "steps_left", Warning, 0, Task, Some(error_code::STEPS_LEFT), "incident not over";
+    ManagerAway, "manager_away", Warning, 20, Node, Some(error_code::MANAGER_SILENT), "manager away";
+    RouteRefused, "route_refused", Warning, 60, Route, Some(error_code::ROUTE_REFUSED), "calls refused";
+    RouteFails, "route_fails", Warning, 60, Route, Some(error_code::ROUTE_FAILS), "calls fail";
+    ConnectionKept, "connection_kept", Warning, 10, Node, Some(error_code::CONNECTION_KEPT), "revoked peer still connected";
+    NotListed, "revocation_not_listed", Warning, 0, Task, Some(error_code::NOT_LISTED), "revocation in no list";
+    AdoptedListDue, "adopted_list_due", Warning, 60, Task, Some(error_code::ADOPTED_LIST_DUE), "list of an adopted CA due";
+    FormerRoot, "former_root_trusted", Warning, 0, Task, Some(error_code::FORMER_ROOT), "former root trusted again";
+    TrustUnsaved, "trust_unsaved", Warning, 10, Node, None, "revocation not stored";
+    CertificateUnsaved, "certificate_unsaved", Warning, 10, Node, None, "certificate not stored";
+    ReviewFails, "token_review_fails", Warning, 10, Node, None, "TokenReview fails";
+    RootNeeded, "root_needed", Warning, 0, Cluster, None, "offline root needed";
+    IssuerExpires, "issuer_expires", Warning, 60, Cluster, Some(error_code::AUTHORITY_ENDS), "issuer expires";
+    RootExpires, "root_expires", Warning, 0, Cluster, Some(error_code::ROOT_ENDS), "root expires";
+    SignatureNeeded, "signature_needed", Warning, 0, Task, Some(error_code::COMPANY_SIGNATURE), "company's signature needed";
+    SubjectUnsafe, "subject_unsafe", Warning, 0, Task, Some(error_code::BARE_ID), "ids pass for users and hosts";
+    WebhookFails, "webhook_fails", Warning, 0, Cluster, Some(error_code::WEBHOOK), "webhook fails";
+    Unrecorded, "certificate_unrecorded", Warning, 0, Task, Some(error_code::NOT_ON_RECORD), "certificate not on record";
+    ProgramFails, "program_fails", Warning, 60, Program, None, "program without its certificate";
+    ServicesOverdue, "service_overdue", Warning, 60, Certificate, Some(error_code::SERVICE_OVERDUE), "service not renewed";
+    DueByHand, "renewal_by_hand", Warning, 0, Certificate, Some(error_code::DUE_BY_HAND), "renewal by hand due";
+    AccountsSuspended, "account_suspended", Warning, 0, Task, Some(error_code::ACCOUNT_SUSPENDED), "ACME account suspended";
+    RulesSuspended, "rule_suspended", Warning, 0, Task, Some(error_code::WORKLOAD_SUSPENDED), "workload rule suspended";
+    AdmissionSuspended, "admission_suspended", Warning, 0, Task, Some(error_code::ADMISSION_SUSPENDED), "admission rule suspended";
+    RotationWaits, "rotation_waits", Warning, 60, Task, Some(error_code::ROTATION_WAITS), "root rotation waits";
+    Away, "worker_away", Warning, 300, Node, Some(error_code::WORKER_AWAY), "worker away";
+    Approvals, "approval_waits", Notice, 0, Task, Some(error_code::ACTION_DUE), "approval waits";
+    PlannedSteps, "planned_steps_left", Notice, 0, Task, Some(error_code::ROTATION_STEPS), "root rotation not over";
+    Behind, "node_behind", Notice, 60, Node, Some(error_code::NODE_BEHIND), "node behind";
+    ListsAwaited, "lists_awaited", Notice, 120, Task, Some(error_code::LISTS_AWAITED), "new CA waits for programs";
+    FormerSubjects, "former_subjects", Notice, 0, Cluster, Some(error_code::FORMER_SUBJECTS), "former subjects still valid";
+    BackupOld, "backup_old", Notice, 0, Cluster, Some(error_code::BACKUP_OLD), "backup old";
 }

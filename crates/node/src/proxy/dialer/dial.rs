@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use certus_client::api::queue_little;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{AcceptPolicy, Allow, Lifetime, San, defaults, error_code};
+use certus_pki::{AcceptPolicy, Allow, Lifetime, San, UnixTime, defaults, error_code};
 use certus_runtime::clock::duration;
 use certus_runtime::metrics::Side;
 use certus_runtime::net::connect::{connect_tcp, unreachable};
@@ -12,6 +12,7 @@ use certus_tls::{Admission, Client, ClientOptions, Credentials, danger};
 use certus_transport::e2e::{self, Prologue};
 use certus_transport::h2::Ask;
 use certus_transport::{http_proxy, postgres, ws};
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -39,6 +40,10 @@ pub(crate) struct Dialer {
     transport_probe: TransportProbe,
     /// The token that is shown to the peer.
     token: Option<Arc<TokenFile>>,
+    /// When its settings came into force.
+    pub(crate) since: UnixTime,
+    /// The other party of the last connection, or of the last attempt.
+    last_party: Mutex<String>,
 }
 
 impl Replaceable for Dialer {
@@ -70,7 +75,25 @@ impl Dialer {
         let endpoints = Endpoints::default();
         let token = TokenFile::of(&spec).map(Arc::new);
         let transport_probe = TransportProbe::default();
-        Dialer { spec, context, client, h2, quic, endpoints, transport_probe, token }
+        let since = context.wallet.own().now();
+        let last_party = Mutex::new(party_of(&spec, None));
+        Dialer { spec, context, client, h2, quic, endpoints, transport_probe, token, since, last_party }
+    }
+
+    /// Returns the party under which reports count the connection of `admission`, or else the last attempt.
+    pub(crate) fn party(&self, admission: Option<&Admission>) -> String {
+        match admission {
+            Some(admission) if self.spec.id == PeerId::ByName => {
+                party_of(&self.spec, Some(admission.peer_name()))
+            }
+            _ => self.last_party.lock().clone(),
+        }
+    }
+
+    fn note_party(&self, admission: Option<&Admission>) {
+        if self.spec.id == PeerId::ByName {
+            *self.last_party.lock() = party_of(&self.spec, admission.map(Admission::peer_name));
+        }
     }
 
     /// Returns the TLS client that authenticates a peer.
@@ -164,8 +187,10 @@ impl Dialer {
     async fn connect_quic(&self) -> Result<DialedQuic, Diagnostic> {
         let e2e = uses_e2e(&self.spec);
         let metrics = &self.context.metrics;
-        let dialed = self.endpoints.connect(&self.client, &self.spec.address, metrics).await?;
-        let dialed = DialedQuic::new(dialed, e2e, self.token.clone());
+        let dialed = self.endpoints.connect(&self.client, &self.spec.address, metrics).await;
+        let dialed = dialed.map(|dialed| DialedQuic::new(dialed, e2e, self.token.clone()));
+        self.note_party(dialed.as_ref().ok().map(|dialed| dialed.connection.admission()));
+        let dialed = dialed?;
         self.context.report_expired(self.details(), dialed.connection.admission());
         Ok(dialed)
     }
@@ -233,6 +258,12 @@ impl Dialer {
 
     /// Connects to the peer's listener, with TLS unless a proxy on the way ends it.
     async fn connect(&self) -> Result<(SocketStream, Admission), Diagnostic> {
+        let connected = self.dial().await;
+        self.note_party(connected.as_ref().ok().map(|(_, admission)| admission));
+        connected
+    }
+
+    async fn dial(&self) -> Result<(SocketStream, Admission), Diagnostic> {
         let address = &self.spec.address;
         let mut tcp = match &self.spec.http_proxy {
             None => connect_tcp(address).await.map_err(|error| unreachable("the peer", address, &error))?,
@@ -310,13 +341,23 @@ async fn request_postgres_tls(tcp: &mut TcpStream) -> Result<(), Diagnostic> {
     .hint("set `ssl = on` in postgresql.conf; for another kind of server, `transport: tcp`"))
 }
 
+/// Returns the party of a peer entry in reports. A server that is verified by its name stands under the identity that
+/// it has `shown`, or else under its address.
+pub(crate) fn party_of(spec: &PeerSpec, shown: Option<String>) -> String {
+    if spec.id != PeerId::ByName {
+        return spec.id.to_string();
+    }
+    let identity = shown.filter(|name| name.starts_with("spiffe://"));
+    identity.or_else(|| spec.workload().map(ToString::to_string)).unwrap_or_else(|| spec.address.clone())
+}
+
 /// Returns true if streams have an end-to-end session. Nothing else proves an agent's id.
 fn uses_e2e(spec: &PeerSpec) -> bool {
     spec.e2e == E2e::Auto && matches!(spec.id, PeerId::Agent(_))
 }
 
 /// Returns the policy for a peer.
-fn accept_policy(spec: &PeerSpec, credentials: &Credentials) -> AcceptPolicy {
+pub(crate) fn accept_policy(spec: &PeerSpec, credentials: &Credentials) -> AcceptPolicy {
     let allow = match &spec.id {
         PeerId::Spiffe(id) => Allow::from(id.clone()),
         // Without an end-to-end session no peer can prove this id, and none is accepted.

@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::listener_options::CONNECTIONS_MAX;
 use crate::proxy::accept::ConnectionHandler;
-use crate::proxy::dialer::dial::Dialer;
+use crate::proxy::dialer::dial::{Dialer, party_of};
 use crate::proxy::dialer::transport_probe::can_explain;
 use crate::proxy::replaceable::Replaceable;
 use crate::proxy::shutdown::ShutdownSignal;
@@ -31,7 +31,7 @@ use crate::proxy::stream::link;
 use crate::proxy::stream::socket::Reset;
 use crate::proxy::stream::transport_stream::TransportStream;
 use crate::report::audit::ConnectionDetails;
-use crate::spec::Transport;
+use crate::spec::{PeerId, Transport};
 
 /// The backoff for a broken link. Most links break because the peer restarts; a peer that is back is linked
 /// within a minute.
@@ -70,26 +70,52 @@ impl Outbound {
     }
 
     fn failed(&self, why: Diagnostic) {
-        let peer = self.dialer.spec.id.to_string();
-        self.dialer.context.report_failure(ConnectionDetails { peer: &peer, ..self.dialer.details() }, why);
+        self.count_failed(&self.dialer.party(None), &why);
+        self.record(why);
     }
 
     /// Records the failure of a connection that was counted as accepted.
-    fn failed_late(&self, why: Diagnostic) {
-        let spec = &self.dialer.spec;
-        self.dialer.context.links.retract(&spec.name, &spec.id.to_string(), &spec.address);
-        self.failed(why);
+    fn failed_late(&self, why: Diagnostic, admission: &Admission) {
+        self.count_failed_late(&why, admission);
+        self.record(why);
     }
 
-    fn count_accepted(&self) {
+    fn record(&self, why: Diagnostic) {
+        let ConnectionDetails { side, name, transport, remote, .. } = self.dialer.details();
+        self.dialer.context.failures.record(
+            side,
+            name,
+            transport,
+            remote,
+            &self.dialer.spec.id.to_string(),
+            why,
+        );
+    }
+
+    fn count_failed(&self, peer: &str, why: &Diagnostic) {
+        let context = &self.dialer.context;
+        let details = ConnectionDetails { peer, ..self.dialer.details() };
+        context.links.failed(details, why, false, context.wallet.own().now());
+    }
+
+    fn count_failed_late(&self, why: &Diagnostic, admission: &Admission) {
+        let peer = self.dialer.party(Some(admission));
+        self.dialer.context.links.retract(&self.dialer.spec.name, &peer);
+        self.count_failed(&peer, why);
+    }
+
+    fn count_accepted(&self, admission: &Admission) {
         let Dialer { spec, context, .. } = &self.dialer;
-        let now = context.wallet.own().now();
-        context.links.accepted(Side::Client, &spec.name, &spec.id.to_string(), &spec.address, now);
+        let peer = self.dialer.party(Some(admission));
+        context.links.accepted(Side::Client, &spec.name, &peer, context.wallet.own().now());
+        if spec.id == PeerId::ByName {
+            context.links.reached(&spec.name, &party_of(spec, None));
+        }
     }
 
     fn report_cut(&self, admission: &Admission) {
         if admission.cut().is_some() {
-            let peer = self.dialer.spec.id.to_string();
+            let peer = self.dialer.party(Some(admission));
             self.dialer
                 .context
                 .report_cut(ConnectionDetails { peer: &peer, ..self.dialer.details() }, admission);
@@ -111,12 +137,12 @@ impl Outbound {
                 Ok((tunnel, admission)) => {
                     tracing::info!(name, peer = %self.dialer.spec.id, "linked to a peer");
                     self.dialer.context.metrics.linked(name, true);
-                    self.count_accepted();
-                    let broken = link::hold(tunnel, &admission, &shutdown).await;
+                    self.count_accepted(&admission);
+                    let broken = link::hold(tunnel, &admission, &shutdown, || ()).await;
                     self.dialer.context.metrics.linked(name, false);
                     self.report_cut(&admission);
                     if let Some(why) = broken {
-                        self.log_break(why, admission.cut().is_some());
+                        self.log_break(why, &admission);
                     }
                 }
                 Err(why) => tokio::select! {
@@ -145,31 +171,36 @@ impl Outbound {
     }
 
     /// Logs a connection that broke after it was established.
-    fn log_break(&self, why: Diagnostic, is_cut: bool) {
+    fn log_break(&self, why: Diagnostic, admission: &Admission) {
         if why.code == error_code::PEER_REJECTED_US {
             // In TLS 1.3 the handshake ends before the peer has verified our certificate.
             self.dialer.context.metrics.late_refusal();
-            return self.failed_late(why);
+            return self.failed_late(why, admission);
         }
         let spec = &self.dialer.spec;
         let broken = BrokenConnection { name: &spec.name, peer: &spec.id.to_string(), from: None, why: &why };
-        self.break_log.log(&broken, is_cut);
+        self.break_log.log(&broken, admission.cut().is_some());
     }
 
     /// Records a connection that the peer broke before the service sent anything.
-    async fn ended_without_response(&self, why: Diagnostic, shutdown: &ShutdownSignal) {
+    async fn ended_without_response(
+        &self,
+        why: Diagnostic,
+        admission: &Admission,
+        shutdown: &ShutdownSignal,
+    ) {
         // Over TCP nothing is agreed on before the service's first byte, so the peer may use another
         // transport. Over the others it has answered already.
         if self.dialer.spec.transport == Transport::Tcp {
             let probed = tokio::select! {
-                () = shutdown.ending.cancelled() => return self.log_break(why, false),
+                () = shutdown.ending.cancelled() => return self.log_break(why, admission),
                 probed = Box::pin(self.dialer.probe_transport(why.clone())) => probed,
             };
             if probed.code == error_code::TRANSPORT_DIFFERS {
-                return self.failed_late(probed);
+                return self.failed_late(probed, admission);
             }
         }
-        self.failed_late(no_response(&why));
+        self.failed_late(no_response(&why), admission);
     }
 }
 
@@ -264,7 +295,7 @@ impl ConnectionHandler for Outbound {
                 }
             }
         }
-        self.count_accepted();
+        self.count_accepted(&admission);
         let times = self.dialer.spec.times;
         let close_notify = self.dialer.spec.tls.close_notify;
         let relaying =
@@ -278,12 +309,14 @@ impl ConnectionHandler for Outbound {
             Ok(how) => tracing::debug!(name, %from, %peer, to_service, to_client, how, "a connection ended"),
             Err(why) => {
                 tracing::debug!(name, %from, to_service, to_client, "bytes of a broken connection");
-                let is_cut = admission.cut().is_some();
-                let is_expected = is_cut || shutdown.ending.is_cancelled();
-                if to_client > 0 || is_expected || !is_broken_by_peer(&why) {
-                    return self.log_break(why, is_cut);
+                let is_expected = admission.cut().is_some() || shutdown.ending.is_cancelled();
+                if to_client == 0 && !is_expected && why.code == error_code::BACKEND {
+                    self.count_failed_late(&why, &admission);
                 }
-                self.ended_without_response(why, &shutdown).await;
+                if to_client > 0 || is_expected || !is_broken_by_peer(&why) {
+                    return self.log_break(why, &admission);
+                }
+                self.ended_without_response(why, &admission, &shutdown).await;
             }
         }
     }

@@ -10,7 +10,7 @@ use http::StatusCode;
 
 use crate::proxy::context::CLOSE_TIMEOUT;
 use crate::proxy::listener::handshake::AuthenticatedConnection;
-use crate::proxy::listener::inbound::Inbound;
+use crate::proxy::listener::inbound::{Inbound, Refusal};
 use crate::proxy::listener::proxy_header::Addresses;
 use crate::proxy::shutdown::ShutdownSignal;
 use crate::proxy::stream::transport_stream::{SocketStream, TransportStream};
@@ -112,19 +112,18 @@ async fn admit(
 ) -> Option<(h2::H2Stream, Admission)> {
     let token = incoming.token.as_ref().map(|token| token.as_str());
     let is_e2e = incoming.ask.e2e;
-    let admitted = inbound.admit_bearer(token, is_e2e, &admission).await;
-    match admitted.and_then(|admission| inbound.authorize_stream(is_e2e, &admission).map(|()| admission)) {
+    match inbound.admit_stream(token, is_e2e, &admission).await {
         Ok(admission) => {
             let accepted = incoming
                 .accept()
                 .inspect_err(|error| tracing::debug!(%error, "the client cancelled a stream"));
             Some((accepted.ok()?, admission))
         }
-        Err(why) => {
+        Err(Refusal { why, peer }) => {
             let is_token = why.code == error_code::BEARER_REJECTED;
             let status = if is_token { StatusCode::UNAUTHORIZED } else { StatusCode::FORBIDDEN };
             incoming.refuse(status, Some(why.code), &why.message);
-            inbound.failed(addresses.from, &admission.peer_name(), why);
+            inbound.failed(addresses.from, &peer, why);
             None
         }
     }

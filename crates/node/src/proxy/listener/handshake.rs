@@ -73,21 +73,38 @@ pub(crate) async fn authenticate(
     shutdown: &ShutdownSignal,
 ) -> Option<AuthenticatedConnection> {
     let mut addresses = Addresses { from, to: tcp.local_addr().ok(), tls: None };
+    let mut refused = Refused::default();
     let outcome = tokio::select! {
         () = shutdown.ending.cancelled() => return None,
         () = slot.evicted() => Err(ConnectionSlot::eviction()),
-        outcome = inbound.accept(tcp, &mut addresses, slot, shutdown) => outcome.transpose()?,
+        outcome = inbound.accept(tcp, &mut addresses, &mut refused, slot, shutdown) => outcome.transpose()?,
     };
     match outcome {
         Ok(connection) => {
             slot.authenticated();
             Some(connection)
         }
+        // Peers probe the transport in this way, so the map does not take it for a stranger.
+        Err(why) if refused.has_left => {
+            let Inbound { spec, context, .. } = inbound;
+            let from = addresses.from.to_string();
+            context.failures.record(Side::Server, &spec.name, spec.transport.as_str(), &from, "", why);
+            None
+        }
         Err(why) => {
-            inbound.failed(addresses.from, "", why);
+            inbound.failed(addresses.from, &refused.name.unwrap_or_default(), why);
             None
         }
     }
+}
+
+/// The client of a failed handshake.
+#[derive(Default)]
+struct Refused {
+    /// The name in its certificate, if a trusted CA has signed that.
+    name: Option<String>,
+    /// True if it closed the connection without an alert.
+    has_left: bool,
 }
 
 impl Inbound {
@@ -96,6 +113,7 @@ impl Inbound {
         &self,
         mut tcp: TcpStream,
         addresses: &mut Addresses,
+        refused: &mut Refused,
         slot: &ConnectionSlot,
         shutdown: &ShutdownSignal,
     ) -> Result<Option<AuthenticatedConnection>, Diagnostic> {
@@ -181,7 +199,8 @@ impl Inbound {
         };
         let began = Instant::now();
         let handshake = self.handshakes.reserve().await?;
-        let outcome = handshake.run(self.server.accept(peeked)).await?;
+        let outcome = handshake.run(self.server.accept_naming(peeked, &mut refused.name)).await?;
+        refused.has_left = matches!(outcome, Err(HandshakeError::Io { .. }));
         if matches!(outcome, Err(HandshakeError::AcmeValidation)) {
             tracing::info!(name = self.spec.name, from = %addresses.from, "an ACME CA validated a name");
             return Ok(None);

@@ -43,6 +43,15 @@ pub(crate) struct Inbound {
     /// anew.
     pub(crate) service_changed: CancellationToken,
     break_log: BreakLog,
+    /// When its settings came into force.
+    pub(crate) since: UnixTime,
+}
+
+/// The reason for which a caller is not served.
+pub(crate) struct Refusal {
+    pub(crate) why: Diagnostic,
+    /// The caller's name; empty if it has shown none.
+    pub(crate) peer: String,
 }
 
 impl Replaceable for Inbound {
@@ -97,6 +106,7 @@ impl Inbound {
         let tokens = Tokens::default();
         tokens.set(bearer, &server);
         Inbound {
+            since: server.now(),
             server,
             spec,
             context,
@@ -149,7 +159,7 @@ impl Inbound {
     }
 
     fn count_accepted(&self, peer: &str) {
-        self.context.links.accepted(Side::Server, &self.spec.name, peer, "", self.server.now());
+        self.context.links.accepted(Side::Server, &self.spec.name, peer, self.server.now());
     }
 
     /// Returns the admission of a stream whose request showed `token`. Refuses one that needs a token and has
@@ -159,14 +169,30 @@ impl Inbound {
         token: Option<&str>,
         is_e2e: bool,
         admission: &Admission,
-    ) -> Result<Admission, Diagnostic> {
+    ) -> Result<Admission, Refusal> {
         // In a session, the caller may be an agent that `allow` names.
         let may_be_named = is_e2e || admission.peer().is_some() || admission.is_plaintext();
         if token.is_none() && !may_be_named && self.tokens.check().is_some() {
             let why = Diagnostic::new(error_code::BEARER_REJECTED, "the client showed no bearer token");
-            return Err(why.hint("Authorization: Bearer TOKEN; for a certus peer, `bearer_file: FILE`"));
+            let why = why.hint("Authorization: Bearer TOKEN; for a certus peer, `bearer_file: FILE`");
+            return Err(Refusal { why, peer: admission.peer_name() });
         }
-        self.tokens.admit(token, is_e2e, admission, &self.server).await
+        let admitted = self.tokens.admit(token, is_e2e, admission, &self.server).await;
+        admitted
+            .map_err(|(why, subject)| Refusal { why, peer: subject.unwrap_or_else(|| admission.peer_name()) })
+    }
+
+    /// Returns the admission of a stream of a shared connection, if it is accepted.
+    pub(crate) async fn admit_stream(
+        &self,
+        token: Option<&str>,
+        is_e2e: bool,
+        admission: &Admission,
+    ) -> Result<Admission, Refusal> {
+        let admission = self.admit_bearer(token, is_e2e, admission).await?;
+        self.authorize_stream(is_e2e, &admission)
+            .map_err(|why| Refusal { why, peer: admission.peer_name() })?;
+        Ok(admission)
     }
 
     /// Returns the limit for the head of a request, which may carry a token.
@@ -371,7 +397,14 @@ impl Inbound {
     ) {
         tracing::info!(name = self.spec.name, peer, "a peer is linked");
         self.count_accepted(peer);
-        if let Some(why) = link::hold(tunnel, admission, shutdown).await {
+        let got_data = || {
+            let why = Diagnostic::new(
+                error_code::NO_SERVICE,
+                "a caller sent data, but the listener has no service",
+            );
+            self.failed(from, peer, why.hint("add `forward: HOST:PORT` to the listener"));
+        };
+        if let Some(why) = link::hold(tunnel, admission, shutdown, got_data).await {
             tracing::info!(name = self.spec.name, peer, code = %why.code, %why, "a link broke");
         }
         self.context.report_cut(self.details(&from.to_string()), admission);

@@ -23,7 +23,7 @@ use zeroize::Zeroizing;
 
 use crate::proxy::context::{CLOSE_TIMEOUT, Current};
 use crate::proxy::error::ProxyError;
-use crate::proxy::listener::inbound::Inbound;
+use crate::proxy::listener::inbound::{Inbound, Refusal};
 use crate::proxy::listener::proxy_header::Addresses;
 use crate::proxy::shutdown::{LiveConnections, ShutdownSignal};
 use crate::proxy::stream::open_streams::OpenStreams;
@@ -191,9 +191,10 @@ async fn handshake(
     let from = addresses.from;
     let streams = inbound.spec.limits.streams;
     let began = Instant::now();
+    let mut refused = None;
     let handshake = async {
         let handshake = inbound.handshakes.reserve().await?;
-        handshake.run(inbound.server.accept_quic(incoming, streams)).await
+        handshake.run(inbound.server.accept_quic_naming(incoming, streams, &mut refused)).await
     };
     let outcome = tokio::select! {
         () = shutdown.ending.cancelled() => return,
@@ -211,7 +212,7 @@ async fn handshake(
             slot.authenticated();
             serve_streams(inbound, quic, addresses, shutdown).await;
         }
-        Err(error) => inbound.failed(from, "", error.explain()),
+        Err(error) => inbound.failed(from, &refused.unwrap_or_default(), error.explain()),
     }
 }
 
@@ -298,7 +299,6 @@ async fn serve_stream(
         read = tokio::time::timeout(limit, read_head(&mut stream, inbound.head_bytes_max(0))) => read,
     };
     let Ok(Ok((kind, token))) = read else { return };
-    let mut caller = Ok(admission.clone());
     let verdict = match kind {
         PLAIN | SEALED | BEARER if finishing => {
             // Opened before the client could know. It dials again.
@@ -306,19 +306,18 @@ async fn serve_stream(
             return;
         }
         PLAIN | SEALED | BEARER => {
-            caller = inbound
-                .admit_bearer(token.as_ref().map(|token| token.as_str()), kind == SEALED, admission)
-                .await;
-            caller.clone().and_then(|caller| inbound.authorize_stream(kind == SEALED, &caller))
+            inbound.admit_stream(token.as_ref().map(|token| token.as_str()), kind == SEALED, admission).await
         }
-        other => Err(Diagnostic::new(error_code::BAD_MESSAGE, "the first byte of a stream is invalid")
-            .compared("1, 2 or 3", other)),
+        other => {
+            let why = Diagnostic::new(error_code::BAD_MESSAGE, "the first byte of a stream is invalid");
+            Err(Refusal { why: why.compared("1, 2 or 3", other), peer: admission.peer_name() })
+        }
     };
-    let admission = match verdict.and(caller) {
+    let admission = match verdict {
         Ok(caller) => caller,
-        Err(why) => {
+        Err(Refusal { why, peer }) => {
             let _ = refuse(&mut stream, why.code.number()).await;
-            return inbound.failed(addresses.from, &admission.peer_name(), why);
+            return inbound.failed(addresses.from, &peer, why);
         }
     };
     if stream.send.write_all(&0_u16.to_be_bytes()).await.is_err() {

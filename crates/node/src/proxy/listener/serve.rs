@@ -13,7 +13,7 @@ use crate::proxy::accept::ConnectionHandler;
 use crate::proxy::context::{ALPN_E2E, root_cause};
 use crate::proxy::listener::h2;
 use crate::proxy::listener::handshake::{AuthenticatedConnection, authenticate};
-use crate::proxy::listener::inbound::Inbound;
+use crate::proxy::listener::inbound::{Inbound, Refusal};
 use crate::proxy::shutdown::ShutdownSignal;
 use crate::proxy::stream::transport_stream::TransportStream;
 use crate::spec::{E2e, Transport};
@@ -80,9 +80,9 @@ impl Inbound {
             // The request may show a bearer token, which makes the caller known.
             match self.admit_bearer(request.token(), is_e2e, &admission).await {
                 Ok(caller) => admission = caller,
-                Err(why) => refused = Some(why),
+                Err(refusal) => refused = Some(refusal),
             }
-            request.answer(refused.as_ref().map_or(Ok(()), |why| Err(why.message.clone()))).await
+            request.answer(refused.as_ref().map_or(Ok(()), |refusal| Err(refusal.why.message.clone()))).await
         };
         let accepted = tokio::select! {
             () = shutdown.ending.cancelled() => return,
@@ -95,8 +95,9 @@ impl Inbound {
                 self.serve(tunnel, is_e2e, exporter, &admission, addresses, shutdown).await;
             }
             Err(error) => {
-                let why = refused.unwrap_or_else(|| root_cause(&error));
-                self.failed(addresses.from, &admission.peer_name(), why);
+                let Refusal { why, peer } = refused
+                    .unwrap_or_else(|| Refusal { why: root_cause(&error), peer: admission.peer_name() });
+                self.failed(addresses.from, &peer, why);
             }
         }
     }

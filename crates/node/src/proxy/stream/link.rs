@@ -11,15 +11,17 @@ use crate::proxy::stream::errors::explain_tunnel_error;
 use crate::proxy::stream::transport_stream::TransportStream;
 
 /// Keeps a link open until the peer closes it, it is cut, or this node shuts down. Returns why it broke, if
-/// it did.
+/// it did. Data is dropped, and `got_data` is called for the first of it.
 pub(crate) async fn hold(
     mut tunnel: TransportStream,
     admission: &Admission,
     shutdown: &ShutdownSignal,
+    got_data: impl FnOnce(),
 ) -> Option<Diagnostic> {
     let cut = admission.cancelled();
     let draining = admission.draining();
     let mut ignored = [0; 512];
+    let mut got_data = Some(got_data);
     loop {
         let read = tokio::select! {
             biased;
@@ -35,7 +37,7 @@ pub(crate) async fn hold(
         };
         match read {
             Ok(0) => break,
-            Ok(_) => {}
+            Ok(_) => got_data.take().into_iter().for_each(|got_data| got_data()),
             Err(error) => {
                 return Some(explain_tunnel_error(&error).unwrap_or_else(|| {
                     Diagnostic::new(error_code::PEER_UNREACHABLE, "the link broke")

@@ -92,6 +92,13 @@ impl OtherNames {
         OtherNames { listed: listed.into(), unreadable, common_name: None, workload_of: None }
     }
 
+    /// Returns the names of the workload `name`, to predict a handshake without making it.
+    #[doc(hidden)]
+    pub fn of_workload(cluster: &ClusterName, name: &str) -> OtherNames {
+        let uri = AltName::Uri(format!("{}/workload/{name}", cluster.uri()));
+        OtherNames { listed: [uri].into(), workload_of: Some(cluster.clone()), ..OtherNames::default() }
+    }
+
     pub(super) fn with_workload_of(self, cluster: Option<&ClusterName>) -> OtherNames {
         OtherNames { workload_of: cluster.cloned(), ..self }
     }

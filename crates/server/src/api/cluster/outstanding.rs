@@ -11,10 +11,10 @@ use super::Cluster;
 use crate::api::refuse;
 use crate::api::services::cert_to_wire;
 use crate::effects::checklist_to_wire;
-use crate::state::view::Connected;
+use crate::state::view::{Connected, failures_of};
 
 /// The maximum number of names of one kind in a status.
-const NAMES_MAX: usize = 20;
+pub(super) const NAMES_MAX: usize = 20;
 
 impl Cluster {
     pub(super) async fn outstanding(
@@ -92,13 +92,13 @@ fn cannot_end(name: &str, step: Option<&v1::Step>, skip: bool, all: &v1::Checkli
     let name = certus_pki::escape::shorten(name, 80);
     let Some(step) = step else {
         let open = Vec::from_iter(all.steps.iter().map(|step| &step.name[..]));
-        return Diagnostic::new(error_code::ACTION_DUE, format!("no step `{name}` is left to do"))
+        return Diagnostic::new(error_code::STEPS_LEFT, format!("no step `{name}` is left to do"))
             .fact("left", if open.is_empty() { "none".to_owned() } else { open.join(", ") })
             .hint("certus cluster status");
     };
     let skipping = if skip || step.cause.is_empty() { "" } else { ". To leave it undone, add --skip" };
     Diagnostic::new(
-        error_code::ACTION_DUE,
+        error_code::STEPS_LEFT,
         format!("the step `{name}` is not done, and ends by itself when it is"),
     )
     .hint(format!("{}{skipping}", step.commands.join(", then ")))
@@ -125,13 +125,7 @@ fn retiring(issuers: Vec<IssuerView>) -> Vec<v1::RetiringIssuers> {
 
 /// Returns the number of programs for which connected workers report a failure, and the first of them.
 pub(super) fn program_failures(connected: &Connected) -> (u64, Vec<v1::ProgramFailure>) {
-    let reports =
-        || connected.iter().filter_map(|(node, presence)| Some((node, presence.dependents.as_ref()?)));
-    let first = reports().flat_map(|(node, report)| {
-        report
-            .failures
-            .iter()
-            .map(move |failure| v1::ProgramFailure { node: node.to_string(), ..failure.clone() })
-    });
-    (reports().map(|(_, report)| u64::from(report.failing)).sum(), first.take(NAMES_MAX).collect())
+    let failing =
+        connected.values().flat_map(|worker| &worker.dependents).map(|report| u64::from(report.failing));
+    (failing.sum(), connected.values().flat_map(failures_of).take(NAMES_MAX).collect())
 }

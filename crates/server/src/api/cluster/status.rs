@@ -2,22 +2,21 @@
 
 use certus_ca::{Circumstances, IssuerPurpose, RootRecord, RootRotation};
 use certus_client::view::restore::waits;
-use certus_pki::{Certificate, UnixTime};
+use certus_pki::{Certificate, Epoch, UnixTime};
 use certus_wire::{epoch_to_wire, v1};
 use tonic::Status;
 
 use super::policy::policy_to_wire;
 use super::{Cluster, not_initialised, outstanding};
-use crate::api::{enforcement, refuse, restored};
+use crate::api::enforcement::{self, NAMED_MAX};
+use crate::api::{refuse, reports, restored};
 use crate::context::ManagerContext;
 use crate::issuing::overdue::overdue;
 use crate::keys::signing_key::without_root_token;
 use crate::root::followers::Followers;
 use crate::root::forecast::Forecast;
 use crate::state::poll::ManagerPoll;
-
-/// The maximum number of nodes in each list of a reply.
-const NAMED_MAX: usize = 1000;
+use crate::state::view::Connected;
 
 impl Cluster {
     pub(crate) async fn current_status(&self) -> Result<v1::ClusterStatus, Status> {
@@ -42,15 +41,18 @@ impl Cluster {
         let rotation =
             rotation.map(|rotation| rotation_state(&RootRotation { trusted, ..rotation }, &roots, now));
         let roots = roots.iter().filter(|root| root.active).map(|root| authority(&root.der));
-        let issuers = issuers
-            .iter()
-            .filter(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.ended_at.is_none());
-        let issuers = issuers.map(|issuer| authority(&issuer.der));
-        let (seen, poll, restored, waiting) = tokio::join!(
+        let issuers = |for_nodes| {
+            let all = issuers
+                .iter()
+                .filter(|one| (one.purpose == IssuerPurpose::Nodes) == for_nodes && one.ended_at.is_none());
+            all.map(|issuer| authority(&issuer.der)).collect()
+        };
+        let (seen, poll, restored, waiting, failing) = tokio::join!(
             context.view.seen_everywhere(),
             context.managers.poll_with(v1::RollCallRequest { try_health: true, ..Default::default() }),
             restored::everywhere(context),
-            crate::approvals::waiting(context)
+            crate::approvals::waiting(context),
+            reports::failing(context)
         );
         let is_held = context.root_rotation.is_held().map_err(|error| refuse(&error))?;
         let restored = restored.map_err(|error| refuse(&error))?;
@@ -86,6 +88,14 @@ impl Cluster {
             ))
         });
         let (overdue, active) = read.map_err(|error| refuse(&error))?;
+        let gaps = enforcement::gaps(context, &seen.connected)?;
+        let cut = v1::CutLists {
+            overdue: overdue.len() >= NAMED_MAX,
+            offline: offline.len() >= NAMED_MAX,
+            refused: seen.refused.len() > NAMED_MAX,
+            copied: seen.copied.len() > NAMED_MAX,
+            gaps: gaps.len() >= NAMED_MAX,
+        };
         let overdue = overdue.into_iter().map(|node| v1::OverdueNode {
             node: node.node.to_string(),
             renew_by: node.renew_by.secs(),
@@ -100,16 +110,15 @@ impl Cluster {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             leaf_lifetime_secs: cluster.settings.leaf_lifetime.secs(),
             roots: roots.collect(),
-            issuers: issuers.collect(),
+            issuers: issuers(true),
+            issuers_for_services: issuers(false),
+            failing_routes: Some(failing.map_err(|error| refuse(&error))?),
+            cut: Some(cut),
             restore,
             checklist: Some(checklist),
-            gaps: enforcement::gaps(context, &seen.connected)?,
-            connected: seen
-                .connected
-                .into_values()
-                .take(NAMED_MAX)
-                .map(|one| v1::Presence { dependents: None, gaps: None, ..one })
-                .collect(),
+            gaps,
+            connected_count: seen.connected.len() as u64,
+            connected: first_connected(seen.connected, cluster.epoch),
             programs_failing,
             program_failures,
             nodes: active.saturating_sub(ended),
@@ -137,6 +146,18 @@ impl Cluster {
             policy: Some(policy_to_wire(policy, cluster.urls.current.as_ref())),
         })
     }
+}
+
+/// Returns the first connected nodes. If not all fit, those that do not enforce `epoch` come first.
+fn first_connected(connected: Connected, epoch: Epoch) -> Vec<v1::Presence> {
+    let mut all = Vec::from_iter(connected.into_values());
+    if all.len() > NAMED_MAX {
+        all.sort_by_key(|node| {
+            let enforced = certus_wire::epoch(node.enforced.as_ref());
+            (enforced.generation <= epoch.generation, enforced >= epoch)
+        });
+    }
+    all.into_iter().take(NAMED_MAX).map(|one| v1::Presence { dependents: None, gaps: None, ..one }).collect()
 }
 
 fn root_state(

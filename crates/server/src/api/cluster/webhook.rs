@@ -22,7 +22,7 @@ impl Cluster {
         let webhook = &self.context.webhook;
         let url = Zeroizing::new(request.url);
         let secret = Zeroizing::new(request.secret);
-        let target = (!url.is_empty()).then(|| Target::new(&url, &secret)).transpose();
+        let target = (!url.is_empty()).then(|| Target::new(&url, &secret, &request.format)).transpose();
         let target = target.map_err(|error| refuse(&error))?;
         let sealed =
             target.as_ref().map(|target| webhook.seal(target)).transpose().map_err(|error| refuse(&error))?;

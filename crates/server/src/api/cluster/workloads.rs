@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_ca::{Command, Holder, Reply, ServiceCommand, ServiceHolder, ServiceReply, WorkloadRule};
+use certus_ca::{Command, Reply, ServiceCommand, ServiceHolder, ServiceReply, WorkloadRule};
 use certus_pki::{NodeId, SpiffeId, UnixTime};
 use certus_wire::{parsed, v1};
 use tonic::Status;
 use tracing::info;
 
-use super::outstanding::names;
+use super::outstanding::{NAMES_MAX, names};
 use super::{Cluster, unexpected_reply};
 use crate::api::{programs, refuse};
+use crate::state::view::failures_of;
 
 impl Cluster {
     pub(super) async fn allow(
@@ -46,19 +47,32 @@ impl Cluster {
         Ok(self.event_reply(revision, effects))
     }
 
+    /// Returns all rules, with the failures that workers report.
+    pub(super) async fn workloads_with_failures(&self) -> Result<v1::WorkloadList, Status> {
+        let mut list = self.workloads(None)?;
+        if list.rules.is_empty() {
+            return Ok(list);
+        }
+        let connected = self.context.view.connected_everywhere().await;
+        let failures = Vec::from_iter(connected.values().flat_map(failures_of));
+        for rule in &mut list.rules {
+            let own =
+                failures.iter().filter(|one| one.name.strip_prefix("workload/") == Some(&rule.workload));
+            rule.failures = own.take(NAMES_MAX).cloned().collect();
+        }
+        Ok(list)
+    }
+
     /// Returns the rules of one workload, or of all.
     pub(super) fn workloads(&self, only: Option<&NodeId>) -> Result<v1::WorkloadList, Status> {
         let now = self.context.state.now();
-        let read = self
-            .context
-            .state
-            .scan(|view| Ok((certus_ca::workload_rules(view, only)?, certus_ca::holders(view, now)?)));
-        let (rules, holders) = read.map_err(|error| refuse(&error))?;
+        let read = self.context.state.scan(|view| {
+            Ok((certus_ca::workload_rules(view, only)?, certus_ca::live_service_certs(view, now)?))
+        });
+        let (rules, certs) = read.map_err(|error| refuse(&error))?;
         let mut running: BTreeMap<NodeId, BTreeSet<NodeId>> = BTreeMap::new();
-        for holder in holders {
-            if let Holder::Service(cert) = holder
-                && let ServiceHolder::Workload { node, workload } = cert.holder
-            {
+        for cert in certs {
+            if let ServiceHolder::Workload { node, workload } = cert.holder {
                 running.entry(workload).or_default().insert(node.id);
             }
         }
@@ -72,6 +86,7 @@ impl Cluster {
                 suspended_at: rule.suspended_at.map(UnixTime::secs),
                 running: Some(names(&workers, ToString::to_string)),
                 nodes: rule.nodes,
+                failures: Vec::new(),
             }
         };
         Ok(v1::WorkloadList { rules: rules.into_iter().map(to_wire).collect() })

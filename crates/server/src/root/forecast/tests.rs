@@ -71,10 +71,7 @@ fn a_root_that_expires_soon_is_logged_at_the_start_and_once_a_day() {
     assert_eq!(forecast.root_warning(None, after(3650 - 731)), None);
     let first = after(3650 - 729);
     let why = forecast.root_warning(None, first).unwrap();
-    assert_eq!(
-        (why.code, why.hint.as_deref()),
-        (error_code::AUTHORITY_ENDS, Some("certus cluster root rotate"))
-    );
+    assert_eq!((why.code, why.hint.as_deref()), (error_code::ROOT_ENDS, Some("certus cluster root rotate")));
     assert_eq!(forecast.root_warning(Some(first), first.plus(Lifetime::from_hours(23))), None);
     assert!(forecast.root_warning(Some(first), first.plus(Lifetime::from_hours(24))).is_some());
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use certus_client::view::flows::is_called;
+use certus_client::view::flows::{STRANGERS, has_failed_since, is_called};
 use certus_wire::v1;
 
 use super::{Name, Report, Row};
@@ -29,11 +29,15 @@ struct Sums<'a> {
     only: [&'a str; 2],
 }
 
+fn named(request: &v1::ListFlowsRequest) -> HashSet<(&str, &str)> {
+    request.only.iter().map(|flow| (&*flow.caller, &*flow.server)).collect()
+}
+
 fn limit_of(request: &v1::ListFlowsRequest) -> usize {
     usize::try_from(request.limit).ok().filter(|limit| (1..FLOWS_MAX).contains(limit)).unwrap_or(FLOWS_MAX)
 }
 
-/// Returns the first flows that `request` selects.
+/// Returns the first flows that `request` selects. With a filter for failures, a flow has only the links that match.
 pub(super) fn sum<'a>(reports: &'a [Arc<Report>], request: &'a v1::ListFlowsRequest) -> v1::FlowList {
     let party = request.party.as_str();
     let is_wanted = |name: &Name| is_called(&name.whole, party) || is_called(&name.service, party);
@@ -43,6 +47,13 @@ pub(super) fn sum<'a>(reports: &'a [Arc<Report>], request: &'a v1::ListFlowsRequ
     let after = (request.after_caller.as_str(), request.after_server.as_str());
     let ending = Ending::of(request);
     let limit = limit_of(request);
+    let named = named(request);
+    let has_failed = |row: &&Row| match request.failing_since {
+        Some(since) => {
+            row.is_failing && row.failed_at >= since && (row.is_dialed || *row.peer.service != *STRANGERS)
+        }
+        None => !request.failed || row.failures > 0,
+    };
     // The names are interned, so their addresses identify a flow. Comparing texts would take most of the time.
     let mut found: HashMap<[*const u8; 2], Sums<'a>> = HashMap::new();
     let mut order = BTreeMap::new();
@@ -54,7 +65,7 @@ pub(super) fn sum<'a>(reports: &'a [Arc<Report>], request: &'a v1::ListFlowsRequ
         keep_if_same(only, &node.whole);
         let is_all = party.is_empty() || is_wanted(node);
         let rows = report.rows.iter().filter(|row| is_all || is_wanted(&row.peer));
-        for row in rows.filter(|row| !request.failed || row.failures > 0) {
+        for row in rows.filter(has_failed) {
             let all = || Some(v1::FlowEnd { live: row.live.into(), ..v1::FlowEnd::default() });
             let Some(live) = ending.as_ref().map_or_else(all, |ending| ending.live(report, row)) else {
                 continue;
@@ -67,7 +78,7 @@ pub(super) fn sum<'a>(reports: &'a [Arc<Report>], request: &'a v1::ListFlowsRequ
                 // One more than the limit shows that there is another page.
                 let is_beyond =
                     order.len() > limit && order.last_key_value().is_some_and(|(last, _)| key > *last);
-                if key <= after || is_beyond {
+                if key <= after || is_beyond || !named.is_empty() && !named.contains(&key) {
                     continue;
                 }
                 order.insert(key, id);
@@ -196,7 +207,12 @@ impl<'a> End<'a> {
     fn finish(self) -> v1::FlowEnd {
         let Some((row, node)) = self.failed else { return self.sums };
         let last_failure = row.details().failures.into_iter().next();
-        v1::FlowEnd { last_failure, failure_by: node.to_owned(), ..self.sums }
+        v1::FlowEnd {
+            last_failure,
+            failure_by: node.to_owned(),
+            failure_with: row.peer.whole.to_string(),
+            ..self.sums
+        }
     }
 }
 
@@ -248,6 +264,10 @@ pub(crate) fn merge(lists: Vec<v1::FlowList>, request: &v1::ListFlowsRequest) ->
             known.reporting = known.reporting.saturating_add(party.reporting);
         }
     }
+    // Older managers do not know these filters.
+    let only = named(request);
+    flows.retain(|(caller, server), _| only.is_empty() || only.contains(&(caller, server)));
+    flows.retain(|_, flow| request.failing_since.is_none_or(|since| has_failed_since(flow, since)));
     let limit = limit_of(request);
     all.more = flows.len() > limit;
     all.flows = flows.into_values().take(limit).collect();
@@ -266,5 +286,6 @@ fn merge_end(known: &mut Option<v1::FlowEnd>, more: Option<v1::FlowEnd>) {
     if is_newer {
         known.last_failure = more.last_failure;
         known.failure_by = more.failure_by;
+        known.failure_with = more.failure_with;
     }
 }

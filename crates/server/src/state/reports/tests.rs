@@ -76,6 +76,24 @@ fn both_ends_of_a_flow_meet_across_managers_and_pages() {
 }
 
 #[test]
+fn a_filter_for_failures_leaves_out_strangers_and_old_ones_and_named_flows_are_whole() {
+    let [one, other] = &two_managers();
+    let failing = |link: v1::Link, last_at| v1::Link {
+        failing: true,
+        failures: vec![v1::Failure { count: 1, last_at, ..Default::default() }],
+        ..link
+    };
+    report(one, "web-1", vec![failing(link(true, "db-1", 2), 9_000)]);
+    report(one, "web-2", vec![failing(link(true, "db-1", 2), 10)]);
+    report(one, "web-3", vec![failing(v1::Link { peer: "10.0.0.0/24".into(), ..link(false, "", 0) }, 9_000)]);
+    let found =
+        listed(&[one, other], &v1::ListFlowsRequest { failing_since: Some(5_000), ..Default::default() });
+    assert_eq!(lines(&found), ["web-1 db-1 2 -"]);
+    let whole = listed(&[one, other], &v1::ListFlowsRequest { only: found.flows, ..Default::default() });
+    assert_eq!(lines(&whole), ["web-1 db-1 2 2"]);
+}
+
+#[test]
 fn a_revocation_counts_as_cut_only_what_the_other_end_says_it_cuts() {
     let reports = Reports::default();
     let record = |id: &str, tells_kept, links| {

@@ -54,12 +54,7 @@ fn serial(cert: &v1::AdoptedCert) -> Option<Serial> {
 }
 
 fn state(cert: &v1::AdoptedCert, now: UnixTime) -> &'static str {
-    match cert.revoked_at {
-        Some(_) => "revoked",
-        None if format::at(cert.not_after) < now => "expired",
-        None if cert.untrusted => "untrusted",
-        None => "ok",
-    }
+    format::State::of(&format::of_adopted(cert), now).as_str()
 }
 
 fn entry(cert: &v1::AdoptedCert, now: UnixTime) -> Entry {

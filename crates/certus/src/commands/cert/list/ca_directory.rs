@@ -46,7 +46,8 @@ pub(crate) fn run(context: &Context, list: &List) -> Result<Exit, Diagnostic> {
             true => *status == CertStatus::Revoked,
             false => list.all || status.is_in_use(),
         };
-        named && begins && expires_soon && state
+        let lasts = list.expiring_after.is_none_or(|within| issued.not_after >= now.plus(within));
+        named && begins && expires_soon && lasts && state
     };
     ca_dir::note_unrecorded(context, &inventory);
     let all = inventory.statuses(now);
@@ -93,6 +94,7 @@ fn refuse_clusters_options(list: &List) -> Result<(), Diagnostic> {
         ("--after", list.after.is_some()),
         ("--unknown", list.unknown),
         ("--adopted", list.adopted),
+        ("--held-by", list.held_by.is_some()),
     ];
     match given.iter().find(|(_, given)| *given) {
         None => Ok(()),

@@ -1,6 +1,7 @@
 //! Sort orders for which the managers have no index: fetches all certificates, sorts them locally, and keeps the first.
 
 use certus_client::operator::{ManagerClient, PAGE};
+use certus_client::view::selection::Certs;
 use certus_pki::{Diagnostic, UnixTime, error_code};
 use certus_wire::v1;
 
@@ -51,7 +52,8 @@ impl Collected {
         let read_by = if list.node.is_some() { SortOrder::Node } else { SortOrder::Expires };
         let mut at = Vec::new();
         loop {
-            let page = managers.certs(request(list, read_by, now, at, PAGE)).await?;
+            let mut page = managers.certs(request(list, read_by, now, at, PAGE)).await?;
+            selection(list).retain(&mut page, now);
             all.add_page(page.certs)?;
             at = page.next;
             if at.is_empty() {
@@ -118,20 +120,22 @@ pub(super) fn request(
         SortOrder::Node => v1::CertOrder::Node,
         SortOrder::Expires | SortOrder::Issued => v1::CertOrder::Expiry,
     };
-    v1::ListCertsRequest {
-        after,
-        limit,
+    v1::ListCertsRequest { after, limit, order: order.into(), ..selection(list).request(now) }
+}
+
+/// Returns the certificates that the options select.
+pub(super) fn selection(list: &List) -> Certs {
+    Certs {
         node: list.node.clone(),
         role: list.role.map(|role| role.to_string()),
-        id_prefix: list.prefix.clone().unwrap_or_default(),
-        expiring_before: list.expiring.map(|within| now.plus(within).secs()),
-        revoked: list.revoked,
         issuer: list.issuer.clone(),
+        prefix: list.prefix.clone(),
+        expiring: list.expiring,
+        expiring_after: list.expiring_after,
+        revoked: list.revoked,
         all: list.all,
-        order: order.into(),
-        without_der: true,
-        adopted: false,
-        services: false,
+        services: list.services,
+        held_by: list.held_by.clone(),
     }
 }
 

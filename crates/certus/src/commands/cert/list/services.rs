@@ -4,7 +4,7 @@ use certus_client::operator::{ManagerClient, PAGE};
 use certus_pki::{Diagnostic, UnixTime};
 use certus_wire::v1;
 
-use super::order::request;
+use super::order::{request, selection};
 use crate::args::{List, SortOrder};
 use crate::output::cursor::{Cursor, Kind};
 use crate::output::format::{self, IssuedData, State};
@@ -12,11 +12,6 @@ use crate::output::terminal::Listing;
 
 /// A cursor before the first certificate: an empty one does not exist.
 const BEGIN: [u8; 1] = [0];
-
-/// Returns whether the options ask for certificates that services can have.
-pub(super) fn are_listed(list: &List) -> bool {
-    list.node.is_none() && list.role.is_none() && list.issuer.is_none()
-}
 
 /// Prints the certificates of services page by page, earliest expiry first. Returns the next cursor if there
 /// is more.
@@ -36,11 +31,12 @@ pub(super) async fn stream(
         let left = limit.saturating_sub(listing.shown());
         let wanted = u32::try_from(left).unwrap_or(PAGE).clamp(1, PAGE);
         let page_request = request(list, SortOrder::Expires, now, after.clone(), wanted);
-        let page = managers.certs(v1::ListCertsRequest { services: true, ..page_request }).await?;
+        let mut page = managers.certs(v1::ListCertsRequest { services: true, ..page_request }).await?;
         // A manager of an earlier release knows no services, and lists nodes again.
         if !page.certs.is_empty() {
             return Ok(None);
         }
+        selection(list).retain(&mut page, now);
         if left == 0 {
             let is_more = !page.services.is_empty() || !page.next.is_empty();
             return Ok(is_more.then(|| Cursor::new(Kind::Services, after)));

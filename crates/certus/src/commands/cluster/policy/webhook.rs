@@ -19,6 +19,8 @@ pub(super) const NONE: &str = "none: certus cluster set --notify-file FILE";
 pub(crate) struct WebhookData {
     set_at: String,
     set_by: String,
+    /// The form of its messages.
+    format: String,
     /// When an alarm was last delivered.
     delivered_at: Option<String>,
     /// Why deliveries fail, and since when.
@@ -34,12 +36,17 @@ impl WebhookData {
         WebhookData {
             set_at: format::rfc3339(webhook.set_at),
             set_by: webhook.by.clone(),
+            format: format_of(webhook).to_owned(),
             delivered_at: (webhook.delivered_at > 0).then(|| format::rfc3339(webhook.delivered_at)),
             failing_since: fault.as_ref().map(|_| format::rfc3339(webhook.failing_since)),
             fault: fault.as_ref().map(DiagnosticData::from),
             waiting: webhook.waiting,
         }
     }
+}
+
+fn format_of(webhook: &v1::WebhookStatus) -> &str {
+    if webhook.format.is_empty() { "json" } else { &webhook.format }
 }
 
 /// Formats the state on one line.
@@ -54,7 +61,12 @@ pub(crate) fn text(webhook: &v1::WebhookStatus, now: UnixTime) -> String {
         None if webhook.delivered_at > 0 => format!("last message {}", ago(webhook.delivered_at)),
         None => "no alarm so far".to_owned(),
     };
-    format!("set {} by {}; {state}", ago(webhook.set_at), format::short_node(&webhook.by))
+    format!(
+        "{}, set {} by {}; {state}",
+        format_of(webhook),
+        ago(webhook.set_at),
+        format::short_node(&webhook.by)
+    )
 }
 
 /// Reads the URL, and the signing secret if one follows it.
@@ -66,10 +78,12 @@ pub(super) fn read(path: &Path) -> Result<v1::SetWebhookRequest, Diagnostic> {
     }
     let text = files::read_text_file(path)?;
     match text.split_whitespace().collect::<Vec<_>>()[..] {
-        [url] => Ok(v1::SetWebhookRequest { url: url.to_owned(), secret: String::new() }),
-        [url, secret] if text.trim().contains('\n') => {
-            Ok(v1::SetWebhookRequest { url: url.to_owned(), secret: secret.to_owned() })
-        }
+        [url] => Ok(v1::SetWebhookRequest { url: url.to_owned(), ..Default::default() }),
+        [url, secret] if text.trim().contains('\n') => Ok(v1::SetWebhookRequest {
+            url: url.to_owned(),
+            secret: secret.to_owned(),
+            format: String::new(),
+        }),
         ref words => {
             Err(Diagnostic::new(error_code::USAGE, "the file must have a URL, and at most a signing secret")
                 .compared("one word on each of at most two lines", count(words.len() as u64, "word"))

@@ -13,8 +13,8 @@ use prometheus_client::registry::Registry;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use super::http;
 use crate::commands::dev::cluster::{DevCluster, WEB_1, WEB_2, worker};
+use crate::commands::dev::http;
 use crate::commands::dev::service::GREETING;
 
 /// Far more time than anything on loopback needs.

@@ -108,6 +108,7 @@ pub(super) fn nodes(book: &Book) {
     ask("certus kubernetes inject", &["kubernetes", "inject", "pod.yaml"]);
     ask("certus workload allow", &["workload", "allow", "db", "--on", "web-*"]);
     ask("certus workload list", &["workload", "list"]);
+    ask("certus explain WORKLOAD", &["explain", "db"]);
     ask("certus workload confirm", &["workload", "confirm", "--unchanged-since", "1d"]);
     ask("certus workload forbid", &["workload", "forbid", "db", "--wait"]);
     ask("certus cluster status", &["cluster", "status"]);

@@ -1,0 +1,33 @@
+//! Clients for pages, which prefer a quick answer to one that includes a manager that hangs.
+
+use std::time::Duration;
+
+use certus_runtime::net::connect::first_of;
+
+use super::ManagerClient;
+use crate::api::Api;
+
+/// If no manager answers within this time, the next call finds out why.
+const CHOSEN_WITHIN: Duration = Duration::from_secs(2);
+
+impl ManagerClient {
+    /// Returns a client whose first manager answers now.
+    pub async fn with_answering_manager(&self) -> ManagerClient {
+        let addresses = self.api.addresses();
+        let attempt = |first: usize| {
+            let mut order = addresses.clone();
+            order.rotate_left(first);
+            let api = if first == 0 { self.api.clone() } else { Api::new(order, self.credentials.clone()) };
+            async move { api.info().await.map(|_| api) }
+        };
+        let several = if addresses.len() > 1 { addresses.len() } else { 0 };
+        let chosen =
+            tokio::time::timeout(CHOSEN_WITHIN, first_of(0..several, attempt, &mut Vec::new())).await;
+        ManagerClient { api: chosen.ok().flatten().unwrap_or_else(|| self.api.clone()), ..self.clone() }
+    }
+
+    /// Returns a client whose reading calls leave out other managers that do not answer at once.
+    pub fn hurried(&self) -> ManagerClient {
+        ManagerClient { api: self.api.hurried(), ..self.clone() }
+    }
+}

@@ -1,0 +1,67 @@
+//! Decides what has become of the subject of an alarm that is no longer in the status.
+//!
+//! An alarm also vanishes if a worse one replaces it, or if its subject no longer reports.
+
+use super::{About, Alarm, Kind, Severity};
+use crate::view::judgement::{FlowState, Judged, NodeState, State};
+
+/// The fate of such a subject. The worst is the least.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Ending {
+    /// The alarm may still hold: the subject is worse, or cannot be observed.
+    Pending,
+    /// This condition has ended, and the subject has another.
+    Improved,
+    /// The subject is well.
+    Resolved,
+    /// The subject was revoked or removed.
+    Withdrawn,
+    /// The condition is no longer observed, and nothing shows that the subject is well.
+    Over,
+}
+
+impl Ending {
+    /// Returns the fate of the node `id`. `states` are those of the nodes with that id, which may have several roles.
+    pub fn of_node(id: &str, states: &[NodeState], alarms: &[Alarm]) -> Ending {
+        let by_state = states.iter().map(|state| match state {
+            NodeState::Ok => Ending::Resolved,
+            NodeState::ConnectionKept | NodeState::CannotStore | NodeState::ProgramFails => Ending::Improved,
+            NodeState::Revoked | NodeState::CertificateRevoked => Ending::Withdrawn,
+            _ => Ending::Pending,
+        });
+        let others = alarms
+            .iter()
+            .filter(|alarm| alarm.kind.about() == About::Node && alarm.subjects.iter().any(|one| one == id));
+        let by_alarm = others.map(|alarm| match alarm.severity {
+            Severity::Critical => Ending::Pending,
+            Severity::Warning | Severity::Notice => Ending::Improved,
+        });
+        by_state.chain(by_alarm).min().unwrap_or(Ending::Withdrawn)
+    }
+
+    /// Returns the fate of a service, from the states of the certificates with its name that are neither revoked nor
+    /// expired.
+    pub fn of_certificates(states: &[State]) -> Ending {
+        let of_one = |state: &State| match state {
+            State::Ok => Ending::Resolved,
+            State::Overdue | State::Untrusted | State::Failing => Ending::Pending,
+            State::Expired | State::Revoked | State::Replaced => Ending::Over,
+        };
+        states.iter().map(of_one).min().unwrap_or(Ending::Over)
+    }
+
+    /// Returns the fate of a route; `None` if nobody reports it.
+    pub fn of_route(judged: Option<Judged>) -> Ending {
+        match judged {
+            Some(judged) if judged.needs_attention => Ending::Pending,
+            Some(judged) if judged.state == FlowState::Revoked => Ending::Withdrawn,
+            Some(judged) if judged.has_succeeded => Ending::Resolved,
+            _ => Ending::Over,
+        }
+    }
+
+    /// Returns the fate of a subject that has no state of its own.
+    pub fn of_kind(kind: Kind) -> Ending {
+        if kind.about() == About::Cluster { Ending::Resolved } else { Ending::Over }
+    }
+}

@@ -1,0 +1,32 @@
+//! The alarms about calls that are refused or fail.
+
+use super::{Found, Kind, own};
+use crate::view::flows::{self, FlowState, Row, label};
+
+/// Returns the subject of the alarm about a row between services. It stays when a service gains or loses nodes.
+pub fn route_name(row: &Row<'_>, cluster: &str) -> String {
+    format!("{} → {}", label(&row.flow.caller, cluster), label(&row.flow.server, cluster))
+}
+
+impl Found<'_> {
+    pub(super) fn routes(&mut self) {
+        let Some(list) = &self.status.failing_routes else { return };
+        let cluster = &self.status.cluster;
+        for row in flows::rows(list, cluster, self.now).iter().filter(|row| row.judged.needs_attention) {
+            let Some((cause, at, by)) = &row.failure else { continue };
+            let [caller, server] = row.example().map(|name| label(name, cluster));
+            let (kind, outcome) = match row.state {
+                FlowState::Refused => (Kind::RouteRefused, "was refused"),
+                _ => (Kind::RouteFails, "failed"),
+            };
+            let message = format!("the last call from {caller} to {server} {outcome}: {}", cause.message);
+            let hint = match row.to_explain(cluster) {
+                Some([caller, server]) => format!("run `certus explain {caller} {server}`"),
+                None => format!("run `certus node failures {by}`"),
+            };
+            let why = own(kind, message).fact("cause", cause.code).fact("reported by", by);
+            let why = why.fact("last failure", at.relative_to(self.now)).hint(hint);
+            self.add(kind, vec![route_name(row, cluster)], !list.more, why);
+        }
+    }
+}

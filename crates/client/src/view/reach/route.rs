@@ -1,0 +1,371 @@
+//! Finds the routes between two parties, and checks the configuration of each in the order of a real call.
+
+use certus_pki::{AgentProof, Allow, Caller, Explain, Rejection, UnixTime};
+
+use super::attempts::{Attempts, Outcome};
+use super::endpoint::{Endpoint, Expects};
+use super::party::Party;
+use super::verdict::Verdict::{No, Unknown, Yes};
+use super::verdict::{Step, Verdict, worst};
+
+/// One peer entry with one listener.
+pub(super) struct Route {
+    pub(super) steps: Vec<Step>,
+    pub(super) verdict: Verdict,
+    /// True if the configuration alone decides.
+    pub(super) is_untested: bool,
+}
+
+pub(super) struct Pair<'a> {
+    pub(super) caller: Party<'a>,
+    pub(super) server: Party<'a>,
+    pub(super) now: UnixTime,
+}
+
+impl Pair<'_> {
+    /// Returns each peer entry of the caller for the server, with each listener that it may lead to.
+    pub(super) fn routes(&self) -> Vec<Route> {
+        let mut entries =
+            Vec::from_iter(self.caller.entries.iter().filter(|entry| self.is_for_server(entry)).map(Some));
+        if entries.is_empty() {
+            let absent = self.entry_step(None);
+            // Without an entry, no listener matters.
+            if absent.verdict == No && self.server.listeners.len() > 1 {
+                return vec![Route { steps: vec![absent], verdict: No, is_untested: false }];
+            }
+            entries.push(None);
+        }
+        let of_entry = |entry| {
+            let listeners = self.listeners_for(entry);
+            let none = listeners.is_empty().then_some(None);
+            listeners.into_iter().map(Some).chain(none).map(move |listener| self.route(entry, listener))
+        };
+        entries.into_iter().flat_map(of_entry).collect()
+    }
+
+    fn is_for_server(&self, entry: &Endpoint<'_>) -> bool {
+        let Party { identity, listeners, .. } = &self.server;
+        let is_at = |listener: &Endpoint<'_>| entry.port() == listener.port() && !entry.is_beside(listener);
+        let is_named = |caller: Caller<'_>| {
+            let name = entry.policy.server_name().cloned();
+            name.is_some_and(|name| {
+                certus_pki::AcceptPolicy::new(Allow::Anyone).named(name).check_caller(&caller).is_ok()
+            })
+        };
+        match entry.expects {
+            Expects::Identity => entry
+                .peer
+                .strip_suffix('*')
+                .map_or(entry.peer == *identity, |start| identity.starts_with(start)),
+            Expects::Agent => listeners.iter().any(is_at),
+            Expects::Name => {
+                self.caller.links(true).any(|link| link.name == entry.name && link.peer == *identity)
+                    || self.server.as_caller().is_some_and(is_named)
+                    || listeners.iter().any(|one| {
+                        entry.is_direct(one)
+                            || is_at(one) && (one.settings.own_certificate || entry.is_partial)
+                    })
+            }
+        }
+    }
+
+    /// Returns the listeners at the port that `entry` dials. If there is none, the port may be translated on the way.
+    fn listeners_for(&self, entry: Option<&Endpoint<'_>>) -> Vec<&Endpoint<'_>> {
+        let all = || self.server.listeners.iter();
+        let Some(entry) = entry else { return all().collect() };
+        let has_port = |one: &&Endpoint<'_>| one.port() == entry.port();
+        let speaks = |one: &&Endpoint<'_>| entry.speaks(one);
+        // QUIC's ports are not those of TCP.
+        let is_here = |one: &&Endpoint<'_>| {
+            !entry.is_beside(one) && (one.transport == "quic") == (entry.transport == "quic")
+        };
+        let choices: [Vec<&Endpoint<'_>>; 5] = [
+            all().filter(has_port).filter(is_here).collect(),
+            all().filter(has_port).filter(speaks).collect(),
+            all().filter(has_port).collect(),
+            all().filter(speaks).collect(),
+            all().collect(),
+        ];
+        choices.into_iter().find(|choice| !choice.is_empty()).unwrap_or_default()
+    }
+
+    fn route(&self, entry: Option<&Endpoint<'_>>, listener: Option<&Endpoint<'_>>) -> Route {
+        let mut steps = vec![self.entry_step(entry), self.listener_step(entry, listener)];
+        if let Some(listener) = listener {
+            steps.extend(self.setting_steps(entry, listener));
+            steps.push(self.allow_step(entry, listener));
+            steps.extend(self.caller_certificate_step(entry, listener));
+        }
+        steps.extend(entry.and_then(|entry| self.server_certificate_step(entry, listener)));
+        let configured = worst(&steps);
+        let attempts =
+            Attempts { caller: &self.caller, server: &self.server, entry, listener, now: self.now };
+        let (outcome, step) = attempts.judge(configured);
+        let verdict = match outcome {
+            _ if configured == No => No,
+            Outcome::Succeeded => Yes,
+            Outcome::Failed => No,
+            Outcome::Doubtful => Unknown,
+            Outcome::Untested => configured,
+        };
+        if verdict == Yes {
+            for step in steps.iter_mut().filter(|step| step.verdict == Unknown) {
+                *step = Step::new(step.about, Yes, format!("{}; but the last call has succeeded", step.text));
+            }
+        }
+        steps.extend(step);
+        Route { steps, verdict, is_untested: outcome == Outcome::Untested }
+    }
+
+    fn entry_step(&self, entry: Option<&Endpoint<'_>>) -> Step {
+        let (from, to) = (&self.caller.id, &self.server.id);
+        let has_arrived =
+            self.server.links(false).any(|link| link.peer == self.caller.identity && link.accepted > 0);
+        match (entry, &self.caller.traffic) {
+            (Some(entry @ Endpoint { name, transport, address, .. }), _) => {
+                let text = format!("peer `{name}` of {from} dials {address} over {transport}");
+                match entry.expects {
+                    Expects::Agent => {
+                        Step::new("peer", Unknown, format!("{text}; no report says whose key it expects"))
+                    }
+                    _ if entry.is_partial => Step::new("peer", Unknown, format!("{text}; {OLDER}")),
+                    _ if !entry.settings.carries_data => {
+                        Step::new("peer", Yes, format!("{text}; without `listen`, it only keeps a link"))
+                    }
+                    _ => Step::new("peer", Yes, text),
+                }
+            }
+            (None, Err(why)) if self.caller.is_workload => {
+                Step::new("peer", Yes, format!("{why}; this is what a listener does if it calls"))
+            }
+            (None, Err(why)) => Step::new("peer", Unknown, why.clone()),
+            (None, Ok(_)) => {
+                let once = if has_arrived { " now, although it has connected before" } else { "" };
+                Step::new("peer", self.caller.if_absent(), format!("{from} has no peer entry for {to}{once}"))
+                    .hint(format!("add an item with `id: {}` to `peers` of {from}", self.server.identity))
+            }
+        }
+    }
+
+    fn listener_step(&self, entry: Option<&Endpoint<'_>>, listener: Option<&Endpoint<'_>>) -> Step {
+        let to = &self.server.id;
+        let Some(listener) = listener else {
+            let text = match &self.server.traffic {
+                Err(why) if self.server.is_workload => {
+                    format!("{why}: where it listens and whom it accepts is not known")
+                }
+                Err(why) => why.clone(),
+                Ok(_) => format!("{to} has no listener"),
+            };
+            return Step::new("listener", self.server.if_absent(), text);
+        };
+        let Endpoint { name, address, transport, .. } = listener;
+        let text = format!("listener `{name}` of {to} is at {address} over {transport}");
+        let step = |verdict, more: &str| Step::new("listener", verdict, format!("{text}{more}"));
+        match entry {
+            Some(entry) if !entry.speaks(listener) => step(
+                if entry.settings.has_intermediary { Unknown } else { No },
+                &format!(", and not over {}", entry.transport),
+            )
+            .hint("configure the same `transport` on both sides"),
+            Some(entry) if entry.port() != listener.port() => {
+                step(Unknown, &format!(", and none is at port {}", entry.port()))
+                    .hint("correct the peer's `address`, unless the port is translated on the way")
+            }
+            Some(entry) if entry.is_beside(listener) => {
+                step(Unknown, &format!(", and not at {}", entry.address))
+                    .hint("correct one of the addresses, unless it is translated on the way")
+            }
+            None if self.caller.is_workload && !["tcp", "postgres"].contains(transport) => {
+                step(Unknown, ", which the workload's program may not speak")
+                    .hint("plain TLS needs `transport: tcp`")
+            }
+            _ if listener.is_partial => step(Unknown, &format!("; {OLDER}")),
+            _ => step(Yes, ""),
+        }
+    }
+
+    /// Returns a step for each other setting of `listener` that prevents a call, or may.
+    fn setting_steps(&self, entry: Option<&Endpoint<'_>>, listener: &Endpoint<'_>) -> Vec<Step> {
+        let (name, wants) = (listener.name, &listener.settings);
+        let has = entry.map(|entry| &entry.settings);
+        // A proxy on the way may add or end what the two sides differ in.
+        let unless_proxied = if entry.is_some_and(|entry| entry.is_direct(listener)) { No } else { Unknown };
+        let mut steps = Vec::new();
+        let mut add =
+            |verdict, text: String, hint: &str| steps.push(Step::new("listener", verdict, text).hint(hint));
+        if wants.needs_proxy_header {
+            let text =
+                format!("listener `{name}` requires a PROXY header, which only a proxy on the way sends");
+            add(unless_proxied, text, "dial that proxy, or remove `proxy_protocol.accept`");
+        }
+        match (has.is_some_and(|has| has.plaintext), wants.plaintext) {
+            (false, true) => {
+                let text =
+                    format!("listener `{name}` has `plaintext: true`, so a proxy on the way must end TLS");
+                add(unless_proxied, text, "dial that proxy, or remove `plaintext`");
+            }
+            (true, false) => {
+                let text = format!("the peer has `plaintext: true`, and listener `{name}` has TLS");
+                add(
+                    if wants.is_permissive { Unknown } else { unless_proxied },
+                    text,
+                    "remove `plaintext` from the peer",
+                );
+            }
+            _ => {}
+        }
+        if let Some(has) =
+            has.filter(|has| !has.path.is_empty() && !wants.path.is_empty() && has.path != wants.path)
+        {
+            let text =
+                format!("listener `{name}` has the path {}, and the peer asks for {}", wants.path, has.path);
+            add(
+                if has.has_intermediary { Unknown } else { No },
+                text,
+                "configure the same `path` on both sides",
+            );
+        }
+        if !wants.carries_data && has.is_none_or(|has| has.carries_data) {
+            let text = format!("listener `{name}` has no `forward`, so a call reaches no service");
+            add(No, text, "add `forward: HOST:PORT` to the listener");
+        }
+        steps
+    }
+
+    fn allow_step(&self, entry: Option<&Endpoint<'_>>, listener: &Endpoint<'_>) -> Step {
+        let (from, name, wants) = (&self.caller.id, listener.name, &listener.settings);
+        let step = |verdict, text: String| Step::new("allow", verdict, text);
+        let Some(allow) = &listener.allow else {
+            return step(Unknown, format!("the report does not have `allow` of `{name}`"));
+        };
+        if allow.is_nobody() {
+            return self.refusal(listener, "it allows nobody");
+        }
+        let has = entry.map(|entry| &entry.settings);
+        let may_be_agent = entry.is_some_and(|entry| entry.expects == Expects::Agent);
+        let is_anonymous = wants.asks_no_certificate || wants.plaintext;
+        if wants.uses_tokens && has.is_none_or(|has| has.uses_tokens) {
+            return step(
+                Unknown,
+                format!("listener `{name}` checks bearer tokens, and no report has that of {from}"),
+            );
+        }
+        if may_be_agent && (is_anonymous || allow.mentions_agents()) || has.is_some_and(|has| has.plaintext) {
+            return step(
+                Unknown,
+                format!("listener `{name}` allows `{allow}`, and does not see the certificate of {from}"),
+            );
+        }
+        if is_anonymous {
+            let is_open = wants.without_sessions
+                && !wants.uses_tokens
+                && allow.judge(&Caller::known(None, AgentProof::Absent)) == certus_pki::Verdict::Yes;
+            let (needed, hint) = match wants.uses_tokens {
+                true => ("a bearer token", "give the peer a `bearer_file`"),
+                false => ("an end-to-end session", "set `mtls: true` for the listener"),
+            };
+            return match is_open {
+                true => step(Yes, format!("listener `{name}` asks for no certificate, and allows everybody")),
+                false => {
+                    step(No, format!("listener `{name}` asks for no certificate, and needs {needed} instead"))
+                        .hint(hint)
+                }
+            };
+        }
+        let Some(caller) = self.caller.as_caller().filter(|_| !has.is_some_and(|has| has.own_certificate))
+        else {
+            return step(
+                Unknown,
+                format!(
+                    "listener `{name}` allows `{allow}`, and the certificate that {from} shows is not known"
+                ),
+            );
+        };
+        match decide(allow, &caller) {
+            (true, reason) => step(Yes, format!("listener `{name}` allows {from}: {reason}")),
+            (false, reason) => self.refusal(listener, &reason),
+        }
+    }
+
+    fn refusal(&self, listener: &Endpoint<'_>, reason: &str) -> Step {
+        let (from, name) = (&self.caller.id, listener.name);
+        let text = format!("listener `{name}` does not allow the certificate of {from}: {reason}");
+        let hint = format!(
+            "on {}, let `allow` of listener `{name}` match `{}`, and reload",
+            self.server.id, self.caller.identity
+        );
+        Step::new("allow", No, text).hint(hint)
+    }
+
+    fn caller_certificate_step(&self, entry: Option<&Endpoint<'_>>, listener: &Endpoint<'_>) -> Option<Step> {
+        let is_asked = !listener.settings.asks_no_certificate && !listener.settings.plaintext;
+        let is_own = entry.is_some_and(|entry| entry.settings.own_certificate);
+        certificate_step(listener, &self.server, &self.caller, is_own).filter(|_| is_asked)
+    }
+
+    fn server_certificate_step(&self, entry: &Endpoint<'_>, listener: Option<&Endpoint<'_>>) -> Option<Step> {
+        if entry.settings.has_intermediary || entry.settings.plaintext {
+            let text =
+                format!("`{}` of {} has no TLS with {} itself", entry.name, self.caller.id, self.server.id);
+            return Some(Step::new("certificate", Unknown, text));
+        }
+        let is_own = listener.is_some_and(|listener| listener.settings.own_certificate);
+        certificate_step(entry, &self.caller, &self.server, is_own)
+    }
+}
+
+const OLDER: &str = "its older version does not report all settings";
+
+/// Returns a step if `endpoint` of `owner` does not take the certificate of `other`, or may not. `is_own` is true if
+/// that is not the cluster's.
+fn certificate_step(
+    endpoint: &Endpoint<'_>,
+    owner: &Party<'_>,
+    other: &Party<'_>,
+    is_own: bool,
+) -> Option<Step> {
+    let name = format!("`{}` of {}", endpoint.name, owner.id);
+    if is_own {
+        let text =
+            format!("{} shows {name} a certificate of its own configuration, which no report has", other.id);
+        return Some(Step::new("certificate", Unknown, text));
+    }
+    let Some(rejection) = endpoint.policy.check_caller(&other.as_caller()?).err() else {
+        let text = format!("{name} trusts roots of its own configuration, which no report has");
+        return endpoint.settings.own_roots.then(|| Step::new("certificate", Unknown, text));
+    };
+    let why = rejection.explain();
+    let step = Step::new(
+        "certificate",
+        No,
+        format!("{name} refuses the certificate of {}: {}", other.id, why.message),
+    );
+    Some(match rejection {
+        Rejection::WrongName { .. } => {
+            step.hint("set the peer's `server_name` to a name of that certificate")
+        }
+        _ => Step { hint: why.hint, ..step },
+    })
+}
+
+/// Returns whether `allow` accepts `caller`, and the condition that decides it.
+fn decide(allow: &Allow, caller: &Caller<'_>) -> (bool, String) {
+    let holds = |one: &&Allow| one.judge(caller) == certus_pki::Verdict::Yes;
+    let is_allowed = holds(&allow);
+    let reason = match allow {
+        _ if allow.is_nobody() => "it allows nobody".to_owned(),
+        Allow::Any(ones) => match ones.iter().find(holds) {
+            Some(one) => decide(one, caller).1,
+            None => ones.iter().map(|one| decide(one, caller).1).collect::<Vec<_>>().join("; "),
+        },
+        Allow::All(ones) => match ones.iter().find(|one| !holds(one)) {
+            Some(one) => decide(one, caller).1,
+            None => format!("`{allow}` matches"),
+        },
+        Allow::Not(one) if holds(&&**one) => format!("`{allow}` excludes it"),
+        _ if is_allowed => format!("`{allow}` matches"),
+        _ => format!("`{allow}` does not match"),
+    };
+    (is_allowed, reason)
+}

@@ -1,0 +1,119 @@
+//! Tables of reports, and the verdict that follows from each. Tests with real calls cover the certificates.
+
+use certus_wire::v1;
+
+use super::Verdict::{No, Unknown, Yes};
+use super::*;
+
+const NOW: i64 = 100_000;
+const CHANGED: i64 = NOW - 100;
+
+type Change = fn(&mut v1::Endpoint, &mut v1::EndpointSettings);
+
+fn name(id: &str) -> String {
+    format!("spiffe://prod/worker/{id}")
+}
+
+fn worker(id: &str, other: &str, dialed: bool, change: Change, links: Vec<v1::Link>) -> Known {
+    // Open to everybody, so that no certificate is needed.
+    let mut settings = v1::EndpointSettings {
+        since: CHANGED,
+        carries_data: true,
+        path: "/certus".into(),
+        asks_no_certificate: !dialed,
+        without_sessions: true,
+        ..Default::default()
+    };
+    let mut endpoint = v1::Endpoint {
+        dialed,
+        name: "db".into(),
+        transport: "ws".into(),
+        address: "10.0.0.1:443".into(),
+        peer: if dialed { name(other) } else { String::new() },
+        allow: Some(v1::Condition { text: "any".into(), ..Default::default() }),
+        ..Default::default()
+    };
+    change(&mut endpoint, &mut settings);
+    endpoint.settings = Some(settings).filter(|settings| settings.since > 0);
+    let links =
+        links.into_iter().map(|link| v1::Link { dialed, name: "db".into(), peer: name(other), ..link });
+    let traffic = v1::Traffic { endpoints: vec![endpoint], links: links.collect(), ..Default::default() };
+    let newest = v1::Cert { not_after: NOW + 9, renew_by: NOW + 5, newest: true, ..Default::default() };
+    let node = v1::NodeRecord {
+        identity: name(id),
+        connected_since: Some(1),
+        newest: Some(newest),
+        ..Default::default()
+    };
+    Known::Node {
+        detail: Box::new(v1::NodeDetail { node: Some(node), ..Default::default() }),
+        certificate: Vec::new(),
+        report: v1::NodeReport { node: name(id), traffic: Some(traffic), ..Default::default() },
+    }
+}
+
+fn verdict(entry: Change, listener: Change, served: Option<v1::Link>) -> Verdict {
+    let caller = worker("web-1", "db-1", true, entry, Vec::new());
+    let server = worker("db-1", "web-1", false, listener, Vec::from_iter(served));
+    explain(&caller, &server, UnixTime::from_secs(NOW)).verdict
+}
+
+const SAME: Change = |_, _| {};
+const BEHIND_PROXY: Change = |listener, settings| {
+    listener.address = "0.0.0.0:443".into();
+    settings.needs_proxy_header = true;
+};
+
+#[test]
+fn each_setting_decides_or_is_named_as_unknown() {
+    let table: [(Change, Change, Verdict); 18] = [
+        (SAME, SAME, Yes),
+        (SAME, |_, settings| settings.carries_data = false, No),
+        (|_, settings| settings.carries_data = false, |_, settings| settings.carries_data = false, Yes),
+        (SAME, |_, settings| settings.path = "/a".into(), No),
+        (|_, settings| settings.has_intermediary = true, |_, settings| settings.path = "/a".into(), Unknown),
+        (SAME, |_, settings| settings.needs_proxy_header = true, No),
+        (SAME, BEHIND_PROXY, Unknown),
+        (SAME, |_, settings| settings.plaintext = true, No),
+        (SAME, |_, settings| settings.without_sessions = false, No),
+        (SAME, |_, settings| settings.uses_tokens = true, No),
+        (|_, settings| settings.uses_tokens = true, |_, settings| settings.uses_tokens = true, Unknown),
+        (SAME, |_, settings| settings.own_certificate = true, Unknown),
+        (SAME, |listener, _| listener.transport = "h2".into(), No),
+        (SAME, |listener, _| listener.address = "10.0.0.1:8443".into(), Unknown),
+        (SAME, |listener, _| listener.allow = None, Unknown),
+        (|entry, _| entry.peer = name("db-2"), SAME, No),
+        (|entry, _| entry.peer = "ab".repeat(32), SAME, Unknown),
+        (SAME, |_, settings| settings.since = 0, Unknown),
+    ];
+    for (number, (entry, listener, expected)) in table.into_iter().enumerate() {
+        assert_eq!(verdict(entry, listener, None), expected, "row {number}");
+    }
+}
+
+#[test]
+fn only_an_attempt_with_todays_settings_decides() {
+    let used = |last_at| v1::Link { accepted: 1, last_at, ..Default::default() };
+    let failed = |code, last_at| {
+        let why = Some(v1::Explanation { code, ..Default::default() });
+        v1::Link {
+            failing: true,
+            failures: vec![v1::Failure { why, last_at, ..Default::default() }],
+            ..used(1)
+        }
+    };
+    let table: [(Change, v1::Link, Verdict); 9] = [
+        (BEHIND_PROXY, used(NOW), Yes),
+        (BEHIND_PROXY, used(CHANGED - 1), Unknown),
+        (|_, settings| settings.carries_data = false, used(NOW), No),
+        (SAME, failed(3107, NOW), No),
+        (SAME, failed(3107, CHANGED - 1), Unknown),
+        (SAME, failed(1108, NOW), No),
+        (SAME, failed(1108, CHANGED), Unknown),
+        (SAME, failed(1108, CHANGED - 1), Yes),
+        (SAME, failed(3107, NOW - 3_600), Unknown),
+    ];
+    for (number, (listener, link, expected)) in table.into_iter().enumerate() {
+        assert_eq!(verdict(SAME, listener, Some(link)), expected, "row {number}");
+    }
+}

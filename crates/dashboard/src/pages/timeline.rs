@@ -1,0 +1,81 @@
+//! The timeline of everything that expires. A mark that is a link leads to exactly the certificates that it counts.
+
+use certus_client::view::format::thousands;
+use certus_wire::v1;
+
+use crate::address::address;
+use crate::page::{Cell, Lane, Timeline, Tone};
+use crate::visit::Visit;
+
+const HOUR: i64 = 3_600;
+const DAY: i64 = 24 * HOUR;
+
+/// The periods: the heading, the end from now, and that end as a filter. One more period follows.
+const PERIODS: [(&str, i64, &str); 11] = [
+    ("expired", 0, "1s"),
+    ("1 h", HOUR, "1h"),
+    ("6 h", 6 * HOUR, "6h"),
+    ("1 d", DAY, "1d"),
+    ("3 d", 3 * DAY, "3d"),
+    ("7 d", 7 * DAY, "7d"),
+    ("14 d", 14 * DAY, "14d"),
+    ("30 d", 30 * DAY, "30d"),
+    ("90 d", 90 * DAY, "90d"),
+    ("1 y", 366 * DAY, "366d"),
+    ("3 y", 1_096 * DAY, "1096d"),
+];
+
+/// The lanes: the kind in the protocol, its label, its list, and whether that list has filters for the periods.
+const LANES: [(&str, &str, &str, bool); 11] = [
+    ("node", "Workers, managers", "/certs", false),
+    ("worker", "Workers", "/certs?role=worker", true),
+    ("manager", "Managers", "/certs?role=manager", true),
+    ("service", "Services", "/certs?held_by=service", true),
+    ("program", "Programs, workloads", "/certs?held_by=worker", true),
+    ("manual", "Renewed by hand", "/certs?held_by=person", true),
+    ("adopted", "Adopted", "/certs?kind=adopted", false),
+    ("operator", "Operators", "/certs?role=client", true),
+    ("token", "Tokens", "/tokens", false),
+    ("issuer", "Issuers", "/managers", false),
+    ("root", "Roots", "/managers", false),
+];
+
+pub(super) fn ends(visit: &Visit) -> Vec<i64> {
+    PERIODS.iter().map(|(_, end, _)| visit.now.secs() + end).collect()
+}
+
+pub(super) fn of(visit: &Visit, outlook: &v1::OutlookReply) -> Timeline {
+    let of_kind = |kind: &str| outlook.kinds.iter().find(|expiries| expiries.kind == kind);
+    let lane = |(kind, label, list, has_periods): &(&str, &str, &str, bool)| {
+        // Only an older manager does not divide the nodes.
+        let expiries = of_kind(kind).filter(|_| *kind != "node" || of_kind("manager").is_none())?;
+        let mark = |(period, number): (usize, &u64)| {
+            let filter = |period: Option<usize>| {
+                period.and_then(|at| PERIODS.get(at)).map_or("", |(.., filter)| filter)
+            };
+            let query = address(
+                "",
+                &[("expiring_after", filter(period.checked_sub(1))), ("expiring", filter(Some(period)))],
+            );
+            let href =
+                if *has_periods { format!("{list}{}", query.replacen('?', "&", 1)) } else { String::new() };
+            let tone = match expiries.late.get(period) {
+                // The end of a token needs nobody.
+                _ if *kind == "token" => Tone::Quiet,
+                _ if period == 0 => Tone::Bad,
+                Some(1..) => Tone::Warning,
+                _ => Tone::Plain,
+            };
+            let size = number.checked_ilog10().map_or(0, |digits| digits.min(3) + 1);
+            (Cell::new(thousands(*number)).link(href).tone(tone), size)
+        };
+        Some(Lane {
+            kind: Cell::new(label).link(*list),
+            marks: expiries.counts.iter().enumerate().map(mark).collect(),
+            first: expiries.first.clone(),
+            first_at: Cell::time(expiries.first_at, visit.now),
+        })
+    };
+    let periods = PERIODS.iter().map(|(heading, ..)| *heading).chain(["later"]).collect();
+    Timeline { periods, lanes: LANES.iter().filter_map(lane).collect() }
+}
