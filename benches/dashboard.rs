@@ -1,8 +1,9 @@
 //! The cost of seeing a cluster: the pages of the dashboard, a manager's memory for reports, and the proxy's CPU.
 //!
 //! The manager, the dashboard and the proxies are the release binary. The nodes are connections of this process; each
-//! reports ten links, two of them with a refusal. `--nodes N` (10,000), `--certs N` for each node (10). `--proxy` only
-//! measures the proxy. `--keep` prints the link of another dashboard, and waits.
+//! reports ten links, two of them with a refusal. `--nodes N` (10,000), `--certs N` for each node (10). `--services N` (20).
+//! `--proxy` only measures the proxy, and `--hanging` the pages of three managers of which one hangs.
+//! `--keep` prints the link of another dashboard, and waits.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -43,7 +44,9 @@ const SERVICES: [&str; 20] = [
     "db-",
     "archive-",
 ];
-const PAGES: [&str; 11] = [
+/// Further services are named after those, with this in front.
+const REGIONS: [&str; 4] = ["", "eu-", "us-east-internal-", "asia-"];
+const PAGES: [&str; 14] = [
     "/",
     "/map",
     "/map?by=node",
@@ -55,6 +58,9 @@ const PAGES: [&str; 11] = [
     "/tokens",
     "/audit",
     "/managers",
+    "/rules",
+    "/workloads",
+    "/search?q=db-1",
 ];
 /// Concurrent joins.
 const AT_ONCE: usize = 64;
@@ -68,8 +74,16 @@ pub(crate) fn main() -> Result<(), Failure> {
     child::many_files();
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let dir = cluster::on_disk()?;
-    let cluster = Arc::new(runtime.block_on(Cluster::start_with(dir.path(), cluster::certus()?))?);
+    let mut cluster = runtime.block_on(Cluster::start_with(dir.path(), cluster::certus()?))?;
     println!("load {}", common::load());
+    if has("--hanging") {
+        for name in ["m2", "m3"] {
+            runtime.block_on(cluster.join(name))?;
+        }
+        runtime.block_on(cluster.wait_voters(3))?;
+        return hanging(&Arc::new(cluster), &runtime, dir.path());
+    }
+    let cluster = Arc::new(cluster);
     if has("--proxy") {
         return proxy(&cluster, dir.path());
     }
@@ -85,7 +99,12 @@ pub(crate) fn main() -> Result<(), Failure> {
 }
 
 fn id(number: usize) -> String {
-    format!("{}{number}", SERVICES[number % SERVICES.len()])
+    let service = number % number_of("--services", SERVICES.len()).unwrap_or(SERVICES.len());
+    format!(
+        "{}{}{number}",
+        REGIONS[service / SERVICES.len() % REGIONS.len()],
+        SERVICES[service % SERVICES.len()]
+    )
 }
 
 /// Joins `count` nodes with `certs` certificates each, which watch and report until the runtime ends.
@@ -187,9 +206,10 @@ fn dashboard(dir: &Path) -> Result<(Child, String), Failure> {
     Ok((Child::running(process, child::free_port()?), link))
 }
 
-fn pages(link: &str) -> Result<(), Failure> {
+/// Opens the link, and returns a function that fetches a page and returns its milliseconds.
+fn browser(link: &str) -> Result<impl Fn(&str) -> Result<f64, Failure>, Failure> {
     let (host, enter) = link.trim_start_matches("http://").split_once('/').ok_or("no path")?;
-    let get = |path: &str, cookie: &str| -> Result<String, Failure> {
+    let get = move |path: &str, cookie: &str| -> Result<String, Failure> {
         let mut stream = TcpStream::connect(host)?;
         stream.write_all(
             format!("GET {path} HTTP/1.1\r\nhost: {host}\r\ncookie: {cookie}\r\nconnection: close\r\n\r\n")
@@ -198,20 +218,54 @@ fn pages(link: &str) -> Result<(), Failure> {
         Ok(std::io::read_to_string(stream)?)
     };
     let entered = get(&format!("/{enter}"), "a=b")?;
-    let cookie =
-        entered.split("set-cookie: ").nth(1).and_then(|rest| rest.split(';').next()).ok_or("no cookie")?;
+    let cookie = entered.split("set-cookie: ").nth(1).and_then(|rest| rest.split(';').next());
+    let cookie = cookie.ok_or("no cookie")?.to_owned();
+    Ok(move |path: &str| {
+        let begin = Instant::now();
+        let page = get(path, &cookie)?;
+        match page.starts_with("HTTP/1.1 200") {
+            true => Ok(begin.elapsed().as_secs_f64() * 1e3),
+            false => Err(format!("{path}: {page}").into()),
+        }
+    })
+}
+
+/// Fetches each page as the first after a manager has begun to hang, and then all others.
+fn hanging(cluster: &Arc<Cluster>, runtime: &tokio::runtime::Runtime, dir: &Path) -> Result<(), Failure> {
+    runtime.block_on(populate(cluster, 100, 1))?;
+    let (_dashboard, link) = dashboard(dir)?;
+    let fetch = browser(&link)?;
+    let usual = PAGES.map(&fetch).into_iter().collect::<Result<Vec<f64>, Failure>>()?;
+    let mut slowest = 0.0_f64;
+    for ((first, first_page), member) in PAGES.iter().enumerate().zip(cluster.members.iter().cycle()) {
+        let pid = member.child()?.id().to_string();
+        Command::new("kill").args(["-STOP", &pid]).status()?;
+        let order = (first..PAGES.len()).chain(0..first);
+        let delays: Result<Vec<f64>, Failure> =
+            order.map(|page| Ok(fetch(PAGES[page])? - usual[page])).collect();
+        Command::new("kill").args(["-CONT", &pid]).status()?;
+        let delays = delays?;
+        let later = delays[1..].iter().copied().fold(0.0, f64::max);
+        println!(
+            "{} hangs: {:<22} {:>5.0} ms more, the others at most {later:.0}",
+            member.name, first_page, delays[0]
+        );
+        slowest = slowest.max(delays[0]).max(later);
+        for _ in 0..2 {
+            std::thread::sleep(SETTLE);
+            fetch("/")?;
+        }
+    }
+    Figure::new("the longest delay of a page while a manager hangs", slowest, "ms").at_most(1_000.0).print();
+    Ok(())
+}
+
+fn pages(link: &str) -> Result<(), Failure> {
+    let fetch = browser(link)?;
     println!("milliseconds for a page, first and median of {TRIALS} (at most 200 for /, else 100):");
     let mut slowest = 0.0_f64;
     for path in PAGES {
-        let mut took = Vec::new();
-        for _ in 0..TRIALS {
-            let begin = Instant::now();
-            let page = get(path, cookie)?;
-            took.push(begin.elapsed().as_secs_f64() * 1e3);
-            if !page.starts_with("HTTP/1.1 200") {
-                return Err(format!("{path}: {page}").into());
-            }
-        }
+        let took = (0..TRIALS).map(|_| fetch(path)).collect::<Result<Vec<f64>, Failure>>()?;
         println!("{path:<22} {:>5.0} {:>5.0}", took[0], median(took.iter().copied()));
         match path {
             "/" => Figure::new("first page of the dashboard", took[0], "ms").at_most(200.0).print(),

@@ -37,6 +37,7 @@ const SECTIONS: [(&str, &[&str]); 4] = [
             "watchers --nodes 19000 --trials 20",
             "returning",
             "dashboard",
+            "dashboard --hanging",
         ],
     ),
     ("Waits and idle memory", &["failover", "revocation", "workloads", "weight", "programs"]),
