@@ -131,14 +131,6 @@ tests:
         values: '1x30'
       - series: 'certus_cluster_info{instance="n1:9743",cluster="prod"}'
         values: '1x30'
-      - series: 'certus_manager_nodes_overdue{instance="m1:9743"}'
-        values: '2x30'
-      - series: 'certus_manager_nodes_expired{instance="m1:9743"}'
-        values: '0x30'
-      - series: 'certus_manager_nodes_overdue{instance="n1:9743"}'
-        values: '0x30'
-      - series: 'certus_manager_nodes_expired{instance="n1:9743"}'
-        values: '0x30'
       - series: 'certus_manager_alarms{instance="m1:9743", alarm="route_refused", severity="warning"}'
         values: '2x30'
       - series: 'certus_manager_alarms{instance="m1:9743", alarm="route_fails", severity="warning"}'
@@ -155,6 +147,21 @@ tests:
             exp_annotations:
               summary: 'Calls on 3 routes of prod are refused or fail'
               description: 'certus cluster status names them (CT-3325, CT-3326).'
+  - interval: 1m
+    input_series:
+      - series: 'certus_cluster_info{instance="m1:9743",cluster="prod"}'
+        values: '1x30'
+      - series: 'certus_cluster_info{instance="n1:9743",cluster="prod"}'
+        values: '1x30'
+      - series: 'certus_manager_nodes_overdue{instance="m1:9743"}'
+        values: '2x30'
+      - series: 'certus_manager_nodes_expired{instance="m1:9743"}'
+        values: '0x30'
+      - series: 'certus_manager_nodes_overdue{instance="n1:9743"}'
+        values: '0x30'
+      - series: 'certus_manager_nodes_expired{instance="n1:9743"}'
+        values: '0x30'
+    alert_rule_test:
       - alertname: CertusNodesOverdue
         eval_time: 20m
         exp_alerts:

@@ -107,7 +107,7 @@ groups:
           summary: 'The certificates of {{ $value }} nodes of {{ $labels.cluster }} have expired'
           description: 'certus cluster status says how each comes back. If they are gone: certus node remove --expired 1d.'
       - alert: CertusCallsFail
-        expr: 'sum by (cluster) (max by (cluster, alarm) (certus_manager_alarms{alarm=~"route_refused|route_fails"} * on (job, instance) group_left (cluster) certus_cluster_info)) > 0'
+        expr: 'sum by (cluster) (max by (cluster, alarm) ((certus_manager_alarms{alarm="route_refused"} or certus_manager_alarms{alarm="route_fails"}) * on (job, instance) group_left (cluster) certus_cluster_info)) > 0'
         for: 5m
         labels:
           severity: warning

@@ -155,6 +155,7 @@ impl ManagerMetrics {
     /// Registers all metrics, with names that begin with `certus_manager_`.
     pub(crate) fn register(&self, registry: &mut Registry) {
         let n = &*self.0;
+        self.alarms(&[]);
         for how in ["joined", "renewed"] {
             let _ = n.issued.get_or_create(&Issue { how });
         }

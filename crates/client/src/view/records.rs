@@ -58,14 +58,20 @@ pub fn request_code(waiting: &v1::Waiting) -> String {
 
 /// Checks that `given` is the beginning of the hash `key`, as an operator types it from the requester's terminal.
 pub fn compare_key(given: &str, key: &str) -> Result<(), Diagnostic> {
-    let given = given.trim().trim_end_matches('…').to_ascii_lowercase();
-    let digits = given.split('…').next().unwrap_or_default();
-    if digits.len() >= KEY_DIGITS_MIN && key.starts_with(digits) {
+    let given = given.trim().to_ascii_lowercase();
+    let (first, last) = given.split_once('…').unwrap_or((&given, ""));
+    if first.len() < KEY_DIGITS_MIN {
+        let why = Diagnostic::new(error_code::KEY_MISMATCH, "too few digits of the key were given");
+        return Err(
+            why.hint(format!("give at least its first {KEY_DIGITS_MIN}, as the other terminal shows them"))
+        );
+    }
+    if key.starts_with(first) && key.ends_with(last) {
         return Ok(());
     }
     // The right digits would make the next attempt no proof.
     Err(Diagnostic::new(error_code::KEY_MISMATCH, "another key asks for this")
-        .compared(format!("at least {KEY_DIGITS_MIN} digits of the key that asks"), digits)
+        .compared("the digits of the key that asks", &given)
         .hint("somebody else may have begun this request: certus approve CODE --refuse"))
 }
 
@@ -102,4 +108,18 @@ pub fn about(entry: &v1::AuditEntry) -> String {
     let mut about: Vec<String> = entry.facts.iter().map(short).collect();
     about.extend(refusal_code(entry).map(|code| format!("refused, {code}")));
     about.join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_given_digit_of_a_key_is_compared() {
+        let given = ["8C96", "8c96…", "8c96…05", "8c96…ff", "8c9", "8c97", "…8c96"];
+        assert_eq!(
+            given.map(|one| compare_key(one, "8c96aa05").is_ok()),
+            [true, true, true, false, false, false, false]
+        );
+    }
 }

@@ -95,6 +95,8 @@ impl Workload {
     /// Says what its state means, and what to do, if anything.
     pub fn text(&self, now: UnixTime) -> (String, Option<String>) {
         let name = &self.name;
+        let last = self.certs.iter().max_by_key(|cert| cert.issued_at);
+        let ended_on = last.map(|cert| short_node(&cert.worker)).unwrap_or_default();
         let (text, hint) = match self.state(now) {
             WorkloadState::Ok => {
                 return (format!("it has a valid certificate on {}", named(&self.workers(now))), None);
@@ -106,6 +108,10 @@ impl Workload {
             WorkloadState::Suspended => (
                 "its rules are suspended since a compromise, so it gets no new certificate".to_owned(),
                 "if they are yours: `certus workload confirm --unchanged-since TIME`".to_owned(),
+            ),
+            WorkloadState::NotRunning if !ended_on.is_empty() => (
+                format!("it is allowed, but its certificate on {ended_on} was revoked or has expired"),
+                format!("run `certus explain {ended_on}`, and check that its program runs"),
             ),
             WorkloadState::NotRunning => (
                 "it is allowed, but no worker has a valid certificate for it".to_owned(),

@@ -77,7 +77,7 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
     let (title, badge) = if approves { ("Approved", "approved") } else { ("Refused", "refused") };
     let may = grant.map(|grant| format!(" Its grant is `{grant}`.")).unwrap_or_default();
     let message = Message::new(badge, Tone::Good, &format!("`{}` is {badge}.{may}", reply.node));
-    let command = match grant.filter(|grant| *grant > Grant::Read) {
+    let command = match grant {
         Some(grant) => format!("{command} --grant {grant} --key {}", key.get(..8).unwrap_or_default()),
         None => command,
     };

@@ -24,6 +24,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
     {
         return Ok(page);
     }
+    let digits = text.replace(':', "");
     let path =
         text.strip_prefix(&format!("spiffe://{}/", visit.cluster())).unwrap_or(text).trim_end_matches('*');
     let name = path.rsplit('/').next().unwrap_or_default();
@@ -34,8 +35,9 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
     };
     let of_services = Certs { prefix: Some(path.to_owned()), ..Certs::default() }.request(visit.now);
     let of_services = v1::ListCertsRequest { limit: SHOWN, services: true, ..of_services };
-    let by_serial =
-        async { if SerialPart::read(text).is_some() { managers.find_certs(text).await.ok() } else { None } };
+    let by_serial = async {
+        if SerialPart::read(&digits).is_some() { managers.find_certs(&digits).await.ok() } else { None }
+    };
     let is_token = name.len() >= TOKEN_DIGITS_MIN && name.bytes().all(|digit| digit.is_ascii_hexdigit());
     let all_tokens = async { if is_token { managers.tokens().await } else { Ok(Vec::new()) } };
     let (found_nodes, services, by_serial, all_workloads, all_rules, all_tokens) = tokio::join!(

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use certus_client::view::alarms::Alarm;
+use certus_client::view::alarms::{Alarm, Kind, Severity};
 use prometheus_client::encoding::EncodeLabelSet;
 
 use super::{ManagerMetrics, gauge};
@@ -14,14 +14,19 @@ pub(super) struct ByAlarm {
 }
 
 impl ManagerMetrics {
-    /// Replaces the alarms.
+    /// Replaces the alarms. Each kind has a series, also while it has no subject.
     pub(crate) fn alarms(&self, alarms: &[Alarm]) {
-        let mut counts: BTreeMap<ByAlarm, u64> = BTreeMap::new();
+        let labels =
+            |kind: Kind, severity: Severity| ByAlarm { alarm: kind.name(), severity: severity.name() };
+        let mut counts =
+            BTreeMap::from_iter(Kind::ALL.iter().map(|kind| (labels(*kind, kind.severity()), 0)));
         for alarm in alarms {
-            let labels = ByAlarm { alarm: alarm.kind.name(), severity: alarm.severity.name() };
-            *counts.entry(labels).or_default() += alarm.subjects.len() as u64;
+            *counts.entry(labels(alarm.kind, alarm.severity)).or_default() += alarm.subjects.len() as u64;
         }
-        self.0.alarms.clear();
+        let critical = Kind::ALL.iter().map(|kind| labels(*kind, Severity::Critical));
+        for ended in critical.filter(|one| !counts.contains_key(one)) {
+            self.0.alarms.remove(&ended);
+        }
         for (labels, count) in counts {
             self.0.alarms.get_or_create(&labels).set(gauge(count));
         }

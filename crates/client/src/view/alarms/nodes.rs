@@ -80,22 +80,24 @@ impl Found<'_> {
             let nodes =
                 Vec::from_iter(self.status.overdue.iter().filter(|one| conditions.has(&one.node, state)));
             let Some(first) = nodes.first() else { continue };
+            // The webhook sends the hint also for the nodes that come later.
+            let node = match first.node.rsplit_once('/') {
+                Some((role, _)) if nodes.len() > 1 => format!("{role}/ID"),
+                _ => first.node.clone(),
+            };
             let (sentences, hint) = match kind {
                 Kind::Overdue => (
                     [
                         "node {} did not renew in time, and its certificate will expire",
                         "{} nodes did not renew in time, and their certificates will expire",
                     ],
-                    format!(
-                        "check the log of the node, and run `certus explain {}`",
-                        short_node(&first.node)
-                    ),
+                    format!("check the log of the node, and run `certus explain {}`", short_node(&node)),
                 ),
                 _ => (
                     ["the certificate of {} has expired", "the certificates of {} nodes have expired"],
                     format!(
                         "{}. If a node no longer exists, run `certus node remove --expired 1d`",
-                        state.advice(&first.node).unwrap_or_default()
+                        state.advice(&node).unwrap_or_default()
                     ),
                 ),
             };

@@ -63,6 +63,9 @@ impl Attempts<'_> {
             };
             return (outcome, Some(step));
         }
+        if let Some(step) = self.service_down().filter(|_| configured != Verdict::No) {
+            return (Outcome::Doubtful, Some(step));
+        }
         // A caller counts its successes with a server that it knows only by a name or a key under that.
         let dialed = dialed.filter(|link| link.peer == self.server.identity);
         let used = [(served, &self.server.id), (dialed, &self.caller.id)];
@@ -86,6 +89,18 @@ impl Attempts<'_> {
         }
         let since = if used.is_some() { "; nothing was tried since the last change" } else { "" };
         (Outcome::Untested, Some(Step::new("attempts", Verdict::Unknown, text + since)))
+    }
+
+    /// Returns a step if the listener's last call, of any caller, has not reached its service.
+    fn service_down(&self) -> Option<Step> {
+        let listener = self.listener?;
+        let links = || self.server.links(false).filter(|link| link.name == listener.name);
+        let last = links().filter_map(|link| failed_at(link, error_code::BACKEND)).max()?;
+        let is_last = last > listener.settings.since && links().all(|link| link.last_at <= last);
+        let when = at(last).relative_to(self.now);
+        let text = format!("the service behind `{}` did not answer another caller {when}", listener.name);
+        let step = Step::new("attempts", Verdict::Unknown, text).hint("check that service, and try again");
+        (is_last && self.now < at(last).plus(FAILING_FOR)).then_some(step)
     }
 
     /// Returns the caller's link. One that dials by name counts under the address until it has seen an identity.
@@ -122,6 +137,12 @@ impl Attempts<'_> {
             _ => Outcome::Failed,
         }
     }
+}
+
+/// Returns the time of the last attempt of `link`, if it has failed with `code`.
+pub(super) fn failed_at(link: &v1::Link, code: ErrorCode) -> Option<i64> {
+    let failure = link.failures.first().filter(|_| link.failing)?;
+    (failure.why.as_ref()?.code == u32::from(code.number())).then_some(failure.last_at)
 }
 
 /// Returns true if the steps about the configuration cover the causes of this error.

@@ -95,7 +95,10 @@ impl<'a> Party<'a> {
             traffic,
             issued_at: node.newest.as_ref().map_or(0, |cert| cert.issued_at),
             certified: peer_of(der, identity).map(|peer| (peer, OtherNames::default())),
-            standing: Step { hint: next_step(detail, now), ..standing },
+            standing: Step {
+                hint: next_step(detail, now).filter(|_| standing.verdict != Verdict::Yes),
+                ..standing
+            },
             is_expired: conditions.contains(&NodeState::Expired),
         }
     }

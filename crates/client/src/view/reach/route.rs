@@ -1,8 +1,8 @@
 //! Finds the routes between two parties, and checks the configuration of each in the order of a real call.
 
-use certus_pki::{AgentProof, Allow, Caller, Explain, Rejection, UnixTime};
+use certus_pki::{AgentProof, Allow, Caller, Explain, Rejection, UnixTime, error_code};
 
-use super::attempts::{Attempts, Outcome};
+use super::attempts::{Attempts, Outcome, failed_at};
 use super::endpoint::{Endpoint, Expects};
 use super::party::Party;
 use super::verdict::Verdict::{No, Unknown, Yes};
@@ -59,11 +59,21 @@ impl Pair<'_> {
                 .map_or(entry.peer == *identity, |start| identity.starts_with(start)),
             Expects::Agent => listeners.iter().any(is_at),
             Expects::Name => {
-                self.caller.links(true).any(|link| link.name == entry.name && link.peer == *identity)
-                    || self.server.as_caller().is_some_and(is_named)
+                let dialed = || self.caller.links(true).filter(|link| link.name == entry.name);
+                let has_name = self.server.as_caller().is_some_and(is_named);
+                // Whoever answers at that address lacks the name.
+                let is_misnamed = dialed().any(|link| failed_at(link, error_code::WRONG_NAME).is_some());
+                let is_left = |one: &Endpoint<'_>| {
+                    self.server.links(false).any(|link| link.name == one.name && link.failing)
+                };
+                dialed().any(|link| link.peer == *identity)
+                    || has_name && (!is_misnamed || listeners.iter().any(is_at))
                     || listeners.iter().any(|one| {
                         entry.is_direct(one)
-                            || is_at(one) && (one.settings.own_certificate || entry.is_partial)
+                            || is_at(one)
+                                && (one.settings.own_certificate
+                                    || entry.is_partial
+                                    || is_misnamed && is_left(one))
                     })
             }
         }

@@ -117,3 +117,34 @@ fn only_an_attempt_with_todays_settings_decides() {
         assert_eq!(verdict(SAME, listener, Some(link)), expected, "row {number}");
     }
 }
+
+fn failure(code: u32, last_at: i64) -> v1::Link {
+    let why = Some(v1::Explanation { code, ..Default::default() });
+    v1::Link {
+        failing: true,
+        failures: vec![v1::Failure { why, last_at, ..Default::default() }],
+        ..Default::default()
+    }
+}
+
+#[test]
+fn a_service_that_failed_another_caller_puts_the_route_in_doubt() {
+    let caller = worker("web-1", "db-1", true, SAME, Vec::new());
+    for (link, expected) in
+        [(failure(3107, NOW), Unknown), (failure(3107, CHANGED - 1), Yes), (failure(1108, NOW), Yes)]
+    {
+        let server = worker("db-1", "web-2", false, SAME, vec![link]);
+        assert_eq!(explain(&caller, &server, UnixTime::from_secs(NOW)).verdict, expected);
+    }
+}
+
+#[test]
+fn a_route_by_name_belongs_to_the_listener_that_lacked_the_name() {
+    let by_name: Change = |entry, _| (entry.peer, entry.address) = ("by-name".into(), "db:443".into());
+    let caller = worker("web-1", "db-1-by-name", true, by_name, vec![failure(1213, NOW)]);
+    for (links, is_its_route) in [(vec![failure(1114, NOW)], true), (Vec::new(), false)] {
+        let server = worker("db-1", "stranger", false, SAME, links);
+        let reach = explain(&caller, &server, UnixTime::from_secs(NOW));
+        assert_eq!(reach.steps[2].verdict != No, is_its_route, "{reach:?}");
+    }
+}
