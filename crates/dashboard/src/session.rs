@@ -98,7 +98,11 @@ impl Session {
             let why = Diagnostic::new(error_code::USAGE, "this user has another identity now");
             return Err(why.compared(&self.operator, identity).hint("run `certus dashboard` again"));
         }
+        let is_given = !managers.is_empty();
         let managers = ManagerClient::of(home, managers).await?.with_answering_manager().await;
+        if !is_given {
+            managers.learn_other_managers().await;
+        }
         let grant = match may_write {
             true => managers
                 .hurried()

@@ -26,6 +26,15 @@ impl ManagerClient {
         ManagerClient { api: chosen.ok().flatten().unwrap_or_else(|| self.api.clone()), ..self.clone() }
     }
 
+    /// Asks the only known manager for the others, while it answers.
+    pub async fn learn_other_managers(&self) {
+        if self.api.addresses().len() == 1
+            && let Ok(Ok(listed)) = tokio::time::timeout(CHOSEN_WITHIN, self.hurried().list()).await
+        {
+            self.api.learn(&Vec::from_iter(listed.managers.into_iter().map(|manager| manager.address)));
+        }
+    }
+
     /// Returns a client whose reading calls leave out other managers that do not answer at once.
     pub fn hurried(&self) -> ManagerClient {
         ManagerClient { api: self.api.hurried(), ..self.clone() }
