@@ -83,7 +83,7 @@ fn the_status_warns_in_the_last_third_until_the_certificate_is_issued_again() {
     let status = run(&world, "cluster status").ok().stdout;
     assert!(status.contains("by hand    app_user   expires in "), "{status}");
     let doctor = run(&world, "doctor").stdout;
-    assert!(doctor.contains("by hand: 1 certificate") && doctor.contains("app_user"), "{doctor}");
+    assert!(doctor.contains("CT-3328: the certificate of app_user"), "{doctor}");
     // The manager counts at its start, and then rarely.
     assert_eq!(manager.end(), 0);
     let manager = world.daemon(&["manager", "start", "--data-dir", "m1"]);

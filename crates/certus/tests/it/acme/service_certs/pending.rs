@@ -17,7 +17,7 @@ fn a_service_that_does_not_renew_is_named_until_its_account_ends() {
     world.advance_clock("50m");
     until("it is overdue", || outstanding(&world, "overdue_services") == json!([NAME]), || manager.log());
     let doctor = world.run(&["doctor"]).stdout;
-    assert!(doctor.contains("services did not renew in time"), "{doctor}");
+    assert!(doctor.contains("CT-3327: the certificate of web.apps.internal"), "{doctor}");
     world.run(&["token", "revoke", &token]).ok();
     assert_eq!(outstanding(&world, "overdue_services"), json!([]));
 }
