@@ -15,6 +15,7 @@ use certus_pki::{
 };
 use certus_raft::storage::StateView;
 use certus_tls::PeerIdentity;
+use certus_wire::HURRY_HEADER;
 use certus_wire::status::to_status;
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
@@ -28,7 +29,7 @@ use super::{Caller, restored};
 use crate::context::ManagerContext;
 use crate::issuing::unknown_certificates::{OnRecord, UnknownCertificates};
 use crate::state::replicated_state::StateError;
-use crate::state::requester;
+use crate::state::{hurry, requester};
 
 /// Adds an [`AuthService`] before a service.
 #[derive(Clone)]
@@ -74,17 +75,18 @@ where
             return Box::pin(std::future::ready(Ok(refusal.into_http())));
         }
         let requester = caller.as_ref().map(Caller::requester);
+        let is_hurried = request.headers().contains_key(HURRY_HEADER) && authorise::only_reads(&call);
         let first = decide(&self.context, &call, caller.as_ref());
         let may_lag = call.starts_with("/certus.v1.Cluster/") && !self.context.state.replica.leads();
         if first.is_ok() && !may_lag {
             accepted(&self.context, &call, caller.as_ref());
-            return Box::pin(requester::serve(requester, self.inner.call(request)));
+            return Box::pin(hurry::serve(is_hurried, requester::serve(requester, self.inner.call(request))));
         }
         let context = self.context.clone();
         // Tower requires calling the service that was polled ready; the clone serves the next call.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
-        Box::pin(async move {
+        Box::pin(hurry::serve(is_hurried, async move {
             // The local state may lag: a follower, or a new leader, may not know the caller or the object of
             // the call yet. It catches up before it refuses.
             let known = caller.as_ref().is_some_and(|caller| caller.peer.is_some());
@@ -117,7 +119,7 @@ where
                     Ok(to_status(&refusal).into_http())
                 }
             }
-        })
+        }))
     }
 }
 

@@ -131,6 +131,12 @@ pub fn requirement(call: &str) -> Option<Requirement> {
     TABLE.iter().find(|(name, _)| *name == call).map(|(_, requirement)| *requirement)
 }
 
+/// Returns true if `call` changes nothing.
+pub(super) fn only_reads(call: &str) -> bool {
+    requirement(call) == Some(Requirement::Grant(Grant::Read))
+        || ["/certus.v1.Cluster/Bundle", "/certus.v1.Cluster/ListManagers"].contains(&call)
+}
+
 /// The rights of a caller, according to its connection and its node record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallerRights {
@@ -219,6 +225,15 @@ mod tests {
             assert_eq!(decide(call, None).is_ok(), bootstrap, "{call}");
         }
         assert!(decide("/certus.v1.Cluster/Nonsense", Some(&rights("client", Some(Grant::Admin)))).is_err());
+    }
+
+    #[test]
+    fn no_call_that_may_change_the_cluster_can_be_hurried() {
+        let reading = ["Status", "Bundle", "List", "Get", "Enforcement", "Outlook", "TestRules"];
+        for (call, _) in TABLE {
+            let name = call.strip_prefix("/certus.v1.Cluster/").unwrap_or_default();
+            assert_eq!(only_reads(call), reading.iter().any(|start| name.starts_with(start)), "{call}");
+        }
     }
 
     #[test]

@@ -35,7 +35,6 @@ use crate::context::ManagerContext;
 use crate::crl::Supply;
 use crate::managers::remove::revoke_compromised::Reporter;
 use crate::state::features::use_feature;
-use crate::state::hurry;
 use crate::state::replicated_state::StateError;
 
 /// The longest wait for committed changes to reach this manager's own credentials. That takes milliseconds.
@@ -51,23 +50,23 @@ type Answer<T> = Result<Response<T>, Status>;
 
 #[tonic::async_trait]
 impl v1::cluster_server::Cluster for Cluster {
-    async fn status(&self, request: Request<v1::StatusRequest>) -> Answer<v1::ClusterStatus> {
-        hurry::as_asked(&request, self.current_status()).await.map(Response::new)
+    async fn status(&self, _request: Request<v1::StatusRequest>) -> Answer<v1::ClusterStatus> {
+        self.current_status().await.map(Response::new)
     }
 
     async fn list_flows(&self, request: Request<v1::ListFlowsRequest>) -> Answer<v1::FlowList> {
-        let list = hurry::as_asked(&request, reports::flows(&self.context, request.get_ref())).await;
+        let list = reports::flows(&self.context, request.get_ref()).await;
         list.map(Response::new).map_err(|error| refuse(&error))
     }
 
     async fn get_report(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeReport> {
-        hurry::as_asked(&request, self.catch_up_for(&request.get_ref().name)).await;
+        self.catch_up_for(&request.get_ref().name).await;
         let node = self.find_node(&request.get_ref().name)?;
-        Ok(Response::new(hurry::as_asked(&request, reports::of_node(&self.context, &node)).await))
+        Ok(Response::new(reports::of_node(&self.context, &node).await))
     }
 
     async fn outlook(&self, request: Request<v1::OutlookRequest>) -> Answer<v1::OutlookReply> {
-        let connected = hurry::as_asked(&request, self.context.view.connected_everywhere()).await;
+        let connected = self.context.view.connected_everywhere().await;
         let state = &self.context.state;
         let read = state.scan(|view| outlook::read(view, &request.get_ref().ends, &connected, state.now()));
         read.map(Response::new).map_err(|error| refuse(&error))
@@ -97,8 +96,8 @@ impl v1::cluster_server::Cluster for Cluster {
         self.add_rule(request.into_inner(), by).await.map(Response::new)
     }
 
-    async fn list_rules(&self, request: Request<v1::ListRulesRequest>) -> Answer<v1::RuleList> {
-        hurry::as_asked(&request, self.rules()).await.map(|rules| Response::new(v1::RuleList { rules }))
+    async fn list_rules(&self, _request: Request<v1::ListRulesRequest>) -> Answer<v1::RuleList> {
+        self.rules().await.map(|rules| Response::new(v1::RuleList { rules }))
     }
 
     async fn list_blocks(&self, request: Request<v1::ListRequest>) -> Answer<v1::BlockList> {
@@ -183,8 +182,8 @@ impl v1::cluster_server::Cluster for Cluster {
         Ok(Response::new(reply))
     }
 
-    async fn list_workloads(&self, request: Request<v1::ListWorkloadsRequest>) -> Answer<v1::WorkloadList> {
-        hurry::as_asked(&request, self.workloads_with_failures()).await.map(Response::new)
+    async fn list_workloads(&self, _request: Request<v1::ListWorkloadsRequest>) -> Answer<v1::WorkloadList> {
+        self.workloads_with_failures().await.map(Response::new)
     }
 
     async fn list_tokens(&self, request: Request<v1::ListRequest>) -> Answer<v1::TokenList> {
@@ -200,22 +199,22 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn list_nodes(&self, request: Request<v1::ListNodesRequest>) -> Answer<v1::NodeList> {
-        hurry::as_asked(&request, self.nodes(request.get_ref())).await.map(Response::new)
+        self.nodes(request.get_ref()).await.map(Response::new)
     }
 
     async fn get_node(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeDetail> {
-        hurry::as_asked(&request, self.catch_up_for(&request.get_ref().name)).await;
-        hurry::as_asked(&request, self.node(&request.get_ref().name)).await.map(Response::new)
+        self.catch_up_for(&request.get_ref().name).await;
+        self.node(&request.get_ref().name).await.map(Response::new)
     }
 
     async fn list_certs(&self, request: Request<v1::ListCertsRequest>) -> Answer<v1::CertList> {
-        hurry::as_asked(&request, self.certs(request.get_ref().clone())).await.map(Response::new)
+        self.certs(request.get_ref().clone()).await.map(Response::new)
     }
 
     async fn get_cert(&self, request: Request<v1::GetCertRequest>) -> Answer<v1::CertList> {
-        hurry::as_asked(&request, self.catch_up_for(&request.get_ref().name)).await;
+        self.catch_up_for(&request.get_ref().name).await;
         let list = self.cert(&request.get_ref().name)?;
-        Ok(Response::new(hurry::as_asked(&request, self.with_faults(list)).await))
+        Ok(Response::new(self.with_faults(list).await))
     }
 
     async fn revoke(&self, request: Request<v1::RevokeRequest>) -> Answer<v1::RevokeReply> {
@@ -336,8 +335,8 @@ impl v1::cluster_server::Cluster for Cluster {
         Ok(Response::new(v1::Restored { restore, ..all.map_err(|error| refuse(&error))? }))
     }
 
-    async fn list_waiting(&self, request: Request<v1::ListWaitingRequest>) -> Answer<v1::WaitingList> {
-        let waiting = hurry::as_asked(&request, approvals::waiting(&self.context)).await;
+    async fn list_waiting(&self, _request: Request<v1::ListWaitingRequest>) -> Answer<v1::WaitingList> {
+        let waiting = approvals::waiting(&self.context).await;
         Ok(Response::new(v1::WaitingList { waiting: waiting.map_err(|error| refuse(&error))? }))
     }
 
@@ -373,10 +372,8 @@ impl v1::cluster_server::Cluster for Cluster {
         }))
     }
 
-    async fn list_managers(&self, request: Request<v1::ListManagersRequest>) -> Answer<v1::ManagerList> {
-        let managers = hurry::as_asked(&request, self.context.managers.status())
-            .await
-            .map_err(|error| refuse(&error))?;
+    async fn list_managers(&self, _request: Request<v1::ListManagersRequest>) -> Answer<v1::ManagerList> {
+        let managers = self.context.managers.status().await.map_err(|error| refuse(&error))?;
         let epoch = self.context.state.read(|view| certus_ca::epoch(view)).map_err(|error| refuse(&error))?;
         Ok(Response::new(v1::ManagerList { managers, epoch: Some(epoch_to_wire(epoch)) }))
     }

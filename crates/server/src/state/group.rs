@@ -16,7 +16,6 @@ use futures_util::future::join_all;
 use tokio::sync::watch;
 use tonic::{Response, Status};
 
-use crate::state::hurry::Slow;
 use crate::state::manager_clients::{KnownManager, ManagerClient};
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
@@ -32,12 +31,11 @@ pub(crate) struct Managers {
     pub(crate) state: Arc<ReplicatedState>,
     /// Their addresses on record. Nodes are sent each change.
     pub(crate) addresses: watch::Sender<Vec<String>>,
-    pub(super) slow: Slow,
 }
 
 impl Managers {
     pub(crate) fn new(own: SpiffeId, state: Arc<ReplicatedState>) -> Managers {
-        Managers { own, state, addresses: watch::Sender::new(Vec::new()), slow: Slow::default() }
+        Managers { own, state, addresses: watch::Sender::new(Vec::new()) }
     }
 
     /// Returns the managers on record that were not removed, ordered by member number.
@@ -228,7 +226,7 @@ impl Managers {
         let replies = others.into_iter().map(|(member, client)| {
             let reply = request(client.clone());
             async move {
-                let reply = self.slow.reply(member, &client, within, reply).await?;
+                let reply = self.state.slow.reply(member, &client, within, reply).await?;
                 let reply = reply.inspect_err(
                     |status| tracing::debug!(member, %status, "another manager does not answer"),
                 );

@@ -1,17 +1,16 @@
 //! Keeps a manager that hangs from slowing the pages of the dashboard.
 //!
-//! A reading call with [`HURRY_HEADER`] waits only briefly for other managers, and not at all for one that has just
-//! failed to answer. Its reply names that manager as away. No change and no alarm depends on such a reply.
+//! A reading call with [`certus_wire::HURRY_HEADER`] waits only briefly for other managers, and not at all for one
+//! that has just failed to answer. Its reply names that manager as away. No change and no alarm depends on such a reply.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_raft::MemberId;
-use certus_wire::{HURRY_HEADER, v1};
+use certus_wire::v1;
 use parking_lot::Mutex;
 use tokio::time::timeout;
-use tonic::Request;
 
 use crate::state::manager_clients::ManagerClient;
 
@@ -26,17 +25,9 @@ tokio::task_local! {
     static IS_HURRIED: bool;
 }
 
-/// Runs the `answer` to a `request` that only reads.
-pub(crate) fn as_asked<R, F: Future>(
-    request: &Request<R>,
-    answer: F,
-) -> impl Future<Output = F::Output> + use<R, F> {
-    IS_HURRIED.scope(request.metadata().contains_key(HURRY_HEADER), Box::pin(answer))
-}
-
-/// Returns how long the current call waits for what others wait `usual` for.
-pub(crate) fn wait(usual: Duration) -> Duration {
-    if is_hurried() { usual.min(HURRIED_WAIT) } else { usual }
+/// Runs the `answer` to a call. Only a call that changes nothing may be hurried.
+pub(crate) fn serve<F: Future>(is_hurried: bool, answer: F) -> impl Future<Output = F::Output> {
+    IS_HURRIED.scope(is_hurried, answer)
 }
 
 fn is_hurried() -> bool {
@@ -65,7 +56,7 @@ impl Slow {
             return timeout(within, reply).await.ok();
         }
         let is_left_out = self.0.lock().get(&member).is_some_and(|one| one.seen_at.elapsed() < LEFT_OUT_FOR);
-        let reply = if is_left_out { None } else { timeout(wait(within), reply).await.ok() };
+        let reply = if is_left_out { None } else { timeout(within.min(HURRIED_WAIT), reply).await.ok() };
         if reply.is_none() {
             self.probe(member, client.clone());
         }

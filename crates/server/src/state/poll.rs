@@ -339,7 +339,7 @@ impl Managers {
     ) -> Option<v1::RollCallReply> {
         let client = self.state.clients()?.client(manager.member, Some(&manager.address))?;
         let mut caller = client.clone();
-        match self.slow.reply(manager.member, &client, REPLY_WITHIN, caller.roll_call(request)).await? {
+        match self.state.slow.reply(manager.member, &client, REPLY_WITHIN, caller.roll_call(request)).await? {
             Ok(reply) => Some(reply.into_inner()),
             Err(status) => (!status.details().is_empty()).then(v1::RollCallReply::default),
         }

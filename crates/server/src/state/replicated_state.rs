@@ -15,6 +15,7 @@ use certus_tls::Clock;
 
 use crate::state::clock_check::ClockError;
 use crate::state::forward::{Forwarded, Forwarder};
+use crate::state::hurry::Slow;
 use crate::state::manager_clients::ManagerClients;
 use crate::state::requester;
 
@@ -56,12 +57,13 @@ pub(crate) struct ReplicatedState {
     others: Option<(ManagerClients, Forwarder)>,
     /// Identifies this manager's installation to the others, so that they notice a copy.
     installation: OnceLock<Vec<u8>>,
+    pub(super) slow: Slow,
 }
 
 impl ReplicatedState {
     /// Creates the state of a manager that has no clients of other managers.
     pub(crate) fn alone(replica: Replica<CaMachine>, clock: Clock) -> ReplicatedState {
-        ReplicatedState { replica, clock, others: None, installation: OnceLock::new() }
+        ReplicatedState { replica, clock, others: None, installation: OnceLock::new(), slow: Slow::default() }
     }
 
     /// Creates the state of a manager that reaches the other managers through `clients`.
@@ -72,7 +74,7 @@ impl ReplicatedState {
     ) -> ReplicatedState {
         let forwarder = Forwarder::new(clients.clone());
         let others = Some((clients, forwarder));
-        ReplicatedState { replica, clock, others, installation: OnceLock::new() }
+        ReplicatedState { others, ..ReplicatedState::alone(replica, clock) }
     }
 
     /// Returns the clients of the other managers.
@@ -250,16 +252,17 @@ impl ReplicatedState {
         let index = match self.replica.read_index().await {
             Ok(index) => index,
             Err(ProposeError::NotLeading { leader: Some(leader) }) => {
-                let Some(mut client) = self.clients().and_then(|clients| clients.client(leader, None)) else {
+                let Some(client) = self.clients().and_then(|clients| clients.client(leader, None)) else {
                     return false;
                 };
-                let reply = client.read_index(self.read_index_request());
-                match tokio::time::timeout(super::hurry::wait(APPLIED_WITHIN), reply).await {
-                    Ok(Ok(reply)) => {
+                let mut caller = client.clone();
+                let reply = caller.read_index(self.read_index_request());
+                match self.slow.reply(leader, &client, APPLIED_WITHIN, reply).await {
+                    Some(Ok(reply)) => {
                         reply.get_ref().now.into_iter().for_each(|now| self.replica.confirm_time(now));
                         reply.into_inner().index
                     }
-                    Ok(Err(_)) | Err(_) => return false,
+                    Some(Err(_)) | None => return false,
                 }
             }
             Err(_) => return false,
