@@ -60,7 +60,7 @@ pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagno
         .map(|grant| grant.unwrap_or(Grant::Read));
     if visit.get("request") != seal(found) {
         let why =
-            Diagnostic::new(error_code::KEY_MISMATCH, "another key asks with this code since the dry run");
+            Diagnostic::new(error_code::KEY_MISMATCH, "this is not the request that the dry run showed");
         return Err(why.hint("begin again at the list"));
     }
     if has_grant {

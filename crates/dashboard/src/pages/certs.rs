@@ -39,7 +39,7 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
             Field::choice("show", "Show", "current", &SHOWN),
             Field::choice("role", "Nodes with the role", "any", &ROLES),
             Field::text("node", "Only the node", "web-1"),
-            Field::choice("held_by", "Services renewed by a", "any", &HELD_BY),
+            Field::choice("held_by", "Renewed by", "any", &HELD_BY),
         ]);
         (selected(visit, &selection(visit)?, table).await?, command(visit))
     };
@@ -211,7 +211,9 @@ pub(super) async fn one(visit: &Visit, serial: &str) -> Result<Page, Diagnostic>
     message.links.push(Cell::buttons(Vec::from_iter(revocation(visit, &cert, service.is_none()))));
     let name = service.map_or_else(|| format::short_node(&cert.node), format::service_name);
     let (holder, others) = match service {
-        Some(service) => (Cell::prose(format::service_holder(service)), ("prefix", &name)),
+        Some(service) => {
+            (Cell::prose(format::service_holder(service).trim_start_matches("on ")), ("prefix", &name))
+        }
         None => (Cell::node(&cert.node, visit.cluster()), ("node", &cert.node)),
     };
     message.links.insert(

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use certus_ca::store::StoreError;
 use certus_ca::{Holder, NodeState};
 use certus_client::view::gaps;
 use certus_client::view::judgement::FAILING_FOR;
 use certus_pki::{CertId, SpiffeId};
-use certus_raft::storage::blocking;
+use certus_raft::storage::{StateView, blocking};
 use certus_wire::traffic::serial_end;
 use certus_wire::v1;
 
@@ -24,7 +25,8 @@ const FAILING_MAX: u32 = 1_000;
 
 /// Returns the flows of the nodes that are connected to this manager.
 pub(super) fn flows_here(context: &ManagerContext, request: &v1::ListFlowsRequest) -> v1::FlowList {
-    let list = blocking(|| context.reports.flows(request));
+    let is_revoked = |name: &str| context.state.read(|view| is_revoked(view, name)).unwrap_or(false);
+    let list = blocking(|| context.reports.flows(request, is_revoked));
     let silent = (context.presence.count() as u64).saturating_sub(list.reporting);
     v1::FlowList { silent, manager: context.identity.to_string(), ..list }
 }
@@ -80,13 +82,18 @@ async fn flows_within(
     };
     context.state.scan(|view| {
         for party in all.parties.iter_mut().filter(|party| party.reporting == 0) {
-            let Ok(node) = party.only.parse::<SpiffeId>() else { continue };
-            let record = certus_ca::node(view, &node)?.filter(|record| record.identity == node);
-            party.revoked = record.is_some_and(|record| record.state != NodeState::Active);
+            party.revoked = is_revoked(view, &party.only)?;
         }
         Ok(())
     })?;
     Ok(all)
+}
+
+/// Returns true if `name` is the identity of a revoked node.
+fn is_revoked(view: &StateView, name: &str) -> Result<bool, StoreError> {
+    let Ok(node) = name.parse::<SpiffeId>() else { return Ok(false) };
+    let record = certus_ca::node(view, &node)?.filter(|record| record.identity == node);
+    Ok(record.is_some_and(|record| record.state != NodeState::Active))
 }
 
 /// Returns the open connections that end with these certificates and the blocks in `effects`; `None` without either.

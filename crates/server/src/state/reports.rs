@@ -141,14 +141,18 @@ impl Reports {
     }
 
     /// Returns the flows of the nodes that are connected here.
-    pub(crate) fn flows(&self, request: &v1::ListFlowsRequest) -> v1::FlowList {
+    pub(crate) fn flows(
+        &self,
+        request: &v1::ListFlowsRequest,
+        is_revoked: impl Fn(&str) -> bool,
+    ) -> v1::FlowList {
         let current: Vec<Arc<Report>> = {
             let state = self.0.lock();
             let current =
                 state.by_node.values().filter(|entry| entry.left_at.is_none() && !entry.report.is_off);
             current.map(|entry| entry.report.clone()).collect()
         };
-        flows::sum(&current, request)
+        flows::sum(&current, request, is_revoked)
     }
 }
 

@@ -237,7 +237,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     line(
         "nodes",
         format!(
-            "{}, {} connected, certificates of {lifetime}",
+            "{} with operators, {} connected, certificates of {lifetime}",
             status.nodes,
             status.connected_count.max(status.connected.len() as u64)
         ),

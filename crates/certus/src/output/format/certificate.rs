@@ -95,7 +95,8 @@ impl CertificateData {
 
 /// Formats a certificate as text, with one labelled line for each field.
 pub(crate) fn certificate(cert: &Details, now: UnixTime) -> String {
-    let mut lines = vec![cert.common_name().to_owned()];
+    let title = Some(cert.common_name().to_owned()).filter(|name| !name.is_empty());
+    let mut lines = vec![title.or_else(|| cert.uris.first().cloned()).unwrap_or_default()];
     let mut line = |label: &str, value: String| lines.push(format!("  {label:<11}  {value}"));
     let mut list = |label: &str, values: &[String]| {
         if !values.is_empty() {

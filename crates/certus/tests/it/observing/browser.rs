@@ -10,6 +10,7 @@ use test_requirements::{has_program, missing};
 use super::fixture::{Dashboard, Shop, worker};
 use crate::support::approvals::{login_url, waiting};
 use crate::support::cluster::Group;
+use crate::support::harness::until;
 
 #[test]
 fn every_page_is_accessible_and_a_revocation_needs_only_the_keyboard() {
@@ -30,7 +31,8 @@ fn every_page_is_accessible_and_a_revocation_needs_only_the_keyboard() {
     world.line("key new --out issuer.key").ok();
     world.write("issuer.json", &world.line("jwt keys issuer.key").ok().stdout);
     world.line("admit add ci --issuer ci --keys issuer.json --claim sub=job").ok();
-    let _login = world.daemon(&["--home", "bob", "login", &login_url(world), "--id", "bob"]);
+    let login = world.daemon(&["--home", "bob", "login", &login_url(world), "--id", "bob"]);
+    until("bob waits", || !waiting(world).is_empty(), || login.log());
     shop.reported();
     if is_full {
         let follower = shop.group.follower();

@@ -79,3 +79,21 @@ fn a_shared_connection_whose_server_has_ended_is_not_live() {
     drop(db);
     until("its end is reported", || is_live(0), || rows().to_string());
 }
+
+#[test]
+fn the_failures_of_a_revoked_node_raise_no_alarm_about_its_service() {
+    let shop = Shop::in_group(Group::of_three());
+    let world = &shop.group.world;
+    shop.reported();
+    let status = || world.line("cluster status --json").stdout;
+    let state = |by: &str| {
+        let listed = world.line(&format!("cluster connections --by {by} --json")).ok().json();
+        Vec::from_iter(listed["connections"].as_array().unwrap().iter().map(|row| row["state"].to_string()))
+            .join(" ")
+    };
+    assert!(status().contains("route_refused"), "{}", status());
+    world.line("cert revoke web-2 --wait").ok();
+    until("the node's row says revoked", || state("node") == r#""live" "revoked""#, || state("node"));
+    until("the service's row is live", || state("service") == r#""live""#, || state("service"));
+    assert!(!status().contains("route_refused"), "{}", status());
+}

@@ -106,6 +106,10 @@ impl Pair<'_> {
             steps.push(self.allow_step(entry, listener));
             steps.extend(self.caller_certificate_step(entry, listener));
         }
+        // The call may be meant for another listener, so nobody is told to open this one.
+        if entry.zip(listener).is_some_and(|(entry, listener)| entry.port() != listener.port()) {
+            steps[2..].iter_mut().for_each(|step| step.hint = None);
+        }
         steps.extend(entry.and_then(|entry| self.server_certificate_step(entry, listener)));
         let configured = worst(&steps);
         let attempts =

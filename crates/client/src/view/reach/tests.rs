@@ -148,3 +148,17 @@ fn a_route_by_name_belongs_to_the_listener_that_lacked_the_name() {
         assert_eq!(reach.steps[2].verdict != No, is_its_route, "{reach:?}");
     }
 }
+
+#[test]
+fn nobody_is_told_to_open_a_listener_at_another_port() {
+    let caller = worker("web-1", "db-1", true, SAME, Vec::new());
+    let closed: Change = |_, settings| settings.uses_tokens = true;
+    let elsewhere: Change =
+        |listener, settings| (listener.address, settings.uses_tokens) = ("10.0.0.1:22".into(), true);
+    for (listener, is_advised) in [(closed, true), (elsewhere, false)] {
+        let server = worker("db-1", "web-1", false, listener, Vec::new());
+        let steps = explain(&caller, &server, UnixTime::from_secs(NOW)).steps;
+        let allow = steps.iter().find(|step| step.about == "allow").unwrap();
+        assert_eq!((allow.verdict, allow.hint.is_some()), (No, is_advised));
+    }
+}

@@ -17,8 +17,8 @@ const NAMES_MAX: usize = 4;
 #[derive(Default)]
 struct End<'a> {
     sums: v1::FlowEnd,
-    /// The link with the newest failure, and its node.
-    failed: Option<(&'a Row, &'a str)>,
+    /// The link with the newest failure, its node, and whether it counts as failing.
+    failed: Option<(&'a Row, &'a str, bool)>,
 }
 
 #[derive(Default)]
@@ -38,7 +38,13 @@ fn limit_of(request: &v1::ListFlowsRequest) -> usize {
 }
 
 /// Returns the first flows that `request` selects. With a filter for failures, a flow has only the links that match.
-pub(super) fn sum<'a>(reports: &'a [Arc<Report>], request: &'a v1::ListFlowsRequest) -> v1::FlowList {
+///
+/// A failure with a revoked node is not one of that node's service.
+pub(super) fn sum<'a>(
+    reports: &'a [Arc<Report>],
+    request: &'a v1::ListFlowsRequest,
+    is_revoked: impl Fn(&str) -> bool,
+) -> v1::FlowList {
     let party = request.party.as_str();
     let is_wanted = |name: &Name| is_called(&name.whole, party) || is_called(&name.service, party);
     let label = |name: &'a Name| -> &'a Arc<str> {
@@ -48,9 +54,15 @@ pub(super) fn sum<'a>(reports: &'a [Arc<Report>], request: &'a v1::ListFlowsRequ
     let ending = Ending::of(request);
     let limit = limit_of(request);
     let named = named(request);
-    let has_failed = |row: &&Row| match request.failing_since {
+    let mut revoked: HashMap<*const u8, bool> = HashMap::new();
+    let mut is_failing = |row: &'a Row| {
+        let peer = &row.peer.whole;
+        let is_member = || label(&row.peer) != peer;
+        row.is_failing && !(is_member() && *revoked.entry(peer.as_ptr()).or_insert_with(|| is_revoked(peer)))
+    };
+    let has_failed = |row: &Row, is_failing: bool| match request.failing_since {
         Some(since) => {
-            row.is_failing && row.failed_at >= since && (row.is_dialed || *row.peer.service != *STRANGERS)
+            is_failing && row.failed_at >= since && (row.is_dialed || *row.peer.service != *STRANGERS)
         }
         None => !request.failed || row.failures > 0,
     };
@@ -65,7 +77,9 @@ pub(super) fn sum<'a>(reports: &'a [Arc<Report>], request: &'a v1::ListFlowsRequ
         keep_if_same(only, &node.whole);
         let is_all = party.is_empty() || is_wanted(node);
         let rows = report.rows.iter().filter(|row| is_all || is_wanted(&row.peer));
-        for row in rows.filter(has_failed) {
+        for (row, is_failing) in
+            rows.map(|row| (row, is_failing(row))).filter(|(row, is_failing)| has_failed(row, *is_failing))
+        {
             let all = || Some(v1::FlowEnd { live: row.live.into(), ..v1::FlowEnd::default() });
             let Some(live) = ending.as_ref().map_or_else(all, |ending| ending.live(report, row)) else {
                 continue;
@@ -90,7 +104,12 @@ pub(super) fn sum<'a>(reports: &'a [Arc<Report>], request: &'a v1::ListFlowsRequ
                 .entry(id)
                 .or_insert_with(|| Sums { only: names.map(|name| &*name.whole), ..Sums::default() });
             sums.only.iter_mut().zip(names).for_each(|(only, name)| keep_if_same(only, &name.whole));
-            sums.ends[usize::from(!row.is_dialed)].get_or_insert_default().add(row, &node.whole, live);
+            sums.ends[usize::from(!row.is_dialed)].get_or_insert_default().add(
+                row,
+                is_failing,
+                &node.whole,
+                live,
+            );
         }
     }
     let mut list = v1::FlowList { reporting: reports.len() as u64, ..v1::FlowList::default() };
@@ -188,24 +207,24 @@ impl Ending<'_> {
 
 impl<'a> End<'a> {
     /// Adds a link. `live` has those of its open connections that count.
-    fn add(&mut self, row: &'a Row, node: &'a str, live: v1::FlowEnd) {
+    fn add(&mut self, row: &'a Row, is_failing: bool, node: &'a str, live: v1::FlowEnd) {
         let more = v1::FlowEnd {
             accepted: row.accepted,
             last_at: row.last_at,
             failures: row.failures,
-            failing: row.is_failing,
+            failing: is_failing,
             ..live
         };
         add_numbers(&mut self.sums, &more);
         add_name(&mut self.sums, &row.name);
-        let rank = |row: &Row| (row.is_failing, row.failed_at);
-        if row.failures > 0 && self.failed.is_none_or(|(known, _)| rank(known) < rank(row)) {
-            self.failed = Some((row, node));
+        let rank = (is_failing, row.failed_at);
+        if row.failures > 0 && self.failed.is_none_or(|(known, _, counts)| (counts, known.failed_at) < rank) {
+            self.failed = Some((row, node, is_failing));
         }
     }
 
     fn finish(self) -> v1::FlowEnd {
-        let Some((row, node)) = self.failed else { return self.sums };
+        let Some((row, node, _)) = self.failed else { return self.sums };
         let last_failure = row.details().failures.into_iter().next();
         v1::FlowEnd {
             last_failure,

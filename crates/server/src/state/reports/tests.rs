@@ -19,7 +19,7 @@ fn report(reports: &Reports, id: &str, links: Vec<v1::Link>) {
 }
 
 fn listed(managers: &[&Reports], request: &v1::ListFlowsRequest) -> v1::FlowList {
-    flows::merge(managers.iter().map(|reports| reports.flows(request)).collect(), request)
+    flows::merge(managers.iter().map(|reports| reports.flows(request, |_| false)).collect(), request)
 }
 
 fn lines(list: &v1::FlowList) -> Vec<String> {
@@ -150,9 +150,9 @@ fn the_report_of_a_node_that_left_is_in_no_flow_and_is_dropped_later() {
     let (reports, node) = (Reports::default(), name("web-1").parse().unwrap());
     report(&reports, "web-1", vec![link(true, "db-1", 2)]);
     reports.left(&node, 0, NOW);
-    assert_eq!(reports.flows(&Default::default()).flows.len(), 1, "an older stream ended");
+    assert_eq!(reports.flows(&Default::default(), |_| false).flows.len(), 1, "an older stream ended");
     reports.left(&node, 1, NOW);
-    assert!(reports.flows(&Default::default()).flows.is_empty());
+    assert!(reports.flows(&Default::default(), |_| false).flows.is_empty());
     assert_eq!(reports.of(&node).traffic.unwrap().links, [link(true, "db-1", 2)]);
     reports.sweep(UnixTime::from_secs(NOW.secs() + KEPT_SECS + 1));
     assert!(reports.of(&node).traffic.is_none());
