@@ -394,9 +394,9 @@ impl ManagerClient {
     }
 
     /// Returns the requests that wait for approval.
-    pub async fn waiting(&self) -> CallResult<Vec<v1::Waiting>> {
+    pub async fn waiting(&self) -> CallResult<v1::WaitingList> {
         let request = v1::ListWaitingRequest {};
-        Ok(self.explain_result(self.api.cluster(async |mut c| c.list_waiting(request).await).await)?.waiting)
+        self.explain_result(self.api.cluster(async |mut c| c.list_waiting(request).await).await)
     }
 
     /// Approves or refuses a request.

@@ -169,8 +169,8 @@ pub(crate) async fn waiting_here(context: &ManagerContext) -> Result<Vec<v1::Wai
 
 /// Returns the requests at all managers, oldest first, including recently approved requests. A machine that
 /// polled several managers is listed once, with the code that it shows.
-pub(crate) async fn waiting(context: &ManagerContext) -> Result<Vec<v1::Waiting>, Diagnostic> {
-    let (mut all, here) =
+pub(crate) async fn waiting(context: &ManagerContext) -> Result<v1::WaitingList, Diagnostic> {
+    let (v1::WaitingList { waiting: mut all, managers_missing }, here) =
         tokio::join!(context.managers.waiting_elsewhere(String::new()), waiting_here(context));
     all.extend(here?);
     all.sort_by_key(|waiting| std::cmp::Reverse(waiting.asked));
@@ -185,7 +185,17 @@ pub(crate) async fn waiting(context: &ManagerContext) -> Result<Vec<v1::Waiting>
         Ok(())
     });
     read.map_err(|error| error.explain())?;
-    Ok(all)
+    Ok(v1::WaitingList { waiting: all, managers_missing })
+}
+
+/// Returns the requests for the operator `by`, each with the reason why it could not be approved.
+pub(crate) async fn list(context: &ManagerContext, by: &SpiffeId) -> Result<v1::WaitingList, Diagnostic> {
+    let mut list = waiting(context).await?;
+    for one in list.waiting.iter_mut().filter(|one| one.approved_by.is_empty()) {
+        let token = identity_of(context, one).and_then(|node| token_for(context, one, &node, "", by));
+        one.refusal = token.err().as_ref().map(certus_wire::status::explanation_to_wire);
+    }
+    Ok(list)
 }
 
 /// Approves or refuses a request for `by`.
@@ -194,7 +204,7 @@ pub(crate) async fn approve(
     request: &v1::ApproveRequest,
     by: SpiffeId,
 ) -> Result<v1::ApproveReply, Diagnostic> {
-    let found = find(waiting(context).await?, &request.name)?;
+    let found = find(waiting(context).await?.waiting, &request.name)?;
     if !found.approved_by.is_empty() {
         return Err(approved_before(&found.approved_by));
     }
@@ -203,8 +213,7 @@ pub(crate) async fn approve(
         return Err(Diagnostic::new(error_code::KEY_MISMATCH, message).hint("certus approve lists who waits"));
     }
     let node = format!("{}/{}", found.role, found.id);
-    let role = parsed("role", &found.role).map_err(|error| error.explain())?;
-    let identity = SpiffeId { cluster: context.identity.cluster.clone(), role, id: parse_id(&found)? };
+    let identity = identity_of(context, &found)?;
     let has_life_cycle = context.state.uses(Feature::LifeCycle).map_err(|error| error.explain())?;
     if request.refuse {
         if has_life_cycle {
@@ -282,8 +291,10 @@ fn find(mut waiting: Vec<v1::Waiting>, name: &str) -> Result<v1::Waiting, Diagno
     }
 }
 
-fn parse_id(waiting: &v1::Waiting) -> Result<NodeId, Diagnostic> {
-    parsed("id", &waiting.id).map_err(|error| error.explain())
+fn identity_of(context: &ManagerContext, waiting: &v1::Waiting) -> Result<SpiffeId, Diagnostic> {
+    let role = parsed("role", &waiting.role).map_err(|error| error.explain())?;
+    let id: NodeId = parsed("id", &waiting.id).map_err(|error| error.explain())?;
+    Ok(SpiffeId { cluster: context.identity.cluster.clone(), role, id })
 }
 
 /// Returns the token that only the key of a request can use. An existing node keeps its names.

@@ -139,7 +139,7 @@ impl Leader {
 /// Returns the nodes that are connected to any manager, and the nodes that wait for approval.
 async fn presence(context: &ManagerContext, leads_since: UnixTime) -> Result<Presence, StateError> {
     let (connected, waiting) = tokio::join!(context.view.connected_everywhere(), approvals::waiting(context));
-    let waiting = waiting.map_err(StateError::Explained)?;
+    let waiting = waiting.map_err(StateError::Explained)?.waiting;
     let cluster = &context.identity.cluster;
     // An unauthenticated request for the id of a node must not keep that node on record.
     let waiting = waiting.iter().filter(|one| one.known);

@@ -833,9 +833,12 @@ pub struct ListWaitingRequest {}
 pub struct WaitingList {
     #[prost(message, repeated, tag = "1")]
     pub waiting: ::prost::alloc::vec::Vec<Waiting>,
+    /// The managers that have not answered. Their requests are missing.
+    #[prost(string, repeated, tag = "2")]
+    pub managers_missing: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A request for an operator's approval.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Waiting {
     #[prost(string, tag = "1")]
     pub code: ::prost::alloc::string::String,
@@ -864,6 +867,9 @@ pub struct Waiting {
     /// When the machine asked last.
     #[prost(int64, tag = "11")]
     pub asked: i64,
+    /// Why an approval would be refused.
+    #[prost(message, optional, tag = "12")]
+    pub refusal: ::core::option::Option<Explanation>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ApproveRequest {
@@ -2800,6 +2806,11 @@ pub struct Flow {
     pub by_caller: ::core::option::Option<FlowEnd>,
     #[prost(message, optional, tag = "4")]
     pub by_server: ::core::option::Option<FlowEnd>,
+    /// The only member of each service in this flow; empty if it has several. Missing from older managers.
+    #[prost(string, optional, tag = "5")]
+    pub only_caller: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "6")]
+    pub only_server: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// The sums of the links of one end.
 #[derive(Clone, PartialEq, ::prost::Message)]

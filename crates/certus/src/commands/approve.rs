@@ -2,7 +2,9 @@
 
 pub(crate) mod restored;
 
-use certus_client::view::records::{compare_key, request_code, request_proof};
+use certus_client::view::records::{
+    compare_key, request_code, request_proof, requests_missing, require_approvable,
+};
 use certus_pki::{Diagnostic, Grant, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
@@ -49,8 +51,10 @@ pub(crate) async fn run(context: &Context, approve: Approve) -> Result<Exit, Dia
     }
     let managers = context.managers().await?;
     let all = managers.waiting().await?;
+    requests_missing(&all).inspect(|text| context.terminal.note(text));
     let now = format::now();
-    let (waiting, approved): (Vec<_>, Vec<_>) = all.into_iter().partition(|one| one.approved_by.is_empty());
+    let (waiting, approved): (Vec<_>, Vec<_>) =
+        all.waiting.into_iter().partition(|one| one.approved_by.is_empty());
     let Some(name) = &approve.name else {
         let list = List { waiting: waiting.iter().map(entry).collect() };
         context.terminal.report(&list, || list_text(&waiting, now));
@@ -76,6 +80,7 @@ pub(crate) async fn run(context: &Context, approve: Approve) -> Result<Exit, Dia
         None => Some(Grant::Read),
     };
     if !approve.refuse && earlier.is_none() {
+        require_approvable(found)?;
         confirm(context, &approve, found, grant, now)?;
     }
     let grant = grant.map(|grant| grant.to_string());

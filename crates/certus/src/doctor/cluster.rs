@@ -214,7 +214,7 @@ pub(super) fn routes(replies: &ManagerReplies) -> Check {
         return Check::skipped("routes", "the managers are of an older version");
     }
     let found = findings(status, &Kind::ROUTES);
-    let seen = if found.is_empty() { "no node reports a failing call" } else { "nodes report failing calls" };
+    let seen = if found.is_empty() { "no route has an alarm" } else { "nodes report failing calls" };
     Check::of("routes", seen, found)
 }
 

@@ -21,7 +21,7 @@ use super::format::{self, at, count, short_node};
 use super::restore;
 pub use ending::Ending;
 pub use kind::{About, Kind, Severity};
-pub use routes::route_name;
+pub use routes::{route_name, route_parties};
 
 /// The age at which a backup is too old. A daily one may fail once.
 const BACKUP_AGE_MAX: Lifetime = Lifetime::from_days(2);
@@ -192,7 +192,9 @@ impl Found<'_> {
         let is_late = self.status.rotation.as_ref().is_some_and(|rotation| at(rotation.finish_at) < self.now);
         let by_hand = outstanding.first_due_by_hand.iter().map(format::service_name).collect();
         let by_hand = v1::Names { count: outstanding.due_by_hand, names: by_hand };
+        let is_expired = outstanding.first_due_by_hand.iter().any(|cert| at(cert.not_after) <= self.now);
         for (kind, sentences, hint) in WORK {
+            let sentences = if kind == Kind::DueByHand && is_expired { EXPIRED_BY_HAND } else { sentences };
             let names = match kind {
                 Kind::ServicesOverdue => outstanding.overdue_services.as_ref(),
                 Kind::DueByHand => Some(&by_hand),
@@ -278,6 +280,11 @@ fn sentence([one, several]: [&str; 2], names: &[String], number: u64, is_cut: bo
         ),
     }
 }
+
+const EXPIRED_BY_HAND: [&str; 2] = [
+    "the certificate of {} has expired, and needs renewal by hand",
+    "{} certificates need renewal by hand, and at least one has expired",
+];
 
 /// The kinds of outstanding work: the sentences for one and for several subjects, and the hint.
 const WORK: [(Kind, [&str; 2], &str); 9] = [

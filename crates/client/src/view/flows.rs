@@ -135,9 +135,11 @@ pub struct Row<'a> {
 pub fn rows<'a>(list: &'a v1::FlowList, cluster: &str, now: UnixTime) -> Vec<Row<'a>> {
     let parties: HashMap<&str, &v1::Party> =
         list.parties.iter().map(|party| (party.name.as_str(), party)).collect();
-    let party = |name: &str| {
+    let party = |name: &str, in_flow: &Option<String>| {
         let known = parties.get(name);
-        let name = known.map(|party| party.only.as_str()).filter(|only| !only.is_empty()).unwrap_or(name);
+        // The flow may also be of members that do not report.
+        let is_only = |only: &&str| !only.is_empty() && in_flow.as_ref().is_none_or(|member| member == only);
+        let name = known.map(|party| party.only.as_str()).filter(is_only).unwrap_or(name);
         Party {
             name: name.to_owned(),
             label: label(name, cluster),
@@ -145,7 +147,10 @@ pub fn rows<'a>(list: &'a v1::FlowList, cluster: &str, now: UnixTime) -> Vec<Row
             is_revoked: known.is_some_and(|party| party.revoked),
         }
     };
-    list.flows.iter().map(|flow| Row::of(flow, party(&flow.caller), party(&flow.server), now)).collect()
+    let row = |flow: &'a v1::Flow| {
+        Row::of(flow, party(&flow.caller, &flow.only_caller), party(&flow.server, &flow.only_server), now)
+    };
+    list.flows.iter().map(row).collect()
 }
 
 impl<'a> Row<'a> {

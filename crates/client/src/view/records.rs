@@ -110,6 +110,18 @@ pub fn about(entry: &v1::AuditEntry) -> String {
     about.join(", ")
 }
 
+/// Says whose requests `list` lacks, if any.
+pub fn requests_missing(list: &v1::WaitingList) -> Option<String> {
+    let ids = Vec::from_iter(list.managers_missing.iter().map(|manager| super::format::short_node(manager)));
+    (!ids.is_empty())
+        .then(|| format!("manager {} does not answer, so requests made there are not listed", ids.join(", ")))
+}
+
+/// Returns the error that the approval of a request would get.
+pub fn require_approvable(request: &v1::Waiting) -> Result<(), Diagnostic> {
+    request.refusal.clone().and_then(certus_wire::status::explanation_from_wire).map_or(Ok(()), Err)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -46,7 +46,7 @@ pub(super) fn messages_of(all: &[Alarm]) -> Vec<Message> {
         messages.push(Message::new(
             "all well",
             Tone::Good,
-            "Nothing needs you. Every renewal is in time, every manager answers, and no node reports a failing call.",
+            "Nothing needs you. Every renewal is in time, every manager answers, and no route has an alarm.",
         ));
     }
     messages
@@ -115,8 +115,8 @@ pub(super) fn place(kind: Kind) -> (&'static str, &'static str) {
         | Kind::CertificateUnsaved
         | Kind::ListsAwaited
         | Kind::Unrecorded => ("Nodes", "/nodes"),
-        Kind::ServicesOverdue => ("Certificates", "/certs?held_by=service"),
-        Kind::DueByHand => ("Certificates", "/certs?held_by=person"),
+        Kind::ServicesOverdue => ("Certificates", "/certs?held_by=service&show=all"),
+        Kind::DueByHand => ("Certificates", "/certs?held_by=person&show=all"),
         Kind::AccountsSuspended => ("Accounts", "/accounts?state=suspended"),
         Kind::StepsLeft | Kind::RevocationsLost | Kind::RestoreWaits => ("Audit", "/audit"),
         Kind::Approvals => ("Waiting", "/waiting"),

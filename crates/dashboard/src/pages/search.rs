@@ -33,8 +33,11 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
         limit: SHOWN,
         ..Nodes { prefix: prefix.clone(), ..Nodes::default() }.request()
     };
-    let of_services = Certs { prefix: Some(path.to_owned()), ..Certs::default() }.request(visit.now);
-    let of_services = v1::ListCertsRequest { limit: SHOWN, services: true, ..of_services };
+    let path = path.strip_prefix("service/").unwrap_or(path);
+    let of_services = async |all| {
+        let request = Certs { prefix: Some(path.to_owned()), all, ..Certs::default() }.request(visit.now);
+        managers.certs(v1::ListCertsRequest { limit: SHOWN, services: true, ..request }).await
+    };
     let by_serial = async {
         if SerialPart::read(&digits).is_some() { managers.find_certs(&digits).await.ok() } else { None }
     };
@@ -42,13 +45,17 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
     let all_tokens = async { if is_token { managers.tokens().await } else { Ok(Vec::new()) } };
     let (found_nodes, services, by_serial, all_workloads, all_rules, all_tokens) = tokio::join!(
         managers.nodes(of_nodes),
-        managers.certs(of_services),
+        of_services(false),
         by_serial,
         managers.workload_rules(),
         managers.rules(),
         all_tokens
     );
-    let (found_nodes, services, by_serial) = (found_nodes?, services?, by_serial.unwrap_or_default());
+    let (found_nodes, mut services, by_serial) = (found_nodes?, services?, by_serial.unwrap_or_default());
+    // An alarm may have named one that has expired.
+    if services.services.is_empty() && found_nodes.nodes.is_empty() {
+        services = of_services(true).await?;
+    }
     let of_serial = by_serial
         .certs
         .iter()

@@ -1,15 +1,21 @@
 //! The requests that wait for approval.
 
 use certus_client::view::format::short_hash;
-use certus_client::view::records::{request_code, request_proof};
+use certus_client::view::records::{request_code, request_proof, requests_missing};
 use certus_pki::{Diagnostic, Grant};
 use certus_wire::v1;
 
-use crate::page::{Block, Cell, Form, Page, Table, Tone};
+use crate::page::{Block, Cell, Form, Message, Page, Table, Tone};
 use crate::visit::Visit;
 
 pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
-    let mut waiting = visit.managers.waiting().await?;
+    let list = visit.managers.waiting().await?;
+    let missing = requests_missing(&list).map(|text| Message::new("incomplete", Tone::Warning, &text));
+    let empty = match missing {
+        Some(_) => "Nobody waits at the other managers.",
+        None => "Nobody waits. `certus login` on another machine appears here.",
+    };
+    let mut waiting = list.waiting;
     waiting.retain(|one| one.approved_by.is_empty());
     let row = |one: &v1::Waiting| {
         let may = visit.may(if one.role == "worker" { Grant::Operate } else { Grant::Admin });
@@ -37,8 +43,9 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
         note:
             "The machine chooses its id and its name. Only the key tells who asks: get it from the terminal of that machine."
                 .to_owned(),
-        ..Table::new("", &headings, "Nobody waits. `certus login` on another machine appears here.")
+        ..Table::new("", &headings, empty)
     };
-    let blocks = vec![Block::Table(visit.paged(table, None))];
+    let mut blocks = Vec::from_iter(missing.map(|message| Block::Messages("", vec![message])));
+    blocks.push(Block::Table(visit.paged(table, None)));
     Ok(Page { title: "Waiting for approval".to_owned(), command: visit.command("approve", &[]), blocks })
 }

@@ -335,9 +335,9 @@ impl v1::cluster_server::Cluster for Cluster {
         Ok(Response::new(v1::Restored { restore, ..all.map_err(|error| refuse(&error))? }))
     }
 
-    async fn list_waiting(&self, _request: Request<v1::ListWaitingRequest>) -> Answer<v1::WaitingList> {
-        let waiting = approvals::waiting(&self.context).await;
-        Ok(Response::new(v1::WaitingList { waiting: waiting.map_err(|error| refuse(&error))? }))
+    async fn list_waiting(&self, request: Request<v1::ListWaitingRequest>) -> Answer<v1::WaitingList> {
+        let list = approvals::list(&self.context, &caller_of(&request)?).await;
+        list.map(Response::new).map_err(|error| refuse(&error))
     }
 
     async fn approve(&self, request: Request<v1::ApproveRequest>) -> Answer<v1::ApproveReply> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use certus_ca::Standings;
-use certus_client::view::alarms::{About, Alarm, Ending, Kind, route_name};
+use certus_client::view::alarms::{About, Alarm, Ending, Kind, route_name, route_parties};
 use certus_client::view::flows;
 use certus_client::view::format::of_service;
 use certus_client::view::judgement::{Judged, NodeState, State};
@@ -29,7 +29,11 @@ impl Observer for Cluster {
             About::Node => self.node_ending(subject, &seen, alarms).ok(),
             About::Program => self.node_ending(subject.rsplit(' ').next()?, &seen, alarms).ok(),
             About::Certificate => self.certificate_ending(subject).ok(),
-            About::Route => Some(Ending::of_route(routes.as_ref()?.get(subject).copied())),
+            About::Route => {
+                let parties = route_parties(subject).map(|party| self.party_ending(party, &seen, alarms));
+                let parties = parties.collect::<Result<Vec<_>, _>>().ok()?;
+                Some(Ending::of_route(routes.as_ref()?.get(subject).copied(), &parties))
+            }
             About::Cluster | About::Task => Some(Ending::of_kind(*kind)),
         };
         vanished.iter().map(|one| ending(one).unwrap_or(Ending::Pending)).collect()
@@ -51,6 +55,19 @@ impl Cluster {
             nodes.iter().map(state).collect::<Result<Vec<_>, _>>()
         })?;
         Ok(Ending::of_node(id, &states, alarms))
+    }
+
+    /// Returns the fate of one end of a route: of its node, or of the nodes of its service that are away.
+    fn party_ending(&self, party: &str, seen: &Seen, alarms: &[Alarm]) -> Result<Ending, StateError> {
+        let cluster = self.context.identity.cluster.as_str();
+        let is_member = |id: &String| {
+            flows::label(&flows::service_of(&format!("spiffe://{cluster}/worker/{id}")), cluster) == party
+        };
+        let mut absent = alarms.iter().filter(|alarm| [Kind::Away, Kind::Expired].contains(&alarm.kind));
+        if absent.any(|alarm| alarm.subjects.iter().any(is_member)) {
+            return Ok(Ending::Pending);
+        }
+        self.node_ending(party, seen, alarms)
     }
 
     fn certificate_ending(&self, name: &str) -> Result<Ending, StateError> {

@@ -187,7 +187,7 @@ impl v1::quorum_server::Quorum for Quorum {
     async fn waiting(&self, request: Request<v1::WaitingRequest>) -> Answer<v1::WaitingList> {
         self.context.approval_queue.refuse(&request.get_ref().refuse);
         let waiting = crate::approvals::waiting_here(&self.context).await.map_err(|error| refuse(&error))?;
-        Ok(Response::new(v1::WaitingList { waiting }))
+        Ok(Response::new(v1::WaitingList { waiting, ..Default::default() }))
     }
 
     async fn restored_here(&self, _request: Request<v1::RestoredRequest>) -> Answer<v1::Restored> {

@@ -36,7 +36,7 @@ pub(super) async fn flows(
     context: &ManagerContext,
     request: &v1::ListFlowsRequest,
 ) -> Result<v1::FlowList, StateError> {
-    let list = flows_within(context, request, REPLY_WITHIN).await?;
+    let list = flows_within(context, request, &[], REPLY_WITHIN).await?;
     if list.flows.is_empty() || !request.failed && request.failing_since.is_none() {
         return Ok(list);
     }
@@ -48,7 +48,9 @@ pub(super) async fn flows(
     };
     let only = list.flows.iter().map(name).collect();
     let request = v1::ListFlowsRequest { only, failed: false, failing_since: None, ..request.clone() };
-    Ok(v1::FlowList { more: list.more, ..flows_within(context, &request, REPLY_WITHIN).await? })
+    // A second wait for a manager that hangs would outlast the client's attempt.
+    let whole = flows_within(context, &request, &list.managers_missing, REPLY_WITHIN).await?;
+    Ok(v1::FlowList { more: list.more, ..whole })
 }
 
 /// Returns the first flows between services whose last attempt has failed, for the status.
@@ -64,16 +66,14 @@ pub(super) async fn failing(context: &ManagerContext) -> Result<v1::FlowList, St
 async fn flows_within(
     context: &ManagerContext,
     request: &v1::ListFlowsRequest,
+    skipped: &[String],
     within: Duration,
 ) -> Result<v1::FlowList, StateError> {
     let call = |mut client: ManagerClient| {
         let request = request.clone();
         async move { client.flows_here(request).await }
     };
-    let mut lists = context.managers.request_others(call, within).await;
-    let others = context.managers.others().into_iter().map(|manager| manager.node.to_string());
-    let managers_missing =
-        others.filter(|manager| lists.iter().all(|list| list.manager != *manager)).collect();
+    let (mut lists, managers_missing) = context.managers.request_except(skipped, call, within).await;
     lists.push(flows_here(context, request));
     let mut all = v1::FlowList {
         managers_missing,
@@ -151,7 +151,7 @@ pub(super) async fn kept_of(context: &ManagerContext, ending: &v1::ListFlowsRequ
     if is_empty(ending) {
         return Vec::new();
     }
-    let list = flows_within(context, ending, AFTER_COMMIT_WITHIN).await.unwrap_or_default();
+    let list = flows_within(context, ending, &[], AFTER_COMMIT_WITHIN).await.unwrap_or_default();
     gaps::effects(&list, context.identity.cluster.as_str())
 }
 

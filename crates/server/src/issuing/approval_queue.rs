@@ -204,6 +204,7 @@ impl Pending {
             older_key: proof == Proof::OlderKey,
             approved_by: String::new(),
             asked: self.last_poll_at.secs(),
+            refusal: None,
         }
     }
 }

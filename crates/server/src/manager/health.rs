@@ -88,7 +88,7 @@ pub(crate) fn refresh_metrics(context: &ManagerContext) {
     metrics.trust(snapshot.epoch(), snapshot.bundle().revocations().len());
     metrics.ready(not_ready(context).is_empty());
     metrics.contact(context.state.now());
-    context.metrics.connected(context.presence.connected().len());
+    context.metrics.connected(context.presence.count());
     context.metrics.approvals(context.approval_queue.unanswered());
     refresh_log_metrics(context);
     if let Ok(at) = context.state.read(|view| certus_ca::last_backup(view)) {

@@ -154,14 +154,17 @@ impl Managers {
 
     /// Returns the requests for approval at the other managers. Refuses the request with the code `refuse`,
     /// if there is one.
-    pub(crate) async fn waiting_elsewhere(&self, refuse: String) -> Vec<v1::Waiting> {
+    pub(crate) async fn waiting_elsewhere(&self, refuse: String) -> v1::WaitingList {
         let message = v1::WaitingRequest { refuse };
         let request = |mut client: ManagerClient| {
             let message = message.clone();
             async move { client.waiting(message).await }
         };
-        let lists = self.request_others(request, REPLY_WITHIN).await;
-        lists.into_iter().flat_map(|list| list.waiting).collect()
+        let (lists, managers_missing) = self.request_except(&[], request, REPLY_WITHIN).await;
+        v1::WaitingList {
+            waiting: lists.into_iter().flat_map(|list| list.waiting).collect(),
+            managers_missing,
+        }
     }
 
     /// Returns what nodes have reported to the other managers as lost in a restore.
@@ -205,6 +208,27 @@ impl Managers {
         F: Future<Output = Result<Response<T>, Status>> + Send,
     {
         self.request_those(|_| true, request, within).await.into_iter().map(|(_, reply)| reply).collect()
+    }
+
+    /// Like [`Managers::request_others`], but does not ask the managers in `skipped`. Also returns the identities of
+    /// those without a reply.
+    pub(crate) async fn request_except<T, F>(
+        &self,
+        skipped: &[String],
+        request: impl Fn(ManagerClient) -> F,
+        within: Duration,
+    ) -> (Vec<T>, Vec<String>)
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<Response<T>, Status>> + Send,
+    {
+        let mut others =
+            BTreeMap::from_iter(self.others().into_iter().map(|one| (one.member, one.node.to_string())));
+        let is_asked = |member| others.get(&member).is_some_and(|name| !skipped.contains(name));
+        let (answered, replies): (Vec<_>, _) =
+            self.request_those(is_asked, request, within).await.into_iter().unzip();
+        others.retain(|member, _| !answered.contains(member));
+        (replies, others.into_values().collect())
     }
 
     async fn request_those<T, F>(

@@ -382,10 +382,12 @@ impl Presence {
 
     /// Returns every connected node, with the time of its connection and the epoch that it enforces.
     pub(crate) fn connected(&self) -> Vec<v1::Presence> {
-        let state = self.lock();
-        let mut all: Vec<_> = state.connected.iter().collect();
-        all.sort_by_key(|(node, _)| *node);
-        let presence = |(node, connected): (&SpiffeId, &Connected)| v1::Presence {
+        self.by_identity().into_values().collect()
+    }
+
+    /// Returns the connected nodes by their identities.
+    pub(crate) fn by_identity(&self) -> std::collections::BTreeMap<SpiffeId, v1::Presence> {
+        let presence = |node: &SpiffeId, connected: &Connected| v1::Presence {
             node: node.to_string(),
             since: connected.since.secs(),
             enforced: Some(epoch_to_wire(connected.enforced)),
@@ -396,7 +398,10 @@ impl Presence {
             gaps: connected.gaps.as_deref().cloned(),
             ..v1::Presence::default()
         };
-        all.into_iter().map(presence).collect()
+        let all = Vec::from_iter(
+            self.lock().connected.iter().map(|(node, one)| (node.clone(), presence(node, one))),
+        );
+        all.into_iter().collect()
     }
 
     /// Returns the number of connected nodes.

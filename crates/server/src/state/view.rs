@@ -101,11 +101,8 @@ impl ClusterView {
             self.rejected_nodes.list(self.managers.state.now()).into_iter().chain(refused_elsewhere);
         let mut refused: BTreeMap<String, v1::RefusedNode> =
             refused.map(|refused| (refused.node.clone(), refused)).collect();
-        let here = self.presence.connected();
-        let mut connected = Connected::new();
-        for presence in here.into_iter().chain(elsewhere.into_iter().flat_map(|list| list.connected)) {
-            // A connected node is not rejected: another caller showed a bad certificate in its name.
-            refused.remove(&presence.node);
+        let mut connected = self.presence.by_identity();
+        for presence in elsewhere.into_iter().flat_map(|list| list.connected) {
             let Ok(node) = presence.node.parse::<SpiffeId>() else { continue };
             // A node that moves is connected to two managers for a moment. The newer stream counts.
             let newer = connected.get(&node).is_none_or(|known| known.since <= presence.since);
@@ -113,6 +110,8 @@ impl ClusterView {
                 connected.insert(node, presence);
             }
         }
+        // A connected node is not rejected: another caller showed a bad certificate in its name.
+        refused.retain(|node, _| !node.parse().is_ok_and(|node| connected.contains_key(&node)));
         // If the state cannot be read, the caller's own read fails.
         let generation =
             self.managers.state.read(|view| certus_ca::epoch(view)).unwrap_or_default().generation;

@@ -97,3 +97,17 @@ fn the_failures_of_a_revoked_node_raise_no_alarm_about_its_service() {
     until("the service's row is live", || state("service") == r#""live""#, || state("service"));
     assert!(!status().contains("route_refused"), "{}", status());
 }
+
+#[test]
+fn the_status_names_a_refused_route_while_a_manager_hangs() {
+    let shop = Shop::in_group(Group::of_three());
+    shop.reported();
+    let follower = shop.group.follower();
+    shop.group.daemon(&follower).signal(rustix::process::Signal::STOP);
+    let status = || {
+        let said = shop.group.world.line("cluster status");
+        assert!(said.stdout.contains("offline"), "{}{}", said.stdout, said.stderr);
+        said.stdout
+    };
+    until("the nodes report to the others", || status().contains("web-2 to db-1 was refused"), status);
+}

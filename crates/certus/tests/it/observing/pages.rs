@@ -179,6 +179,7 @@ fn pages_leave_out_a_manager_that_hangs_and_name_it() {
             || is_away() && dashboard.get("/").1.contains(&format!("{id} does not answer")),
             || dashboard.get("/").1,
         );
+        assert!(dashboard.get("/waiting").1.contains(&format!("{id} does not answer")));
         assert_eq!(group.world.line(&format!("explain {id} --json")).json()["state"], "away");
         group.daemon(id).signal(rustix::process::Signal::CONT);
         until("it is back", || !is_away(), || dashboard.get("/nodes").1);

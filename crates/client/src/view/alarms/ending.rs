@@ -50,12 +50,15 @@ impl Ending {
         states.iter().map(of_one).min().unwrap_or(Ending::Over)
     }
 
-    /// Returns the fate of a route; `None` if nobody reports it.
-    pub fn of_route(judged: Option<Judged>) -> Ending {
+    /// Returns the fate of a route. `judged` is `None` if nobody reports it. `parties` has the fates of those of its
+    /// nodes that do not report.
+    pub fn of_route(judged: Option<Judged>, parties: &[Ending]) -> Ending {
         match judged {
             Some(judged) if judged.needs_attention => Ending::Pending,
             Some(judged) if judged.state == FlowState::Revoked => Ending::Withdrawn,
             Some(judged) if judged.has_succeeded => Ending::Resolved,
+            _ if parties.contains(&Ending::Withdrawn) => Ending::Withdrawn,
+            _ if parties.contains(&Ending::Pending) => Ending::Pending,
             _ => Ending::Over,
         }
     }

@@ -8,6 +8,11 @@ pub fn route_name(row: &Row<'_>, cluster: &str) -> String {
     format!("{} → {}", label(&row.flow.caller, cluster), label(&row.flow.server, cluster))
 }
 
+/// Returns the labels of the caller and the server in a [`route_name`].
+pub fn route_parties(name: &str) -> impl Iterator<Item = &str> {
+    name.split(" → ")
+}
+
 impl Found<'_> {
     pub(super) fn routes(&mut self) {
         let Some(list) = &self.status.failing_routes else { return };
@@ -25,7 +30,11 @@ impl Found<'_> {
                 None => format!("run `certus node failures {by}`"),
             };
             let why = own(kind, message).fact("cause", cause.code).fact("reported by", by);
-            let why = why.fact("last failure", at.relative_to(self.now)).hint(hint);
+            let mut why = why.fact("last failure", at.relative_to(self.now)).hint(hint);
+            if [&row.caller.label, &row.server.label] != [&caller, &server] {
+                let all = "`certus cluster connections --by node --failed` lists each pair";
+                why = why.fact("stands for", format!("{}; {all}", route_name(row, cluster)));
+            }
             self.add(kind, vec![route_name(row, cluster)], !list.more, why);
         }
     }

@@ -29,7 +29,7 @@ fn route(caller: &str, code: u32, ago: i64) -> v1::ClusterStatus {
         ..Default::default()
     };
     let flow =
-        v1::Flow { caller: caller.into(), server: name("db-*"), by_caller: None, by_server: Some(end) };
+        v1::Flow { caller: caller.into(), server: name("db-*"), by_server: Some(end), ..Default::default() };
     v1::ClusterStatus {
         failing_routes: Some(v1::FlowList { flows: vec![flow], ..Default::default() }),
         ..well()
@@ -121,5 +121,9 @@ fn only_a_subject_that_is_well_is_resolved() {
     );
     let services = [&[][..], &[State::Replaced, State::Ok], &[State::Overdue]].map(Ending::of_certificates);
     assert_eq!(services, [Ending::Over, Ending::Resolved, Ending::Pending]);
+    let parties =
+        [[Ending::Resolved; 2], [Ending::Resolved, Ending::Pending], [Ending::Withdrawn, Ending::Pending]];
+    let unreported = parties.map(|parties| Ending::of_route(None, &parties));
+    assert_eq!(unreported, [Ending::Over, Ending::Pending, Ending::Withdrawn]);
     assert_eq!([Kind::NoQuorum, Kind::Approvals].map(Ending::of_kind), [Ending::Resolved, Ending::Over]);
 }

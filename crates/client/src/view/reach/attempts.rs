@@ -66,6 +66,13 @@ impl Attempts<'_> {
         if let Some(step) = self.service_down().filter(|_| configured != Verdict::No) {
             return (Outcome::Doubtful, Some(step));
         }
+        // The server cannot tell the caller's entries apart.
+        let is_untried = self.entry.is_some_and(|entry| {
+            let mut others = self.caller.links(true).filter(|link| link.name != entry.name);
+            dialed.is_none_or(|link| link.last_at == 0)
+                && others.any(|link| link.peer == self.server.identity)
+        });
+        let served = served.filter(|_| !is_untried);
         // A caller counts its successes with a server that it knows only by a name or a key under that.
         let dialed = dialed.filter(|link| link.peer == self.server.identity);
         let used = [(served, &self.server.id), (dialed, &self.caller.id)];

@@ -77,6 +77,11 @@ impl<'a> Endpoint<'a> {
         self.port() == listener.port() && self.ip().is_some() && self.ip() == listener.ip()
     }
 
+    /// Returns true if this peer entry may dial `listener` without a translation of its address.
+    pub(super) fn is_at(&self, listener: &Endpoint<'_>) -> bool {
+        self.port() == listener.port() && !self.is_beside(listener)
+    }
+
     /// Returns true if `listener` is bound to another IP address than this peer entry dials.
     pub(super) fn is_beside(&self, listener: &Endpoint<'_>) -> bool {
         self.ip().zip(listener.ip()).is_some_and(|(dialed, bound)| dialed != bound && !bound.is_unspecified())

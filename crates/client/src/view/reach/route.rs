@@ -27,6 +27,11 @@ impl Pair<'_> {
     pub(super) fn routes(&self) -> Vec<Route> {
         let mut entries =
             Vec::from_iter(self.caller.entries.iter().filter(|entry| self.is_for_server(entry)).map(Some));
+        // Several servers may have one name. An entry that fits no listener is then meant for another.
+        let fits = |entry: &Option<&Endpoint<'_>>| entry.is_some_and(|entry| self.fits(entry));
+        if entries.iter().any(fits) {
+            entries.retain(|entry| fits(entry) || entry.is_some_and(|entry| entry.expects != Expects::Name));
+        }
         if entries.is_empty() {
             let absent = self.entry_step(None);
             // Without an entry, no listener matters.
@@ -43,9 +48,18 @@ impl Pair<'_> {
         entries.into_iter().flat_map(of_entry).collect()
     }
 
+    /// Returns true if `entry` dials a listener of the server, or has reached one.
+    fn fits(&self, entry: &Endpoint<'_>) -> bool {
+        self.server.listeners.iter().any(|listener| entry.is_at(listener))
+            || self
+                .caller
+                .links(true)
+                .any(|link| link.name == entry.name && link.peer == self.server.identity)
+    }
+
     fn is_for_server(&self, entry: &Endpoint<'_>) -> bool {
         let Party { identity, listeners, .. } = &self.server;
-        let is_at = |listener: &Endpoint<'_>| entry.port() == listener.port() && !entry.is_beside(listener);
+        let is_at = |listener: &Endpoint<'_>| entry.is_at(listener);
         let is_named = |caller: Caller<'_>| {
             let name = entry.policy.server_name().cloned();
             name.is_some_and(|name| {
@@ -66,8 +80,9 @@ impl Pair<'_> {
                 let is_left = |one: &Endpoint<'_>| {
                     self.server.links(false).any(|link| link.name == one.name && link.failing)
                 };
+                let has_met_other = dialed().any(|link| link.peer != entry.peer);
                 dialed().any(|link| link.peer == *identity)
-                    || has_name && (!is_misnamed || listeners.iter().any(is_at))
+                    || has_name && (!is_misnamed && !has_met_other || listeners.iter().any(is_at))
                     || listeners.iter().any(|one| {
                         entry.is_direct(one)
                             || is_at(one)
@@ -176,6 +191,10 @@ impl Pair<'_> {
         let Endpoint { name, address, transport, .. } = listener;
         let text = format!("listener `{name}` of {to} is at {address} over {transport}");
         let step = |verdict, more: &str| Step::new("listener", verdict, format!("{text}{more}"));
+        let unless = match entry.map(|entry| entry.expects) {
+            Some(Expects::Name) => "it is translated on the way, or is that of another server with this name",
+            _ => "it is translated on the way",
+        };
         match entry {
             Some(entry) if !entry.speaks(listener) => step(
                 if entry.settings.has_intermediary { Unknown } else { No },
@@ -184,11 +203,11 @@ impl Pair<'_> {
             .hint("configure the same `transport` on both sides"),
             Some(entry) if entry.port() != listener.port() => {
                 step(Unknown, &format!(", and none is at port {}", entry.port()))
-                    .hint("correct the peer's `address`, unless the port is translated on the way")
+                    .hint(format!("correct the peer's `address`, unless {unless}"))
             }
             Some(entry) if entry.is_beside(listener) => {
                 step(Unknown, &format!(", and not at {}", entry.address))
-                    .hint("correct one of the addresses, unless it is translated on the way")
+                    .hint(format!("correct one of the addresses, unless {unless}"))
             }
             None if self.caller.is_workload && !["tcp", "postgres"].contains(transport) => {
                 step(Unknown, ", which the workload's program may not speak")

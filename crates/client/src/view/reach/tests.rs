@@ -162,3 +162,20 @@ fn nobody_is_told_to_open_a_listener_at_another_port() {
         assert_eq!((allow.verdict, allow.hint.is_some()), (No, is_advised));
     }
 }
+
+#[test]
+fn the_success_of_one_peer_entry_says_nothing_of_another() {
+    let used = v1::Link { accepted: 1, last_at: NOW, ..Default::default() };
+    let server = worker("db-1", "web-1", false, SAME, vec![used.clone()]);
+    let mut caller = worker("web-1", "db-1", true, SAME, vec![used]);
+    let Known::Node { report, .. } = &mut caller else { unreachable!() };
+    let endpoints = &mut report.traffic.as_mut().unwrap().endpoints;
+    endpoints.push(v1::Endpoint {
+        name: "new".into(),
+        address: "10.0.0.1:444".into(),
+        ..endpoints[0].clone()
+    });
+    let steps = explain(&caller, &server, UnixTime::from_secs(NOW)).steps;
+    let attempts = steps.iter().filter(|step| step.about == "attempts").map(|step| step.verdict);
+    assert_eq!(Vec::from_iter(attempts), [Yes, Unknown]);
+}

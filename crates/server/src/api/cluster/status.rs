@@ -65,7 +65,7 @@ impl Cluster {
             is_root_in_token: root_state.as_ref().is_some_and(|root| !root.key_uri.is_empty()),
             has_reports: kept > 0 || !restored.certs.is_empty() || restore.as_ref().and_then(waits).is_some(),
         };
-        let waiting = waiting.map_err(|error| refuse(&error))?;
+        let waiting = waiting.map_err(|error| refuse(&error))?.waiting;
         let (outstanding, checklist) = self.outstanding(&waiting, &seen.connected, circumstances).await?;
         let followers = context.state.scan(|view| Followers::read(view, &seen.connected));
         let followers = followers.map_err(|error| refuse(&error))?;

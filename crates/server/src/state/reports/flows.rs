@@ -54,6 +54,7 @@ pub(super) fn sum<'a>(
     let ending = Ending::of(request);
     let limit = limit_of(request);
     let named = named(request);
+    let in_named: HashSet<&str> = named.iter().flat_map(|(caller, server)| [*caller, *server]).collect();
     let mut revoked: HashMap<*const u8, bool> = HashMap::new();
     let mut is_failing = |row: &'a Row| {
         let peer = &row.peer.whole;
@@ -75,6 +76,9 @@ pub(super) fn sum<'a>(
         let (count, only) = members.entry(label(node)).or_insert((0, &node.whole));
         *count += 1;
         keep_if_same(only, &node.whole);
+        if !named.is_empty() && !in_named.contains(&**label(node)) {
+            continue;
+        }
         let is_all = party.is_empty() || is_wanted(node);
         let rows = report.rows.iter().filter(|row| is_all || is_wanted(&row.peer));
         for (row, is_failing) in
@@ -133,6 +137,8 @@ pub(super) fn sum<'a>(
             server: server.to_owned(),
             by_caller: by_caller.map(End::finish),
             by_server: by_server.map(End::finish),
+            only_caller: Some(only[0].to_owned()),
+            only_server: Some(only[1].to_owned()),
         });
     }
     let party = |(name, (reporting, only)): (&str, (u64, &str))| v1::Party {
@@ -270,6 +276,8 @@ pub(crate) fn merge(lists: Vec<v1::FlowList>, request: &v1::ListFlowsRequest) ->
             });
             merge_end(&mut known.by_caller, flow.by_caller);
             merge_end(&mut known.by_server, flow.by_server);
+            merge_only(&mut known.only_caller, flow.only_caller);
+            merge_only(&mut known.only_server, flow.only_server);
         }
         for party in list.parties {
             let known =
@@ -293,6 +301,14 @@ pub(crate) fn merge(lists: Vec<v1::FlowList>, request: &v1::ListFlowsRequest) ->
     let named: HashSet<&str> = all.flows.iter().flat_map(|flow| [&*flow.caller, &*flow.server]).collect();
     all.parties = parties.into_values().filter(|party| named.contains(&*party.name)).collect();
     all
+}
+
+fn merge_only(known: &mut Option<String>, more: Option<String>) {
+    if let Some(more) = more
+        && *known.get_or_insert_with(|| more.clone()) != more
+    {
+        *known = Some(String::new());
+    }
 }
 
 fn merge_end(known: &mut Option<v1::FlowEnd>, more: Option<v1::FlowEnd>) {

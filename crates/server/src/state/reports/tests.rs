@@ -159,3 +159,13 @@ fn the_report_of_a_node_that_left_is_in_no_flow_and_is_dropped_later() {
     let state = reports.0.lock();
     assert_eq!((state.bytes, state.departed, state.texts.len()), (0, 0, 0));
 }
+
+#[test]
+fn a_row_with_a_member_that_does_not_report_is_not_named_after_the_one_that_does() {
+    let [one, other] = &two_managers();
+    report(one, "job", vec![link(true, "db-1", 1)]);
+    report(one, "web-3", vec![link(true, "db-2", 0)]);
+    let list = listed(&[one, other], &v1::ListFlowsRequest { by_service: true, ..Default::default() });
+    let rows = certus_client::view::flows::rows(&list, "prod", NOW);
+    assert_eq!(Vec::from_iter(rows.iter().map(|row| &row.server.label)), ["db-1", "db-*"]);
+}
