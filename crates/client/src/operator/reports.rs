@@ -7,9 +7,6 @@ use super::events::explain_older;
 use super::{CallResult, ManagerClient};
 use crate::view::reach::{self, Known, Reach};
 
-/// Up to this many reporting nodes, each is shown by itself.
-const SINGLE_NODES_MAX: u64 = 16;
-
 impl ManagerClient {
     /// Returns one page of flows.
     pub async fn flows(&self, request: v1::ListFlowsRequest) -> CallResult<v1::FlowList> {
@@ -21,7 +18,7 @@ impl ManagerClient {
     pub async fn flows_by_size(&self, request: &mut v1::ListFlowsRequest) -> CallResult<v1::FlowList> {
         request.by_service = true;
         let list = self.flows(request.clone()).await?;
-        request.by_service = list.reporting > SINGLE_NODES_MAX;
+        request.by_service = list.reporting > crate::view::flows::SINGLE_NODES_MAX;
         if request.by_service { Ok(list) } else { self.flows(request.clone()).await }
     }
 

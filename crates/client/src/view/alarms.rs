@@ -152,6 +152,10 @@ impl Found<'_> {
             why.facts.extend(
                 manager.heard.map(|heard| ("last contact".to_owned(), at(heard).relative_to(self.now))),
             );
+            why = why.fact(
+                "not known",
+                "the failing calls of nodes that are still connected to it, and its requests",
+            );
             let hint = format!("start it. If it is lost for good: `certus manager remove {id}`");
             self.add(Kind::ManagerAway, vec![id], true, why.hint(hint));
         }

@@ -12,6 +12,8 @@ use super::judgement::{End, Failure, Judged, Reporter, Route};
 
 /// The service of the networks whose callers have shown no certificate of a trusted CA.
 pub const STRANGERS: &str = "strangers";
+/// Above this number of nodes, views have one row for each pair of services.
+pub const SINGLE_NODES_MAX: u64 = 16;
 /// The characters of the random parts in the names of pods.
 const POD_ALPHABET: &str = "bcdfghjklmnpqrstvwxz2456789";
 
@@ -240,11 +242,12 @@ impl<'a> Row<'a> {
         self.flow.by_caller.iter().chain(&self.flow.by_server).map(|end| end.live).max().unwrap_or_default()
     }
 
-    /// Returns the names of the server's listeners, or else of the caller's peer entries.
+    /// Returns the names of the server's listeners, or else of the caller's peer entries; while the route fails, those
+    /// of the end that says so.
     pub fn names(&self) -> String {
-        self.flow
-            .by_server
-            .as_ref()
+        let failed = self.failed_end().filter(|_| self.judged.needs_attention).map(|(_, end)| end);
+        failed
+            .or(self.flow.by_server.as_ref())
             .or(self.flow.by_caller.as_ref())
             .map(|end| end.names.join(", "))
             .unwrap_or_default()

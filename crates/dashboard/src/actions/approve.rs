@@ -3,7 +3,7 @@
 //! No page has the key of a request for an operator: the admin types its digits from the other terminal, once.
 
 use certus_client::view::format::{at, full_hash, short_hash};
-use certus_client::view::records::{compare_key, request_code, require_approvable};
+use certus_client::view::records::{compare_key, request_code, requests_missing, require_approvable};
 use certus_pki::{Diagnostic, Grant, Sha256, error_code};
 use certus_wire::v1;
 
@@ -14,8 +14,12 @@ use crate::visit::Visit;
 const LIST: (&str, &str) = ("Waiting", "/waiting");
 
 pub(super) async fn decide(visit: &Visit, approves: bool) -> Result<Page, Diagnostic> {
-    let waiting = visit.managers.waiting().await?.waiting;
-    let found = waiting.iter().find(|one| one.code == visit.get("name")).ok_or_else(|| {
+    let list = visit.managers.waiting().await?;
+    let found = list.waiting.iter().find(|one| one.code == visit.get("name")).ok_or_else(|| {
+        if let Some(missing) = requests_missing(&list) {
+            return Diagnostic::new(error_code::UNKNOWN_NODE, "no other manager has this request")
+                .hint(missing);
+        }
         Diagnostic::new(error_code::UNKNOWN_NODE, "this request does not wait any more")
             .hint("a request ends after ten minutes, and the machine then shows another code")
     })?;

@@ -62,10 +62,14 @@ impl Links {
         });
     }
 
-    /// Ends the failure of a peer entry under `address`, after it has reached a server that has an identity.
+    /// Ends the failures of a peer entry that dials by name, after it has reached a server: those under its `address`,
+    /// and those of other servers that did not answer there.
     pub(crate) fn reached(&self, name: &str, address: &str) {
-        if let Some(row) = self.table.lock().rows.get_mut(&key(Side::Client, name, address)) {
-            row.link.failing = false;
+        let mut table = self.table.lock();
+        let rows = table.rows.range_mut(key(Side::Client, name, "")..);
+        for ((.., peer), row) in rows.take_while(|((_, own, _), _)| own == name) {
+            let code = row.link.failures.first().and_then(|failure| Some(failure.why.as_ref()?.code));
+            row.link.failing &= peer != address && code != Some(error_code::PEER_UNREACHABLE.number().into());
         }
     }
 

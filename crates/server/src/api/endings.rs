@@ -74,7 +74,10 @@ impl Cluster {
         let now = self.context.state.now();
         let states = self.context.state.scan(|view| {
             let standings = Standings::read(view, now)?;
-            let certs = resolve_name::same_name(view, &format!("service/{name}"), now)?.services;
+            let mut certs = resolve_name::same_name(view, &format!("service/{name}"), now)?.services;
+            if certs.is_empty() {
+                certs = certus_ca::find_service_certs(view, name, 1)?;
+            }
             let state =
                 |cert| Ok(State::of(&of_service(&services::cert_to_wire(&standings, cert, true)?), now));
             certs.into_iter().map(state).collect::<Result<Vec<_>, _>>()

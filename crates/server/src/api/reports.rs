@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use certus_ca::store::StoreError;
 use certus_ca::{Holder, NodeState};
+use certus_client::view::flows::SINGLE_NODES_MAX;
 use certus_client::view::gaps;
 use certus_client::view::judgement::FAILING_FOR;
 use certus_pki::{CertId, SpiffeId};
@@ -53,12 +54,13 @@ pub(super) async fn flows(
     Ok(v1::FlowList { more: list.more, ..whole })
 }
 
-/// Returns the first flows between services whose last attempt has failed, for the status.
+/// Returns the first flows whose last attempt has failed, for the status.
 pub(super) async fn failing(context: &ManagerContext) -> Result<v1::FlowList, StateError> {
     let failing_since = Some(context.state.now().minus(FAILING_FOR).secs());
+    let by_service = context.state.scan(|view| certus_ca::active_nodes(view))? > SINGLE_NODES_MAX;
     flows(
         context,
-        &v1::ListFlowsRequest { by_service: true, failing_since, limit: FAILING_MAX, ..Default::default() },
+        &v1::ListFlowsRequest { by_service, failing_since, limit: FAILING_MAX, ..Default::default() },
     )
     .await
 }

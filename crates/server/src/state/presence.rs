@@ -386,7 +386,7 @@ impl Presence {
     }
 
     /// Returns the connected nodes by their identities.
-    pub(crate) fn by_identity(&self) -> std::collections::BTreeMap<SpiffeId, v1::Presence> {
+    pub(crate) fn by_identity(&self) -> BTreeMap<SpiffeId, v1::Presence> {
         let presence = |node: &SpiffeId, connected: &Connected| v1::Presence {
             node: node.to_string(),
             since: connected.since.secs(),
@@ -412,6 +412,11 @@ impl Presence {
     /// Returns the time at which `node` disconnected, if it was connected here.
     pub(crate) fn departed_at(&self, node: &SpiffeId) -> Option<UnixTime> {
         self.lock().departed.get(node).copied()
+    }
+
+    /// Forgets the departures of the nodes that have `connected` to another manager since.
+    pub(crate) fn came_back(&self, connected: &BTreeMap<SpiffeId, v1::Presence>) {
+        self.lock().departed.retain(|node, at| connected.get(node).is_none_or(|one| one.since < at.secs()));
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -548,6 +553,8 @@ mod tests {
         assert_eq!(presence.connected().iter().map(|one| one.since).collect::<Vec<_>>(), [AT.secs()]);
         presence.left(&node("a"), new, AT);
         assert_eq!(presence.departed_at(&node("a")), Some(AT));
+        presence.came_back(&[(node("a"), v1::Presence { since: AT.secs(), ..Default::default() })].into());
+        assert_eq!(presence.departed_at(&node("a")), None);
     }
 
     #[test]

@@ -110,6 +110,9 @@ impl ClusterView {
                 connected.insert(node, presence);
             }
         }
+        if !answered.is_empty() {
+            self.presence.came_back(&connected);
+        }
         // A connected node is not rejected: another caller showed a bad certificate in its name.
         refused.retain(|node, _| !node.parse().is_ok_and(|node| connected.contains_key(&node)));
         // If the state cannot be read, the caller's own read fails.

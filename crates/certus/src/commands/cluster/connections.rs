@@ -28,7 +28,6 @@ struct ListEnd {
 pub(crate) async fn run(context: &Context, options: ClusterConnections) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
     let cluster = managers.cluster().as_str();
-    let now = format::now();
     let mut request = v1::ListFlowsRequest {
         party: options.node.unwrap_or_default(),
         failed: options.failed,
@@ -56,6 +55,7 @@ pub(crate) async fn run(context: &Context, options: ClusterConnections) -> Resul
     let mut listing = Listing::new(context.terminal, "connections", HEADINGS);
     let mut refused = None;
     loop {
+        let now = format::now();
         let rows = flows::rows(&list, cluster, now);
         refused = refused.or_else(|| rows.iter().find_map(|row| explaining(row, cluster)));
         let goes_on = listing.page(&rows, FlowData::of, |row| cells(row, now));

@@ -273,6 +273,15 @@ fn report_text(status: &v1::ClusterStatus) -> String {
             line("", format!("and {} more; --json has them", alarms.len() - GAPS_SHOWN));
         }
     }
+    for manager in status.failing_routes.iter().flat_map(|list| &list.managers_missing) {
+        line(
+            "unknown",
+            format!(
+                "the failing calls of nodes that are connected to manager {}",
+                format::short_node(manager)
+            ),
+        );
+    }
     for node in &status.overdue {
         let id = format::short_node(&node.node);
         let due = format::at(node.renew_by).relative_to(now);

@@ -106,7 +106,12 @@ fn the_status_names_a_refused_route_while_a_manager_hangs() {
     shop.group.daemon(&follower).signal(rustix::process::Signal::STOP);
     let status = || {
         let said = shop.group.world.line("cluster status");
-        assert!(said.stdout.contains("offline"), "{}{}", said.stdout, said.stderr);
+        assert!(
+            said.stdout.contains(&format!("connected to manager {follower}")),
+            "{}{}",
+            said.stdout,
+            said.stderr
+        );
         said.stdout
     };
     until("the nodes report to the others", || status().contains("web-2 to db-1 was refused"), status);

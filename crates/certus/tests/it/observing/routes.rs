@@ -269,3 +269,32 @@ fn a_failing_route_is_an_alarm_under_the_names_of_its_parties_until_it_is_mended
     let failed = world.line("cluster connections --failed --json").ok().json()["connections"][0].clone();
     assert!(failed["by_caller"]["accepted"].is_u64() && failed["by_server"]["accepted"].is_u64(), "{failed}");
 }
+
+#[test]
+fn each_pair_of_a_small_cluster_has_its_alarm_and_a_server_known_by_name_fails_under_its_id() {
+    let group = Group::of_one(&[]);
+    let (world, address, entrances) = (&group.world, port(), [port(), port()]);
+    let db = format!(
+        "listeners: [{{transport: tcp, address: '127.0.0.1:{address}', forward: '127.0.0.1:{}', allow: '{}'}}]",
+        service(),
+        Pair::id("web-1")
+    );
+    let web = |id: &str, entrance| {
+        format!(
+            "peers: [{{transport: tcp, {id}, address: '127.0.0.1:{address}', listen: '127.0.0.1:{entrance}'}}]"
+        )
+    };
+    let server = worker(&group, "db-1", &db, &["--san", "db.internal"]);
+    let _callers = [
+        worker(&group, "web-1", &web("id: by-name, server_name: db.internal", entrances[0]), &[]),
+        worker(&group, "web-2", &web(&format!("id: '{}'", Pair::id("db-1")), entrances[1]), &[]),
+    ];
+    until("web-1 reaches db-1", || answers(&mut open(entrances[0])), || server.log());
+    assert!(!answers(&mut open(entrances[1])));
+    assert_eq!(server.end(), 0);
+    assert!(!answers(&mut open(entrances[0])));
+    let status = || world.line("cluster status").stdout;
+    let has_both =
+        || ["web-1 to db-1 failed", "web-2 to db-1 was refused"].iter().all(|one| status().contains(one));
+    until("the status has both", has_both, status);
+}

@@ -40,12 +40,13 @@ impl Ending {
     }
 
     /// Returns the fate of a service, from the states of the certificates with its name that are neither revoked nor
-    /// expired.
+    /// expired, or else of the last one.
     pub fn of_certificates(states: &[State]) -> Ending {
         let of_one = |state: &State| match state {
             State::Ok => Ending::Resolved,
             State::Overdue | State::Untrusted | State::Failing => Ending::Pending,
-            State::Expired | State::Revoked | State::Replaced => Ending::Over,
+            State::Revoked => Ending::Withdrawn,
+            State::Expired | State::Replaced => Ending::Over,
         };
         states.iter().map(of_one).min().unwrap_or(Ending::Over)
     }

@@ -3,9 +3,9 @@
 use super::{Found, Kind, own};
 use crate::view::flows::{self, FlowState, Row, label};
 
-/// Returns the subject of the alarm about a row between services. It stays when a service gains or loses nodes.
+/// Returns the subject of the alarm about a row: its two services. It stays when a service gains or loses nodes.
 pub fn route_name(row: &Row<'_>, cluster: &str) -> String {
-    format!("{} → {}", label(&row.flow.caller, cluster), label(&row.flow.server, cluster))
+    [&row.flow.caller, &row.flow.server].map(|name| label(&flows::service_of(name), cluster)).join(" → ")
 }
 
 /// Returns the labels of the caller and the server in a [`route_name`].
@@ -24,7 +24,7 @@ impl Found<'_> {
                 FlowState::Refused => (Kind::RouteRefused, "was refused"),
                 _ => (Kind::RouteFails, "failed"),
             };
-            let message = format!("the last call from {caller} to {server} {outcome}: {}", cause.message);
+            let message = format!("a call from {caller} to {server} {outcome}: {}", cause.message);
             let hint = match row.to_explain(cluster) {
                 Some([caller, server]) => format!("run `certus explain {caller} {server}`"),
                 None => format!("run `certus node failures {by}`"),
@@ -33,7 +33,7 @@ impl Found<'_> {
             let mut why = why.fact("last failure", at.relative_to(self.now)).hint(hint);
             if [&row.caller.label, &row.server.label] != [&caller, &server] {
                 let all = "`certus cluster connections --by node --failed` lists each pair";
-                why = why.fact("stands for", format!("{}; {all}", route_name(row, cluster)));
+                why = why.fact("newest failure of", format!("{}; {all}", route_name(row, cluster)));
             }
             self.add(kind, vec![route_name(row, cluster)], !list.more, why);
         }

@@ -121,6 +121,7 @@ fn only_a_subject_that_is_well_is_resolved() {
     );
     let services = [&[][..], &[State::Replaced, State::Ok], &[State::Overdue]].map(Ending::of_certificates);
     assert_eq!(services, [Ending::Over, Ending::Resolved, Ending::Pending]);
+    assert_eq!(Ending::of_certificates(&[State::Revoked]), Ending::Withdrawn);
     let parties =
         [[Ending::Resolved; 2], [Ending::Resolved, Ending::Pending], [Ending::Withdrawn, Ending::Pending]];
     let unreported = parties.map(|parties| Ending::of_route(None, &parties));

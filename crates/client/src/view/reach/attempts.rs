@@ -74,7 +74,10 @@ impl Attempts<'_> {
         });
         let served = served.filter(|_| !is_untried);
         // A caller counts its successes with a server that it knows only by a name or a key under that.
-        let dialed = dialed.filter(|link| link.peer == self.server.identity);
+        // Nor can the caller tell the server's listeners apart.
+        let is_elsewhere =
+            served.is_none() && self.server.links(false).any(|link| link.peer == self.caller.identity);
+        let dialed = dialed.filter(|link| link.peer == self.server.identity && !is_elsewhere);
         let used = [(served, &self.server.id), (dialed, &self.caller.id)];
         let used = used.into_iter().find_map(|(link, by)| Some((link.filter(|link| link.last_at > 0)?, by)));
         let is_current =

@@ -57,6 +57,15 @@ impl Pair<'_> {
                 .any(|link| link.name == entry.name && link.peer == self.server.identity)
     }
 
+    /// Returns the server that `entry` has reached by its name, if it has never reached this one.
+    fn met_instead(&self, entry: &Endpoint<'_>) -> Option<&str> {
+        let met =
+            || self.caller.links(true).filter(|link| link.name == entry.name && link.peer != entry.peer);
+        let is_other = entry.expects == Expects::Name && met().all(|link| link.peer != self.server.identity);
+        let is_direct = self.server.listeners.iter().any(|listener| entry.is_direct(listener));
+        met().next().filter(|_| is_other && !is_direct).map(|link| link.peer.as_str())
+    }
+
     fn is_for_server(&self, entry: &Endpoint<'_>) -> bool {
         let Party { identity, listeners, .. } = &self.server;
         let is_at = |listener: &Endpoint<'_>| entry.is_at(listener);
@@ -133,6 +142,7 @@ impl Pair<'_> {
         let verdict = match outcome {
             _ if configured == No => No,
             Outcome::Succeeded => Yes,
+            Outcome::Failed if entry.is_some_and(|entry| self.met_instead(entry).is_some()) => Unknown,
             Outcome::Failed => No,
             Outcome::Doubtful => Unknown,
             Outcome::Untested => configured,
@@ -153,6 +163,13 @@ impl Pair<'_> {
         match (entry, &self.caller.traffic) {
             (Some(entry @ Endpoint { name, transport, address, .. }), _) => {
                 let text = format!("peer `{name}` of {from} dials {address} over {transport}");
+                if let Some(other) = self.met_instead(entry) {
+                    return Step::new(
+                        "peer",
+                        Unknown,
+                        format!("{text}, where only {other} has answered so far"),
+                    );
+                }
                 match entry.expects {
                     Expects::Agent => {
                         Step::new("peer", Unknown, format!("{text}; no report says whose key it expects"))
@@ -376,7 +393,7 @@ fn certificate_step(
     );
     Some(match rejection {
         Rejection::WrongName { .. } => {
-            step.hint("set the peer's `server_name` to a name of that certificate")
+            step.hint("set the peer's `server_name` to a name of that certificate, or let the server join with `certus token create --replace --san NAME`")
         }
         _ => Step { hint: why.hint, ..step },
     })

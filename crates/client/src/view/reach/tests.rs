@@ -179,3 +179,13 @@ fn the_success_of_one_peer_entry_says_nothing_of_another() {
     let attempts = steps.iter().filter(|step| step.about == "attempts").map(|step| step.verdict);
     assert_eq!(Vec::from_iter(attempts), [Yes, Unknown]);
 }
+
+#[test]
+fn a_name_at_which_only_another_server_has_answered_decides_nothing() {
+    let by_name: Change = |entry, _| (entry.peer, entry.address) = ("db:443".into(), "db:443".into());
+    let own: Change = |_, settings| settings.own_certificate = true;
+    let caller =
+        worker("web-1", "db-2", true, by_name, vec![v1::Link { last_at: NOW, ..Default::default() }]);
+    let reach = explain(&caller, &worker("db-1", "web-1", false, own, Vec::new()), UnixTime::from_secs(NOW));
+    assert!(reach.steps[2].verdict == Unknown && reach.steps[2].text.contains("db-2"), "{reach:?}");
+}

@@ -90,9 +90,11 @@ impl Dialer {
         }
     }
 
-    fn note_party(&self, admission: Option<&Admission>) {
-        if self.spec.id == PeerId::ByName {
-            *self.last_party.lock() = party_of(&self.spec, admission.map(Admission::peer_name));
+    /// If nobody answers, the party is still the last one that did.
+    fn note_party(&self, attempt: Result<&Admission, &Diagnostic>) {
+        let is_silent = attempt.is_err_and(|why| why.code == error_code::PEER_UNREACHABLE);
+        if self.spec.id == PeerId::ByName && !is_silent {
+            *self.last_party.lock() = party_of(&self.spec, attempt.ok().map(Admission::peer_name));
         }
     }
 
@@ -189,7 +191,7 @@ impl Dialer {
         let metrics = &self.context.metrics;
         let dialed = self.endpoints.connect(&self.client, &self.spec.address, metrics).await;
         let dialed = dialed.map(|dialed| DialedQuic::new(dialed, e2e, self.token.clone()));
-        self.note_party(dialed.as_ref().ok().map(|dialed| dialed.connection.admission()));
+        self.note_party(dialed.as_ref().map(|dialed| dialed.connection.admission()));
         let dialed = dialed?;
         self.context.report_expired(self.details(), dialed.connection.admission());
         Ok(dialed)
@@ -259,7 +261,7 @@ impl Dialer {
     /// Connects to the peer's listener, with TLS unless a proxy on the way ends it.
     async fn connect(&self) -> Result<(SocketStream, Admission), Diagnostic> {
         let connected = self.dial().await;
-        self.note_party(connected.as_ref().ok().map(|(_, admission)| admission));
+        self.note_party(connected.as_ref().map(|(_, admission)| admission));
         connected
     }
 
