@@ -55,8 +55,10 @@ pub use list::{
     before_last, certs, certs_by_serial, certs_like, due, find_node, nodes, tokens,
 };
 pub use page::{Cursor, Page};
-pub use population::{Holder, HolderKind, holders, live_service_certs, node_holder};
-pub(crate) use population::{accounts, active_of_role, joining_managers};
+pub use population::{
+    Holder, HolderKind, active_of_role, holders, holders_except_nodes, live_service_certs, node_holder,
+};
+pub(crate) use population::{accounts, joining_managers};
 pub(crate) use service::{last_of_series, series_key, token_series_key};
 pub(crate) use subjects::accepted_subjects;
 pub use subjects::{bare_id_certs, node_subject};

@@ -151,7 +151,7 @@ async fn presence(context: &ManagerContext, leads_since: UnixTime) -> Result<Pre
         leader: context.identity.clone(),
         leads_since,
         usage: context.view.usage_of(&connected)?,
-        connected: connected.into_keys().chain(managers).collect(),
+        connected: connected.into_keys().map(std::sync::Arc::unwrap_or_clone).chain(managers).collect(),
         waiting: waiting.collect(),
         directed: BTreeSet::new(),
     })

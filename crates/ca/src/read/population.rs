@@ -217,7 +217,13 @@ pub fn holders(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError
     })?;
     let operators = active_of_role(view, Role::Client)?;
     all.extend(operators.into_iter().map(|node| Holder::Node(HolderKind::Operator, node)));
-    all.extend(live_service_certs(view, now)?.into_iter().map(Holder::Service));
+    all.extend(holders_except_nodes(view, now)?);
+    Ok(all)
+}
+
+/// Returns the certificates of services and of the adopted CA that are neither revoked nor expired at `now`.
+pub fn holders_except_nodes(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
+    let mut all = Vec::from_iter(live_service_certs(view, now)?.into_iter().map(Holder::Service));
     walk_meta(view, META_ADOPTED_CERT, &[], |(_, value)| {
         let cert: AdoptedCert = decode(Table::Meta, &value)?;
         all.extend((cert.revoked.is_none() && now <= cert.not_after).then_some(Holder::Adopted(cert)));
@@ -227,7 +233,7 @@ pub fn holders(view: &dyn View, now: UnixTime) -> Result<Vec<Holder>, StoreError
 }
 
 /// Returns the active nodes of a role.
-pub(crate) fn active_of_role(view: &dyn View, role: Role) -> Result<Vec<NodeRecord>, StoreError> {
+pub fn active_of_role(view: &dyn View, role: Role) -> Result<Vec<NodeRecord>, StoreError> {
     let from = key::role(role);
     let to = key::after_prefix(&key::role(role));
     let mut active = Vec::new();

@@ -60,7 +60,7 @@ pub(super) async fn cluster_wide(
         tokio::join!(context.view.connected_everywhere(), super::restored::everywhere(context));
     let generation = certus_wire::epoch(request.epoch.as_ref()).generation;
     let ahead = connected.values().filter(|node| later_generation(node, generation).is_some());
-    all.ahead = ahead.take(NAMED_MAX).cloned().collect();
+    all.ahead = ahead.take(NAMED_MAX).map(|node| v1::Presence::clone(node)).collect();
     all.offline = offline(context, &connected)?.0;
     all.gaps = gaps(context, &connected)?;
     let unknown: Vec<_> = connected.values().filter(|node| node.gaps.is_none()).collect();

@@ -5,7 +5,7 @@
 use certus_ca::store::{StoreError, View};
 use certus_ca::{AdoptedCert, AnyToken, CertFilter, CertOrder, CertRecord, NodeState, Standings};
 use certus_pki::diagnostic::Diagnostic;
-use certus_pki::{UnixTime, error_code};
+use certus_pki::{SpiffeId, UnixTime, error_code};
 use certus_wire::{cert_id_to_wire, v1};
 use tonic::Status;
 
@@ -124,7 +124,8 @@ impl Cluster {
         }
         let connected = self.context.view.connected_everywhere().await;
         for cert in list.services.iter_mut().filter(|cert| !cert.replaced) {
-            let Some(worker) = cert.worker.parse().ok().and_then(|worker| connected.get(&worker)) else {
+            let Some(worker) = cert.worker.parse::<SpiffeId>().ok().and_then(|worker| connected.get(&worker))
+            else {
                 continue;
             };
             let name = if cert.program.is_empty() { &cert.own_name } else { &cert.program };

@@ -16,7 +16,7 @@ use crate::context::ManagerContext;
 use crate::state::group::REPLY_WITHIN;
 use crate::state::manager_clients::ManagerClient;
 use crate::state::replicated_state::StateError;
-use crate::state::reports::flows;
+use crate::state::reports::merge;
 
 /// How long the reply to a revocation waits for the reports at other managers. One that hangs must not hold it up.
 const AFTER_COMMIT_WITHIN: Duration = Duration::from_millis(300);
@@ -77,11 +77,8 @@ async fn flows_within(
     };
     let (mut lists, managers_missing) = context.managers.request_except(skipped, call, within).await;
     lists.push(flows_here(context, request));
-    let mut all = v1::FlowList {
-        managers_missing,
-        manager: context.identity.to_string(),
-        ..flows::merge(lists, request)
-    };
+    let mut all =
+        v1::FlowList { managers_missing, manager: context.identity.to_string(), ..merge(lists, request) };
     context.state.scan(|view| {
         for party in all.parties.iter_mut().filter(|party| party.reporting == 0) {
             party.revoked = is_revoked(view, &party.only)?;

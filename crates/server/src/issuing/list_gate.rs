@@ -184,8 +184,10 @@ impl ListGate {
     /// Returns the programs that lack a CRL with these key identifiers, or whose workers are away.
     fn programs_without(&self, connected: &Connected, needed: &[Vec<u8>]) -> Result<Vec<String>, StateError> {
         let mut programs = self.programs_away(connected)?;
-        let older =
-            connected.iter().filter(|(_, presence)| is_older_and_failing(presence)).map(|(worker, _)| worker);
+        let older = connected
+            .iter()
+            .filter(|(_, presence)| is_older_and_failing(presence))
+            .map(|(worker, _)| &**worker);
         programs.extend(
             lacking(connected, needed).chain(older).map(|worker| format!("a program on {}", worker.id)),
         );
@@ -256,7 +258,7 @@ fn plan_wait(
 
 fn lacking<'a>(connected: &'a Connected, needed: &'a [Vec<u8>]) -> impl Iterator<Item = &'a SpiffeId> {
     let lacking = connected.iter().filter(|(_, presence)| lacks_list(presence, needed, true));
-    lacking.map(|(worker, _)| worker)
+    lacking.map(|(worker, _)| &**worker)
 }
 
 fn ids(workers: &BTreeSet<SpiffeId>) -> Vec<String> {

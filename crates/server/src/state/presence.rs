@@ -2,7 +2,11 @@
 //!
 //! Local to this manager: never replicated, and empty at the start.
 
+#[cfg(test)]
+mod tests;
+
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use certus_pki::{Epoch, Feature, Features, Sha256, SpiffeId, UnixTime};
@@ -26,6 +30,10 @@ const LISTS_MAX: usize = 512;
 /// The number of certificates in each part of a report: one for each program and each workload, and as many former ones.
 const CERTS_MAX: usize = 4 * certus_pki::defaults::PROGRAMS_MAX;
 
+/// Nodes that hold a watch stream, with their last reports. Most requests of operators take a copy, which shares the
+/// entries.
+pub(crate) type Connected = BTreeMap<Arc<SpiffeId>, Arc<v1::Presence>>;
+
 /// The connected nodes.
 pub(crate) struct Presence {
     state: Mutex<State>,
@@ -38,7 +46,9 @@ struct State {
     last_stream: u64,
     /// This manager cuts no connection before this time.
     cuts_delayed_until: Option<Instant>,
-    connected: HashMap<SpiffeId, Connected>,
+    streams: HashMap<Arc<SpiffeId>, Stream>,
+    /// The nodes of `streams`.
+    connected: Connected,
     /// The number of connected nodes that enforce each epoch. A waiting command reads this at every report.
     /// Reading 10,000 nodes at each of their 10,000 reports would take seconds.
     nodes_by_epoch: BTreeMap<Epoch, usize>,
@@ -53,6 +63,19 @@ struct State {
 }
 
 impl State {
+    /// Changes the entry of `node`, unless it has a newer stream.
+    fn update(&mut self, node: &SpiffeId, stream: u64, change: impl FnOnce(&mut v1::Presence)) {
+        if self.is_current(node, stream)
+            && let Some(presence) = self.connected.get_mut(node)
+        {
+            change(Arc::make_mut(presence));
+        }
+    }
+
+    fn is_current(&self, node: &SpiffeId, stream: u64) -> bool {
+        self.streams.get(node).is_some_and(|known| known.number == stream)
+    }
+
     fn count_node_at(&mut self, epoch: Epoch) {
         *self.nodes_by_epoch.entry(epoch).or_default() += 1;
     }
@@ -82,7 +105,7 @@ impl State {
     /// had received the change, and may have disconnected because of it.
     fn reconnect_deadline(&self, commit: Instant) -> Option<Instant> {
         let is_away =
-            |(left_at, node): &&(Instant, SpiffeId)| *left_at <= commit && !self.connected.contains_key(node);
+            |(left_at, node): &&(Instant, SpiffeId)| *left_at <= commit && !self.streams.contains_key(node);
         let (left_at, _) = self.reconnecting.iter().rev().find(is_away)?;
         Some(*left_at + RECONNECTED_WITHIN).filter(|deadline| *deadline > Instant::now())
     }
@@ -94,20 +117,10 @@ fn includes(enforced: Epoch, epoch: Epoch) -> bool {
     enforced.generation == epoch.generation && enforced.revision >= epoch.revision
 }
 
-struct Connected {
-    stream: u64,
-    since: UnixTime,
+/// The watch stream of a node.
+struct Stream {
+    number: u64,
     enforced: Epoch,
-    /// True if the node's version supports root rotation.
-    follows_roots: bool,
-    /// True if it supports a company's signature of the root.
-    follows_company: bool,
-    /// True if it reports what its programs have in force.
-    reports_in_force: bool,
-    /// The node's last report about its programs and workloads.
-    dependents: Option<Box<v1::Dependents>>,
-    /// Its last report of gaps; `None` from an older version.
-    gaps: Option<Box<v1::Gaps>>,
 }
 
 /// The enforcement of a change of trust since its commit.
@@ -164,27 +177,23 @@ impl Presence {
         enforced: Epoch,
         understands: &Features,
     ) -> u64 {
-        let follows_roots = understands.contains(Feature::RootRotation);
-        let follows_company = understands.contains(Feature::CompanyRoot);
-        let reports_in_force = understands.contains(Feature::ProgramsInForce);
+        let presence = v1::Presence {
+            node: node.to_string(),
+            since: since.secs(),
+            enforced: Some(epoch_to_wire(enforced)),
+            follows_roots: understands.contains(Feature::RootRotation),
+            follows_company: understands.contains(Feature::CompanyRoot),
+            reports_in_force: understands.contains(Feature::ProgramsInForce),
+            ..v1::Presence::default()
+        };
         let mut state = self.lock();
         state.last_stream += 1;
         let stream = state.last_stream;
         state.departed.remove(node);
         state.moving.remove(node);
-        let replaced = state.connected.insert(
-            node.clone(),
-            Connected {
-                stream,
-                since,
-                enforced,
-                follows_roots,
-                follows_company,
-                reports_in_force,
-                dependents: None,
-                gaps: None,
-            },
-        );
+        let node = Arc::new(node.clone());
+        state.connected.insert(node.clone(), Arc::new(presence));
+        let replaced = state.streams.insert(node, Stream { number: stream, enforced });
         replaced.into_iter().for_each(|replaced| state.uncount_node_at(replaced.enforced));
         state.count_node_at(enforced);
         self.notify(state);
@@ -194,8 +203,9 @@ impl Presence {
     /// Unregisters a node's stream. Does nothing if the node has a newer stream.
     pub(crate) fn left(&self, node: &SpiffeId, stream: u64, at: UnixTime) {
         let mut state = self.lock();
-        if state.connected.get(node).is_some_and(|connected| connected.stream == stream) {
-            let gone = state.connected.remove(node);
+        if state.is_current(node, stream) {
+            state.connected.remove(node);
+            let gone = state.streams.remove(node);
             gone.into_iter().for_each(|gone| state.uncount_node_at(gone.enforced));
             state.departed.insert(node.clone(), at);
             state.expect_reconnect(node);
@@ -235,13 +245,14 @@ impl Presence {
     /// Records a node's report: the epoch that it enforces, and the number of connections that it cut for it.
     pub(crate) fn reported(&self, node: &SpiffeId, stream: u64, enforced: Epoch, cut: u32) {
         let mut state = self.lock();
-        let Some(connected) = state.connected.get_mut(node).filter(|c| c.stream == stream) else { return };
+        let Some(connected) = state.streams.get_mut(node).filter(|one| one.number == stream) else { return };
         let before = connected.enforced;
         let after = before.max(enforced);
         connected.enforced = after;
         if after != before {
             state.uncount_node_at(before);
             state.count_node_at(after);
+            state.update(node, stream, |presence| presence.enforced = Some(epoch_to_wire(after)));
         }
         for (_, commit) in state.commits.range_mut(..=enforced).filter(|(epoch, _)| **epoch > before) {
             let elapsed = commit.at.elapsed();
@@ -274,28 +285,24 @@ impl Presence {
         report.roots.retain(|root| root.len() == size_of::<Sha256>());
         report.failures.truncate(certus_wire::FAILURES_AT_ONCE);
         report.failures.iter_mut().for_each(certus_wire::status::bound_failure);
-        if let Some(connected) = self.lock().connected.get_mut(node).filter(|c| c.stream == stream) {
-            connected.dependents = Some(Box::new(report));
-        }
+        self.lock().update(node, stream, |presence| presence.dependents = Some(report));
     }
 
     /// Records a node's report of its gaps, if there is one.
     pub(crate) fn gaps_reported(&self, node: &SpiffeId, stream: u64, gaps: Option<v1::Gaps>) {
         let Some(mut gaps) = gaps else { return };
         certus_wire::traffic::bound_gaps(&mut gaps);
-        if let Some(connected) = self.lock().connected.get_mut(node).filter(|c| c.stream == stream) {
-            connected.gaps = Some(Box::new(gaps));
-        }
+        self.lock().update(node, stream, |presence| presence.gaps = Some(gaps));
     }
 
     /// Returns which connected nodes enforce `epoch`.
     pub(crate) fn enforcement(&self, epoch: Epoch) -> Enforcement {
         let state = self.lock();
         let mut pending: Vec<SpiffeId> = state
-            .connected
+            .streams
             .iter()
             .filter(|(_, connected)| !includes(connected.enforced, epoch))
-            .map(|(node, _)| node.clone())
+            .map(|(node, _)| SpiffeId::clone(node))
             .collect();
         pending.sort();
         let commit = state.commits.get(&epoch);
@@ -312,7 +319,7 @@ impl Presence {
     pub(crate) async fn wait_reached(&self, node: &SpiffeId, generation: u64, timeout: Duration) {
         let mut changes = self.changed.subscribe();
         let has_reached =
-            || self.lock().connected.get(node).is_some_and(|one| generation <= one.enforced.generation);
+            || self.lock().streams.get(node).is_some_and(|one| generation <= one.enforced.generation);
         let reached = async { while !has_reached() && changes.changed().await.is_ok() {} };
         let _ = tokio::time::timeout(timeout, reached).await;
     }
@@ -382,26 +389,12 @@ impl Presence {
 
     /// Returns every connected node, with the time of its connection and the epoch that it enforces.
     pub(crate) fn connected(&self) -> Vec<v1::Presence> {
-        self.by_identity().into_values().collect()
+        self.by_identity().into_values().map(Arc::unwrap_or_clone).collect()
     }
 
     /// Returns the connected nodes by their identities.
-    pub(crate) fn by_identity(&self) -> BTreeMap<SpiffeId, v1::Presence> {
-        let presence = |node: &SpiffeId, connected: &Connected| v1::Presence {
-            node: node.to_string(),
-            since: connected.since.secs(),
-            enforced: Some(epoch_to_wire(connected.enforced)),
-            follows_roots: connected.follows_roots,
-            follows_company: connected.follows_company,
-            reports_in_force: connected.reports_in_force,
-            dependents: connected.dependents.as_deref().cloned(),
-            gaps: connected.gaps.as_deref().cloned(),
-            ..v1::Presence::default()
-        };
-        let all = Vec::from_iter(
-            self.lock().connected.iter().map(|(node, one)| (node.clone(), presence(node, one))),
-        );
-        all.into_iter().collect()
+    pub(crate) fn by_identity(&self) -> Connected {
+        self.lock().connected.clone()
     }
 
     /// Returns the number of connected nodes.
@@ -415,7 +408,7 @@ impl Presence {
     }
 
     /// Forgets the departures of the nodes that have `connected` to another manager since.
-    pub(crate) fn came_back(&self, connected: &BTreeMap<SpiffeId, v1::Presence>) {
+    pub(crate) fn came_back(&self, connected: &Connected) {
         self.lock().departed.retain(|node, at| connected.get(node).is_none_or(|one| one.since < at.secs()));
     }
 
@@ -432,141 +425,5 @@ impl Presence {
 impl Default for Presence {
     fn default() -> Presence {
         Presence::new()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn node(id: &str) -> SpiffeId {
-        format!("spiffe://prod/worker/{id}").parse().unwrap()
-    }
-
-    const AT: UnixTime = UnixTime::from_secs(1_000);
-    const ONE: Epoch = Epoch { generation: 0, revision: 1 };
-
-    #[tokio::test]
-    async fn a_wait_ends_with_the_last_report() {
-        let presence = Presence::new();
-        let a = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
-        let b = presence.arrived(&node("b"), AT, Epoch::default(), &Features::default());
-        presence.committed(ONE);
-        let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
-        let reports = async {
-            presence.reported(&node("a"), a, ONE, 2);
-            tokio::task::yield_now().await;
-            assert_eq!(presence.enforcement(ONE).pending, [node("b")]);
-            presence.reported(&node("b"), b, ONE, 0);
-        };
-        let (seen, ()) = tokio::join!(wait, reports);
-        assert_eq!((seen.enforced, seen.cut), (2, 2));
-        assert!(seen.pending.is_empty() && seen.cut_after <= seen.took);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn a_wait_ends_after_its_limit_and_names_pending_nodes() {
-        let presence = Presence::new();
-        presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
-        presence.committed(ONE);
-        let seen = presence.wait_enforced(ONE, Duration::from_secs(1)).await;
-        assert_eq!(seen.pending, [node("a")]);
-    }
-
-    #[test]
-    fn i10_a_node_in_a_later_generation_does_not_enforce() {
-        let presence = Presence::new();
-        presence.arrived(&node("a"), AT, ONE, &Features::default());
-        presence.arrived(&node("b"), AT, Epoch { generation: 1, revision: 9 }, &Features::default());
-        assert!(!presence.lock().all_enforce(ONE));
-        assert_eq!(presence.enforcement(ONE).pending, [node("b")]);
-    }
-
-    #[test]
-    fn i6_reported_numbers_cause_no_overflow() {
-        let presence = Presence::new();
-        let streams =
-            ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default(), &Features::default()));
-        presence.committed(ONE);
-        presence.reported(&node("a"), streams[0], ONE, u32::MAX);
-        presence.reported(&node("b"), streams[1], Epoch { revision: u64::MAX, ..ONE }, 7);
-        let seen = presence.enforcement(ONE);
-        assert_eq!((seen.enforced, seen.cut), (2, u32::MAX));
-    }
-
-    #[tokio::test]
-    async fn a_wait_skips_replaced_streams_and_disconnected_nodes() {
-        let presence = Presence::new();
-        presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
-        let again = presence.arrived(&node("a"), AT, ONE, &Features::default());
-        let late = presence.arrived(&node("b"), AT, Epoch::default(), &Features::default());
-        assert!(!presence.lock().all_enforce(ONE));
-        presence.reported(&node("a"), again, Epoch::default(), 0);
-        let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
-        let (seen, ()) = tokio::join!(wait, async { presence.left(&node("b"), late, AT) });
-        assert_eq!((seen.enforced, seen.pending.len()), (1, 0));
-        presence.left(&node("a"), again, AT);
-        assert!(presence.lock().nodes_by_epoch.is_empty() && presence.lock().all_enforce(ONE));
-    }
-
-    #[tokio::test]
-    async fn a_wait_includes_nodes_that_renew_and_skips_cut_ones() {
-        let presence = Presence::new();
-        let streams =
-            ["a", "b"].map(|id| presence.arrived(&node(id), AT, Epoch::default(), &Features::default()));
-        presence.left(&node("a"), streams[0], AT);
-        presence.committed(ONE);
-        presence.left(&node("b"), streams[1], AT);
-        let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
-        let (seen, ()) = tokio::join!(wait, async {
-            tokio::task::yield_now().await;
-            presence.arrived(&node("a"), AT, ONE, &Features::default());
-        });
-        assert_eq!((seen.enforced, seen.pending.len()), (1, 0));
-        // The wait for a reconnection is short.
-        presence.left(&node("a"), 3, AT);
-        let second = Epoch { revision: 2, ..ONE };
-        presence.committed(second);
-        let seen = presence.wait_enforced(second, Duration::from_secs(60)).await;
-        assert_eq!((seen.enforced, seen.pending.len()), (0, 0));
-    }
-
-    #[tokio::test]
-    async fn a_wait_includes_a_node_that_renewed_before_its_first_stream() {
-        let presence = Presence::new();
-        presence.renewed(&node("a"));
-        presence.committed(ONE);
-        let wait = presence.wait_enforced(ONE, Duration::from_secs(60));
-        let (seen, ()) = tokio::join!(wait, async {
-            tokio::task::yield_now().await;
-            presence.arrived(&node("a"), AT, ONE, &Features::default());
-        });
-        assert_eq!(seen.enforced, 1);
-    }
-
-    #[test]
-    fn an_old_stream_that_ends_late_does_not_count() {
-        let presence = Presence::new();
-        let old = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
-        let new = presence.arrived(&node("a"), AT, Epoch::default(), &Features::default());
-        presence.left(&node("a"), old, AT);
-        assert_eq!(presence.connected().iter().map(|one| one.since).collect::<Vec<_>>(), [AT.secs()]);
-        presence.left(&node("a"), new, AT);
-        assert_eq!(presence.departed_at(&node("a")), Some(AT));
-        presence.came_back(&[(node("a"), v1::Presence { since: AT.secs(), ..Default::default() })].into());
-        assert_eq!(presence.departed_at(&node("a")), None);
-    }
-
-    #[test]
-    fn a_node_is_expected_until_another_manager_than_its_own_has_it() {
-        let [former, other, web] = ["manager/m1", "manager/m2", "worker/web"]
-            .map(|path| format!("spiffe://prod/{path}").parse::<SpiffeId>().unwrap());
-        let presence = Presence::new();
-        presence.expect(&former, vec![web.clone()]);
-        let arrived = [v1::Presence { node: web.to_string(), ..v1::Presence::default() }];
-        presence.arrived_at(&former, &arrived);
-        assert_eq!(presence.moving(), [web]);
-        presence.arrived_at(&other, &arrived);
-        assert_eq!(presence.moving(), []);
     }
 }

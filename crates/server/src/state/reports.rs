@@ -3,7 +3,8 @@
 //! Local to this manager: never replicated, and empty at the start. A report is one node's word, and changes only the
 //! flows that have this node at one end.
 
-pub(crate) mod flows;
+mod flows;
+mod merge;
 #[cfg(test)]
 mod tests;
 
@@ -16,6 +17,8 @@ use certus_wire::traffic::{REPORT_BYTES_MAX, bound, failures};
 use certus_wire::v1;
 use parking_lot::Mutex;
 use prost::Message;
+
+pub(crate) use merge::merge;
 
 /// Above this sum of encoded bytes, each new report is cut to [`SMALL_BYTES_MAX`]. So large reports displace nobody.
 const LARGE_BYTES_MAX: usize = 32 << 20;
@@ -57,6 +60,8 @@ struct Report {
     is_off: bool,
     /// False for an older node, which does not report what a revocation keeps.
     tells_kept: bool,
+    /// True if the last attempt of any link has failed.
+    is_failing: bool,
     rows: Box<[Row]>,
     /// The encoded report without its links.
     rest: Box<[u8]>,
@@ -94,11 +99,15 @@ impl Reports {
         if state.by_node.get(node).is_some_and(|known| known.stream > stream) {
             return;
         }
+        // `collect` would shrink the larger allocation of the links, and leave a hole in the heap beside each report.
+        let mut rows = Vec::with_capacity(links.len());
+        rows.extend(links.into_iter().map(|link| state.row(link, now)));
         let report = Arc::new(Report {
             node: state.name(&node.to_string()),
             is_off: traffic.off,
             tells_kept: traffic.tells_kept,
-            rows: links.into_iter().map(|link| state.row(link, now)).collect(),
+            is_failing: rows.iter().any(|row| row.is_failing),
+            rows: rows.into(),
             rest: traffic.encode_to_vec().into(),
         });
         state.remove(node);
@@ -146,13 +155,14 @@ impl Reports {
         request: &v1::ListFlowsRequest,
         is_revoked: impl Fn(&str) -> bool,
     ) -> v1::FlowList {
-        let current: Vec<Arc<Report>> = {
-            let state = self.0.lock();
-            let current =
-                state.by_node.values().filter(|entry| entry.left_at.is_none() && !entry.report.is_off);
-            current.map(|entry| entry.report.clone()).collect()
-        };
-        flows::sum(&current, request, is_revoked)
+        let state = self.0.lock();
+        let current = state.by_node.values().filter(|entry| entry.left_at.is_none() && !entry.report.is_off);
+        let current = Vec::from_iter(current.map(|entry| entry.report.clone()));
+        let id = |text: &str| Some(state.texts.get(text)?.as_ptr());
+        let only =
+            request.only.iter().filter_map(|flow| Some([id(&flow.caller)?, id(&flow.server)?])).collect();
+        drop(state);
+        flows::sum(&current, request, &only, is_revoked)
     }
 }
 

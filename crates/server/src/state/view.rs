@@ -11,12 +11,10 @@ use certus_wire::v1;
 
 use crate::state::copies::Copies;
 use crate::state::group::Managers;
+pub(crate) use crate::state::presence::Connected;
 use crate::state::presence::Presence;
 use crate::state::rejected_nodes::RejectedNodes;
 use crate::state::replicated_state::StateError;
-
-/// Nodes that hold a watch stream at any manager.
-pub(crate) type Connected = BTreeMap<SpiffeId, v1::Presence>;
 
 /// The node states of all managers that answer.
 pub(crate) struct Seen {
@@ -49,14 +47,16 @@ impl ClusterView {
 
     /// Returns what other programs use. Only an unfinished rotation needs that, so otherwise no manager is asked.
     pub(crate) async fn usage(&self) -> Result<Usage, StateError> {
-        let state = &self.managers.state;
-        if state
-            .read(|view| certus_ca::root_rotation(view))?
-            .is_none_or(|rotation| rotation.replaced.is_none())
-        {
+        if !self.is_rotating()? {
             return Ok(Usage::default());
         }
         self.usage_of(&self.connected_everywhere().await)
+    }
+
+    /// Returns true if a rotation of the root is unfinished.
+    pub(crate) fn is_rotating(&self) -> Result<bool, StateError> {
+        let rotation = self.managers.state.read(|view| certus_ca::root_rotation(view))?;
+        Ok(rotation.is_some_and(|rotation| rotation.replaced.is_some()))
     }
 
     /// Returns what the programs of the `connected` workers use.
@@ -65,6 +65,7 @@ impl ClusterView {
         let signing = state.read(|view| certus_ca::signing_root(view))?;
         let mut usage = Usage { is_recorded: state.uses(Feature::ProgramsInForce)?, ..Usage::default() };
         for (node, presence) in connected {
+            let node: &SpiffeId = node;
             if signing.as_ref().is_some_and(|root| programs_lack_root(presence, &root.key_hash)) {
                 usage.without_root.insert(node.clone());
             }
@@ -107,14 +108,14 @@ impl ClusterView {
             // A node that moves is connected to two managers for a moment. The newer stream counts.
             let newer = connected.get(&node).is_none_or(|known| known.since <= presence.since);
             if newer {
-                connected.insert(node, presence);
+                connected.insert(node.into(), presence.into());
             }
         }
         if !answered.is_empty() {
             self.presence.came_back(&connected);
         }
         // A connected node is not rejected: another caller showed a bad certificate in its name.
-        refused.retain(|node, _| !node.parse().is_ok_and(|node| connected.contains_key(&node)));
+        refused.retain(|node, _| !node.parse::<SpiffeId>().is_ok_and(|node| connected.contains_key(&node)));
         // If the state cannot be read, the caller's own read fails.
         let generation =
             self.managers.state.read(|view| certus_ca::epoch(view)).unwrap_or_default().generation;
@@ -123,7 +124,7 @@ impl ClusterView {
 }
 
 /// Returns the first failures of programs and workloads that a worker reports.
-pub(crate) fn failures_of(worker: &v1::Presence) -> impl Iterator<Item = v1::ProgramFailure> {
+pub(crate) fn failures_of(worker: &Arc<v1::Presence>) -> impl Iterator<Item = v1::ProgramFailure> {
     let all = worker.dependents.iter().flat_map(|report| &report.failures);
     all.map(|failure| v1::ProgramFailure { node: worker.node.clone(), ..failure.clone() })
 }

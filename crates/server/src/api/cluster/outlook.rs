@@ -3,16 +3,22 @@
 use std::collections::BTreeMap;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{Holder, HolderKind, ServiceHolder};
+use certus_ca::{Holder, ServiceHolder};
 use certus_client::view::judgement::{self, State};
 use certus_pki::renewal::warning_by_hand_at;
-use certus_pki::{Certificate, Role, UnixTime};
+use certus_pki::{CertId, Certificate, Role, UnixTime};
 use certus_wire::v1;
 
 use crate::state::view::Connected;
 
 /// The most periods in a request.
 const PERIODS_MAX: usize = 64;
+/// The kinds that the nodes of each role count for. Older clients know only `node`.
+const ROLES: [(Role, &[&str]); 3] = [
+    (Role::Worker, &["node", "worker"]),
+    (Role::Manager, &["node", "manager"]),
+    (Role::Client, &["operator"]),
+];
 
 pub(super) fn read(
     view: &dyn View,
@@ -39,11 +45,26 @@ pub(super) fn read(
             expiries.first_at = at.secs();
         }
     };
-    for holder in certus_ca::holders(view, now)? {
-        let Some((not_after, renew_by)) = times_of(view, &holder, connected, now)? else { continue };
-        let is_late =
-            judgement::Certificate { not_after, renew_by, ..Default::default() }.state(now) != State::Ok;
-        kinds_of(holder.kind()).iter().for_each(|kind| count(kind, not_after, is_late, &|| holder.name()));
+    let is_late = |not_after, renew_by| {
+        judgement::Certificate { not_after, renew_by, ..Default::default() }.state(now) != State::Ok
+    };
+    for (role, kinds) in ROLES {
+        for newest in newest_of(view, role, connected)? {
+            let Some(cert) = certus_ca::cert(view, &newest)?.filter(|cert| cert.revoked.is_none()) else {
+                continue;
+            };
+            // An operator renews with the next command or login.
+            if role == Role::Client && cert.not_after < now {
+                continue;
+            }
+            let is_late = role != Role::Client && is_late(cert.not_after, cert.renew_by);
+            kinds.iter().for_each(|kind| count(kind, cert.not_after, is_late, &|| cert.node.id.to_string()));
+        }
+    }
+    for holder in certus_ca::holders_except_nodes(view, now)? {
+        if let Some((kind, not_after, renew_by)) = expiry_of(view, &holder)? {
+            count(kind, not_after, is_late(not_after, renew_by), &|| holder.name());
+        }
     }
     let mut add = |kind, at, name: &dyn Fn() -> String| count(kind, at, false, name);
     for token in certus_ca::open_tokens(view, now)? {
@@ -68,48 +89,41 @@ pub(super) fn read(
     Ok(v1::OutlookReply { kinds: kinds.into_values().collect() })
 }
 
-/// Returns the expiry of a holder's certificate, and when its renewal is late; `None` if lists leave it out.
-fn times_of(
+/// Returns the newest certificate of each node with this role that lists show. They are in the order of their table,
+/// so that the store reads each page once.
+fn newest_of(view: &dyn View, role: Role, connected: &Connected) -> Result<Vec<CertId>, StoreError> {
+    let mut all = Vec::new();
+    for node in certus_ca::active_of_role(view, role)? {
+        if connected.contains_key(&node.identity) || !certus_ca::is_transient(view, &node.identity)? {
+            all.push(node.newest);
+        }
+    }
+    all.sort_unstable();
+    Ok(all)
+}
+
+/// Returns the kind of a certificate that is no node's, its expiry, and when its renewal is late; `None` if lists leave
+/// it out.
+fn expiry_of(
     view: &dyn View,
     holder: &Holder,
-    connected: &Connected,
-    now: UnixTime,
-) -> Result<Option<(UnixTime, UnixTime)>, StoreError> {
+) -> Result<Option<(&'static str, UnixTime, UnixTime)>, StoreError> {
     Ok(match holder {
-        Holder::Node(_, node)
-            if !connected.contains_key(&node.identity) && certus_ca::is_transient(view, &node.identity)? =>
-        {
-            None
-        }
-        Holder::Node(_, node) => {
-            let cert = certus_ca::cert(view, &node.newest)?.filter(|cert| cert.revoked.is_none());
-            match node.identity.role {
-                // An operator renews with the next command or login.
-                Role::Client => {
-                    cert.filter(|cert| now <= cert.not_after).map(|cert| (cert.not_after, cert.not_after))
-                }
-                _ => cert.map(|cert| (cert.not_after, cert.renew_by)),
-            }
-        }
+        Holder::Node(..) => None,
         Holder::Service(cert) if certus_ca::has_successor(view, cert)? => None,
         Holder::Service(cert) => Some(match cert.holder {
             ServiceHolder::Manual { .. } => {
-                (cert.not_after, warning_by_hand_at(cert.issued_at, cert.not_after))
+                ("manual", cert.not_after, warning_by_hand_at(cert.issued_at, cert.not_after))
             }
-            _ => (cert.not_after, cert.due_at()),
+            ServiceHolder::Program { .. } | ServiceHolder::Workload { .. } => {
+                ("program", cert.not_after, cert.due_at())
+            }
+            ServiceHolder::Account { .. } | ServiceHolder::Pod { .. } | ServiceHolder::Manager(_) => {
+                ("service", cert.not_after, cert.due_at())
+            }
         }),
-        Holder::Adopted(cert) => Some((cert.not_after, warning_by_hand_at(cert.issued_at, cert.not_after))),
+        Holder::Adopted(cert) => {
+            Some(("adopted", cert.not_after, warning_by_hand_at(cert.issued_at, cert.not_after)))
+        }
     })
-}
-
-fn kinds_of(kind: HolderKind) -> &'static [&'static str] {
-    match kind {
-        HolderKind::Worker | HolderKind::Pod => &["node", "worker"],
-        HolderKind::Manager | HolderKind::JoiningManager => &["node", "manager"],
-        HolderKind::Operator => &["operator"],
-        HolderKind::Service | HolderKind::PodCertificate | HolderKind::ManagerPort => &["service"],
-        HolderKind::Program | HolderKind::Workload => &["program"],
-        HolderKind::Manual => &["manual"],
-        HolderKind::Adopted => &["adopted"],
-    }
 }

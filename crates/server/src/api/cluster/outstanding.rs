@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_ca::{Circumstances, Holder, IssuerState, IssuerView, LifeCycleCommand, Standings};
+use certus_ca::{Circumstances, Holder, IssuerState, IssuerView, LifeCycleCommand, Standings, Usage};
 use certus_pki::{Diagnostic, Feature, SpiffeId, error_code};
 use certus_wire::v1;
 use tonic::Status;
@@ -23,7 +23,10 @@ impl Cluster {
         connected: &Connected,
         circumstances: Circumstances,
     ) -> Result<(v1::Outstanding, v1::Checklist), Status> {
-        let usage = self.context.view.usage_of(connected).map_err(|error| refuse(&error))?;
+        let usage = match self.context.view.is_rotating().map_err(|error| refuse(&error))? {
+            true => self.context.view.usage_of(connected).map_err(|error| refuse(&error))?,
+            false => Usage::default(),
+        };
         let gate = &self.context.issuance.gate;
         let catalogue = self.context.revocation_lists.last_catalogue();
         let lists_awaited = gate.awaited(connected, catalogue.as_ref().map_or(&[], |all| &all.cas)).await;

@@ -1,5 +1,7 @@
 //! The status of the cluster, from the tables and from all managers that answer.
 
+use std::sync::Arc;
+
 use certus_ca::{Circumstances, IssuerPurpose, RootRecord, RootRotation};
 use certus_client::view::restore::waits;
 use certus_pki::{Certificate, Epoch, UnixTime};
@@ -157,7 +159,8 @@ fn first_connected(connected: Connected, epoch: Epoch) -> Vec<v1::Presence> {
             (enforced.generation <= epoch.generation, enforced >= epoch)
         });
     }
-    all.into_iter().take(NAMED_MAX).map(|one| v1::Presence { dependents: None, gaps: None, ..one }).collect()
+    let first = all.into_iter().take(NAMED_MAX).map(Arc::unwrap_or_clone);
+    first.map(|one| v1::Presence { dependents: None, gaps: None, ..one }).collect()
 }
 
 fn root_state(

@@ -69,6 +69,7 @@ impl Wait {
             Managers::Steady => AWAY_FOR,
         };
         for (worker, presence) in connected {
+            let worker: &SpiffeId = worker;
             if lacks_list(presence, &self.needed, is_harmless)
                 || (is_harmless && is_older_and_failing(presence))
             {
@@ -79,12 +80,12 @@ impl Wait {
             }
         }
         self.lacked_at.retain(|_, at| waited < *at + away_for.max(UNKNOWN_FOR));
-        let unknown_for = |worker| match connected.get(worker) {
+        let unknown_for = |worker: &SpiffeId| match connected.get(worker) {
             Some(presence) if is_harmless && !presence.reports_in_force => duration(OLDER_RELOADS_WITHIN),
             Some(_) => UNKNOWN_FOR,
             None => away_for,
         };
-        let unknown = self.expected.iter().filter(|worker| waited < unknown_for(*worker));
+        let unknown = self.expected.iter().filter(|worker| waited < unknown_for(worker));
         unknown.chain(self.lacked_at.keys()).cloned().collect()
     }
 }
@@ -145,8 +146,9 @@ mod tests {
                 }
                 Worker::Away | Worker::Moving | Worker::AtSilentManager => None,
             };
-            let presence =
-                |report| (web.clone(), v1::Presence { dependents: Some(report), ..Default::default() });
+            let presence = |report| {
+                (web.clone().into(), v1::Presence { dependents: Some(report), ..Default::default() }.into())
+            };
             let connected = report.into_iter().map(presence).collect();
             let managers = match state {
                 Worker::Moving => Managers::Started,

@@ -54,11 +54,14 @@ async fn nodes_count_by_what_they_have_and_what_their_version_can_follow() {
         ..v1::Presence::default()
     };
     let node = |id: &str| format!("spiffe://prod/worker/{id}").parse::<SpiffeId>().unwrap();
-    let connected = Connected::from([
-        (node("late"), presence(before, true)),
-        (node("new"), presence(after, true)),
-        (node("old"), presence(after, false)),
-    ]);
+    let connected = Connected::from(
+        [
+            (node("late"), presence(before, true)),
+            (node("new"), presence(after, true)),
+            (node("old"), presence(after, false)),
+        ]
+        .map(|(node, presence)| (node.into(), presence.into())),
+    );
     let followers = context.state.read(|view| Followers::read(view, &connected)).unwrap();
     let shown = followers.added_to(v1::RootRotation::default());
     assert_eq!((shown.following, shown.behind), (1, 2));

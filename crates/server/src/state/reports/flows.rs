@@ -1,10 +1,11 @@
-//! Sums up links as flows between parties, and merges the flows of several managers.
+//! Sums up links as flows between parties.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BinaryHeap, HashSet};
 use std::sync::Arc;
 
-use certus_client::view::flows::{STRANGERS, has_failed_since, is_called};
+use certus_client::view::flows::{STRANGERS, is_called};
 use certus_wire::v1;
+use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::{Name, Report, Row};
 
@@ -12,6 +13,12 @@ use super::{Name, Report, Row};
 const FLOWS_MAX: usize = 2_000;
 /// The most names of listeners or peer entries at one end of a flow.
 const NAMES_MAX: usize = 4;
+
+/// The address of an interned text. Hashing and comparing the texts would take most of the time. No node chooses an
+/// address, so a weak hash function is safe.
+type TextId = *const u8;
+/// The caller and the server of a flow.
+pub(super) type FlowId = [TextId; 2];
 
 /// The sums at one end of a flow.
 #[derive(Default)]
@@ -29,130 +36,165 @@ struct Sums<'a> {
     only: [&'a str; 2],
 }
 
-fn named(request: &v1::ListFlowsRequest) -> HashSet<(&str, &str)> {
-    request.only.iter().map(|flow| (&*flow.caller, &*flow.server)).collect()
-}
-
-fn limit_of(request: &v1::ListFlowsRequest) -> usize {
+pub(super) fn limit_of(request: &v1::ListFlowsRequest) -> usize {
     usize::try_from(request.limit).ok().filter(|limit| (1..FLOWS_MAX).contains(limit)).unwrap_or(FLOWS_MAX)
 }
 
 /// Returns the first flows that `request` selects. With a filter for failures, a flow has only the links that match.
 ///
-/// A failure with a revoked node is not one of that node's service.
+/// `only` has the flows of `request.only`. A failure with a revoked node is not one of that node's service.
 pub(super) fn sum<'a>(
     reports: &'a [Arc<Report>],
     request: &'a v1::ListFlowsRequest,
+    only: &FxHashSet<FlowId>,
     is_revoked: impl Fn(&str) -> bool,
 ) -> v1::FlowList {
     let party = request.party.as_str();
     let is_wanted = |name: &Name| is_called(&name.whole, party) || is_called(&name.service, party);
-    let label = |name: &'a Name| -> &'a Arc<str> {
-        if request.by_service && !is_called(&name.whole, party) { &name.service } else { &name.whole }
+    let label = |name: &'a Name| -> &'a str {
+        let is_single = !request.by_service || !party.is_empty() && is_called(&name.whole, party);
+        if is_single { &name.whole } else { &name.service }
     };
-    let after = (request.after_caller.as_str(), request.after_server.as_str());
-    let ending = Ending::of(request);
-    let limit = limit_of(request);
-    let named = named(request);
-    let in_named: HashSet<&str> = named.iter().flat_map(|(caller, server)| [*caller, *server]).collect();
-    let mut revoked: HashMap<*const u8, bool> = HashMap::new();
+    let mut revoked: FxHashMap<TextId, bool> = FxHashMap::default();
     let mut is_failing = |row: &'a Row| {
-        let peer = &row.peer.whole;
+        let peer = &*row.peer.whole;
         let is_member = || label(&row.peer) != peer;
         row.is_failing && !(is_member() && *revoked.entry(peer.as_ptr()).or_insert_with(|| is_revoked(peer)))
     };
-    let has_failed = |row: &Row, is_failing: bool| match request.failing_since {
+    let in_only: FxHashSet<TextId> = only.iter().flatten().copied().collect();
+    let ending = Ending::of(request);
+    let mut page = Page::new(request);
+    for report in reports {
+        let node = &report.node;
+        page.add_member(label(node), &node.whole);
+        if !request.only.is_empty() && !in_only.contains(&label(node).as_ptr())
+            || request.failing_since.is_some() && !report.is_failing
+        {
+            continue;
+        }
+        let is_all = party.is_empty() || is_wanted(node);
+        for row in report.rows.iter().filter(|row| is_all || is_wanted(&row.peer)) {
+            let names = if row.is_dialed { [node, &row.peer] } else { [&row.peer, node] };
+            let labels = names.map(label);
+            if !request.only.is_empty() && !only.contains(&labels.map(str::as_ptr)) {
+                continue;
+            }
+            let is_failing = is_failing(row);
+            let ended = ending.as_ref().and_then(|ending| ending.live(report, row));
+            if has_failed_as_requested(request, row, is_failing)
+                && (ending.is_none() || ended.is_some())
+                && let Some(sums) = page.flow(labels, names)
+            {
+                let end = sums.ends[usize::from(!row.is_dialed)].get_or_insert_default();
+                end.add(row, is_failing, &node.whole, ended.as_ref());
+            }
+        }
+    }
+    v1::FlowList { reporting: reports.len() as u64, ..page.finish() }
+}
+
+fn has_failed_as_requested(request: &v1::ListFlowsRequest, row: &Row, is_failing: bool) -> bool {
+    match request.failing_since {
         Some(since) => {
             is_failing && row.failed_at >= since && (row.is_dialed || *row.peer.service != *STRANGERS)
         }
         None => !request.failed || row.failures > 0,
-    };
-    // The names are interned, so their addresses identify a flow. Comparing texts would take most of the time.
-    let mut found: HashMap<[*const u8; 2], Sums<'a>> = HashMap::new();
-    let mut order = BTreeMap::new();
-    let mut members: HashMap<&str, (u64, &str)> = HashMap::new();
-    for report in reports {
-        let node = &report.node;
-        let (count, only) = members.entry(label(node)).or_insert((0, &node.whole));
-        *count += 1;
-        keep_if_same(only, &node.whole);
-        if !named.is_empty() && !in_named.contains(&**label(node)) {
-            continue;
-        }
-        let is_all = party.is_empty() || is_wanted(node);
-        let rows = report.rows.iter().filter(|row| is_all || is_wanted(&row.peer));
-        for (row, is_failing) in
-            rows.map(|row| (row, is_failing(row))).filter(|(row, is_failing)| has_failed(row, *is_failing))
-        {
-            let all = || Some(v1::FlowEnd { live: row.live.into(), ..v1::FlowEnd::default() });
-            let Some(live) = ending.as_ref().map_or_else(all, |ending| ending.live(report, row)) else {
-                continue;
-            };
-            let names = if row.is_dialed { [node, &row.peer] } else { [&row.peer, node] };
-            let labels = names.map(label);
-            let id = labels.map(|label| label.as_ptr());
-            if !found.contains_key(&id) {
-                let key = (&**labels[0], &**labels[1]);
-                // One more than the limit shows that there is another page.
-                let is_beyond =
-                    order.len() > limit && order.last_key_value().is_some_and(|(last, _)| key > *last);
-                if key <= after || is_beyond || !named.is_empty() && !named.contains(&key) {
-                    continue;
-                }
-                order.insert(key, id);
-                if order.len() > limit + 1 {
-                    order.pop_last().map(|(_, last)| found.remove(&last));
-                }
-            }
-            let sums = found
-                .entry(id)
-                .or_insert_with(|| Sums { only: names.map(|name| &*name.whole), ..Sums::default() });
-            sums.only.iter_mut().zip(names).for_each(|(only, name)| keep_if_same(only, &name.whole));
-            sums.ends[usize::from(!row.is_dialed)].get_or_insert_default().add(
-                row,
-                is_failing,
-                &node.whole,
-                live,
-            );
-        }
     }
-    let mut list = v1::FlowList { reporting: reports.len() as u64, ..v1::FlowList::default() };
-    let mut parties: BTreeMap<&str, (u64, &str)> = if request.by_service {
-        members.iter().map(|(name, found)| (*name, *found)).collect()
-    } else {
-        BTreeMap::new()
-    };
-    for ((caller, server), id) in order {
-        let Sums { ends: [by_caller, by_server], only } = found.remove(&id).unwrap_or_default();
-        for (name, only) in [caller, server].into_iter().zip(only) {
-            let known =
-                parties.entry(name).or_insert_with(|| members.get(name).copied().unwrap_or((0, only)));
-            // Another node's word does not change what the members say of themselves.
-            if known.0 == 0 {
-                keep_if_same(&mut known.1, only);
-            }
-        }
-        list.flows.push(v1::Flow {
-            caller: caller.to_owned(),
-            server: server.to_owned(),
-            by_caller: by_caller.map(End::finish),
-            by_server: by_server.map(End::finish),
-            only_caller: Some(only[0].to_owned()),
-            only_server: Some(only[1].to_owned()),
-        });
-    }
-    let party = |(name, (reporting, only)): (&str, (u64, &str))| v1::Party {
-        name: name.to_owned(),
-        reporting,
-        only: only.to_owned(),
-        revoked: false,
-    };
-    list.parties = parties.into_iter().map(party).collect();
-    list
 }
 
+/// The first flows after the cursor of a request. One more than its limit shows that there is another page.
+struct Page<'a> {
+    request: &'a v1::ListFlowsRequest,
+    flows: FxHashMap<FlowId, Box<Sums<'a>>>,
+    /// The callers and servers of `flows`, the last on top.
+    order: BinaryHeap<[&'a str; 2]>,
+    /// The nodes that report, by their party.
+    members: FxHashMap<TextId, Members<'a>>,
+}
+
+#[derive(Clone, Copy)]
+struct Members<'a> {
+    party: &'a str,
+    reporting: u64,
+    /// The only one; empty for several.
+    only: &'a str,
+}
+
+impl<'a> Page<'a> {
+    fn new(request: &'a v1::ListFlowsRequest) -> Page<'a> {
+        Page { request, flows: FxHashMap::default(), order: BinaryHeap::new(), members: FxHashMap::default() }
+    }
+
+    fn add_member(&mut self, party: &'a str, node: &'a str) {
+        let members =
+            self.members.entry(party.as_ptr()).or_insert(Members { party, reporting: 0, only: node });
+        members.reporting += 1;
+        keep_if_same(&mut members.only, node);
+    }
+
+    /// Returns the sums of the flow between two parties, for a link between `names`; `None` if it is on another page.
+    fn flow(&mut self, parties: [&'a str; 2], names: [&'a Name; 2]) -> Option<&mut Sums<'a>> {
+        let id = parties.map(str::as_ptr);
+        let names = names.map(|name| &*name.whole);
+        if !self.flows.contains_key(&id) {
+            let last = self.order.peek().filter(|_| self.order.len() > limit_of(self.request));
+            if last.is_some_and(|last| parties > *last)
+                || parties <= [&*self.request.after_caller, &self.request.after_server]
+            {
+                return None;
+            }
+            if let Some(last) = last {
+                self.flows.remove(&last.map(str::as_ptr));
+                self.order.pop();
+            }
+            self.order.push(parties);
+        }
+        let sums = self.flows.entry(id).or_insert_with(|| Box::new(Sums { only: names, ..Sums::default() }));
+        sums.only.iter_mut().zip(names).for_each(|(only, name)| keep_if_same(only, name));
+        Some(sums)
+    }
+
+    fn finish(mut self) -> v1::FlowList {
+        let mut list = v1::FlowList::default();
+        // The flows of a service may be at another manager than some of its members.
+        let mut parties = if self.request.by_service { self.members.clone() } else { FxHashMap::default() };
+        for names @ [caller, server] in self.order.into_sorted_vec() {
+            let Sums { ends: [by_caller, by_server], only } =
+                *self.flows.remove(&names.map(str::as_ptr)).unwrap_or_default();
+            for (party, only) in names.into_iter().zip(only) {
+                let members = self.members.get(&party.as_ptr()).copied();
+                let known = parties.entry(party.as_ptr()).or_insert(members.unwrap_or(Members {
+                    party,
+                    reporting: 0,
+                    only,
+                }));
+                // Another node's word does not change what the members say of themselves.
+                if known.reporting == 0 {
+                    keep_if_same(&mut known.only, only);
+                }
+            }
+            list.flows.push(v1::Flow {
+                caller: caller.to_owned(),
+                server: server.to_owned(),
+                by_caller: by_caller.map(End::finish),
+                by_server: by_server.map(End::finish),
+                only_caller: Some(only[0].to_owned()),
+                only_server: Some(only[1].to_owned()),
+            });
+        }
+        list.parties.extend(parties.into_values().map(|Members { party, reporting, only }| v1::Party {
+            name: party.to_owned(),
+            reporting,
+            only: only.to_owned(),
+            revoked: false,
+        }));
+        list
+    }
+}
+
+/// Both texts are interned, or empty.
 fn keep_if_same(only: &mut &str, other: &str) {
-    if *only != other {
+    if only.as_ptr() != other.as_ptr() {
         *only = "";
     }
 }
@@ -212,16 +254,17 @@ impl Ending<'_> {
 }
 
 impl<'a> End<'a> {
-    /// Adds a link. `live` has those of its open connections that count.
-    fn add(&mut self, row: &'a Row, is_failing: bool, node: &'a str, live: v1::FlowEnd) {
-        let more = v1::FlowEnd {
-            accepted: row.accepted,
-            last_at: row.last_at,
-            failures: row.failures,
-            failing: is_failing,
-            ..live
-        };
-        add_numbers(&mut self.sums, &more);
+    /// Adds a link. For a revocation, only the open connections in `ended` count.
+    fn add(&mut self, row: &'a Row, is_failing: bool, node: &'a str, ended: Option<&v1::FlowEnd>) {
+        let sums = &mut self.sums;
+        match ended {
+            Some(ended) => add_numbers(sums, ended),
+            None => sums.live = sums.live.saturating_add(row.live.into()),
+        }
+        sums.accepted = sums.accepted.saturating_add(row.accepted);
+        sums.failures = sums.failures.saturating_add(row.failures);
+        sums.last_at = sums.last_at.max(row.last_at);
+        sums.failing |= is_failing;
         add_name(&mut self.sums, &row.name);
         let rank = (is_failing, row.failed_at);
         if row.failures > 0 && self.failed.is_none_or(|(known, _, counts)| (counts, known.failed_at) < rank) {
@@ -241,7 +284,7 @@ impl<'a> End<'a> {
     }
 }
 
-fn add_numbers(sums: &mut v1::FlowEnd, more: &v1::FlowEnd) {
+pub(super) fn add_numbers(sums: &mut v1::FlowEnd, more: &v1::FlowEnd) {
     sums.live = sums.live.saturating_add(more.live);
     sums.cut = sums.cut.saturating_add(more.cut);
     sums.kept = sums.kept.saturating_add(more.kept);
@@ -252,75 +295,9 @@ fn add_numbers(sums: &mut v1::FlowEnd, more: &v1::FlowEnd) {
     sums.failing |= more.failing;
 }
 
-fn add_name(sums: &mut v1::FlowEnd, name: &str) {
+pub(super) fn add_name(sums: &mut v1::FlowEnd, name: &str) {
     if sums.names.len() <= NAMES_MAX && !name.is_empty() && sums.names.iter().all(|known| known != name) {
         sums.names.push(if sums.names.len() < NAMES_MAX { name } else { "…" }.to_owned());
         sums.names.sort();
-    }
-}
-
-/// Merges the replies of several managers to `request`.
-pub(crate) fn merge(lists: Vec<v1::FlowList>, request: &v1::ListFlowsRequest) -> v1::FlowList {
-    let mut all = v1::FlowList::default();
-    let mut flows: BTreeMap<(String, String), v1::Flow> = BTreeMap::new();
-    let mut parties: BTreeMap<String, v1::Party> = BTreeMap::new();
-    for list in lists {
-        all.reporting = all.reporting.saturating_add(list.reporting);
-        all.silent = all.silent.saturating_add(list.silent);
-        for flow in list.flows {
-            let key = (flow.caller.clone(), flow.server.clone());
-            let known = flows.entry(key).or_insert(v1::Flow {
-                caller: flow.caller,
-                server: flow.server,
-                ..Default::default()
-            });
-            merge_end(&mut known.by_caller, flow.by_caller);
-            merge_end(&mut known.by_server, flow.by_server);
-            merge_only(&mut known.only_caller, flow.only_caller);
-            merge_only(&mut known.only_server, flow.only_server);
-        }
-        for party in list.parties {
-            let known =
-                parties.entry(party.name.clone()).or_insert(v1::Party { reporting: 0, ..party.clone() });
-            match (known.reporting, party.reporting) {
-                (0, 1..) => known.only = party.only,
-                (1.., 0) => {}
-                _ if known.only != party.only => known.only.clear(),
-                _ => {}
-            }
-            known.reporting = known.reporting.saturating_add(party.reporting);
-        }
-    }
-    // Older managers do not know these filters.
-    let only = named(request);
-    flows.retain(|(caller, server), _| only.is_empty() || only.contains(&(caller, server)));
-    flows.retain(|_, flow| request.failing_since.is_none_or(|since| has_failed_since(flow, since)));
-    let limit = limit_of(request);
-    all.more = flows.len() > limit;
-    all.flows = flows.into_values().take(limit).collect();
-    let named: HashSet<&str> = all.flows.iter().flat_map(|flow| [&*flow.caller, &*flow.server]).collect();
-    all.parties = parties.into_values().filter(|party| named.contains(&*party.name)).collect();
-    all
-}
-
-fn merge_only(known: &mut Option<String>, more: Option<String>) {
-    if let Some(more) = more
-        && *known.get_or_insert_with(|| more.clone()) != more
-    {
-        *known = Some(String::new());
-    }
-}
-
-fn merge_end(known: &mut Option<v1::FlowEnd>, more: Option<v1::FlowEnd>) {
-    let Some(more) = more else { return };
-    let known = known.get_or_insert_default();
-    let rank = |end: &v1::FlowEnd| end.last_failure.as_ref().map(|failure| (end.failing, failure.last_at));
-    let is_newer = rank(&more) > rank(known);
-    add_numbers(known, &more);
-    more.names.iter().for_each(|name| add_name(known, name));
-    if is_newer {
-        known.last_failure = more.last_failure;
-        known.failure_by = more.failure_by;
-        known.failure_with = more.failure_with;
     }
 }

@@ -19,7 +19,7 @@ fn report(reports: &Reports, id: &str, links: Vec<v1::Link>) {
 }
 
 fn listed(managers: &[&Reports], request: &v1::ListFlowsRequest) -> v1::FlowList {
-    flows::merge(managers.iter().map(|reports| reports.flows(request, |_| false)).collect(), request)
+    merge(managers.iter().map(|reports| reports.flows(request, |_| false)).collect(), request)
 }
 
 fn lines(list: &v1::FlowList) -> Vec<String> {
