@@ -6,6 +6,7 @@
 mod client;
 mod codec;
 mod replies;
+mod requests;
 mod server;
 
 use std::pin::Pin;

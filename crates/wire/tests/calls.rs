@@ -105,3 +105,14 @@ async fn a_malformed_message_does_not_reach_the_service() {
     let response = NodeServer::new(Echo).call(request).await.unwrap();
     assert_eq!(Status::from_header_map(response.headers()).unwrap().code(), Code::Internal);
 }
+
+#[tokio::test]
+async fn the_limit_of_a_server_holds_for_each_message_of_a_stream() {
+    let reports = [900, 900, 1000]
+        .map(|bytes| WatchReport { understands: vec!["x".repeat(bytes)], ..Default::default() });
+    let mut client = NodeClient::new(NodeServer::new(Echo).max_decoding_message_size(1000));
+    let updates = client.watch(stream::iter(reports)).await.unwrap().into_inner();
+    let codes: Vec<_> =
+        updates.map(|update| update.err().map(|status| status.code())).take(3).collect().await;
+    assert_eq!(codes, [None, None, Some(Code::OutOfRange)]);
+}

@@ -8,10 +8,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf, BufMut, Bytes};
+use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
 use prost::Message;
+use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
-use tonic::{Status, Streaming};
 
 /// The initial size of a call's buffers. Most messages fit; the buffers grow for larger ones.
 const BUFFER_BYTES: usize = 512;
@@ -73,15 +74,14 @@ fn malformed(error: prost::DecodeError) -> Status {
 }
 
 /// The messages that arrive on a stream.
-#[derive(Debug)]
 pub struct Incoming<M> {
-    encoded: Streaming<Bytes>,
+    encoded: BoxStream<'static, Result<Bytes, Status>>,
     message: PhantomData<fn() -> M>,
 }
 
 impl<M: Message + Default> Incoming<M> {
-    pub(super) fn new(encoded: Streaming<Bytes>) -> Incoming<M> {
-        Incoming { encoded, message: PhantomData }
+    pub(super) fn new(encoded: impl Stream<Item = Result<Bytes, Status>> + Send + 'static) -> Incoming<M> {
+        Incoming { encoded: encoded.boxed(), message: PhantomData }
     }
 
     /// Returns the next message, or none at the end of the stream. No message is lost if the future is dropped.
@@ -90,6 +90,12 @@ impl<M: Message + Default> Incoming<M> {
     /// The status that ended the stream, or that of a malformed message.
     pub async fn message(&mut self) -> Result<Option<M>, Status> {
         self.next().await.transpose()
+    }
+}
+
+impl<M> std::fmt::Debug for Incoming<M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Incoming").finish_non_exhaustive()
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use prost::Message;
 use tonic::body::Body;
 use tonic::server::{Grpc, StreamingService, UnaryService};
@@ -15,6 +15,13 @@ use tonic::{Request, Response, Status, Streaming};
 use super::Outgoing;
 use super::codec::{Encoded, Incoming, decode};
 use super::replies::Replies;
+use super::requests;
+
+/// The usual limit of gRPC.
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+/// The encoded messages of a request.
+type Messages = stream::BoxStream<'static, Result<Bytes, Status>>;
 
 /// The future of a service's method.
 type Handled<'a, R> = Pin<Box<dyn Future<Output = Result<Response<R>, Status>> + Send + 'a>>;
@@ -28,7 +35,7 @@ pub(crate) type Answer = BoxFuture<'static, Result<http::Response<Body>, Infalli
 /// A call that arrived at a service.
 pub(crate) struct Call {
     pub(crate) request: http::Request<Body>,
-    /// The size of the largest accepted message; none for tonic's default, 4 MiB.
+    /// The size of the largest accepted message; none for [`MESSAGE_BYTES_MAX`].
     pub(crate) message_bytes_max: Option<usize>,
 }
 
@@ -61,7 +68,7 @@ impl Call {
         Q: Message + Default + 'static,
         R: Message + 'static,
     {
-        self.answer_stream(Handler::new(move |request: Request<Streaming<Bytes>>| {
+        self.answer_stream(Handler::new(move |request: Request<Messages>| {
             Box::pin(async move {
                 let response = method(&service, request.map(Incoming::new)).await?;
                 Ok(response.map(|reply| stream::iter([Ok(reply.encode_to_vec())]).boxed()))
@@ -80,11 +87,11 @@ impl Call {
         Q: Message + Default + 'static,
         R: Message + 'static,
     {
-        self.answer_stream(Handler::new(move |request: Request<Streaming<Bytes>>| {
+        self.answer_stream(Handler::new(move |request: Request<Messages>| {
             Box::pin(async move {
                 let (metadata, extensions, mut messages) = request.into_parts();
                 let bytes = messages
-                    .message()
+                    .try_next()
                     .await?
                     .ok_or_else(|| Status::internal("the request has no message"))?;
                 let response =
@@ -105,7 +112,7 @@ impl Call {
         Q: Message + Default + 'static,
         R: Message + 'static,
     {
-        self.answer_stream(Handler::new(move |request: Request<Streaming<Bytes>>| {
+        self.answer_stream(Handler::new(move |request: Request<Messages>| {
             Box::pin(async move {
                 let response = method(&service, request.map(Incoming::new)).await?;
                 Ok(response.map(|replies| replies.map(|reply| Ok(reply?.encode_to_vec())).boxed()))
@@ -123,11 +130,13 @@ impl Call {
         Box::pin(async move { Ok(grpc.unary(handler, self.request).await) })
     }
 
-    /// tonic checks the request and writes the headers. The body is ours: see [`Replies`].
-    fn answer_stream(self, mut handler: Handler<Streaming<Bytes>, Outgoing<Vec<u8>>>) -> Answer {
+    /// tonic checks the request and writes the headers. The bodies are ours: see [`requests`] and [`Replies`].
+    fn answer_stream(mut self, mut handler: Handler<Messages, Outgoing<Vec<u8>>>) -> Answer {
         let mut grpc = self.grpc();
         let (body, replies) = mpsc::sync_channel(1);
-        let handler = Handler::new(move |request| {
+        let messages = requests::messages(std::mem::take(self.request.body_mut()), self.limit()).boxed();
+        let handler = Handler::new(move |request: Request<Streaming<Bytes>>| {
+            let request = request.map(|_| messages);
             Box::pin(async move {
                 let (metadata, messages, extensions) = handler.handle(request).await?.into_parts();
                 let _ = body.send(Body::new(Replies::new(messages)));
@@ -141,11 +150,11 @@ impl Call {
     }
 
     fn grpc(&self) -> Grpc<Encoded> {
-        let grpc = Grpc::new(Encoded);
-        match self.message_bytes_max {
-            Some(limit) => grpc.max_decoding_message_size(limit),
-            None => grpc,
-        }
+        Grpc::new(Encoded).max_decoding_message_size(self.limit())
+    }
+
+    fn limit(&self) -> usize {
+        self.message_bytes_max.unwrap_or(MESSAGE_BYTES_MAX)
     }
 }
 
