@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use certus_pki::defaults::REPORT_ROWS_MAX;
 use certus_pki::{Diagnostic, UnixTime, error_code};
@@ -13,6 +14,7 @@ use certus_wire::traffic::{CODES_MAX, OTHERS, UNKNOWN_CALLER, add};
 use certus_wire::v1;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use crate::report::audit::ConnectionDetails;
 
@@ -20,6 +22,9 @@ use crate::report::audit::ConnectionDetails;
 const ANONYMOUS_MAX: usize = 32;
 /// A link without any event for this many seconds is dropped: its pod or its configuration is probably gone.
 const KEPT_SECS: i64 = 86_400;
+/// In TLS 1.3, a dialer learns of its refusal one round trip after the handshake. No longer than the pause after a
+/// report, so that the next one has the result.
+const REFUSED_WITHIN: Duration = Duration::from_secs(1);
 
 /// The side of a link (true for a peer entry), the name of its listener or peer entry, and the other party.
 pub(crate) type LinkKey = (bool, String, String);
@@ -47,6 +52,8 @@ struct Row {
     link: v1::Link,
     is_anonymous: bool,
     used_at: i64,
+    /// The time of a dialer's first handshake since its last failure.
+    redialed_at: Option<Instant>,
 }
 
 impl Links {
@@ -55,10 +62,14 @@ impl Links {
         if self.is_off.load(Ordering::Relaxed) {
             return;
         }
-        self.change(key(side, name, peer), false, now, |link| {
+        self.change(key(side, name, peer), false, now, |Row { link, redialed_at, .. }| {
             link.accepted += 1;
             link.last_at = now.secs();
-            link.failing = false;
+            if side == Side::Server {
+                link.failing = false;
+            } else if link.failing {
+                redialed_at.get_or_insert_with(Instant::now);
+            }
         });
     }
 
@@ -101,7 +112,7 @@ impl Links {
         let is_anonymous = side == Side::Server && has_no_name && !is_accepted;
         let key = if is_anonymous { key(side, name, &network(remote)) } else { key(side, name, peer) };
         let why = explanation_to_wire(why);
-        self.change(key, is_anonymous, now, |link| {
+        self.change(key, is_anonymous, now, |Row { link, redialed_at, .. }| {
             let same = link
                 .failures
                 .iter()
@@ -114,6 +125,7 @@ impl Links {
             link.failures.truncate(CODES_MAX);
             // A cut says nothing about the next attempt, which may have a newer certificate.
             link.failing |= !is_cut;
+            redialed_at.take_if(|_| !is_cut);
         });
     }
 
@@ -122,6 +134,9 @@ impl Links {
         let mut table = self.table.lock();
         let is_recent = |row: &Row| now.secs() - row.used_at < KEPT_SECS;
         table.rows.retain(|_, row| is_recent(row));
+        for row in table.rows.values_mut() {
+            row.link.failing &= row.redialed_at.take_if(|at| at.elapsed() >= REFUSED_WITHIN).is_none();
+        }
         table.others.iter_mut().filter(|row| !is_recent(row)).for_each(|row| *row = Row::default());
         let others = [false, true].into_iter().zip(&table.others).filter(|(_, row)| row.used_at > 0);
         let others =
@@ -129,14 +144,14 @@ impl Links {
         table.rows.iter().map(|(key, row)| (key.clone(), row.link.clone())).chain(others).collect()
     }
 
-    fn change(&self, key: LinkKey, is_anonymous: bool, now: UnixTime, change: impl FnOnce(&mut v1::Link)) {
+    fn change(&self, key: LinkKey, is_anonymous: bool, now: UnixTime, change: impl FnOnce(&mut Row)) {
         let mut table = self.table.lock();
         if !table.rows.contains_key(&key) {
             table.make_room(is_anonymous);
         }
         let row = table.rows.entry(key).or_insert_with(|| Row { is_anonymous, ..Row::default() });
         row.used_at = now.secs();
-        change(&mut row.link);
+        change(row);
         drop(table);
         self.changed.notify_one();
     }
@@ -176,6 +191,23 @@ mod tests {
     use certus_wire::traffic::failures;
 
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_handshake_ends_the_failure_of_a_dialer_only_if_no_refusal_follows() {
+        let (links, now) = (Links::default(), UnixTime::from_secs(1_000));
+        let details =
+            ConnectionDetails { side: Side::Client, name: "db", transport: "tcp", peer: "a", remote: "" };
+        let refuse = || links.failed(details, &Diagnostic::new(error_code::REVOKED, "revoked"), false, now);
+        let is_failing = || links.current(now).values().all(|link| link.failing);
+        refuse();
+        for is_refused in [true, false] {
+            links.accepted(Side::Client, "db", "a", now);
+            assert!(is_failing());
+            is_refused.then(refuse);
+            tokio::time::advance(REFUSED_WITHIN).await;
+            assert_eq!(is_failing(), is_refused);
+        }
+    }
 
     #[test]
     fn i6_a_scan_is_counted_by_network_and_displaces_no_identity() {
