@@ -178,8 +178,8 @@ fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_tok
              replace the root: certus cluster root rotate --compromised --yes"
         }
         (true, false) => {
-            "it could decrypt the root's key: if others get its disk or a backup, they know the\n          \
-             key. Then replace the root: certus cluster root rotate --compromised --yes"
+            "its disk may still decrypt the root's key: erase it. If others get its disk or a backup,\n          \
+             replace the root: certus cluster root rotate --compromised --yes"
         }
     };
     let withdrawn = if compromised { withdrawn_text(reply) } else { String::new() };
@@ -240,7 +240,7 @@ mod tests {
         assert!(text.contains("others may know now") && text.contains("cluster root rotate"), "{text}");
         assert!(text.contains("none was open\nmanagers  remaining: m1, m3\n"), "{text}");
         let text = report_text(&reply(true, 1), false, false);
-        assert!(text.contains("if others get its disk") && !text.contains("tokens"), "{text}");
+        assert!(text.contains("If others get its disk") && !text.contains("tokens"), "{text}");
         let clients = vec!["spiffe://prod/client/x".into()];
         let text = report_text(&v1::RemoveManagerReply { tokens: 1, clients, ..reply(true, 1) }, true, false);
         assert!(text.contains("1 token invalidated") && text.contains("created them: x\n"), "{text}");

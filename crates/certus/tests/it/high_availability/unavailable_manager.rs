@@ -73,6 +73,26 @@ fn the_root_stays_online_while_an_offline_manager_has_the_data_key() {
 }
 
 #[test]
+fn a_removal_says_whether_the_disk_may_still_decrypt_an_offline_root() {
+    let mut group = Group::of_three();
+    group.world.write("pass", "correct horse\n");
+    let ahead = |id: &&str| group.world.path(id).join("manager/issuer-next.crt").exists();
+    until("all have issuers ahead", || ["m1", "m2", "m3"].iter().all(ahead), || group.logs());
+    group.kill("m3");
+    let world = &group.world;
+    world
+        .line("cluster root take-offline root.key --data-dir m1 --passphrase-file pass --leave-key-at m3")
+        .ok();
+    assert_eq!(with_root(&group), ["m3"]);
+    for (id, has_key) in [("m3", true), ("m2", false)] {
+        assert_eq!(
+            world.line(&format!("manager remove {id} --yes --json")).ok().json()["could_open_root"],
+            has_key
+        );
+    }
+}
+
+#[test]
 fn i10_a_compromised_manager_has_no_say_in_its_removal() {
     let mut group = Group::of_three();
     // The leader, which would process every change.

@@ -21,7 +21,8 @@ impl Cluster {
         let context = &self.context;
         let node = self.find_manager(&request.name)?;
         let leaves = context.managers.leaves_of(&node).map_err(|error| refuse(&error))?;
-        let could_open_root = context.managers.root_is_online().map_err(|error| refuse(&error))?;
+        let could_open_root =
+            self.could_open_root(&node, request.compromised).await.map_err(|error| refuse(&error))?;
         // Ignore a refusal of the preview: the removal itself reports it.
         let (mut effects, ending) =
             self.effects_of_removal(&node, request.compromised, by).await.unwrap_or_default();
@@ -68,6 +69,17 @@ impl Cluster {
             managers: left.iter().map(|manager| manager.node.to_string()).collect(),
             effects,
         })
+    }
+
+    /// Returns true if the root is online, or if `node` does not confirm that it has deleted its data key. A compromised
+    /// manager is not asked: a step of the checklist leaves that question to the operator.
+    async fn could_open_root(&self, node: &SpiffeId, compromised: bool) -> Result<bool, StateError> {
+        let is_online = self.context.managers.root_is_online()?;
+        if is_online || compromised {
+            return Ok(is_online);
+        }
+        let poll = self.context.managers.poll().await?;
+        Ok(self.context.root_data_key.unconfirmed(&poll).iter().any(|left| left.node == node.to_string()))
     }
 
     /// Returns the command that distrusts the unrecorded issuers that nodes have kept across a restore.
