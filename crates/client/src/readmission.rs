@@ -9,7 +9,8 @@ pub fn readmission_hint(node: &SpiffeId) -> String {
     match node.role {
         Role::Worker => {
             format!(
-                "certus token create --id {id} --replace, then start this node again with --token-file FILE (or its --oidc)"
+                "certus token create --id {id} --replace, then start this node again with --token-file FILE (or its --oidc). \
+                 It keeps only the names that the token has by --san"
             )
         }
         Role::Manager => format!(

@@ -153,6 +153,7 @@ impl Webhook {
                 let endings =
                     if vanished.is_empty() { Vec::new() } else { cluster.endings(&vanished, &alarms).await };
                 let sender = message::Sender { own: &self.managers.own, now: self.managers.state.now() };
+                self.announce_restore(&record, &mut outbox, &sender);
                 observations.update(
                     &mut outbox,
                     &alarms,
@@ -168,6 +169,28 @@ impl Webhook {
             }
             self.metrics.task_failing(SideTask::Webhook, outbox.fault.is_some());
             self.store(outbox);
+        }
+    }
+
+    /// Adds one message for each restore or recovery: the record of what was sent may be lost with the former managers.
+    fn announce_restore(
+        &self,
+        record: &certus_ca::Webhook,
+        outbox: &mut v1::WebhookOutbox,
+        sender: &message::Sender<'_>,
+    ) {
+        let read = self.managers.state.read(|view| {
+            Ok((
+                certus_ca::epoch(view)?.generation,
+                certus_ca::journal::recent_restores(view, sender.now)?.pop(),
+            ))
+        });
+        if let Ok((generation, Some(restore))) = read
+            && outbox.generation < generation
+            && record.set_at <= restore.at
+        {
+            outbox.generation = generation;
+            outbox::push(outbox, sender.restored(&outbox.active));
         }
     }
 

@@ -657,7 +657,7 @@ pub struct ClusterStatus {
     pub restore: ::core::option::Option<RestoreState>,
     #[prost(message, optional, tag = "112")]
     pub checklist: ::core::option::Option<Checklist>,
-    /// The flows between services whose last attempt has failed within the last hour.
+    /// The flows whose last attempt has failed within the last hour: between nodes, or above 16 nodes between services.
     #[prost(message, optional, tag = "113")]
     pub failing_routes: ::core::option::Option<FlowList>,
     /// The lists of nodes that have only their first entries.
@@ -791,6 +791,11 @@ pub struct Outstanding {
     /// The adopted CAs without their keys whose list is missing, lacks a revocation, or expires soon.
     #[prost(message, optional, tag = "42")]
     pub adopted_lists_due: ::core::option::Option<Names>,
+    /// The number of certificates by ACME or by hand that have expired without a successor, and the latest of them.
+    #[prost(uint64, tag = "43")]
+    pub expired_services: u64,
+    #[prost(message, repeated, tag = "44")]
+    pub last_expired_services: ::prost::alloc::vec::Vec<ServiceCert>,
 }
 /// A number, and the first names.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1312,6 +1317,12 @@ pub struct Presence {
     /// Its last report. Missing if the node or its manager is older.
     #[prost(message, optional, tag = "10")]
     pub gaps: ::core::option::Option<Gaps>,
+    /// The certificate with which it has connected (see LiveCert).
+    #[prost(fixed64, tag = "11")]
+    pub serial_end: u64,
+    /// The expiry of that certificate; zero from an older manager.
+    #[prost(int64, tag = "12")]
+    pub not_after: i64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OverdueNode {
@@ -1584,6 +1595,9 @@ pub struct NodeDetail {
     /// The blocks that keep it out.
     #[prost(message, repeated, tag = "13")]
     pub blocks: ::prost::alloc::vec::Vec<Block>,
+    /// True if it calls with a valid certificate that a restore has lost. Other nodes accept that.
+    #[prost(bool, tag = "14")]
+    pub has_unrecorded_cert: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeList {
@@ -2226,7 +2240,7 @@ pub struct RemoveManagerReply {
     pub epoch: ::core::option::Option<Epoch>,
     #[prost(string, tag = "2")]
     pub node: ::prost::alloc::string::String,
-    /// True if the manager had access to the root's key.
+    /// True if the manager had access to the root's key, or has not confirmed that it deleted it.
     #[prost(bool, tag = "3")]
     pub could_open_root: bool,
     /// The number of nodes with a certificate signed by it; they renew at other managers.
@@ -2959,6 +2973,9 @@ pub struct WebhookOutbox {
     /// The time until which the receiver has asked for no message.
     #[prost(int64, tag = "9")]
     pub paused_until: i64,
+    /// The generation of the last restore or recovery that was announced.
+    #[prost(uint64, tag = "10")]
+    pub generation: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ActiveAlarm {

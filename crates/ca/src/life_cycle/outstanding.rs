@@ -1,5 +1,7 @@
 //! Unfinished work of operators and holders, for the status and the metrics.
 
+use std::collections::BTreeSet;
+
 use certus_pki::{Lifetime, UnixTime};
 
 use super::finishing::{Usage, finish_waits_for};
@@ -18,14 +20,17 @@ pub struct Outstanding {
     pub finish_at: Option<UnixTime>,
     /// The holders that this rotation waits for.
     pub finish_waits_for: Vec<Holder>,
-    /// The certificates that ACME accounts have not renewed in time or that are no longer trusted, earliest expiry first.
+    /// The certificates that ACME accounts have not renewed in time or that are no longer trusted. Earliest expiry first,
+    /// and the expired ones last.
     pub overdue_services: Vec<Holder>,
     /// The names of the certificates by ACME or by hand that are no longer trusted, and have no successor.
     pub refused_services: Vec<String>,
     /// The accounts that wait for a confirmation.
     pub suspended_accounts: Vec<AccountId>,
-    /// The certificates that a person must renew: they expire soon, or their issuer has ended. Earliest expiry first.
+    /// The certificates that a person must renew: they expire soon, or their issuer has ended. In the same order.
     pub due_by_hand: Vec<ServiceCert>,
+    /// Those of both lists that have expired, and whose name no valid certificate has. Latest expiry first.
+    pub expired_services: Vec<ServiceCert>,
     /// The rules for workloads that wait for a confirmation.
     pub suspended_rules: Vec<WorkloadRule>,
     /// The admission rules that wait for a confirmation.
@@ -41,12 +46,15 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
     }
     let standings = Standings::read(view, now)?;
     let permit = |account| read::permits(view, Credential::Account(account), now);
-    for cert in read::live_service_certs(view, now.minus(COUNTS_AFTER_EXPIRY))? {
+    let certs = read::live_service_certs(view, now.minus(COUNTS_AFTER_EXPIRY))?;
+    let (expired, valid) = certs.split_at(certs.partition_point(|cert| cert.not_after < now));
+    // A status has only the first of each list, and a week of expired ones must not hide the next expiry.
+    for cert in valid.iter().chain(expired) {
         let is_expected = match cert.holder {
             ServiceHolder::Account { account, .. } => {
                 cert.replaced_by.is_none() && permit(account)? != Permit::Ended
             }
-            ServiceHolder::Manual { .. } => !read::has_successor(view, &cert)?,
+            ServiceHolder::Manual { .. } => !read::has_successor(view, cert)?,
             // Workers and managers report their own failures, and most pods are gone.
             _ => false,
         };
@@ -68,10 +76,17 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
         };
         if warns_at < now || standing.acceptance == Acceptance::Untrusted || is_stranded {
             match cert.holder {
-                ServiceHolder::Manual { .. } => found.due_by_hand.push(cert),
+                ServiceHolder::Manual { .. } => found.due_by_hand.push(cert.clone()),
                 _ => found.overdue_services.push(holder),
             }
         }
+        found.expired_services.extend((cert.not_after < now).then(|| cert.clone()));
+    }
+    if !found.expired_services.is_empty() {
+        // A service that was installed again has another account.
+        let served: BTreeSet<String> = valid.iter().flat_map(ServiceCert::all_names).collect();
+        found.expired_services.retain(|cert| !served.contains(&cert.name()));
+        found.expired_services.reverse();
     }
     found.suspended_rules = read::workload_rules(view, None)?;
     found.suspended_rules.retain(|rule| rule.suspended_at.is_some());

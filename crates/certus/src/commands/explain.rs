@@ -1,5 +1,6 @@
 //! `certus explain`: an error code, the state of a node or workload, or why one can or cannot reach another.
 
+use certus_client::view::blocks::block_text;
 use certus_client::view::manual;
 use certus_client::view::node::{
     failures, faults, lifetime_text, next_step, party_text, state_text, token_of, traffic_of,
@@ -109,6 +110,7 @@ async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
     };
     context.terminal.report(&report, || {
         let mut lines = vec![("state", report.text.clone())];
+lines.extend(detail.blocks.iter().map(|block| ("blocked", block_text(block, now))));
         if report.state != NodeState::Revoked {
             let end = format::at(cert.not_after);
             lines.push(("lifetime", lifetime_text(&detail)));
@@ -118,6 +120,7 @@ async fn node(context: &Context, name: &str) -> Result<Exit, Diagnostic> {
                 match format::role(&report.node).as_str() {
                     "client" if detail.admission.is_some() => "a person repeats `certus login`; with --oidc, any command renews after a third of the lifetime".to_owned(),
                     "client" => "by any command after a third of the lifetime".to_owned(),
+_ if cert.untrusted => "by itself, as soon as it reaches a manager".to_owned(),
                     _ => format!("by itself; due {}", format::at(cert.renew_by).relative_to(now)),
                 },
             ));

@@ -19,7 +19,7 @@ const BEHIND_ENTRIES: u64 = 1_000;
 /// Findings of one kind that are shown.
 pub(super) const NAMED_MAX: usize = 20;
 /// The alarms of the check `renewals`. Without a webhook that works, nobody may learn of the others.
-const RENEWALS: [Kind; 23] = [
+const RENEWALS: [Kind; 24] = [
     Kind::StepsLeft,
     Kind::AdoptedListDue,
     Kind::StolenRoot,
@@ -31,6 +31,7 @@ const RENEWALS: [Kind; 23] = [
     Kind::Overdue,
     Kind::Expired,
     Kind::Refused,
+    Kind::ServiceExpired,
     Kind::ServicesOverdue,
     Kind::AccountsSuspended,
     Kind::RotationWaits,

@@ -7,6 +7,7 @@ mod health;
 mod kind;
 mod nodes;
 mod routes;
+mod services;
 #[cfg(test)]
 mod tests;
 
@@ -50,6 +51,7 @@ pub fn of(status: &v1::ClusterStatus) -> Vec<Alarm> {
     found.authorities();
     found.nodes();
     found.routes();
+    found.services();
     found.outstanding();
     found.routine();
     if let Some((kind, why)) = bare_ids(status) {
@@ -101,7 +103,8 @@ fn own(kind: Kind, message: impl Into<String>) -> Diagnostic {
 }
 
 fn expiring(kind: Kind, what: &str, end: UnixTime, room: Lifetime, now: UnixTime) -> Option<Diagnostic> {
-    let message = format!("{what} of the cluster expires {}", end.relative_to(now));
+    let verb = if end < now { "expired" } else { "expires" };
+    let message = format!("{what} of the cluster {verb} {}", end.relative_to(now));
     let diagnostic = own(kind, message);
     (end <= now.plus(room)).then(|| diagnostic.compared(format!("more than {room} left"), end))
 }
@@ -153,9 +156,20 @@ impl Found<'_> {
                 manager.heard.map(|heard| ("last contact".to_owned(), at(heard).relative_to(self.now))),
             );
             why = why.fact(
-                "not known",
-                "the failing calls of nodes that are still connected to it, and its requests",
+                "missing from all views",
+                "the reports of its nodes, and the requests that wait there for approval",
             );
+            if status
+                .root_state
+                .iter()
+                .flat_map(|root| &root.unconfirmed)
+                .any(|left| left.node == manager.node)
+            {
+                why = why.fact(
+                    "root key",
+                    "if it has been down since that went offline, its disk still decrypts it",
+                );
+            }
             let hint = format!("start it. If it is lost for good: `certus manager remove {id}`");
             self.add(Kind::ManagerAway, vec![id], true, why.hint(hint));
         }
@@ -194,14 +208,8 @@ impl Found<'_> {
     fn outstanding(&mut self) {
         let Some(outstanding) = &self.status.outstanding else { return };
         let is_late = self.status.rotation.as_ref().is_some_and(|rotation| at(rotation.finish_at) < self.now);
-        let by_hand = outstanding.first_due_by_hand.iter().map(format::service_name).collect();
-        let by_hand = v1::Names { count: outstanding.due_by_hand, names: by_hand };
-        let is_expired = outstanding.first_due_by_hand.iter().any(|cert| at(cert.not_after) <= self.now);
         for (kind, sentences, hint) in WORK {
-            let sentences = if kind == Kind::DueByHand && is_expired { EXPIRED_BY_HAND } else { sentences };
             let names = match kind {
-                Kind::ServicesOverdue => outstanding.overdue_services.as_ref(),
-                Kind::DueByHand => Some(&by_hand),
                 Kind::AccountsSuspended => outstanding.suspended_accounts.as_ref(),
                 Kind::RulesSuspended => outstanding.suspended_rules.as_ref(),
                 Kind::AdmissionSuspended => outstanding.suspended_admission_rules.as_ref(),
@@ -285,26 +293,8 @@ fn sentence([one, several]: [&str; 2], names: &[String], number: u64, is_cut: bo
     }
 }
 
-const EXPIRED_BY_HAND: [&str; 2] = [
-    "the certificate of {} has expired, and needs renewal by hand",
-    "{} certificates need renewal by hand, and at least one has expired",
-];
-
 /// The kinds of outstanding work: the sentences for one and for several subjects, and the hint.
-const WORK: [(Kind, [&str; 2], &str); 9] = [
-    (
-        Kind::ServicesOverdue,
-        [
-            "the certificate of {} was not renewed in time",
-            "the certificates of {} services were not renewed in time",
-        ],
-        "check the ACME client. If the service no longer exists: `certus cert revoke NAME`",
-    ),
-    (
-        Kind::DueByHand,
-        ["the certificate of {} is due for renewal by hand", "{} certificates are due for renewal by hand"],
-        "issue each again with `certus cert sign --cluster` or `certus cert issue --cluster`, or revoke it",
-    ),
+const WORK: [(Kind, [&str; 2], &str); 7] = [
     (
         Kind::AccountsSuspended,
         [

@@ -11,6 +11,9 @@ use super::format::{self, at, short_node};
 use super::gaps;
 use super::node_state::{NodeState, refusal};
 
+/// The next step for a node whose certificate a restore has lost.
+pub const UNRECORDED_HINT: &str = "`certus cert list --unknown` shows it. Record it with `certus approve --restored`, or revoke it by its serial";
+
 /// Returns the public id of the token that a node joined with.
 pub fn token_of(detail: &v1::NodeDetail) -> Option<TokenId> {
     <[u8; 6]>::try_from(&detail.admitted_by[..]).ok().map(TokenId::from_bytes)
@@ -29,6 +32,11 @@ pub fn admission_text(admission: &v1::Admission) -> String {
 
 /// Says what the state of a node means.
 pub fn state_text(detail: &v1::NodeDetail, now: UnixTime) -> String {
+    let unrecorded = "; it calls with another certificate, which a restore has lost and other nodes accept";
+    recorded_text(detail, now) + if detail.has_unrecorded_cert { unrecorded } else { "" }
+}
+
+fn recorded_text(detail: &v1::NodeDetail, now: UnixTime) -> String {
     let node = detail.node.clone().unwrap_or_default();
     let cert = node.newest.clone().unwrap_or_default();
     let ago = |secs: i64| at(secs).relative_to(now);
@@ -121,6 +129,7 @@ pub fn lifetime_text(detail: &v1::NodeDetail) -> String {
 pub fn next_step(detail: &v1::NodeDetail, now: UnixTime) -> Option<String> {
     let node = detail.node.as_ref()?;
     match NodeState::of(node, now) {
+        _ if detail.has_unrecorded_cert => Some(UNRECORDED_HINT.to_owned()),
         _ if detail.admission.is_some() && !detail.blocks.is_empty() => {
             let end = |block: &v1::Block| format!("`certus block remove {}`", target_arguments(block.target.as_ref()));
             Some(format!("to let its rule admit it again: {}", detail.blocks.iter().map(end).collect::<Vec<_>>().join(" and ")))

@@ -1,6 +1,6 @@
 //! The state of a node in words, and what to do about it.
 
-use certus_pki::{SpiffeId, UnixTime};
+use certus_pki::{SpiffeId, UnixTime, error_code};
 use certus_wire::v1;
 
 use super::format;
@@ -101,6 +101,8 @@ impl NodeState {
                 "start it: it renews by itself; if it is too late for that, certus approve {}",
                 format::short_node(node)
             )),
+NodeState::Expired if format::role(node) == "manager" => Some(
+"start it: it renews by itself once the cluster can issue, which may need `certus cluster root bring-online`".to_owned()),
             NodeState::Expired | NodeState::CertificateRevoked | NodeState::Refused => back(),
         }
     }
@@ -125,6 +127,12 @@ pub fn ahead(connected: &[v1::Presence], cluster: u64) -> Option<[String; 2]> {
 pub fn refusal(refused: &v1::RefusedNode, now: UnixTime) -> String {
     let why = refused.why.as_ref().map_or("its certificate is not accepted", |why| why.message.as_str());
     format!("since {}, from {}: {why}", format::clock_time(format::at(refused.since), now), refused.address)
+}
+
+/// Returns how to readmit a rejected node. For one that a restore has lost, the manager's hint says so.
+pub fn refusal_advice(refused: &v1::RefusedNode) -> Option<String> {
+    let lost = refused.why.as_ref().filter(|why| why.code == u32::from(error_code::UNKNOWN_NODE.number()));
+    lost.and_then(|why| why.hint.clone()).or_else(|| NodeState::Refused.advice(&refused.node))
 }
 
 #[cfg(test)]

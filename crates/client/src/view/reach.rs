@@ -4,6 +4,7 @@
 
 mod attempts;
 mod endpoint;
+mod pair;
 mod party;
 mod route;
 #[cfg(test)]
@@ -13,9 +14,10 @@ mod verdict;
 use certus_pki::UnixTime;
 use serde::Serialize;
 
+use pair::Pair;
 pub use party::Known;
 use party::Party;
-use route::{Pair, Route};
+use route::Route;
 pub use verdict::{Step, Verdict};
 
 /// The explanation.

@@ -14,6 +14,8 @@ use crate::visit::{AFTER, Visit, no_such_page};
 
 /// The most failing flows that are taken out of the managers' order.
 const FAILING_MAX: u32 = 500;
+/// The flows between single nodes in one reply: five pages of the table.
+const BY_NODE_MAX: u32 = 500;
 /// The most rows on the page of one party.
 const OF_PARTY_MAX: usize = 50;
 
@@ -31,6 +33,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
         party: visit.get("node").to_owned(),
         by_service: by == "service",
         failed,
+        limit: if by == "node" && !visit.is_export() { BY_NODE_MAX } else { 0 },
         after_caller: next_part(),
         after_server: next_part(),
         ..Default::default()

@@ -7,6 +7,7 @@ use certus_pki::{Diagnostic, error_code};
 use certus_wire::v1;
 
 use super::timeline;
+use crate::address::address;
 use crate::page::{Block, Cell, Message, Page, Tile, Tone};
 use crate::visit::Visit;
 
@@ -19,7 +20,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Page, Diagnostic> {
         tokio::join!(visit.managers.status(), visit.managers.outlook(timeline::ends(visit)));
     let status = status?;
     let timeline = match outlook {
-        Ok(outlook) => Block::Timeline(timeline::of(visit, &outlook)),
+        Ok(outlook) => Block::Timeline(timeline::of(visit, outlook, &status)),
         Err(why) if why.code == error_code::VERSIONS_DIFFER => {
             Block::Messages("What expires when", vec![Message::of("unknown", Tone::Quiet, &why)])
         }
@@ -89,6 +90,11 @@ fn message(alarm: &Alarm) -> Message {
             let worker = program.rsplit(' ').next().unwrap_or_default();
             Cell::new(worker).link(format!("/nodes/worker/{worker}"))
         }
+        // The whole map of a large cluster is wider than the screen.
+        ([route], Kind::RouteRefused | Kind::RouteFails) => {
+            let server = alarms::route_parties(route).last().unwrap_or_default();
+            Cell::new("Map").link(address("/map", &[("node", server.trim_matches('"'))]))
+        }
         (_, kind) => Cell::new(place(kind).0).link(place(kind).1),
     });
     message.links.push(Cell::code(why));
@@ -115,6 +121,7 @@ pub(super) fn place(kind: Kind) -> (&'static str, &'static str) {
         | Kind::CertificateUnsaved
         | Kind::ListsAwaited
         | Kind::Unrecorded => ("Nodes", "/nodes"),
+        Kind::ServiceExpired => ("Certificates", timeline::EXPIRED_SERVICES),
         Kind::ServicesOverdue => ("Certificates", "/certs?held_by=service&show=all"),
         Kind::DueByHand => ("Certificates", "/certs?held_by=person&show=all"),
         Kind::AccountsSuspended => ("Accounts", "/accounts?state=suspended"),

@@ -1,6 +1,6 @@
 //! The timeline of everything that expires. A mark that is a link leads to exactly the certificates that it counts.
 
-use certus_client::view::format::thousands;
+use certus_client::view::format::{service_name, thousands};
 use certus_wire::v1;
 
 use crate::address::address;
@@ -25,8 +25,12 @@ const PERIODS: [(&str, i64, &str); 11] = [
     ("3 y", 1_096 * DAY, "1096d"),
 ];
 
+/// The list that has the expired certificates of services.
+pub(super) const EXPIRED_SERVICES: &str = "/certs?kind=services&show=all&expiring=1s";
+
 /// The lanes: the kind in the protocol, its label, its list, and whether that list has filters for the periods.
-const LANES: [(&str, &str, &str, bool); 11] = [
+const LANES: [(&str, &str, &str, bool); 12] = [
+    ("expired", "Services, not renewed", EXPIRED_SERVICES, false),
     ("node", "Workers, managers", "/certs", false),
     ("worker", "Workers", "/certs?role=worker", true),
     ("manager", "Managers", "/certs?role=manager", true),
@@ -44,7 +48,8 @@ pub(super) fn ends(visit: &Visit) -> Vec<i64> {
     PERIODS.iter().map(|(_, end, _)| visit.now.secs() + end).collect()
 }
 
-pub(super) fn of(visit: &Visit, outlook: &v1::OutlookReply) -> Timeline {
+pub(super) fn of(visit: &Visit, mut outlook: v1::OutlookReply, status: &v1::ClusterStatus) -> Timeline {
+    outlook.kinds.extend(expired_services(status));
     let of_kind = |kind: &str| outlook.kinds.iter().find(|expiries| expiries.kind == kind);
     let lane = |(kind, label, list, has_periods): &(&str, &str, &str, bool)| {
         // Only an older manager does not divide the nodes.
@@ -78,4 +83,17 @@ pub(super) fn of(visit: &Visit, outlook: &v1::OutlookReply) -> Timeline {
     };
     let periods = PERIODS.iter().map(|(heading, ..)| *heading).chain(["later"]).collect();
     Timeline { periods, lanes: LANES.iter().filter_map(lane).collect() }
+}
+
+/// Of services, the outlook has only the valid certificates.
+fn expired_services(status: &v1::ClusterStatus) -> Option<v1::Expiries> {
+    let outstanding = status.outstanding.as_ref()?;
+    let first = outstanding.last_expired_services.last()?;
+    Some(v1::Expiries {
+        kind: "expired".to_owned(),
+        counts: [outstanding.expired_services].into_iter().chain([0; PERIODS.len()]).collect(),
+        late: Vec::new(),
+        first: service_name(first),
+        first_at: first.not_after,
+    })
 }

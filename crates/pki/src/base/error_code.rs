@@ -312,6 +312,8 @@ codes! {
     FORMER_SUBJECTS = 3338;
     /// No recent backup is on record.
     BACKUP_OLD = 3339;
+    /// A certificate by ACME or by hand has expired without a successor.
+    SERVICE_EXPIRED = 3340;
 
     /// There is already data at the place for new data.
     ALREADY_EXISTS = 4101;

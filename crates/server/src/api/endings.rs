@@ -28,7 +28,7 @@ impl Observer for Cluster {
         let ending = |(kind, subject): &(Kind, String)| match kind.about() {
             About::Node => self.node_ending(subject, &seen, alarms).ok(),
             About::Program => self.node_ending(subject.rsplit(' ').next()?, &seen, alarms).ok(),
-            About::Certificate => self.certificate_ending(subject).ok(),
+            About::Certificate => self.certificate_ending(*kind, subject, alarms).ok(),
             About::Route => {
                 let parties = route_parties(subject).map(|party| self.party_ending(party, &seen, alarms));
                 let parties = parties.collect::<Result<Vec<_>, _>>().ok()?;
@@ -70,7 +70,7 @@ impl Cluster {
         self.node_ending(party, seen, alarms)
     }
 
-    fn certificate_ending(&self, name: &str) -> Result<Ending, StateError> {
+    fn certificate_ending(&self, kind: Kind, name: &str, alarms: &[Alarm]) -> Result<Ending, StateError> {
         let now = self.context.state.now();
         let states = self.context.state.scan(|view| {
             let standings = Standings::read(view, now)?;
@@ -82,7 +82,7 @@ impl Cluster {
                 |cert| Ok(State::of(&of_service(&services::cert_to_wire(&standings, cert, true)?), now));
             certs.into_iter().map(state).collect::<Result<Vec<_>, _>>()
         })?;
-        Ok(Ending::of_certificates(&states))
+        Ok(Ending::of_certificates(kind, name, &states, alarms))
     }
 
     /// Returns the first routes between services, by the names that alarms give them.

@@ -4,6 +4,8 @@
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{AdoptedCert, AnyToken, CertFilter, CertOrder, CertRecord, NodeState, Standings};
+use certus_client::view::flows::is_called;
+use certus_client::view::node::UNRECORDED_HINT;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{SpiffeId, UnixTime, error_code};
 use certus_wire::{cert_id_to_wire, v1};
@@ -15,7 +17,7 @@ use super::node_list::{certificate, node_record, non_empty, role};
 use super::page::{cursor, page_of};
 use super::resolve_name::{self, Named};
 use super::tokens::tokens_to_wire;
-use super::{refuse, services};
+use super::{refuse, restored, services};
 use crate::state::view::failures_of;
 
 /// Valid certificates listed for one name: a healthy holder has two.
@@ -186,8 +188,12 @@ impl Cluster {
 
     pub(super) async fn node(&self, name: &str) -> Result<v1::NodeDetail, Status> {
         let found = self.context.state.read(|view| resolve_name::node(view, name));
-        let node = found.map_err(|error| refuse(&error))?.map_err(|error| refuse(&error))?;
-        let seen = self.context.view.seen_everywhere().await;
+        let (seen, restored) =
+            tokio::join!(self.context.view.seen_everywhere(), restored::everywhere(&self.context));
+        let unrecorded = restored.map_err(|error| refuse(&error))?.certs;
+        let node = found
+            .map_err(|error| refuse(&error))?
+            .map_err(|why| refuse(&self.explain_missing(name, &unrecorded, why)))?;
         let now = self.context.state.now();
         let identity = node.identity.clone();
         let read = self.context.state.scan(|view| {
@@ -224,6 +230,7 @@ impl Cluster {
         Ok(v1::NodeDetail {
             blocks: blocks.map_err(|error| refuse(&error))?,
             admission,
+            has_unrecorded_cert: unrecorded.iter().any(|cert| cert.node == identity.to_string()),
             lifetime_secs: of_rule
                 .flatten()
                 .or(of_token)
@@ -240,6 +247,26 @@ impl Cluster {
             more,
             manager: managers.into_iter().find(|manager| manager.node == identity.to_string()),
         })
+    }
+
+    /// Improves the error for a node without a record, if it calls all the same or is blocked.
+    fn explain_missing(&self, name: &str, unrecorded: &[v1::UnrecordedCert], why: Diagnostic) -> Diagnostic {
+        if why.code != error_code::UNKNOWN_NODE {
+            return why;
+        }
+        if let Some(cert) = unrecorded.iter().find(|cert| is_called(&cert.node, name)) {
+            let message =
+                format!("a restore has lost the record of {}; other nodes accept its certificate", cert.node);
+            return Diagnostic::new(why.code, message).hint(UNRECORDED_HINT);
+        }
+        let blocked = self.context.state.read(|view| {
+            let [node] = &resolve_name::ever_known(view, name)?[..] else { return Ok(None) };
+            Ok((!certus_ca::blocks_on(view, node, None)?.is_empty()).then(|| node.to_string()))
+        });
+        match blocked {
+            Ok(Some(node)) => why.fact("blocked", node).hint("certus block list"),
+            _ => why,
+        }
     }
 }
 

@@ -142,6 +142,7 @@ impl v1::node_server::Node for Node {
         let kept = journal::left_to_record(&context, &node, kept).await;
         let understands = Features::of_names(&first.understands);
         let stream = context.presence.arrived(&node, context.state.now(), node_epoch, &understands);
+        context.presence.authenticated(&node, stream, &peer.peer);
         context.presence.gaps_reported(&node, stream, first.gaps);
         let from = address.map(tracing::field::display);
         info!(%node, enforces = %node_epoch, from, "watch started");

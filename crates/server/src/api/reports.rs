@@ -1,5 +1,6 @@
 //! Answers questions about connections from the reports at all managers.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use certus_ca::store::StoreError;
@@ -82,6 +83,12 @@ async fn flows_within(
     context.state.scan(|view| {
         for party in all.parties.iter_mut().filter(|party| party.reporting == 0) {
             party.revoked = is_revoked(view, &party.only)?;
+        }
+        if all.parties.iter().any(|party| party.revoked) {
+            // A restore may have lost that the node has joined again.
+            let unrecorded = context.unknown_certificates.list(view, context.state.now())?;
+            let back: HashSet<String> = unrecorded.iter().map(|seen| seen.cert.node.to_string()).collect();
+            all.parties.iter_mut().for_each(|party| party.revoked &= !back.contains(&party.only));
         }
         Ok(())
     })?;

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use certus_pki::{Epoch, Feature, Features, Sha256, SpiffeId, UnixTime};
+use certus_pki::{Epoch, Feature, Features, Peer, Sha256, SpiffeId, UnixTime};
 use certus_wire::{epoch_to_wire, v1};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
@@ -198,6 +198,14 @@ impl Presence {
         state.count_node_at(enforced);
         self.notify(state);
         stream
+    }
+
+    /// Records the certificate with which a node has opened its stream.
+    pub(crate) fn authenticated(&self, node: &SpiffeId, stream: u64, peer: &Peer) {
+        self.lock().update(node, stream, |presence| {
+            presence.serial_end = certus_wire::traffic::serial_end(&peer.cert.serial);
+            presence.not_after = peer.not_after.secs();
+        });
     }
 
     /// Unregisters a node's stream. Does nothing if the node has a newer stream.

@@ -12,7 +12,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use certus_client::view::flows::service_of;
-use certus_pki::{SpiffeId, UnixTime};
+use certus_pki::{SpiffeId, UnixTime, error_code};
 use certus_wire::traffic::{REPORT_BYTES_MAX, bound, failures};
 use certus_wire::v1;
 use parking_lot::Mutex;
@@ -78,6 +78,8 @@ struct Row {
     name: Arc<str>,
     peer: Name,
     is_dialed: bool,
+    /// True if its last failure is the refusal of a revoked caller.
+    is_kept_out: bool,
     is_failing: bool,
     live: u32,
     accepted: u64,
@@ -198,6 +200,7 @@ impl State {
             name: self.text(&link.name),
             peer: self.name(&link.peer),
             is_dialed: link.dialed,
+            is_kept_out: !link.dialed && link.failures.first().is_some_and(is_revocation),
             is_failing: link.failing && !link.failures.is_empty(),
             live: link.live,
             accepted: link.accepted,
@@ -215,6 +218,12 @@ impl State {
             .into(),
         }
     }
+}
+
+/// Returns true if the peer's certificate was revoked. At a server that raises no alarm, so any other failure of the
+/// same flow takes precedence.
+fn is_revocation(failure: &v1::Failure) -> bool {
+    failure.why.as_ref().is_some_and(|why| why.code == u32::from(error_code::REVOKED.number()))
 }
 
 impl Row {

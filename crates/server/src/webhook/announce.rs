@@ -46,7 +46,15 @@ fn sent_kinds(alarms: &[Alarm]) -> impl Iterator<Item = Kind> {
 /// The times since which the observed alarms differ from the announced ones.
 #[derive(Default)]
 pub(super) struct Observations {
-    differs_since: BTreeMap<(Kind, String), UnixTime>,
+    differs_since: BTreeMap<(Change, String), UnixTime>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Change {
+    Begin(Kind),
+    /// The newest failure decides the kind of a route's alarm, so two causes may take turns.
+    BeginOfRoute,
+    End(Kind),
 }
 
 impl Observations {
@@ -60,8 +68,8 @@ impl Observations {
     ) {
         let (earlier, now) = (std::mem::take(&mut self.differs_since), sender.now);
         for kind in sent_kinds(alarms) {
-            let mut has_lasted = |subject: &String, secs: i64| {
-                let key = (kind, subject.clone());
+            let mut has_lasted = |change: Change, subject: &String, secs: i64| {
+                let key = (change, subject.clone());
                 let since = earlier.get(&key).copied().unwrap_or(now).min(now);
                 let has_lasted = now.secs_since(since) >= secs;
                 self.differs_since.extend((!has_lasted).then_some((key, since)));
@@ -73,14 +81,16 @@ impl Observations {
             let state = active(outbox, kind.name());
             let mut announced = BTreeSet::from_iter(state.subjects.drain(..));
             let lasting = Vec::from_iter(observed.intersection(&announced).cloned());
-            let new =
-                observed.difference(&announced).filter(|one| has_lasted(one, kind.hold().secs().into()));
+            let begin = if Kind::ROUTES.contains(&kind) { Change::BeginOfRoute } else { Change::Begin(kind) };
+            let new = observed
+                .difference(&announced)
+                .filter(|one| has_lasted(begin, one, kind.hold().secs().into()));
             let begun = Vec::from_iter(new.take(ACTIVE_MAX.saturating_sub(announced.len())).cloned());
             let mut ended: BTreeMap<Ending, Vec<String>> = BTreeMap::new();
             for ((_, subject), ending) in
                 endings.iter().filter(|((own, _), ending)| *own == kind && **ending != Ending::Pending)
             {
-                if has_lasted(subject, ENDS_AFTER_SECS) && announced.remove(subject) {
+                if has_lasted(Change::End(kind), subject, ENDS_AFTER_SECS) && announced.remove(subject) {
                     ended.entry(*ending).or_default().push(subject.clone());
                 }
             }
@@ -161,6 +171,22 @@ mod tests {
         ] {
             assert_eq!(chat.look(secs, away(ids), Ending::Resolved), expected, "at {secs}");
         }
+    }
+
+    #[test]
+    fn a_route_that_is_refused_and_fails_in_turn_is_announced() {
+        let mut chat = Chat::default();
+        let told = [(0, 1108), (30, 3107), (60, 1108), (90, 3107)].map(|(secs, code)| {
+            let why = Some(v1::Explanation { code, ..Default::default() });
+            let last_failure = Some(v1::Failure { why, last_at: START + secs, ..Default::default() });
+            let by_server = Some(v1::FlowEnd { failing: true, last_failure, ..Default::default() });
+            let [caller, server] = ["web-*", "db-*"].map(|id| format!("spiffe://prod/worker/{id}"));
+            let flows = vec![v1::Flow { caller, server, by_server, ..Default::default() }];
+            let failing_routes = Some(v1::FlowList { flows, ..Default::default() });
+            let status = v1::ClusterStatus { cluster: "prod".into(), failing_routes, ..Default::default() };
+            chat.look(secs, status, Ending::Pending)
+        });
+        assert_eq!(told, ["", "", "begin warning web-* → db-*", ""]);
     }
 
     #[test]

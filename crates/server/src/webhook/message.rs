@@ -22,6 +22,13 @@ impl Sender<'_> {
         self.message(json!({ "event": "test" }), "the alarms of this cluster arrive here", &[])
     }
 
+    /// Returns the message after a restore or a recovery. `open` has the alarms that this manager knows as announced.
+    pub(super) fn restored(&self, open: &[v1::ActiveAlarm]) -> v1::Notification {
+        let open = Vec::from_iter(open.iter().map(|alarm| &alarm.kind));
+        let text = "the cluster was restored or recovered, so earlier alarms may get no end. `certus cluster status` shows those that last";
+        self.message(json!({ "event": "restored", "open": open }), text, &[])
+    }
+
     pub(super) fn begin(&self, alarm: &Alarm, subjects: &[String]) -> v1::Notification {
         self.of_alarm("begin", "", alarm, subjects)
     }

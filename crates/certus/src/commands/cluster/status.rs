@@ -20,7 +20,7 @@ use crate::events::steps::{self, StepData};
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
 use certus_client::view::alarms::{self, Alarm, Kind, Severity, bare_ids, expiring_root};
-use certus_client::view::node_state::{NodeState, ahead, refusal};
+use certus_client::view::node_state::{NodeState, ahead, refusal, refusal_advice};
 use certus_client::view::restore;
 use outstanding::OutstandingData;
 use programs::FailingPrograms;
@@ -262,9 +262,11 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         line("alert", nodes);
         line("", remedy);
     }
-    for (label, alarms) in
-        [("alert", of_kinds(status, &Kind::GAPS)), ("route", of_kinds(status, &Kind::ROUTES))]
-    {
+    for (label, alarms) in [
+        ("expired", of_kinds(status, &[Kind::ServiceExpired])),
+        ("alert", of_kinds(status, &Kind::GAPS)),
+        ("route", of_kinds(status, &Kind::ROUTES)),
+    ] {
         for alarm in alarms.iter().take(GAPS_SHOWN) {
             line(label, alarm.diagnostic.message.clone());
             details(&alarm.diagnostic).for_each(|detail| line("", detail));
@@ -305,18 +307,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     }
     for refused in &status.refused {
         line("refused", format!("{}   {}", format::short_node(&refused.node), refusal(refused, now)));
-        // For a node that is missing after a restore, the manager's hint says how to readmit it.
-        let of_manager = refused
-            .why
-            .as_ref()
-            .filter(|why| why.code == u32::from(certus_pki::error_code::UNKNOWN_NODE.number()));
-        line(
-            "",
-            of_manager
-                .and_then(|why| why.hint.clone())
-                .or_else(|| NodeState::Refused.advice(&refused.node))
-                .unwrap_or_default(),
-        );
+        line("", refusal_advice(refused).unwrap_or_default());
     }
     if status.overdue.is_empty() && !alarms::nobody_issues(status) {
         line("renewals", format!("all in time ({})", count(status.nodes, "node")));

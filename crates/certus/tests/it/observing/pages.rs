@@ -133,6 +133,8 @@ fn for_each_filter_the_command_of_the_page_gives_the_same_rows() {
         first.contains("CT-3325") && first.contains("CT-3130") && !first.contains("Nothing needs you"),
         "{first}"
     );
+    let map = format!("/map?{}", between(&first, "href=\"/map?", "\"").next().unwrap());
+    assert_eq!(exported(&dashboard, &map)[0]["state"], "refused", "{map}");
     let marks = Vec::from_iter(between(&first, "<a class=\"mark", "</a>"));
     for mark in &marks {
         let (address, number) = mark.split_once("href=\"").unwrap().1.split_once("\">").unwrap();

@@ -9,7 +9,7 @@ use aws_lc_rs::hmac;
 use base64ct::{Base64, Encoding};
 use serde_json::{Value, json};
 
-use super::fixture::worker;
+use super::fixture::{Dashboard, worker};
 use crate::support::approvals::login_url;
 use crate::support::cluster::Group;
 use crate::support::harness::{World, ask, until};
@@ -169,6 +169,77 @@ fn a_refused_message_holds_up_no_other_and_nothing_is_resolved_that_is_not_well(
     for alarm in ["renewal_overdue", "node_expired"] {
         assert_eq!(receiver.wait_for("end", alarm)["outcome"], "withdrawn");
     }
+}
+
+#[test]
+fn a_certificate_by_hand_that_expires_is_critical_until_it_is_replaced_or_revoked() {
+    let Some(world) = World::with_clock() else { return };
+    let _manager = world.manager();
+    let (receiver, _) = Receiver::of(&world);
+    let issue = |name: &str, options: &str| {
+        world.line(&format!("cert issue --cluster --role server {name}.internal {options} --force")).ok();
+    };
+    ["printer", "scanner", "twin"].iter().for_each(|name| issue(name, "--lifetime 10m"));
+    issue("twin", "--lifetime 80d --san other.internal");
+    receiver.wait_for("begin", "renewal_by_hand");
+    world.advance_clock("11m");
+    let begun = receiver.wait_for("begin", "service_expired");
+    assert_eq!(
+        [&begun["severity"], &begun["subjects"]],
+        [&json!("critical"), &json!(["printer.internal", "scanner.internal"])]
+    );
+    assert!(world.line("doctor").stdout.contains("CT-3340"));
+    let dashboard = Dashboard::start(&world, &[]).entered();
+    for (address, text) in [
+        ("/", "CT-3340"),
+        ("/", "Services, not renewed"),
+        ("/", "certificate of twin.internal has expired"),
+        ("/search?q=printer", "printer.internal"),
+    ] {
+        assert!(dashboard.get(address).1.contains(text), "{text}: {}", dashboard.get(address).1);
+    }
+
+    issue("printer", "--lifetime 80d");
+    for alarm in ["service_expired", "renewal_by_hand"] {
+        let ended = receiver.wait_for("end", alarm);
+        assert_eq!(
+            [&ended["outcome"], &ended["subjects"]],
+            [&json!("resolved"), &json!(["printer.internal"])]
+        );
+    }
+    let status = world.line("cluster status").stdout;
+    let serial = status.split(", serial ").nth(1).unwrap().lines().next().unwrap();
+    world.line(&format!("cert revoke {serial}")).ok();
+    assert_eq!(world.line("cluster status --json").json()["outstanding"]["expired_services"]["count"], 0);
+}
+
+#[test]
+fn a_restore_is_announced_and_the_workers_that_it_has_lost_are_explained() {
+    let mut group = Group::of_one(&[]);
+    let (receiver, _) = Receiver::of(&group.world);
+    drop(group.worker("back"));
+    group.world.line("cert revoke back").ok();
+    group.world.write("pass", "correct horse\n");
+    group.world.line("cluster backup b --data-dir m1 --passphrase-file pass").ok();
+    std::fs::remove_dir_all(group.world.path("back")).unwrap();
+    let _workers = [group.worker("late"), worker(&group, "back", "listeners: []", &["--replace"])];
+    group.kill("m1");
+    std::fs::remove_dir_all(group.world.path("m1")).unwrap();
+    group.world.line("cluster restore b --data-dir m1 --passphrase-file pass").ok();
+    group.start("m1");
+
+    for id in ["late", "back"] {
+        let explain = || {
+            let said = group.world.run(&["explain", id]);
+            said.stdout + &said.stderr
+        };
+        until("its certificate is named", || explain().contains("a restore has lost"), explain);
+    }
+    let refused = receiver.wait_for("begin", "node_refused");
+    assert!(refused["hint"].as_str().unwrap().contains("approve --restored"), "{refused}");
+    let messages = receiver.messages.lock().unwrap();
+    let restored = messages.iter().filter(|(_, _, body)| body["event"] == "restored");
+    assert_eq!(Vec::from_iter(restored.map(|(_, _, body)| &body["open"])), [&json!([])]);
 }
 
 #[test]

@@ -29,26 +29,33 @@ impl Ending {
             NodeState::Revoked | NodeState::CertificateRevoked => Ending::Withdrawn,
             _ => Ending::Pending,
         });
-        let others = alarms
-            .iter()
-            .filter(|alarm| alarm.kind.about() == About::Node && alarm.subjects.iter().any(|one| one == id));
-        let by_alarm = others.map(|alarm| match alarm.severity {
-            Severity::Critical => Ending::Pending,
-            Severity::Warning | Severity::Notice => Ending::Improved,
-        });
-        by_state.chain(by_alarm).min().unwrap_or(Ending::Withdrawn)
+        // A restore may have lost the record of a node.
+        by_state.chain(Ending::by_alarms(About::Node, id, alarms)).min().unwrap_or(Ending::Over)
     }
 
-    /// Returns the fate of a service, from the states of the certificates with its name that are neither revoked nor
-    /// expired, or else of the last one.
-    pub fn of_certificates(states: &[State]) -> Ending {
+    /// Returns the fate of the service `name` after its alarm `kind`. `states` are those of the certificates with that
+    /// name that are neither revoked nor expired, or else of the last one.
+    pub fn of_certificates(kind: Kind, name: &str, states: &[State], alarms: &[Alarm]) -> Ending {
         let of_one = |state: &State| match state {
             State::Ok => Ending::Resolved,
+            State::Overdue if kind == Kind::ServiceExpired => Ending::Improved,
             State::Overdue | State::Untrusted | State::Failing => Ending::Pending,
             State::Revoked => Ending::Withdrawn,
             State::Expired | State::Replaced => Ending::Over,
         };
-        states.iter().map(of_one).min().unwrap_or(Ending::Over)
+        let by_alarms = Ending::by_alarms(About::Certificate, name, alarms);
+        states.iter().map(of_one).chain(by_alarms).min().unwrap_or(Ending::Over)
+    }
+
+    /// Returns the fate of a subject that has other alarms.
+    fn by_alarms(about: About, subject: &str, alarms: &[Alarm]) -> Option<Ending> {
+        let others = alarms
+            .iter()
+            .filter(|alarm| alarm.kind.about() == about && alarm.subjects.iter().any(|one| one == subject));
+        others.map(|alarm| alarm.severity).max().map(|severity| match severity {
+            Severity::Critical => Ending::Pending,
+            Severity::Warning | Severity::Notice => Ending::Improved,
+        })
     }
 
     /// Returns the fate of a route. `judged` is `None` if nobody reports it. `parties` has the fates of those of its

@@ -113,11 +113,12 @@ kinds! {
     RestoreWaits, "restore_waits", Critical, 0, Task, Some(error_code::RESTORE_WAITS), "restore waits for approval";
     StolenRoot, "stolen_root_trusted", Critical, 0, Task, Some(error_code::STOLEN_ROOT), "stolen root trusted again";
     Expired, "node_expired", Critical, 0, Node, Some(error_code::NODE_EXPIRED), "certificate expired";
+    ServiceExpired, "service_expired", Critical, 0, Certificate, Some(error_code::SERVICE_EXPIRED), "certificate of a service expired";
     Refused, "node_refused", Critical, 10, Node, None, "node refused";
     Overdue, "renewal_overdue", Critical, 5, Node, Some(error_code::RENEWAL_OVERDUE), "renewal overdue";
     TokenFails, "hardware_fails", Critical, 10, Node, None, "PKCS#11 token fails";
     KeysDamaged, "keys_damaged", Critical, 10, Node, None, "key files of a manager damaged";
-    StepsLeft, "steps_left", Warning, 0, Task, Some(error_code::STEPS_LEFT), "incident not over";
+    StepsLeft, "steps_left", Warning, 0, Task, Some(error_code::STEPS_LEFT), "steps left after an incident";
     ManagerAway, "manager_away", Warning, 20, Node, Some(error_code::MANAGER_SILENT), "manager away";
     RouteRefused, "route_refused", Warning, 60, Route, Some(error_code::ROUTE_REFUSED), "calls refused";
     RouteFails, "route_fails", Warning, 60, Route, Some(error_code::ROUTE_FAILS), "calls fail";
@@ -144,7 +145,7 @@ kinds! {
     RotationWaits, "rotation_waits", Warning, 60, Task, Some(error_code::ROTATION_WAITS), "root rotation waits";
     Away, "worker_away", Warning, 300, Node, Some(error_code::WORKER_AWAY), "worker away";
     Approvals, "approval_waits", Notice, 0, Task, Some(error_code::ACTION_DUE), "approval waits";
-    PlannedSteps, "planned_steps_left", Notice, 0, Task, Some(error_code::ROTATION_STEPS), "root rotation not over";
+    PlannedSteps, "planned_steps_left", Notice, 0, Task, Some(error_code::ROTATION_STEPS), "steps left in a root rotation";
     Behind, "node_behind", Notice, 60, Node, Some(error_code::NODE_BEHIND), "node behind";
     ListsAwaited, "lists_awaited", Notice, 120, Task, Some(error_code::LISTS_AWAITED), "new CA waits for programs";
     FormerSubjects, "former_subjects", Notice, 0, Cluster, Some(error_code::FORMER_SUBJECTS), "former subjects still valid";

@@ -6,12 +6,11 @@ use certus_pki::{Diagnostic, error_code};
 use certus_wire::v1;
 
 use super::{Found, Kind, explained, own, sentence};
-use crate::readmission::readmission_hint;
-use crate::view::format::{at, short_node};
+use crate::view::format::{at, named, role, short_node};
 use crate::view::gaps;
 use crate::view::judgement::{Certificate, Contact, Node, NodeState};
 use crate::view::node::program_fault;
-use crate::view::node_state::{ahead, with_gaps};
+use crate::view::node_state::{ahead, refusal_advice, with_gaps};
 
 /// The most nodes that a diagnostic has as facts.
 const FACTS_MAX: usize = 20;
@@ -79,7 +78,10 @@ impl Found<'_> {
         for (kind, state) in [(Kind::Overdue, NodeState::Overdue), (Kind::Expired, NodeState::Expired)] {
             let nodes =
                 Vec::from_iter(self.status.overdue.iter().filter(|one| conditions.has(&one.node, state)));
-            let Some(first) = nodes.first() else { continue };
+            let [worker, manager] =
+                ["worker", "manager"].map(|wanted| nodes.iter().find(|one| role(&one.node) == wanted));
+            let Some(first) = worker.or(nodes.first()) else { continue };
+            let for_manager = worker.and(manager).and_then(|manager| state.advice(&manager.node));
             // The webhook sends the hint also for the nodes that come later.
             let node = match first.node.rsplit_once('/') {
                 Some((role, _)) if nodes.len() > 1 => format!("{role}/ID"),
@@ -96,8 +98,11 @@ impl Found<'_> {
                 _ => (
                     ["the certificate of {} has expired", "the certificates of {} nodes have expired"],
                     format!(
-                        "{}. If a node no longer exists, run `certus node remove --expired 1d`",
-                        state.advice(&node).unwrap_or_default()
+                        "{}. If a node no longer exists, run `certus node remove --expired 1d`{}",
+                        state.advice(&node).unwrap_or_default(),
+                        for_manager
+                            .map(|advice| format!(". If it is a manager, {advice}"))
+                            .unwrap_or_default()
                     ),
                 ),
             };
@@ -127,7 +132,7 @@ impl Found<'_> {
                 Diagnostic::new(why.code, format!("the managers refuse node {id}: {}", why.message))
                     .fact("identity", &node.node)
                     .fact("calls from", &node.address)
-                    .hint(node.node.parse().map(|node| readmission_hint(&node)).unwrap_or_default());
+                    .hint(refusal_advice(node).unwrap_or_default());
             self.add(Kind::Refused, vec![id], !cut.refused, diagnostic);
         }
         for copied in status.copied.iter().filter(|one| conditions.has(&one.node, NodeState::InUseTwice)) {
@@ -141,9 +146,15 @@ impl Found<'_> {
         }
         let away = conditions.ids(NodeState::Away);
         let sentences = ["worker {} is connected to no manager", "{} workers are connected to no manager"];
-        let why = own(Kind::Away, sentence(sentences, &away, away.len() as u64, cut.offline)).hint(
-            "a worker that is away learns of no revocation. Start it, or remove it: `certus node remove ID`",
+        let mut why = own(Kind::Away, sentence(sentences, &away, away.len() as u64, cut.offline)).hint(
+            "a worker that is away learns of no revocation and of no new root. Start it, or remove it: `certus node remove ID`",
         );
+        let rotated_at = status.rotation.as_ref().map(|rotation| rotation.began_at);
+        let missed = status.offline.iter().filter(|one| one.since.is_some() && one.since < rotated_at);
+        let missed = Vec::from_iter(missed.map(|one| short_node(&one.node)));
+        if !missed.is_empty() {
+            why.message += &format!("; away since before the last rotation of the root: {}", named(&missed));
+        }
         self.add(Kind::Away, away, !cut.offline, why);
     }
 

@@ -32,8 +32,11 @@ impl Found<'_> {
             let why = own(kind, message).fact("cause", cause.code).fact("reported by", by);
             let mut why = why.fact("last failure", at.relative_to(self.now)).hint(hint);
             if [&row.caller.label, &row.server.label] != [&caller, &server] {
-                let all = "`certus cluster connections --by node --failed` lists each pair";
-                why = why.fact("newest failure of", format!("{}; {all}", route_name(row, cluster)));
+                let command = "`certus cluster connections --by node --failed`";
+                why = why.fact(
+                    "other nodes",
+                    format!("{command} lists each pair of {}", route_name(row, cluster)),
+                );
             }
             self.add(kind, vec![route_name(row, cluster)], !list.more, why);
         }

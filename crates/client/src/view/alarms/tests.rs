@@ -36,6 +36,27 @@ fn route(caller: &str, code: u32, ago: i64) -> v1::ClusterStatus {
     }
 }
 
+/// Returns a status in which `a` and `b` are due by hand, and `c` by ACME.
+fn due(expired: &str) -> v1::ClusterStatus {
+    let certs = |names: &str| {
+        let cert = |name: char| v1::ServiceCert {
+            own_name: name.into(),
+            not_after: NOW - i64::from(expired.contains(name)),
+            ..Default::default()
+        };
+        Vec::from_iter(names.chars().map(cert))
+    };
+    let outstanding = v1::Outstanding {
+        due_by_hand: 2,
+        first_due_by_hand: certs("ab"),
+        overdue_services: Some(v1::Names { count: 1, names: vec!["c".into()] }),
+        expired_services: expired.len() as u64,
+        last_expired_services: certs(expired),
+        ..Default::default()
+    };
+    v1::ClusterStatus { outstanding: Some(outstanding), ..well() }
+}
+
 #[test]
 fn each_condition_has_its_alarm() {
     let node = || name("a");
@@ -62,6 +83,8 @@ fn each_condition_has_its_alarm() {
         (route(&name("web-*"), 3107, 5), "route_fails web-* → db-* CT-3326"),
         (route(&name("web-*"), 3107, 3_600), ""),
         (route("strangers", 1104, 5), ""),
+        (due(""), "service_overdue c CT-3327; renewal_by_hand a,b CT-3328"),
+        (due("bc"), "service_expired b,c CT-3340; renewal_by_hand a CT-3328"),
     ] {
         let line = |alarm: &Alarm| {
             format!("{} {} {}", alarm.kind.name(), alarm.subjects.join(","), alarm.diagnostic.code)
@@ -100,7 +123,7 @@ fn only_a_subject_that_is_well_is_resolved() {
         (&[Away], Ending::Pending),
         (&[ProgramFails], Ending::Improved),
         (&[Revoked], Ending::Withdrawn),
-        (&[], Ending::Withdrawn),
+        (&[], Ending::Over),
         (&[Revoked, Ok], Ending::Resolved),
         (&[Ok, Refused], Ending::Pending),
     ];
@@ -119,12 +142,45 @@ fn only_a_subject_that_is_well_is_resolved() {
         ["m2", "m3"].map(|id| Ending::of_node(id, &[Ok], &alarms)),
         [Ending::Pending, Ending::Resolved]
     );
-    let services = [&[][..], &[State::Replaced, State::Ok], &[State::Overdue]].map(Ending::of_certificates);
-    assert_eq!(services, [Ending::Over, Ending::Resolved, Ending::Pending]);
-    assert_eq!(Ending::of_certificates(&[State::Revoked]), Ending::Withdrawn);
     let parties =
         [[Ending::Resolved; 2], [Ending::Resolved, Ending::Pending], [Ending::Withdrawn, Ending::Pending]];
     let unreported = parties.map(|parties| Ending::of_route(None, &parties));
     assert_eq!(unreported, [Ending::Over, Ending::Pending, Ending::Withdrawn]);
     assert_eq!([Kind::NoQuorum, Kind::Approvals].map(Ending::of_kind), [Ending::Resolved, Ending::Over]);
+}
+
+#[test]
+fn the_alarm_of_a_service_does_not_end_with_its_certificate() {
+    for (kind, states, status, ending) in [
+        (Kind::DueByHand, &[][..], well(), Ending::Over),
+        (Kind::DueByHand, &[State::Replaced, State::Ok], well(), Ending::Resolved),
+        (Kind::DueByHand, &[State::Overdue], well(), Ending::Pending),
+        (Kind::DueByHand, &[State::Revoked], well(), Ending::Withdrawn),
+        (Kind::DueByHand, &[State::Expired], due("a"), Ending::Pending),
+        (Kind::ServiceExpired, &[State::Ok], due(""), Ending::Improved),
+        (Kind::ServiceExpired, &[State::Overdue], due(""), Ending::Improved),
+        (Kind::ServiceExpired, &[State::Expired], well(), Ending::Over),
+    ] {
+        assert_eq!(Ending::of_certificates(kind, "a", states, &of(&status)), ending, "{kind:?} {states:?}");
+    }
+}
+
+#[test]
+fn expired_nodes_get_the_hint_of_each_role_and_no_manager_is_told_to_empty_its_data() {
+    let expired = |node| v1::OverdueNode { node, renew_by: 0, not_after: Some(1) };
+    let overdue = ["spiffe://prod/manager/m1".to_owned(), name("a")].map(expired).to_vec();
+    let hint = of(&v1::ClusterStatus { overdue, ..well() }).remove(0).diagnostic.hint.unwrap();
+    assert!(
+        hint.contains("certus approve ID") && hint.contains("bring-online") && !hint.contains("empty"),
+        "{hint}"
+    );
+}
+
+#[test]
+fn a_worker_that_has_missed_a_rotation_is_named() {
+    let offline =
+        [("a", 4), ("b", 6)].map(|(id, since)| v1::Offline { node: name(id), since: Some(since) }).to_vec();
+    let rotation = Some(v1::RootRotation { began_at: 5, ..Default::default() });
+    let message = of(&v1::ClusterStatus { offline, rotation, ..well() }).remove(0).diagnostic.message;
+    assert!(message.ends_with("rotation of the root: a"), "{message}");
 }

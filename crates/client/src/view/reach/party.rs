@@ -6,6 +6,7 @@ use certus_wire::v1;
 use super::endpoint::Endpoint;
 use super::verdict::{Step, Verdict};
 use crate::view::format::short_node;
+use crate::view::judgement::{Contact, Node};
 use crate::view::node::{next_step, state_text, traffic_of};
 use crate::view::node_state::{NodeState, facts_of};
 use crate::view::workload::Workload;
@@ -37,10 +38,16 @@ pub(super) struct Party<'a> {
     pub(super) entries: Vec<Endpoint<'a>>,
     /// When its certificate was issued.
     pub(super) issued_at: i64,
+    /// When it connected to its manager; zero if it has none.
+    pub(super) connected_at: i64,
     /// The party as the other one's handshake sees it.
     pub(super) certified: Option<(Peer, OtherNames)>,
     standing: Step,
     is_expired: bool,
+    /// True if only a revocation or a change of trust keeps it out.
+    is_withdrawn: bool,
+    /// Why it may accept such a party.
+    lacks_revocations: Option<&'static str>,
 }
 
 impl<'a> Party<'a> {
@@ -76,11 +83,17 @@ impl<'a> Party<'a> {
             | NodeState::CannotStore
             | NodeState::ProgramFails => Verdict::Yes,
         });
-        let standing = Step::new(
-            "",
-            verdict.max().unwrap_or(Verdict::Yes),
-            format!("{id}: {}", state_text(detail, now)),
-        );
+        let verdict = match verdict.max().unwrap_or(Verdict::Yes) {
+            Verdict::No if detail.has_unrecorded_cert => Verdict::Unknown,
+            verdict => verdict,
+        };
+        let is_in_time = node.newest.as_ref().is_some_and(|cert| now.secs() <= cert.not_after);
+        let lacks_revocations = match facts_of(&node) {
+            Node { is_ahead: true, .. } => Some("ignores the revocations of these managers"),
+            Node { contact: Contact::AsExpected, .. } => None,
+            _ => Some("is connected to no manager, and may not know that"),
+        };
+        let standing = Step::new("", verdict, format!("{id}: {}", state_text(detail, now)));
         let traffic = traffic_of(report);
         let endpoints = |dialed| {
             let all = traffic.iter().flat_map(|traffic| &traffic.endpoints);
@@ -94,12 +107,15 @@ impl<'a> Party<'a> {
             entries: endpoints(true),
             traffic,
             issued_at: node.newest.as_ref().map_or(0, |cert| cert.issued_at),
+            connected_at: node.connected_since.unwrap_or_default(),
             certified: peer_of(der, identity).map(|peer| (peer, OtherNames::default())),
             standing: Step {
                 hint: next_step(detail, now).filter(|_| standing.verdict != Verdict::Yes),
                 ..standing
             },
             is_expired: conditions.contains(&NodeState::Expired),
+            is_withdrawn: verdict == Verdict::No && is_in_time,
+            lacks_revocations,
         }
     }
 
@@ -120,9 +136,12 @@ impl<'a> Party<'a> {
             listeners: Vec::new(),
             entries: Vec::new(),
             issued_at: cert.map_or(0, |cert| cert.issued_at),
+            connected_at: 0,
             certified: peer.map(|peer| (peer, OtherNames::of_workload(cluster, &workload.name))),
             standing: Step { hint, ..Step::new("", verdict, format!("{id}: {text}")) },
             is_expired: false,
+            is_withdrawn: verdict == Verdict::No && cert.is_some_and(|cert| now.secs() <= cert.not_after),
+            lacks_revocations: Some("does its own TLS, and may read no revocation list"),
             id,
         }
     }
@@ -131,13 +150,12 @@ impl<'a> Party<'a> {
     pub(super) fn standing(&self, about: &'static str, other: &Party<'_>) -> Step {
         let step = Step { about, ..self.standing.clone() };
         let has_grace = other.listeners.iter().chain(&other.entries).any(|one| one.settings.allows_expired);
-        match self.is_expired && has_grace {
-            true => {
-                let text = format!("{}, but {} has `allow_expired`", step.text, other.id);
-                Step { verdict: Verdict::Unknown, text, ..step }
-            }
-            false => step,
-        }
+        let doubt = match self.is_expired {
+            true => has_grace.then_some("has `allow_expired`"),
+            false => other.lacks_revocations.filter(|_| self.is_withdrawn),
+        };
+        let Some(doubt) = doubt else { return step };
+        Step { verdict: Verdict::Unknown, text: format!("{}, but {} {doubt}", step.text, other.id), ..step }
     }
 
     /// Returns false if the connections in its last report have ended since.

@@ -189,3 +189,47 @@ fn a_name_at_which_only_another_server_has_answered_decides_nothing() {
     let reach = explain(&caller, &worker("db-1", "web-1", false, own, Vec::new()), UnixTime::from_secs(NOW));
     assert!(reach.steps[2].verdict == Unknown && reach.steps[2].text.contains("db-2"), "{reach:?}");
 }
+
+#[test]
+fn a_revocation_decides_only_if_the_other_party_has_learnt_of_it() {
+    type Standing = fn(&mut v1::NodeRecord, &mut bool);
+    let well: Standing = |_, _| {};
+    let revoked: Standing = |node, _| node.revoked = true;
+    let away: Standing = |node, _| node.connected_since = None;
+    let table: [(Standing, Standing, Verdict); 6] = [
+        (revoked, well, No),
+        (revoked, away, Unknown),
+        (revoked, |node, _| node.later_generation = Some(2), Unknown),
+        (|node, _| node.newest.as_mut().unwrap().untrusted = true, away, Unknown),
+        (|node, _| (node.revoked, node.newest.as_mut().unwrap().not_after) = (true, NOW - 1), away, No),
+        (|node, has_unrecorded_cert| (node.revoked, *has_unrecorded_cert) = (true, true), well, Unknown),
+    ];
+    for (number, (one, other, expected)) in table.into_iter().enumerate() {
+        for standings in [[one, other], [other, one]] {
+            let mut pair = [
+                worker("web-1", "db-1", true, SAME, Vec::new()),
+                worker("db-1", "web-1", false, SAME, Vec::new()),
+            ];
+            for (known, standing) in pair.iter_mut().zip(standings) {
+                let Known::Node { detail, .. } = known else { unreachable!() };
+                standing(detail.node.as_mut().unwrap(), &mut detail.has_unrecorded_cert);
+            }
+            assert_eq!(
+                explain(&pair[0], &pair[1], UnixTime::from_secs(NOW)).verdict,
+                expected,
+                "row {number}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_refusal_from_before_a_node_came_back_decides_nothing() {
+    let caller = worker("web-1", "db-1", true, SAME, vec![failure(1114, NOW - 5)]);
+    for (since, expected) in [(NOW - 6, No), (NOW - 4, Unknown)] {
+        let mut server = worker("db-1", "web-1", false, SAME, Vec::new());
+        let Known::Node { detail, .. } = &mut server else { unreachable!() };
+        detail.node.as_mut().unwrap().connected_since = Some(since);
+        assert_eq!(explain(&caller, &server, UnixTime::from_secs(NOW)).verdict, expected);
+    }
+}

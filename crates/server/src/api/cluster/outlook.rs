@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{Holder, ServiceHolder};
+use certus_ca::{Holder, NodeRecord, ServiceHolder};
 use certus_client::view::judgement::{self, State};
 use certus_pki::renewal::warning_by_hand_at;
-use certus_pki::{CertId, Certificate, Role, UnixTime};
+use certus_pki::{Certificate, Role, UnixTime};
+use certus_wire::traffic::serial_end;
 use certus_wire::v1;
 
 use crate::state::view::Connected;
@@ -48,17 +49,18 @@ pub(super) fn read(
     let is_late = |not_after, renew_by| {
         judgement::Certificate { not_after, renew_by, ..Default::default() }.state(now) != State::Ok
     };
+    let due = certus_ca::due(view, now, usize::MAX, |due| Ok(Some((due.node, due.renew_by))))?;
+    let due = BTreeMap::from_iter(due);
     for (role, kinds) in ROLES {
-        for newest in newest_of(view, role, connected)? {
-            let Some(cert) = certus_ca::cert(view, &newest)?.filter(|cert| cert.revoked.is_none()) else {
-                continue;
-            };
-            // An operator renews with the next command or login.
-            if role == Role::Client && cert.not_after < now {
-                continue;
+        for node in certus_ca::active_of_role(view, role)? {
+            let Some(not_after) = expiry_of_node(view, &node, connected)? else { continue };
+            // An operator has no deadline, and renews with the next command or login.
+            if role != Role::Client || now <= not_after {
+                let is_late = is_late(not_after, due.get(&node.identity).copied().unwrap_or(not_after));
+                kinds
+                    .iter()
+                    .for_each(|kind| count(kind, not_after, is_late, &|| node.identity.id.to_string()));
             }
-            let is_late = role != Role::Client && is_late(cert.not_after, cert.renew_by);
-            kinds.iter().for_each(|kind| count(kind, cert.not_after, is_late, &|| cert.node.id.to_string()));
         }
     }
     for holder in certus_ca::holders_except_nodes(view, now)? {
@@ -89,17 +91,24 @@ pub(super) fn read(
     Ok(v1::OutlookReply { kinds: kinds.into_values().collect() })
 }
 
-/// Returns the newest certificate of each node with this role that lists show. They are in the order of their table,
-/// so that the store reads each page once.
-fn newest_of(view: &dyn View, role: Role, connected: &Connected) -> Result<Vec<CertId>, StoreError> {
-    let mut all = Vec::new();
-    for node in certus_ca::active_of_role(view, role)? {
-        if connected.contains_key(&node.identity) || !certus_ca::is_transient(view, &node.identity)? {
-            all.push(node.newest);
+/// Returns the expiry of a node's newest certificate; `None` if lists leave it out.
+fn expiry_of_node(
+    view: &dyn View,
+    node: &NodeRecord,
+    connected: &Connected,
+) -> Result<Option<UnixTime>, StoreError> {
+    Ok(match connected.get(&node.identity) {
+        // Each certificate is on another page of the store. A revocation would have ended the stream.
+        Some(presence)
+            if presence.not_after > 0 && presence.serial_end == serial_end(&node.newest.serial) =>
+        {
+            Some(UnixTime::from_secs(presence.not_after))
         }
-    }
-    all.sort_unstable();
-    Ok(all)
+        None if certus_ca::is_transient(view, &node.identity)? => None,
+        _ => certus_ca::cert(view, &node.newest)?
+            .filter(|cert| cert.revoked.is_none())
+            .map(|cert| cert.not_after),
+    })
 }
 
 /// Returns the kind of a certificate that is no node's, its expiry, and when its renewal is late; `None` if lists leave

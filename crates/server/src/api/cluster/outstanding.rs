@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_ca::{Circumstances, Holder, IssuerState, IssuerView, LifeCycleCommand, Standings, Usage};
+use certus_ca::{
+    Circumstances, Holder, IssuerState, IssuerView, LifeCycleCommand, ServiceCert, Standings, Usage,
+};
 use certus_pki::{Diagnostic, Feature, SpiffeId, error_code};
 use certus_wire::v1;
 use tonic::Status;
@@ -38,15 +40,15 @@ impl Cluster {
         let read = state.scan(|view| {
             let found = certus_ca::outstanding(view, &usage, now)?;
             let standings = Standings::read(view, now)?;
-            let by_hand = found
-                .due_by_hand
-                .iter()
-                .take(NAMES_MAX)
-                .map(|cert| cert_to_wire(&standings, cert.clone(), true));
+            let first = |all: &[ServiceCert]| -> Result<Vec<_>, _> {
+                all.iter().take(NAMES_MAX).map(|cert| cert_to_wire(&standings, cert.clone(), true)).collect()
+            };
+            let certs = [first(&found.due_by_hand)?, first(&found.expired_services)?];
             let steps = certus_ca::checklist(view, &found, circumstances, now)?;
-            Ok((by_hand.collect::<Result<_, _>>()?, found, steps, certus_ca::all_issuers(view, now)?))
+            Ok((certs, found, steps, certus_ca::all_issuers(view, now)?))
         });
-        let (first_due_by_hand, found, steps, issuers) = read.map_err(|error| refuse(&error))?;
+        let ([first_due_by_hand, last_expired_services], found, steps, issuers) =
+            read.map_err(|error| refuse(&error))?;
         let bare = state.scan(|view| certus_ca::bare_id_certs(view, now)).map_err(|error| refuse(&error))?;
         let bare_ids: BTreeSet<_> = bare.iter().map(|(node, _)| &node.id).collect();
         let is_recorded = state.uses(Feature::Checklist).map_err(|error| refuse(&error))?;
@@ -63,6 +65,8 @@ impl Cluster {
             retiring: retiring(issuers),
             due_by_hand: found.due_by_hand.len() as u64,
             first_due_by_hand,
+            expired_services: found.expired_services.len() as u64,
+            last_expired_services,
             suspended_admission_rules: Some(names(&found.suspended_admission_rules, ToString::to_string)),
             suspended_rules: Some(names(&found.suspended_rules, ToString::to_string)),
         };

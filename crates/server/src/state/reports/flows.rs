@@ -24,7 +24,7 @@ pub(super) type FlowId = [TextId; 2];
 #[derive(Default)]
 struct End<'a> {
     sums: v1::FlowEnd,
-    /// The link with the newest failure, its node, and whether it counts as failing.
+    /// The link with the failure to show, its node, and whether it counts as failing.
     failed: Option<(&'a Row, &'a str, bool)>,
 }
 
@@ -266,8 +266,10 @@ impl<'a> End<'a> {
         sums.last_at = sums.last_at.max(row.last_at);
         sums.failing |= is_failing;
         add_name(&mut self.sums, &row.name);
-        let rank = (is_failing, row.failed_at);
-        if row.failures > 0 && self.failed.is_none_or(|(known, _, counts)| (counts, known.failed_at) < rank) {
+        let rank = |row: &Row, is_failing: bool| (is_failing, is_failing && !row.is_kept_out, row.failed_at);
+        if row.failures > 0
+            && self.failed.is_none_or(|(known, _, counts)| rank(known, counts) < rank(row, is_failing))
+        {
             self.failed = Some((row, node, is_failing));
         }
     }

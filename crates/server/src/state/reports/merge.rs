@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, HashSet};
 
 use certus_client::view::flows::has_failed_since;
+use certus_client::view::judgement::Reporter;
 use certus_wire::v1;
 
 use super::flows::{add_name, add_numbers, limit_of};
+use super::is_revocation;
 
 /// Merges the replies of several managers to `request`.
 pub(crate) fn merge(lists: Vec<v1::FlowList>, request: &v1::ListFlowsRequest) -> v1::FlowList {
@@ -22,8 +24,8 @@ pub(crate) fn merge(lists: Vec<v1::FlowList>, request: &v1::ListFlowsRequest) ->
                 server: flow.server,
                 ..Default::default()
             });
-            merge_end(&mut known.by_caller, flow.by_caller);
-            merge_end(&mut known.by_server, flow.by_server);
+            merge_end(&mut known.by_caller, flow.by_caller, Reporter::Caller);
+            merge_end(&mut known.by_server, flow.by_server, Reporter::Server);
             merge_only(&mut known.only_caller, flow.only_caller);
             merge_only(&mut known.only_server, flow.only_server);
         }
@@ -59,14 +61,18 @@ fn merge_only(known: &mut Option<String>, more: Option<String>) {
     }
 }
 
-fn merge_end(known: &mut Option<v1::FlowEnd>, more: Option<v1::FlowEnd>) {
+fn merge_end(known: &mut Option<v1::FlowEnd>, more: Option<v1::FlowEnd>, reporter: Reporter) {
     let Some(more) = more else { return };
     let known = known.get_or_insert_default();
-    let rank = |end: &v1::FlowEnd| end.last_failure.as_ref().map(|failure| (end.failing, failure.last_at));
-    let is_newer = rank(&more) > rank(known);
+    let rank = |end: &v1::FlowEnd| {
+        let failure = end.last_failure.as_ref()?;
+        let is_kept_out = reporter == Reporter::Server && is_revocation(failure);
+        Some((end.failing, end.failing && !is_kept_out, failure.last_at))
+    };
+    let replaces = rank(&more) > rank(known);
     add_numbers(known, &more);
     more.names.iter().for_each(|name| add_name(known, name));
-    if is_newer {
+    if replaces {
         known.last_failure = more.last_failure;
         known.failure_by = more.failure_by;
         known.failure_with = more.failure_with;

@@ -169,3 +169,48 @@ fn a_row_with_a_member_that_does_not_report_is_not_named_after_the_one_that_does
     let rows = certus_client::view::flows::rows(&list, "prod", NOW);
     assert_eq!(Vec::from_iter(rows.iter().map(|row| &row.server.label)), ["db-1", "db-*"]);
 }
+
+#[test]
+fn a_revoked_certificate_that_is_kept_out_hides_no_failure_of_its_service() {
+    let refused = |peer, code: certus_pki::ErrorCode, last_at| {
+        let why = Some(v1::Explanation { code: code.number().into(), ..Default::default() });
+        let failures = vec![v1::Failure { why, count: 1, last_at, ..Default::default() }];
+        vec![v1::Link { failing: true, failures, ..link(false, peer, 0) }]
+    };
+    for place in 0..2 {
+        let managers: [Reports; 2] = Default::default();
+        report(&managers[0], "db-1", refused("web-1", error_code::BACKEND, 9_000));
+        report(&managers[place], "db-2", refused("web-2", error_code::REVOKED, 9_999));
+        let list =
+            listed(&managers.each_ref(), &v1::ListFlowsRequest { by_service: true, ..Default::default() });
+        let row = certus_client::view::flows::rows(&list, "prod", NOW).remove(0);
+        assert!(row.judged.needs_attention && row.example() == [name("web-1"), name("db-1")], "{row:?}");
+    }
+}
+
+#[test]
+fn pages_of_any_size_have_each_flow_once_in_order_and_with_both_ends() {
+    let managers: [Reports; 2] = Default::default();
+    let id = |number: usize| format!("n{:02}", number % 20);
+    let mut expected = Vec::new();
+    for node in 0..20 {
+        let links =
+            [1, 7].map(|step| [link(true, &id(node + step), 1), link(false, &id(node + 20 - step), 2)]);
+        report(&managers[node % 3 % 2], &id(node), links.concat());
+        expected.extend([1, 7].map(|step| format!("{} {} 1 2", id(node), id(node + step))));
+    }
+    expected.sort();
+    for limit in [1, 3, 40] {
+        let mut request = v1::ListFlowsRequest { limit, ..Default::default() };
+        for (number, page) in (1..).zip(expected.chunks(limit as usize)) {
+            let mut list = listed(&managers.each_ref(), &request);
+            assert_eq!((&lines(&list)[..], list.more), (page, number * limit < 40));
+            let last = list.flows.pop().unwrap();
+            (request.after_caller, request.after_server) = (last.caller, last.server);
+        }
+    }
+    let only = vec![v1::Flow { caller: name("nobody"), server: name("n01"), ..Default::default() }];
+    assert!(
+        managers[0].flows(&v1::ListFlowsRequest { only, ..Default::default() }, |_| false).flows.is_empty()
+    );
+}

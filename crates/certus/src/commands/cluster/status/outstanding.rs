@@ -25,6 +25,8 @@ pub(super) struct OutstandingData {
     suspended_admission_rules: Names,
     /// The certificates that a person must renew soon.
     due_by_hand: Names,
+    /// Those of `overdue_services` and `due_by_hand` whose name has no valid certificate.
+    expired_services: Names,
     retiring_issuers: Vec<Retiring>,
 }
 
@@ -71,6 +73,10 @@ impl OutstandingData {
             due_by_hand: Names {
                 count: outstanding.due_by_hand,
                 names: outstanding.first_due_by_hand.iter().map(format::service_name).collect(),
+            },
+            expired_services: Names {
+                count: outstanding.expired_services,
+                names: outstanding.last_expired_services.iter().map(format::service_name).collect(),
             },
             retiring_issuers: outstanding.retiring.iter().map(retiring).collect(),
         }
