@@ -5,6 +5,7 @@
 //! One task does all of this, and nothing else waits for it.
 
 mod announce;
+pub(crate) mod failed_pairs;
 mod format;
 mod message;
 mod outbox;
@@ -34,6 +35,7 @@ use crate::state::group::{Managers, REPLY_WITHIN};
 use crate::state::manager_clients::ManagerClient;
 use crate::state::replicated_state::StateError;
 use announce::Observations;
+use failed_pairs::FailedPairs;
 use target::{Failure, Target};
 
 /// The time between two looks at the cluster.
@@ -52,11 +54,12 @@ pub(crate) trait Observer: Sync {
     /// Returns the status of the cluster.
     fn status(&self) -> impl Future<Output = Option<v1::ClusterStatus>> + Send;
 
-    /// Returns the fate of each subject whose alarm is not among `alarms` any more.
+    /// Returns the fate of each subject whose alarm is not among `alarms` any more. Keeps `failed` up to date.
     fn endings(
         &self,
         vanished: &[(Kind, String)],
         alarms: &[Alarm],
+        failed: &mut FailedPairs,
     ) -> impl Future<Output = Vec<Ending>> + Send;
 }
 
@@ -134,6 +137,7 @@ impl Webhook {
     /// Runs until the manager stops.
     pub(crate) async fn run(&self, cluster: &impl Observer, metrics: &ManagerMetrics) {
         let mut observations = Observations::default();
+        let mut failed = FailedPairs::default();
         for look in 1_u64.. {
             tokio::time::sleep(INTERVAL).await;
             let Ok(record) = self.record() else { continue };
@@ -150,8 +154,7 @@ impl Webhook {
             if let Some(alarms) = alarms {
                 let before = outbox.clone();
                 let vanished = announce::vanished(&outbox, &alarms);
-                let endings =
-                    if vanished.is_empty() { Vec::new() } else { cluster.endings(&vanished, &alarms).await };
+                let endings = cluster.endings(&vanished, &alarms, &mut failed).await;
                 let sender = message::Sender { own: &self.managers.own, now: self.managers.state.now() };
                 self.announce_restore(&record, &mut outbox, &sender);
                 observations.update(
@@ -166,6 +169,7 @@ impl Webhook {
                 }
             } else {
                 observations = Observations::default();
+                failed = FailedPairs::default();
             }
             self.metrics.task_failing(SideTask::Webhook, outbox.fault.is_some());
             self.store(outbox);

@@ -1598,6 +1598,9 @@ pub struct NodeDetail {
     /// True if it calls with a valid certificate that a restore has lost. Other nodes accept that.
     #[prost(bool, tag = "14")]
     pub has_unrecorded_cert: bool,
+    /// True if it is connected, and has not confirmed the last change of trust.
+    #[prost(bool, tag = "15")]
+    pub is_behind: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeList {

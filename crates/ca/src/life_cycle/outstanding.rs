@@ -29,7 +29,8 @@ pub struct Outstanding {
     pub suspended_accounts: Vec<AccountId>,
     /// The certificates that a person must renew: they expire soon, or their issuer has ended. In the same order.
     pub due_by_hand: Vec<ServiceCert>,
-    /// Those of both lists that have expired, and whose name no valid certificate has. Latest expiry first.
+    /// Those of both lists that were never replaced and have expired, with a name that no valid certificate has.
+    /// Latest expiry first.
     pub expired_services: Vec<ServiceCert>,
     /// The rules for workloads that wait for a confirmation.
     pub suspended_rules: Vec<WorkloadRule>,
@@ -80,12 +81,14 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
                 _ => found.overdue_services.push(holder),
             }
         }
-        found.expired_services.extend((cert.not_after < now).then(|| cert.clone()));
+        found
+            .expired_services
+            .extend((cert.not_after < now && cert.replaced_by.is_none()).then(|| cert.clone()));
     }
     if !found.expired_services.is_empty() {
         // A service that was installed again has another account.
         let served: BTreeSet<String> = valid.iter().flat_map(ServiceCert::all_names).collect();
-        found.expired_services.retain(|cert| !served.contains(&cert.name()));
+        found.expired_services.retain(|cert| cert.all_names().any(|name| !served.contains(&name)));
         found.expired_services.reverse();
     }
     found.suspended_rules = read::workload_rules(view, None)?;

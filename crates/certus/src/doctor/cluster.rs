@@ -191,7 +191,8 @@ pub(super) fn renewals(replies: &ManagerReplies) -> Check {
         Err(check) => return check,
     };
     let now = UnixTime::from_secs(status.now);
-    let findings = findings(status, &[&RENEWALS[..], &Kind::GAPS].concat());
+    let away = alarms::missed_rotation(status).map(|_| Kind::Away);
+    let findings = findings(status, &[&RENEWALS[..], &Kind::GAPS, away.as_slice()].concat());
     let last = |all: &[v1::Authority]| all.iter().map(|one| UnixTime::from_secs(one.not_after)).max();
     let issuer = last(&status.issuers);
     let root = last(&status.roots);

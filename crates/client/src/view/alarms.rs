@@ -22,6 +22,7 @@ use super::format::{self, at, count, short_node};
 use super::restore;
 pub use ending::Ending;
 pub use kind::{About, Kind, Severity};
+pub use nodes::missed_rotation;
 pub use routes::{route_name, route_parties};
 
 /// The age at which a backup is too old. A daily one may fail once.

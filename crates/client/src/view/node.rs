@@ -11,8 +11,13 @@ use super::format::{self, at, short_node};
 use super::gaps;
 use super::node_state::{NodeState, refusal};
 
-/// The next step for a node whose certificate a restore has lost.
-pub const UNRECORDED_HINT: &str = "`certus cert list --unknown` shows it. Record it with `certus approve --restored`, or revoke it by its serial";
+/// Returns the next step for a node whose certificate a restore has lost.
+pub fn unrecorded_hint(node: &str) -> String {
+    format!(
+        "`certus cert list --unknown` shows it. Record it with `certus approve --restored {}`, or revoke it by its serial",
+        short_node(node)
+    )
+}
 
 /// Returns the public id of the token that a node joined with.
 pub fn token_of(detail: &v1::NodeDetail) -> Option<TokenId> {
@@ -129,7 +134,7 @@ pub fn lifetime_text(detail: &v1::NodeDetail) -> String {
 pub fn next_step(detail: &v1::NodeDetail, now: UnixTime) -> Option<String> {
     let node = detail.node.as_ref()?;
     match NodeState::of(node, now) {
-        _ if detail.has_unrecorded_cert => Some(UNRECORDED_HINT.to_owned()),
+        _ if detail.has_unrecorded_cert => Some(unrecorded_hint(&node.identity)),
         _ if detail.admission.is_some() && !detail.blocks.is_empty() => {
             let end = |block: &v1::Block| format!("`certus block remove {}`", target_arguments(block.target.as_ref()));
             Some(format!("to let its rule admit it again: {}", detail.blocks.iter().map(end).collect::<Vec<_>>().join(" and ")))

@@ -5,7 +5,7 @@
 use certus_ca::store::{StoreError, View};
 use certus_ca::{AdoptedCert, AnyToken, CertFilter, CertOrder, CertRecord, NodeState, Standings};
 use certus_client::view::flows::is_called;
-use certus_client::view::node::UNRECORDED_HINT;
+use certus_client::view::node::unrecorded_hint;
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::{SpiffeId, UnixTime, error_code};
 use certus_wire::{cert_id_to_wire, v1};
@@ -227,6 +227,8 @@ impl Cluster {
                 certus_ca::blocks_on(view, &identity, origin.as_ref().map(|one| (&one.subject, false)))?;
             blocks.into_iter().map(|block| block_to_wire(view, block)).collect()
         });
+        let enforced = seen.connected.get(&identity).and_then(|presence| presence.enforced);
+        let epoch = self.context.state.read(|view| certus_ca::epoch(view)).map_err(|error| refuse(&error))?;
         Ok(v1::NodeDetail {
             blocks: blocks.map_err(|error| refuse(&error))?,
             admission,
@@ -240,7 +242,8 @@ impl Cluster {
             revoked_at,
             reason,
             admitted_by: node.admitted_by.map(|token| token.as_bytes().to_vec()).unwrap_or_default(),
-            enforced: seen.connected.get(&identity).and_then(|presence| presence.enforced),
+            enforced,
+            is_behind: enforced.is_some() && certus_wire::epoch(enforced.as_ref()) < epoch,
             departed_at: self.context.presence.departed_at(&identity).map(UnixTime::secs),
             node: Some(record),
             live,
@@ -257,13 +260,9 @@ impl Cluster {
         if let Some(cert) = unrecorded.iter().find(|cert| is_called(&cert.node, name)) {
             let message =
                 format!("a restore has lost the record of {}; other nodes accept its certificate", cert.node);
-            return Diagnostic::new(why.code, message).hint(UNRECORDED_HINT);
+            return Diagnostic::new(why.code, message).hint(unrecorded_hint(&cert.node));
         }
-        let blocked = self.context.state.read(|view| {
-            let [node] = &resolve_name::ever_known(view, name)?[..] else { return Ok(None) };
-            Ok((!certus_ca::blocks_on(view, node, None)?.is_empty()).then(|| node.to_string()))
-        });
-        match blocked {
+        match self.context.state.read(|view| resolve_name::blocked(view, name)) {
             Ok(Some(node)) => why.fact("blocked", node).hint("certus block list"),
             _ => why,
         }

@@ -23,7 +23,7 @@ use crate::state::reports::merge;
 const AFTER_COMMIT_WITHIN: Duration = Duration::from_millis(300);
 
 /// The most failing flows in a status: several times the rows of one node's report.
-const FAILING_MAX: u32 = 1_000;
+pub(super) const FAILING_MAX: u32 = 1_000;
 
 /// Returns the flows of the nodes that are connected to this manager.
 pub(super) fn flows_here(context: &ManagerContext, request: &v1::ListFlowsRequest) -> v1::FlowList {
@@ -57,8 +57,16 @@ pub(super) async fn flows(
 
 /// Returns the first flows whose last attempt has failed, for the status.
 pub(super) async fn failing(context: &ManagerContext) -> Result<v1::FlowList, StateError> {
-    let failing_since = Some(context.state.now().minus(FAILING_FOR).secs());
     let by_service = context.state.scan(|view| certus_ca::active_nodes(view))? > SINGLE_NODES_MAX;
+    failing_by(context, by_service).await
+}
+
+/// Returns those flows between services, or between single nodes.
+pub(super) async fn failing_by(
+    context: &ManagerContext,
+    by_service: bool,
+) -> Result<v1::FlowList, StateError> {
+    let failing_since = Some(context.state.now().minus(FAILING_FOR).secs());
     flows(
         context,
         &v1::ListFlowsRequest { by_service, failing_since, limit: FAILING_MAX, ..Default::default() },

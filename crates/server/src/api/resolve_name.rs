@@ -143,6 +143,12 @@ pub(crate) fn ever_known(view: &dyn View, name: &str) -> Result<Vec<SpiffeId>, S
     Ok(known)
 }
 
+/// Returns the only identity with the id or the `ROLE/ID` `name`, if it is blocked.
+pub(crate) fn blocked(view: &dyn View, name: &str) -> Result<Option<SpiffeId>, StoreError> {
+    let [node] = &ever_known(view, name)?[..] else { return Ok(None) };
+    Ok(certus_ca::block(view, &BlockTarget::Id(node.clone()))?.map(|_| node.clone()))
+}
+
 /// Finds the only object called `name`.
 pub(crate) fn find(view: &dyn View, name: &str) -> Result<Result<Named, Diagnostic>, StoreError> {
     let mut found = match matches(view, name)? {
@@ -233,7 +239,8 @@ pub(crate) fn node(view: &dyn View, name: &str) -> Result<Result<Box<NodeRecord>
 /// Returns the error for a certificate of the adopted CA or of a service where a node is needed.
 pub(crate) fn not_a_node(name: &str) -> Diagnostic {
     let message = format!("`{name}` is the name of a certificate, and of no node");
-    Diagnostic::new(error_code::UNKNOWN_NODE, message).hint("certus node list")
+    Diagnostic::new(error_code::UNKNOWN_NODE, message)
+        .hint("`certus cert info NAME` shows a certificate, and `certus node list` the nodes")
 }
 
 /// Returns the issuers that `text` refers to: those of a manager, or those whose key hash begins with `text`.

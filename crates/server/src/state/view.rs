@@ -5,8 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use certus_ca::Usage;
-use certus_pki::{Feature, Sha256, SpiffeId};
+use certus_ca::{BlockTarget, Usage};
+use certus_pki::{Feature, Sha256, SpiffeId, error_code};
 use certus_wire::v1;
 
 use crate::state::copies::Copies;
@@ -116,6 +116,17 @@ impl ClusterView {
         }
         // A connected node is not rejected: another caller showed a bad certificate in its name.
         refused.retain(|node, _| !node.parse::<SpiffeId>().is_ok_and(|node| connected.contains_key(&node)));
+        // A node that a restore has lost, and that was blocked since, must not be advised for approval.
+        let is_blocked = |node| {
+            matches!(
+                self.managers.state.read(|view| certus_ca::block(view, &BlockTarget::Id(node))),
+                Ok(Some(_))
+            )
+        };
+        let is_lost = |why: &v1::Explanation| why.code == u32::from(error_code::UNKNOWN_NODE.number());
+        refused.retain(|node, one| {
+            !(one.why.as_ref().is_some_and(is_lost) && node.parse().is_ok_and(is_blocked))
+        });
         // If the state cannot be read, the caller's own read fails.
         let generation =
             self.managers.state.read(|view| certus_ca::epoch(view)).unwrap_or_default().generation;

@@ -305,11 +305,15 @@ fn report_text(status: &v1::ClusterStatus) -> String {
             if more > 0 { format!(" and {more} more: certus node list --offline") } else { String::new() };
         line("away", format!("{}{more}", named.collect::<Vec<_>>().join(", ")));
     }
+    if let Some(text) = alarms::missed_rotation(status) {
+        line("alert", text);
+    }
     for refused in &status.refused {
         line("refused", format!("{}   {}", format::short_node(&refused.node), refusal(refused, now)));
         line("", refusal_advice(refused).unwrap_or_default());
     }
-    if status.overdue.is_empty() && !alarms::nobody_issues(status) {
+    let are_services_late = !of_kinds(status, &[Kind::ServiceExpired, Kind::ServicesOverdue]).is_empty();
+    if status.overdue.is_empty() && !are_services_late && !alarms::nobody_issues(status) {
         line("renewals", format!("all in time ({})", count(status.nodes, "node")));
     }
     for (label, value) in status.outstanding.iter().flat_map(outstanding::text) {

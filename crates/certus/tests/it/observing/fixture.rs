@@ -12,6 +12,8 @@ pub(super) struct Shop {
     pub(super) workers: Vec<Daemon>,
     /// An open connection from `web-1` to `db-1`.
     pub(super) live: TcpStream,
+    /// The local port of `web-1`.
+    pub(super) entrance: u16,
     pub(super) group: Group,
 }
 
@@ -36,7 +38,7 @@ impl Shop {
         assert!(answers(&mut live));
         let is_refused = || !is_reached(entrances[1]) && workers[0].log().contains("CT-1108");
         until("db-1 refuses web-2", is_refused, || workers[0].log());
-        Shop { workers, live, group }
+        Shop { workers, live, entrance: entrances[0], group }
     }
 
     /// Waits until both ends have reported the open connection and the refusal, and returns the rows.

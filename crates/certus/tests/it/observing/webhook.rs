@@ -9,10 +9,10 @@ use aws_lc_rs::hmac;
 use base64ct::{Base64, Encoding};
 use serde_json::{Value, json};
 
-use super::fixture::{Dashboard, worker};
+use super::fixture::{Dashboard, Shop, worker};
 use crate::support::approvals::login_url;
 use crate::support::cluster::Group;
-use crate::support::harness::{World, ask, until};
+use crate::support::harness::{World, ask, is_reached, until};
 
 const PATH: &str = "hooks/T0-very-secret";
 
@@ -210,6 +210,8 @@ fn a_certificate_by_hand_that_expires_is_critical_until_it_is_replaced_or_revoke
     let status = world.line("cluster status").stdout;
     let serial = status.split(", serial ").nth(1).unwrap().lines().next().unwrap();
     world.line(&format!("cert revoke {serial}")).ok();
+    // The end of a service that was renewed is no outage.
+    world.line("cert revoke printer.internal").ok();
     assert_eq!(world.line("cluster status --json").json()["outstanding"]["expired_services"]["count"], 0);
 }
 
@@ -237,9 +239,34 @@ fn a_restore_is_announced_and_the_workers_that_it_has_lost_are_explained() {
     }
     let refused = receiver.wait_for("begin", "node_refused");
     assert!(refused["hint"].as_str().unwrap().contains("approve --restored"), "{refused}");
+    group.world.line("block add worker/late").ok();
+    assert_eq!(receiver.wait_for("end", "node_refused")["outcome"], "withdrawn");
     let messages = receiver.messages.lock().unwrap();
     let restored = messages.iter().filter(|(_, _, body)| body["event"] == "restored");
     assert_eq!(Vec::from_iter(restored.map(|(_, _, body)| &body["open"])), [&json!([])]);
+}
+
+#[test]
+fn the_success_of_another_node_of_a_service_resolves_no_route() {
+    let mut group = Group::nobody();
+    if !group.world.shift_clock(0) {
+        return;
+    }
+    let shop = Shop::in_group(group.start_first(&[]));
+    let (receiver, _) = Receiver::of(&shop.group.world);
+    shop.reported();
+    // By this alarm the leader has seen the refusal, which must last a minute.
+    shop.group.world.line("cert issue --cluster --role server printer.internal --lifetime 5d").ok();
+    receiver.wait_for("begin", "renewal_by_hand");
+    shop.group.world.advance_clock("55s");
+    assert_eq!(receiver.wait_for("begin", "route_refused")["subjects"], json!(["web-* → db-*"]));
+    // Only web-2 was refused. After a restart of all, only web-1 calls.
+    let Shop { workers, group, .. } = shop;
+    drop(workers);
+    let _workers =
+        ["db-1", "web-1", "web-2"].map(|id| group.start_worker(id, &["--config", &format!("{id}.yaml")]));
+    until("web-1 reaches db-1", || is_reached(shop.entrance), || group.logs());
+    assert_eq!(receiver.wait_for("end", "route_refused")["outcome"], "over");
 }
 
 #[test]

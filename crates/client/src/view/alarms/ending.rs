@@ -71,6 +71,12 @@ impl Ending {
         }
     }
 
+    /// Returns the fate of the route between two services, from those of the pairs of nodes that have failed. It is
+    /// resolved only if each of them is.
+    pub fn of_pairs(pairs: &[Ending]) -> Option<Ending> {
+        pairs.iter().copied().max_by_key(|ending| (*ending == Ending::Pending, *ending))
+    }
+
     /// Returns the fate of a subject that has no state of its own.
     pub fn of_kind(kind: Kind) -> Ending {
         if kind.about() == About::Cluster { Ending::Resolved } else { Ending::Over }

@@ -14,6 +14,8 @@ use crate::view::node_state::{ahead, refusal_advice, with_gaps};
 
 /// The most nodes that a diagnostic has as facts.
 const FACTS_MAX: usize = 20;
+/// A manager notices within this time that the connection of a worker has gone silent.
+const SILENT_SECS: i64 = 60;
 
 /// The conditions of the nodes that a status names, by identity.
 struct Conditions<'a>(BTreeMap<&'a str, Vec<NodeState>>);
@@ -60,6 +62,20 @@ impl<'a> Conditions<'a> {
     fn ids(&self, state: NodeState) -> Vec<String> {
         self.0.keys().filter(|node| self.has(node, state)).map(|node| short_node(node)).collect()
     }
+}
+
+/// Names the workers that may have left before the last rotation of the root.
+pub fn missed_rotation(status: &v1::ClusterStatus) -> Option<String> {
+    let began_at = status.rotation.as_ref()?.began_at;
+    // A manager forgets the times at its restart. After one lifetime, such a worker has expired.
+    let is_recent = status.now < began_at + i64::from(status.leaf_lifetime_secs);
+    let missed = status
+        .offline
+        .iter()
+        .filter(|one| one.since.map_or(is_recent, |since| since < began_at + SILENT_SECS));
+    let missed = Vec::from_iter(missed.map(|one| short_node(&one.node)));
+    (!missed.is_empty())
+        .then(|| format!("away, and may trust the roots from before the last rotation: {}", named(&missed)))
 }
 
 impl Found<'_> {
@@ -149,12 +165,7 @@ impl Found<'_> {
         let mut why = own(Kind::Away, sentence(sentences, &away, away.len() as u64, cut.offline)).hint(
             "a worker that is away learns of no revocation and of no new root. Start it, or remove it: `certus node remove ID`",
         );
-        let rotated_at = status.rotation.as_ref().map(|rotation| rotation.began_at);
-        let missed = status.offline.iter().filter(|one| one.since.is_some() && one.since < rotated_at);
-        let missed = Vec::from_iter(missed.map(|one| short_node(&one.node)));
-        if !missed.is_empty() {
-            why.message += &format!("; away since before the last rotation of the root: {}", named(&missed));
-        }
+        why.message.extend(missed_rotation(status).map(|text| format!("; {text}")));
         self.add(Kind::Away, away, !cut.offline, why);
     }
 

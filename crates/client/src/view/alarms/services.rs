@@ -19,7 +19,7 @@ impl Found<'_> {
                 Kind::ServicesOverdue,
                 outstanding.overdue_services.clone().unwrap_or_default(),
                 OVERDUE,
-                "check the ACME client. If the service no longer exists: `certus cert revoke NAME`",
+                "check the ACME client. If it no longer exists, find the serial with `certus cert list --services --all`, and run `certus cert revoke SERIAL`",
             ),
             (
                 Kind::DueByHand,
@@ -28,7 +28,7 @@ impl Found<'_> {
                     names: by_hand.iter().map(service_name).collect(),
                 },
                 if by_hand.iter().any(has_expired) { EXPIRED_BY_HAND } else { DUE_BY_HAND },
-                "issue each again with `certus cert sign --cluster` or `certus cert issue --cluster`, or revoke it",
+                "issue each again with the same names and type of key: `certus cert sign --cluster` or `certus cert issue --cluster`. Or revoke it by its serial, which `certus cluster status` shows",
             ),
         ];
         for (kind, v1::Names { count, mut names }, sentences, hint) in due {

@@ -177,10 +177,22 @@ fn expired_nodes_get_the_hint_of_each_role_and_no_manager_is_told_to_empty_its_d
 }
 
 #[test]
-fn a_worker_that_has_missed_a_rotation_is_named() {
-    let offline =
-        [("a", 4), ("b", 6)].map(|(id, since)| v1::Offline { node: name(id), since: Some(since) }).to_vec();
+fn a_worker_that_may_have_missed_a_rotation_is_named() {
+    let offline = [("a", Some(4)), ("b", Some(40)), ("c", Some(70)), ("d", None)];
+    let offline = offline.map(|(id, since)| v1::Offline { node: name(id), since }).to_vec();
     let rotation = Some(v1::RootRotation { began_at: 5, ..Default::default() });
-    let message = of(&v1::ClusterStatus { offline, rotation, ..well() }).remove(0).diagnostic.message;
-    assert!(message.ends_with("rotation of the root: a"), "{message}");
+    let status = v1::ClusterStatus { offline, rotation, leaf_lifetime_secs: 100, ..well() };
+    for (now, end) in [(99, ": a, b, d"), (200, ": a, b")] {
+        let message = of(&v1::ClusterStatus { now, ..status.clone() }).remove(0).diagnostic.message;
+        assert!(message.ends_with(end), "{message}");
+    }
+}
+
+#[test]
+fn a_route_is_resolved_only_if_each_pair_that_failed_has_succeeded_since() {
+    use Ending::*;
+    for other in [Resolved, Pending, Withdrawn, Over] {
+        assert_eq!(Ending::of_pairs(&[Resolved, other]), Some(other));
+        assert_eq!(Ending::of_pairs(&[Pending, other]), Some(Pending));
+    }
 }

@@ -90,6 +90,7 @@ impl<'a> Party<'a> {
         let is_in_time = node.newest.as_ref().is_some_and(|cert| now.secs() <= cert.not_after);
         let lacks_revocations = match facts_of(&node) {
             Node { is_ahead: true, .. } => Some("ignores the revocations of these managers"),
+            _ if detail.is_behind => Some("has not confirmed the last change of trust"),
             Node { contact: Contact::AsExpected, .. } => None,
             _ => Some("is connected to no manager, and may not know that"),
         };

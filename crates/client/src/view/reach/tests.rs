@@ -192,17 +192,18 @@ fn a_name_at_which_only_another_server_has_answered_decides_nothing() {
 
 #[test]
 fn a_revocation_decides_only_if_the_other_party_has_learnt_of_it() {
-    type Standing = fn(&mut v1::NodeRecord, &mut bool);
+    type Standing = fn(&mut v1::NodeRecord, &mut v1::NodeDetail);
     let well: Standing = |_, _| {};
     let revoked: Standing = |node, _| node.revoked = true;
     let away: Standing = |node, _| node.connected_since = None;
-    let table: [(Standing, Standing, Verdict); 6] = [
+    let table: [(Standing, Standing, Verdict); 7] = [
         (revoked, well, No),
         (revoked, away, Unknown),
+        (revoked, |_, detail| detail.is_behind = true, Unknown),
         (revoked, |node, _| node.later_generation = Some(2), Unknown),
         (|node, _| node.newest.as_mut().unwrap().untrusted = true, away, Unknown),
         (|node, _| (node.revoked, node.newest.as_mut().unwrap().not_after) = (true, NOW - 1), away, No),
-        (|node, has_unrecorded_cert| (node.revoked, *has_unrecorded_cert) = (true, true), well, Unknown),
+        (|node, detail| (node.revoked, detail.has_unrecorded_cert) = (true, true), well, Unknown),
     ];
     for (number, (one, other, expected)) in table.into_iter().enumerate() {
         for standings in [[one, other], [other, one]] {
@@ -212,7 +213,9 @@ fn a_revocation_decides_only_if_the_other_party_has_learnt_of_it() {
             ];
             for (known, standing) in pair.iter_mut().zip(standings) {
                 let Known::Node { detail, .. } = known else { unreachable!() };
-                standing(detail.node.as_mut().unwrap(), &mut detail.has_unrecorded_cert);
+                let mut node = detail.node.take().unwrap();
+                standing(&mut node, detail);
+                detail.node = Some(node);
             }
             assert_eq!(
                 explain(&pair[0], &pair[1], UnixTime::from_secs(NOW)).verdict,

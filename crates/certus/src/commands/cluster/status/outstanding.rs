@@ -25,7 +25,7 @@ pub(super) struct OutstandingData {
     suspended_admission_rules: Names,
     /// The certificates that a person must renew soon.
     due_by_hand: Names,
-    /// Those of `overdue_services` and `due_by_hand` whose name has no valid certificate.
+    /// Those of `overdue_services` and `due_by_hand` that have expired without a successor.
     expired_services: Names,
     retiring_issuers: Vec<Retiring>,
 }
@@ -136,7 +136,7 @@ pub(super) fn text(outstanding: &v1::Outstanding) -> Vec<(&'static str, String)>
             &outstanding.overdue_services,
             "certificate",
             "not renewed in time",
-            "certus cert list --services",
+            "certus cert list --services --all",
         ),
         line(
             "suspended",

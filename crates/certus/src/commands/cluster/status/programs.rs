@@ -65,6 +65,8 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
     };
     for cert in &outstanding.first_due_by_hand {
         let end = format::at(cert.not_after);
+        let serial =
+            format::serial(&format::of_service(cert)).map(|serial| serial.to_string()).unwrap_or_default();
         let mut retiring = outstanding.retiring.iter().flat_map(|issuers| &issuers.key_hashes);
         let state = match cert.untrusted {
             true => "is no longer trusted".to_owned(),
@@ -85,7 +87,11 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
         };
         lines.push((
             "by hand",
-            format!("{}   {state}; {}", format::service_name(cert), format::service_holder(cert)),
+            format!(
+                "{}   {state}; {}, serial {serial}",
+                format::service_name(cert),
+                format::service_holder(cert)
+            ),
         ));
     }
     let unnamed = outstanding.due_by_hand.saturating_sub(outstanding.first_due_by_hand.len() as u64);
@@ -93,6 +99,6 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
         (unnamed > 0)
             .then(|| ("by hand", format!("{unnamed} more: certus cert list --services --expiring 30d"))),
     );
-    lines.push(("", "issue each again with `cert sign --cluster` or `cert issue --cluster`, or revoke it if it is not needed".to_owned()));
+    lines.push(("", "issue each again with `cert sign --cluster` or `cert issue --cluster`, with the same names and type of key. If it is not needed: certus cert revoke SERIAL".to_owned()));
     lines
 }
