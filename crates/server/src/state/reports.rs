@@ -221,7 +221,7 @@ impl State {
 }
 
 /// Returns true if the peer's certificate was revoked. At a server that raises no alarm, so any other failure of the
-/// same flow takes precedence.
+/// same service takes precedence.
 fn is_revocation(failure: &v1::Failure) -> bool {
     failure.why.as_ref().is_some_and(|why| why.code == u32::from(error_code::REVOKED.number()))
 }

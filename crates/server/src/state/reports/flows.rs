@@ -24,8 +24,8 @@ pub(super) type FlowId = [TextId; 2];
 #[derive(Default)]
 struct End<'a> {
     sums: v1::FlowEnd,
-    /// The link with the failure to show, its node, and whether it counts as failing.
-    failed: Option<(&'a Row, &'a str, bool)>,
+    /// The link with the failure to show, its node, and its rank.
+    failed: Option<(&'a Row, &'a str, (bool, bool, i64))>,
 }
 
 #[derive(Default)]
@@ -86,7 +86,8 @@ pub(super) fn sum<'a>(
                 && let Some(sums) = page.flow(labels, names)
             {
                 let end = sums.ends[usize::from(!row.is_dialed)].get_or_insert_default();
-                end.add(row, is_failing, &node.whole, ended.as_ref());
+                let is_member_kept_out = row.is_kept_out && *labels[0] != *row.peer.whole;
+                end.add(row, is_failing, is_member_kept_out, &node.whole, ended.as_ref());
             }
         }
     }
@@ -255,7 +256,14 @@ impl Ending<'_> {
 
 impl<'a> End<'a> {
     /// Adds a link. For a revocation, only the open connections in `ended` count.
-    fn add(&mut self, row: &'a Row, is_failing: bool, node: &'a str, ended: Option<&v1::FlowEnd>) {
+    fn add(
+        &mut self,
+        row: &'a Row,
+        is_failing: bool,
+        is_member_kept_out: bool,
+        node: &'a str,
+        ended: Option<&v1::FlowEnd>,
+    ) {
         let sums = &mut self.sums;
         match ended {
             Some(ended) => add_numbers(sums, ended),
@@ -266,11 +274,9 @@ impl<'a> End<'a> {
         sums.last_at = sums.last_at.max(row.last_at);
         sums.failing |= is_failing;
         add_name(&mut self.sums, &row.name);
-        let rank = |row: &Row, is_failing: bool| (is_failing, is_failing && !row.is_kept_out, row.failed_at);
-        if row.failures > 0
-            && self.failed.is_none_or(|(known, _, counts)| rank(known, counts) < rank(row, is_failing))
-        {
-            self.failed = Some((row, node, is_failing));
+        let rank = (is_failing, is_failing && !is_member_kept_out, row.failed_at);
+        if row.failures > 0 && self.failed.is_none_or(|(.., known)| known < rank) {
+            self.failed = Some((row, node, rank));
         }
     }
 

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, HashSet};
 
 use certus_client::view::flows::has_failed_since;
-use certus_client::view::judgement::Reporter;
 use certus_wire::v1;
 
 use super::flows::{add_name, add_numbers, limit_of};
@@ -24,8 +23,8 @@ pub(crate) fn merge(lists: Vec<v1::FlowList>, request: &v1::ListFlowsRequest) ->
                 server: flow.server,
                 ..Default::default()
             });
-            merge_end(&mut known.by_caller, flow.by_caller, Reporter::Caller);
-            merge_end(&mut known.by_server, flow.by_server, Reporter::Server);
+            merge_end(&mut known.by_caller, flow.by_caller, false);
+            merge_end(&mut known.by_server, flow.by_server, known.caller.contains('*'));
             merge_only(&mut known.only_caller, flow.only_caller);
             merge_only(&mut known.only_server, flow.only_server);
         }
@@ -61,12 +60,13 @@ fn merge_only(known: &mut Option<String>, more: Option<String>) {
     }
 }
 
-fn merge_end(known: &mut Option<v1::FlowEnd>, more: Option<v1::FlowEnd>, reporter: Reporter) {
+/// `serves_service` is true for the server's end if the caller is a service.
+fn merge_end(known: &mut Option<v1::FlowEnd>, more: Option<v1::FlowEnd>, serves_service: bool) {
     let Some(more) = more else { return };
     let known = known.get_or_insert_default();
     let rank = |end: &v1::FlowEnd| {
         let failure = end.last_failure.as_ref()?;
-        let is_kept_out = reporter == Reporter::Server && is_revocation(failure);
+        let is_kept_out = serves_service && is_revocation(failure);
         Some((end.failing, end.failing && !is_kept_out, failure.last_at))
     };
     let replaces = rank(&more) > rank(known);
