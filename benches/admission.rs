@@ -84,7 +84,7 @@ async fn set_rule(
         name: "jobs".into(),
         issuer: ISSUER.into(),
         keys: JwtKeys::new(vec![JwtKey::new(key.public_key().clone())]).to_jwks(),
-        claims: vec![v1::Claim { name: "sub".into(), value: "job-*".into() }],
+        claims: vec![v1::Claim { name: "sub".into(), value: "job-*".into(), ..Default::default() }],
         role: role.into(),
         grant: "none".into(),
         id: "{sub}".into(),
@@ -92,7 +92,7 @@ async fn set_rule(
         ..Default::default()
     };
     ClusterClient::new(channel.clone())
-        .set_rule(v1::SetRuleRequest { rule: Some(rule), replace: true })
+        .set_rule(v1::SetRuleRequest { rule: Some(rule), replace: true, force: false })
         .await?;
     Ok(())
 }
@@ -115,8 +115,8 @@ fn requests(
         Ok(v1::AdmitRequest {
             token,
             role: role.into(),
-            rule: String::new(),
             csr: Csr::make(&PrivateKey::generate(KeyType::P256)?, "job")?,
+            ..Default::default()
         })
     };
     (0..count).map(request).collect()

@@ -10,6 +10,7 @@ mod commands;
 mod journal;
 mod life_cycle;
 mod records;
+mod rules;
 mod services;
 
 use std::net::IpAddr;

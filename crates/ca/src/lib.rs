@@ -38,11 +38,12 @@ pub use life_cycle::{
     next_steps, outstanding, preview, standing,
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
-pub use matching::{Difference, Granted, check_rule, match_rule};
+pub use matching::{
+    Candidate, Difference, Granted, NoRule, Reach, Verdict, Wish, check_reach, check_rule, choose, match_rule,
+};
 pub use plan::{
     ServiceDecision, addresses_in, check_chain, distrust_unknown, is_address, open_service_account,
-    plan_by_rule, plan_join, plan_renew, plan_service, plan_token, refusal_by_blocks, service_lifetime,
-    unconfirmed,
+    plan_by_rule, plan_join, plan_renew, plan_service, plan_token, service_lifetime, unconfirmed,
 };
 pub use read::company::{
     Company, CompanyState, NameLimits, company, current_roots, name_limits, names_outside,
@@ -73,7 +74,7 @@ pub use read::{
 };
 pub use read::{
     addresses, begins_withdrawals, block, blocks, blocks_on, clients_with_address, dependents_end,
-    has_lost_right, has_mixed_suspensions, is_blocked_by_record, last_cert_of,
+    has_lost_right, has_mixed_suspensions, is_blocked_by_record, last_cert_of, may_have_blocked_address,
 };
 pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
 pub use read::{bare_id_certs, ends_urls, node_subject};
@@ -81,7 +82,7 @@ pub use record::{
     AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId,
     ServiceAccount, ServiceCert, ServiceEvent, ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
 };
-pub use record::{Admission, AdmissionRule, Login, RuleRecord, TokenSubject};
+pub use record::{Admission, AdmissionRule, Condition, Login, RuleIssuer, RuleRecord, TokenSubject};
 pub use record::{
     AdoptedCa, AdoptedCert, AdoptedIssuer, AuditRecord, CertRecord, ClusterState, DueNode, Event,
     IssueReason, IssuerRecord, ManagerRecord, NodeRecord, NodeState, Policy, PublicUrls, RootRecord,

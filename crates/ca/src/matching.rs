@@ -1,14 +1,19 @@
 //! Compares the claims of a token with a rule, and derives a node's id and names from them.
 
 mod check;
+mod choice;
+mod reach;
+pub(crate) mod shared;
 #[cfg(test)]
 mod tests;
 
 use certus_pki::jwt::TokenClaims;
 use certus_pki::{Lifetime, NodeId, San, Sha256, UnixTime};
 
-use crate::record::AdmissionRule;
+use crate::record::{AdmissionRule, Condition};
 pub use check::check_rule;
+pub use choice::{Candidate, NoRule, Verdict, Wish, choose};
+pub use reach::{Reach, check_reach};
 
 /// The digits of the hash in an id that could not take a claim as it is.
 const HASH_DIGITS: usize = 16;
@@ -29,10 +34,28 @@ pub struct Difference {
 /// The id and the names that a rule gives for a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Granted {
-    /// The node's id.
+    /// The node's id; for a shared rule, the stem of its nodes' ids.
     pub id: NodeId,
+    /// True for a shared rule.
+    pub is_shared: bool,
     /// The node's DNS names and addresses.
     pub names: Vec<San>,
+}
+
+impl Granted {
+    /// Returns true if a node with this token may have `id`.
+    pub fn covers(&self, id: &NodeId) -> bool {
+        if self.is_shared { shared::stem_of(id).as_ref() == Some(&self.id) } else { *id == self.id }
+    }
+
+    /// Returns the id of a node with the key hash `key`. `name` is its id so far, or else its host name.
+    pub fn id_for(&self, name: &NodeId, key: &Sha256) -> NodeId {
+        match self.is_shared {
+            false => self.id.clone(),
+            true if self.covers(name) => name.clone(),
+            true => shared::new_id(&self.id, name, key),
+        }
+    }
 }
 
 /// Returns what `rule` gives for a token with these claims, or all differences. `pod` is the id of a pod, whose
@@ -52,7 +75,8 @@ pub fn match_rule(
     let mut differences = Vec::new();
     if pod.is_none() {
         differences.extend(
-            (token.issuer != rule.issuer || rule.is_for_pods()).then(|| differs("iss", &rule.issuer)),
+            (token.issuer != rule.issuer.as_str() || rule.is_for_pods())
+                .then(|| differs("iss", rule.issuer.as_str())),
         );
         differences
             .extend((!token.audience.contains(&rule.audience)).then(|| differs("aud", &rule.audience)));
@@ -65,18 +89,17 @@ pub fn match_rule(
             ..differs("lifetime of the token", &format!("at most {}", rule.token_lifetime_max))
         });
     }
-    let is_email = |name: &str| name.trim_start_matches('/') == "email";
-    let mut used = rule.claims.iter().map(|(name, _)| name.as_str()).chain(claims_in(&rule.id));
-    let verified = used.any(is_email).then(|| (EMAIL_VERIFIED.to_owned(), "true".to_owned()));
-    for (name, expected) in rule.claims.iter().chain(&verified) {
-        let is_it = |value: &String| {
-            expected.strip_suffix('*').map_or(value == expected, |start| value.starts_with(start))
-        };
-        differences.extend((!claims.values(name).iter().any(is_it)).then(|| differs(name, expected)));
+    let pattern = rule.id.as_deref().unwrap_or_default();
+    let mut used = rule.claims.iter().map(|one| one.claim.as_str()).chain(claims_in(pattern));
+    let verified = used.any(is_email).then(|| Condition::new(EMAIL_VERIFIED, "true"));
+    for condition in rule.claims.iter().chain(&verified) {
+        if !claims.values(&condition.claim).iter().any(|value| condition.allows(value)) {
+            differences.push(differs(&condition.claim, &condition.expected()));
+        }
     }
     let id = pod
         .cloned()
-        .map_or_else(|| id_of(&rule.id, claims), Ok)
+        .map_or_else(|| id_of(pattern, claims), Ok)
         .map_err(|claim| differs(claim, "one value for the id"));
     differences.extend(id.clone().err());
     let mut names = Vec::new();
@@ -89,9 +112,13 @@ pub fn match_rule(
         }
     }
     match id {
-        Ok(id) if differences.is_empty() => Ok(Granted { id, names }),
+        Ok(id) if differences.is_empty() => Ok(Granted { id, is_shared: rule.is_shared(), names }),
         _ => Err(differences),
     }
+}
+
+fn is_email(claim: &str) -> bool {
+    claim.trim_start_matches('/') == "email"
 }
 
 /// Returns the names of the claims in a pattern.
@@ -122,7 +149,6 @@ fn id_of<'a>(pattern: &'a str, claims: &TokenClaims) -> Result<NodeId, &'a str> 
 
 /// Returns the id that a pattern gives for an e-mail address, if it has no other claim.
 pub(crate) fn id_for_address(pattern: &str, address: &str) -> Option<NodeId> {
-    let is_email = |name: &str| name.trim_start_matches('/') == "email";
     let values: Option<Vec<String>> =
         claims_in(pattern).map(|name| is_email(name).then(|| address.to_owned())).collect();
     id_from(pattern, &values.filter(|values| !values.is_empty())?).ok()
@@ -130,13 +156,16 @@ pub(crate) fn id_for_address(pattern: &str, address: &str) -> Option<NodeId> {
 
 /// Different values never give the same id. If they could, an underscore and a hash follow, which no value may have.
 fn id_from<'a>(pattern: &'a str, values: &[String]) -> Result<NodeId, &'a str> {
+    let (pattern, chars_max) = pattern
+        .strip_suffix(AdmissionRule::SHARED)
+        .map_or((pattern, NodeId::CHARS_MAX), |stem| (stem, shared::STEM_CHARS_MAX));
     let text = fill(pattern, values);
     let is_inner = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-');
     // Only the last value may have a separator: `a-b` and `c` must differ from `a` and `b-c`.
     let is_plain = values.split_last().is_none_or(|(last, others)| {
         last.chars().all(is_inner) && others.concat().chars().all(|c| c.is_ascii_alphanumeric())
     });
-    if let Some(id) = text.parse().ok().filter(|_| is_plain) {
+    if let Some(id) = text.parse().ok().filter(|_| is_plain && text.len() <= chars_max) {
         return Ok(id);
     }
     let hashes: Vec<[u8; 32]> =
@@ -144,7 +173,7 @@ fn id_from<'a>(pattern: &'a str, values: &[String]) -> Result<NodeId, &'a str> {
     let hash = Sha256::of(&hashes.concat()).to_string();
     let readable =
         text.chars().skip_while(|c| !c.is_ascii_alphanumeric()).map(|c| if is_inner(c) { c } else { '-' });
-    let readable: String = readable.take(NodeId::CHARS_MAX - HASH_DIGITS - 1).collect();
+    let readable: String = readable.take(chars_max - HASH_DIGITS - 1).collect();
     format!("{}_{}", if readable.is_empty() { "id" } else { &readable }, &hash[..HASH_DIGITS])
         .parse()
         .map_err(|_| pattern)

@@ -30,9 +30,11 @@ pub use adopted::{
 };
 pub use blocks::{
     addresses, block, blocks, blocks_on, clients_with_address, is_blocked_by_record, last_cert_of,
+    may_have_blocked_address,
 };
 pub(crate) use blocks::{
-    blocks_on_subject, covered_nodes, implied_blocks, last_admission, logins_without_address, new_block,
+    blocks_on_siblings, blocks_on_subject, covered_nodes, implied_blocks, last_admission,
+    logins_without_address, new_block,
 };
 pub use checklist::ends_urls;
 pub(crate) use checklist::open_tasks;

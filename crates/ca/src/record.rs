@@ -24,7 +24,7 @@ mod withdrawal;
 mod workload;
 
 pub(crate) use admission::UsedToken;
-pub use admission::{Admission, AdmissionRule, Login, RuleRecord, TokenSubject};
+pub use admission::{Admission, AdmissionRule, Condition, Login, RuleIssuer, RuleRecord, TokenSubject};
 pub use adopted::{AdoptedCa, AdoptedCert, AdoptedIssuer};
 pub use authorization::{AuthorizationId, AuthorizationOutcome};
 pub use checklist::Cause;

@@ -5,15 +5,15 @@ use std::sync::OnceLock;
 
 use certus_client::home::Home;
 use certus_client::operator::ManagerClient;
+use certus_login::Session;
 use certus_pki::diagnostic::in_shell;
 use certus_pki::token::Pin;
 use certus_pki::{Diagnostic, EndpointUrl, Explain, Sha256, error_code};
 
 use crate::args::{CaSelection, GlobalOptions};
 use crate::join_token;
-use crate::output::format;
+use crate::output::login;
 use crate::output::terminal::Terminal;
-use certus_client::files::Stored;
 
 /// The context of a command.
 pub(crate) struct Context {
@@ -94,44 +94,33 @@ impl Context {
     /// Returns a client for the managers with this user's identity. If there is no valid one, gets one with
     /// `CERTUS_TOKEN`.
     pub(crate) async fn managers(&self) -> Result<ManagerClient, Diagnostic> {
-        // Without a manager's address the token cannot replace an expired identity.
+        let session = self.session()?;
+        let terminal = self.terminal;
         if join_token::of_environment().is_some()
-            && (!self.global.manager.is_empty() || self.home()?.identity()?.is_none())
+            && let Some(identity) =
+                Box::pin(session.ensure_identity(&|| join_token::of_operator(terminal, None))).await?
         {
-            Box::pin(self.log_in()).await?;
+            terminal.note(&format!(
+                "logged in with CERTUS_TOKEN as {identity}; saved in {}",
+                session.home.dir().display()
+            ));
         }
-        Box::pin(crate::commands::login::renew_if_due(self, self.home()?)).await?;
+        Box::pin(session.renew_if_due()).await?;
         let managers = ManagerClient::of(self.home()?, &self.global.manager).await?;
         let _ = self.manager_client.set(managers.clone());
         Ok(managers)
     }
 
-    /// Gets an identity with `CERTUS_TOKEN`, unless this user has one that has not expired.
-    async fn log_in(&self) -> Result<(), Diagnostic> {
-        let home = self.home()?;
-        let is_valid = |stored: &Stored| format::now() <= stored.leaf.not_after;
-        if home.identity().is_ok_and(|stored| stored.as_ref().is_some_and(is_valid)) {
-            return Ok(());
-        }
-        // Another command may use the same token at this moment.
-        let _lock = home.lock_identity()?;
-        let former = home.identity()?;
-        if former.as_ref().is_some_and(is_valid) {
-            return Ok(());
-        }
-        let key = home.identity_dir().pending_key(former.as_ref().map(|former| &former.leaf.public_key));
-        let key = key.map_err(|error| error.explain())?;
-        let id = former.map_or_else(certus_client::home::operator_id, |former| former.identity.id);
-        let joining =
-            join_token::join_as_operator(self.terminal, &self.global.manager, None, &id, false, &key);
-        let (address, joined) = joining.await?;
-        join_token::save(home, &address, &joined, &key)?;
-        self.terminal.note(&format!(
-            "logged in with CERTUS_TOKEN as {}; saved in {}",
-            joined.identity,
-            home.dir().display()
-        ));
-        Ok(())
+    /// Returns what a login of this user needs.
+    pub(crate) fn session(&self) -> Result<Session<'_>, Diagnostic> {
+        let terminal = self.terminal;
+        Ok(Session {
+            home: self.home()?,
+            managers: &self.global.manager,
+            pin: self.pin,
+            command: self.next_command("login"),
+            show: Box::new(move |progress| login::show(terminal, progress)),
+        })
     }
 
     /// Runs after a successful command: saves the managers' current addresses, so that a later command still

@@ -1,6 +1,5 @@
 //! Signals and the service manager, for all daemons.
 
-mod joining;
 mod store;
 
 use certus_os::service_manager::{Notify, START_INTERVAL};
@@ -9,7 +8,6 @@ use certus_runtime::net::listen::sockets::Listening;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{MissedTickBehavior, interval};
 
-pub(crate) use joining::until_answered;
 pub(crate) use store::Store;
 
 /// A signal's meaning for a daemon.

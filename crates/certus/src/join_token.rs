@@ -1,14 +1,9 @@
-//! Reads the token with which a node or an operator joins, and gets an operator's identity with it. It is never printed.
+//! Reads the token with which a node or an operator joins. It is never printed.
 
 use std::io::Read;
 use std::path::Path;
 
-use certus_client::api::{Joined, join_any};
-use certus_client::files::{NewCredentials, NodeDir};
-use certus_client::home::{Home, KnownCluster};
-use certus_os::files::FileError;
-use certus_pki::{Diagnostic, Explain, JoinToken, NodeId, PrivateKey, Role, error_code, reader};
-use certus_runtime::clock::system_clock;
+use certus_pki::{Diagnostic, Explain, JoinToken, error_code, reader};
 use certus_sources::check_token_mode;
 use zeroize::Zeroizing;
 
@@ -73,64 +68,11 @@ pub(crate) fn of_environment() -> Option<Zeroizing<String>> {
     std::env::var("CERTUS_TOKEN").ok().filter(|token| !token.is_empty()).map(Zeroizing::new)
 }
 
-/// Joins as an operator with the token in `file`, or else in `CERTUS_TOKEN`. Returns the manager's address too. If the
-/// token is for another id than a default `id`, uses that one.
-pub(crate) async fn join_as_operator(
-    terminal: Terminal,
-    managers: &[String],
-    file: Option<&Path>,
-    id: &NodeId,
-    is_id_given: bool,
-    key: &PrivateKey,
-) -> Result<(String, Joined), Diagnostic> {
+/// Returns an operator's token from `file`, or else from `CERTUS_TOKEN`.
+pub(crate) fn of_operator(terminal: Terminal, file: Option<&Path>) -> Result<JoinToken, Diagnostic> {
     let sources = TokenSources { token: None, asked: file, file };
     let none = || Diagnostic::new(error_code::NOT_A_TOKEN, "there is no token");
-    let token = read(terminal, &sources, false).map_err(for_operator)?.ok_or_else(none)?;
-    let no_manager = || {
-        Diagnostic::new(error_code::UNREACHABLE, "no manager's address is known")
-            .hint("add --manager HOST:PORT, or set CERTUS_MANAGER")
-    };
-    let join = async |id: &NodeId| {
-        let joined = join_any(managers, &token, Role::Client, id, key, &system_clock()).await;
-        joined.map_err(|error| error.map_or_else(no_manager, |error| error.explain()))
-    };
-    let joined = join(id).await;
-    match joined.as_ref().err().filter(|_| !is_id_given).and_then(certus_wire::status::admitted_id) {
-        Some(admitted) => join(&admitted).await,
-        None => joined,
-    }
-    .map_err(for_operator)
-}
-
-/// Saves the identity that the manager at `address` has given this user.
-pub(crate) fn save(home: &Home, address: &str, joined: &Joined, key: &PrivateKey) -> Result<(), Diagnostic> {
-    let Joined { identity, chain, bundle, .. } = joined;
-    let root = bundle.roots().first().map(|root| root.key_hash());
-    let root = root.ok_or_else(|| Diagnostic::new(error_code::BAD_MESSAGE, "the manager sent no root"))?;
-    home.keep(
-        &NewCredentials { key, chain, bundle },
-        KnownCluster::new(&identity.cluster, address.to_owned(), root),
-    )?;
-    Ok(())
-}
-
-/// Replaces the hints for workers in an error about a token.
-fn for_operator(why: Diagnostic) -> Diagnostic {
-    match why.code {
-        error_code::NOT_A_TOKEN => why.hint(
-            "an admin creates one with `certus token create --role client --grant GRANT`. In Kubernetes, ask the \
-             managers: kubectl -n NAMESPACE patch secret RELEASE-join -p '{\"stringData\":{\"request.operator\":\"\"}}'",
-        ),
-        error_code::TOKEN_EXPIRED | error_code::TOKEN_USED_UP | error_code::TOKEN_REVOKED => why.hint(
-            "an admin creates another: certus token create --role client --grant GRANT --id ID, with --replace if \
-             that operator exists",
-        ),
-        error_code::ID_IN_USE => why.hint(
-            "choose another id: certus login --id ID. To replace that operator's key, an admin creates the token with \
-             --id ID --replace",
-        ),
-        _ => why,
-    }
+    read(terminal, &sources, false).map_err(certus_login::for_operator)?.ok_or_else(none)
 }
 
 fn read_token(terminal: Terminal, file: &Path) -> Result<Zeroizing<String>, Diagnostic> {
@@ -167,13 +109,4 @@ fn ask() -> Result<Zeroizing<String>, Diagnostic> {
         Diagnostic::new(error_code::NOT_ENROLLED, format!("no token was given: {error}"))
             .hint("add --token-file FILE, or set CERTUS_TOKEN")
     })
-}
-
-/// Deletes the pending request of an id that was only tried.
-pub(crate) fn forget_request(data_dir: &Path, role: Role, id: &NodeId) -> Result<(), FileError> {
-    let tried = NodeDir::open(data_dir)?.identity(role, id);
-    tried.forget_pending_key()?;
-    // The directory is kept if it is not empty.
-    let _ = std::fs::remove_dir(tried.path());
-    Ok(())
 }

@@ -12,7 +12,6 @@ mod files;
 mod input;
 mod join_token;
 mod local;
-mod oidc;
 mod output;
 mod probe;
 

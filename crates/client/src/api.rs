@@ -14,6 +14,7 @@ pub mod former;
 mod join;
 mod journal;
 pub mod manager_channel;
+mod patience;
 mod providers;
 mod retry_policy;
 
@@ -46,10 +47,11 @@ pub use dial::queue_little;
 pub use error::{ApiError, Tried};
 pub use failover::Failover;
 pub use former::{ask_to_give_way, is_manager_of};
+pub use join::{ByRule, JoinFirstError, JoinParameters, KeySource, join_first, successor_root};
 pub use join::{JoinError, Joined, is_manager_at, join, join_any, join_as_pod};
-pub use join::{JoinFirstError, JoinParameters, KeySource, join_first, successor_root};
 pub use journal::return_journal;
 pub use manager_channel::{ExpectedManager, channel_to_any_manager, manager_channel, never_sent};
+pub use patience::until_answered;
 pub use providers::greet;
 
 /// The generated client for the calls of nodes.

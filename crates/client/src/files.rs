@@ -113,6 +113,16 @@ impl NodeDir {
         IdentityDir::at(self.root.join(CERTS).join(format!("{role}-{id}")))
     }
 
+    /// Deletes the pending request of an id that was only tried.
+    #[doc(hidden)]
+    pub fn forget_request(&self, role: Role, id: &NodeId) -> Result<(), FileError> {
+        let tried = self.identity(role, id);
+        tried.forget_pending_key()?;
+        // The directory is kept if it is not empty.
+        let _ = fs::remove_dir(tried.path());
+        Ok(())
+    }
+
     /// Returns the ids of `role` with credentials in this directory, sorted.
     pub fn enrolled(&self, role: Role) -> Result<Vec<NodeId>, FileError> {
         self.ids(role, IdentityDir::is_enrolled)

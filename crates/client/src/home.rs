@@ -34,6 +34,9 @@ pub struct RuleLogin {
     pub audience: Option<String>,
     /// The value of `--rule`.
     pub rule: Option<String>,
+    /// True for `--no-browser`.
+    #[serde(default)]
+    pub no_browser: bool,
 }
 
 /// A user's Certus directory, `$CERTUS_HOME`.

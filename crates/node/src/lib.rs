@@ -94,6 +94,12 @@ pub use config_handle::{ConfigParser, NodeConfig};
 #[cfg(feature = "cluster")]
 pub use member::enrol::{EnrolError, Enrolled, enrol};
 #[cfg(feature = "cluster")]
+#[doc(hidden)]
+pub use member::enrol::{
+    Enrolment, JoinMethod,
+    by_rule::{RuleJoin, no_pin},
+};
+#[cfg(feature = "cluster")]
 pub use member::renew::RenewError;
 #[cfg(feature = "cluster")]
 pub use node::{Node, StartError};

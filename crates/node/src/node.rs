@@ -35,7 +35,7 @@ use crate::admin::{self, Admin, AdminPorts};
 use crate::config_handle::ConfigHandle;
 use crate::member::credential_task::{CredentialTask, Disk, State, WatchedManager};
 use crate::member::dependents::{Dependents, Reporter};
-use crate::member::enrol::{Enrolled, enrol, learned};
+use crate::member::enrol::{Enrolled, Enrolment, JoinMethod, enrol_by, learned};
 use crate::member::events::{CredentialEvent, EVENTS_QUEUED_MAX, Enforced};
 use crate::member::kept_file::KeptFile;
 use crate::member::readmission;
@@ -127,7 +127,9 @@ impl Node {
         succession: Succession,
         crls: Crls,
     ) -> Result<Node, StartError> {
-        let node = Node::start_with_programs(options, succession, crls, Programs::default()).await?;
+        let node =
+            Node::start_with_programs(options, succession, crls, Programs::default(), Enrolment::default())
+                .await?;
         node.set_workloads(&[]);
         node.set_reporting(true);
         Ok(node)
@@ -142,6 +144,7 @@ impl Node {
         succession: Succession,
         crls: Crls,
         programs: Programs,
+        enrolment: Enrolment,
     ) -> Result<Node, StartError> {
         let Succession { dir, inherited, serving, hands_over } = succession;
         let managers = match &options.managers[..] {
@@ -149,7 +152,7 @@ impl Node {
             configured => configured.to_vec(),
         };
         let Enrolled { dir: identity_dir, stored } =
-            enrol(&dir, &options, &managers).await.map_err(StartError::Enrol)?;
+            enrol_by(&dir, &options, &managers, &enrolment).await.map_err(StartError::Enrol)?;
         dir.keep_managers(&managers).map_err(StartError::File)?;
         let unused_token = options.token.filter(|_| stored.leaf.not_after < (options.clock)());
         let publisher = stored.publisher(options.clock.clone()).map_err(StartError::Identity)?;
@@ -230,7 +233,10 @@ impl Node {
             renewing: false,
             waiters: Vec::new(),
             approval: None,
-            tokens: None,
+            tokens: match enrolment.method {
+                JoinMethod::Rule { source, .. } => Some(source),
+                JoinMethod::Token | JoinMethod::Approval { .. } => None,
+            },
             unused_token,
             stale: contact == proxy::NEVER,
             manager_reports_holders: true,

@@ -11,7 +11,7 @@ mod certificates;
 mod nonces;
 mod orders;
 mod problems;
-mod validation;
+pub(crate) mod validation;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;

@@ -5,13 +5,17 @@
 pub(crate) mod by_join_token;
 
 use certus_ca::{
-    IssueDecision, LifeCycleCommand, NodeState, Refusal, RuleRefusal, RuleRequest, TokenSubject,
+    BlockTarget, IssueDecision, LifeCycleCommand, NodeState, Refusal, RuleRefusal, RuleRequest, TokenSubject,
+    Wish,
 };
-use certus_pki::{CertId, Diagnostic, Explain, Feature, PublicKey, Role, SpiffeId, error_code};
+use certus_pki::{
+    CertId, Diagnostic, Explain, Feature, KeyType, NodeId, PrivateKey, PublicKey, Role, Signer, SpiffeId,
+    UnixTime, error_code,
+};
 
 use crate::context::ManagerContext;
-use crate::issuing::admission::Wish;
-use crate::life_cycle::forget_for_successor;
+use crate::issuing::admission::{Judgement, Proof};
+use crate::life_cycle::{forget_for_successor, is_due_to_be_forgotten};
 use crate::state::replicated_state::StateError;
 use by_join_token::{has_join_token, join_by_token};
 
@@ -20,13 +24,23 @@ const NONCE_PREFIX: &str = "certus-";
 
 /// A request with a token. No `Debug` (I7).
 pub(crate) struct Application<'a> {
-    pub(crate) token: &'a str,
+    pub(crate) proof: Proof<'a>,
     pub(crate) role: Role,
-    /// The rule that the node names; may be empty.
-    pub(crate) rule: &'a str,
+    /// The rule that the node names.
+    pub(crate) rule: Option<NodeId>,
+    /// The node's id so far, or else its host name. Older nodes send none.
+    pub(crate) name: Option<NodeId>,
     pub(crate) public_key: PublicKey,
     /// The node and its certificate, if it renews.
     pub(crate) renews: Option<(&'a SpiffeId, CertId)>,
+}
+
+/// What a token that is admitted is good for.
+#[derive(PartialEq, Eq)]
+pub(crate) enum Tested {
+    Joins,
+    /// The token names a pod that is connected.
+    OnlyRenews,
 }
 
 /// Issues a certificate by the rule that admits the token. Returns the node and its chain.
@@ -34,15 +48,86 @@ pub(crate) async fn admit(
     context: &ManagerContext,
     application: Application<'_>,
 ) -> Result<(SpiffeId, Vec<Vec<u8>>), Diagnostic> {
-    let Application { token, role, rule, public_key, renews } = application;
+    let Application { proof, role, rule, name, public_key, renews } = application;
     let state = &context.state;
     state.check_clock().map_err(|error| error.explain())?;
     let recorded = renews.map(|(node, _)| state.read(|view| certus_ca::admission(view, node))).transpose();
     let recorded = recorded.map_err(|error| error.explain())?.flatten().and_then(|admission| admission.rule);
     let wish =
-        Wish { role: Some(role), rule, id: renews.map(|(node, _)| &node.id), recorded: recorded.as_ref() };
-    let judgement = context.admission.judge_for(token, &wish).await?;
-    let (candidate, granted) = judgement.choose(&wish)?;
+        Wish { role, rule: rule.as_ref(), id: renews.map(|(node, _)| &node.id), recorded: recorded.as_ref() };
+    let judgement = context.admission.judge_for(proof, &wish).await?;
+    let request = request_of(context, &judgement, &wish, name.as_ref(), public_key)?;
+    let request = RuleRequest { from: renews.map(|(_, cert)| cert), ..request };
+    let node = request.node.clone();
+    if renews.is_none() && has_joined_by_token(context, &judgement)?
+        || !state.uses(Feature::AdmissionRules).map_err(|error| error.explain())?
+    {
+        return Ok((node.clone(), join_by_token(context, &judgement, &node, request.public_key).await?));
+    }
+    record_addresses(context, &request.subject, certus_ca::addresses_in(&judgement.claims))
+        .await
+        .map_err(|error| error.explain())?;
+    let mut planned = plan(context, &request).await;
+    if matches!(
+        &planned,
+        Err(StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { .. } | RuleRefusal::Blocked { .. })))
+    ) && forget_for_successor(context, &node).await.unwrap_or(false)
+    {
+        planned = plan(context, &request).await;
+    }
+    let (planned_at, plan) = planned.map_err(|error| explain(&error, &node))?;
+    if role == Role::Worker && renews.is_none() && matches!(plan, IssueDecision::New(_)) {
+        require_gone(context, &node).await?;
+    }
+    let chain = context.issuance.by_rule(request, planned_at, plan, &context.identity).await;
+    Ok((node, chain.map_err(|error| error.explain())?))
+}
+
+/// Takes the steps of [`admit`] for a new node with a new key, and changes nothing.
+pub(crate) async fn test(
+    context: &ManagerContext,
+    judgement: &Judgement,
+    wish: &Wish<'_>,
+) -> Result<Tested, Diagnostic> {
+    context.state.check_clock().map_err(|error| error.explain())?;
+    let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
+    let request = request_of(context, judgement, wish, Some(&context.identity.id), key.public_key().clone())?;
+    let node = &request.node;
+    // A join records the addresses first, so that its plan finds their blocks.
+    for address in certus_ca::addresses_in(&judgement.claims) {
+        let block = context.state.read(|view| certus_ca::block(view, &BlockTarget::address(&address)));
+        if let Some(block) = block.map_err(|error| error.explain())? {
+            return Err(block.refusal().explain());
+        }
+    }
+    let is_used = match plan(context, &request).await {
+        Ok(_) => has_joined_by_token(context, judgement)?,
+        Err(StateError::Refused(Refusal::Rule(RuleRefusal::TokenUsed))) => true,
+        Err(StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { .. })))
+            if is_due_to_be_forgotten(context, node).await.unwrap_or(false) =>
+        {
+            false
+        }
+        Err(error) => return Err(explain(&error, node)),
+    };
+    let gone = if node.role == Role::Worker { require_gone(context, node).await } else { Ok(()) };
+    match gone {
+        Err(_) if judgement.pod.is_some() => Ok(Tested::OnlyRenews),
+        _ if is_used => Err(Refusal::from(RuleRefusal::TokenUsed).explain()),
+        gone => gone.map(|()| Tested::Joins),
+    }
+}
+
+/// Chooses the rule, and returns the request of a node that joins by it.
+fn request_of(
+    context: &ManagerContext,
+    judgement: &Judgement,
+    wish: &Wish<'_>,
+    name: Option<&NodeId>,
+    public_key: PublicKey,
+) -> Result<RuleRequest, Diagnostic> {
+    let state = &context.state;
+    let (candidate, granted) = judgement.choose(wish)?;
     let claims = &judgement.claims;
     if claims
         .values("nonce")
@@ -53,7 +138,7 @@ pub(crate) async fn admit(
             .hint("certus login --sso"));
     }
     let times = &claims.registered;
-    if let Some(issued_at) = times.issued_at.filter(|_| renews.is_none())
+    if let Some(issued_at) = times.issued_at.filter(|_| wish.id.is_none())
         && state
             .read(|view| certus_ca::had_expired(view, issued_at, times.expires_at))
             .map_err(|error| error.explain())?
@@ -61,50 +146,65 @@ pub(crate) async fn admit(
         let message = "this token had expired by the cluster's time, before that was set back";
         return Err(Diagnostic::new(error_code::TOKEN_EXPIRED, message).hint("use a new token"));
     }
-    let node = SpiffeId { cluster: context.identity.cluster.clone(), role, id: granted.id.clone() };
-    // A token admits one key, by whichever way.
-    let joining_pod = judgement.pod.as_ref().filter(|_| renews.is_none());
-    let has_joined = joining_pod
-        .map(|pod| state.read(|view| has_join_token(view, pod)))
-        .transpose()
-        .map_err(|error| error.explain())?;
-    if has_joined == Some(true) || !state.uses(Feature::AdmissionRules).map_err(|error| error.explain())? {
-        return Ok((node.clone(), join_by_token(context, &judgement, &node, public_key).await?));
+    let subject = candidate.rule.issuer.subject(&claims.registered.subject);
+    // A person can leave out the scope `email`.
+    if candidate.rule.login.is_some()
+        && certus_ca::addresses_in(claims).is_empty()
+        && state
+            .read(|view| certus_ca::may_have_blocked_address(view, &subject))
+            .map_err(|error| error.explain())?
+    {
+        return Err(judgement.without_address());
     }
-    let request = RuleRequest {
+    let id = match wish.id.or(name) {
+        Some(name) => granted.id_for(name, &public_key.hash()),
+        // It could not keep its id when it joins again.
+        None if granted.is_shared => {
+            return Err(Diagnostic::new(
+                error_code::VERSIONS_DIFFER,
+                "this node is of a version without shared rules",
+            )
+            .hint("upgrade it"));
+        }
+        None => granted.id.clone(),
+    };
+    Ok(RuleRequest {
         rule: candidate.version.map(|version| (candidate.rule.name.clone(), version)),
-        subject: TokenSubject {
-            issuer: candidate.rule.issuer.clone(),
-            sub: claims.registered.subject.clone(),
-        },
+        subject,
         token: claims.hash,
         token_expires_at: claims.registered.expires_at,
-        node: node.clone(),
+        node: SpiffeId { cluster: context.identity.cluster.clone(), role: wish.role, id },
         names: granted.names.clone(),
         public_key,
-        from: renews.map(|(_, cert)| cert),
-    };
-    record_addresses(context, &request.subject, certus_ca::addresses_in(claims))
-        .await
-        .map_err(|error| error.explain())?;
-    let plan = async || {
-        let planned_at = state.now();
-        Ok((planned_at, state.plan(|view| certus_ca::plan_by_rule(view, planned_at, &request)).await?))
-    };
-    let mut planned = plan().await;
-    if matches!(
-        &planned,
-        Err(StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { .. } | RuleRefusal::Blocked { .. })))
-    ) && forget_for_successor(context, &node).await.unwrap_or(false)
-    {
-        planned = plan().await;
+        from: None,
+    })
+}
+
+/// A token admits one key, by whichever way.
+fn has_joined_by_token(context: &ManagerContext, judgement: &Judgement) -> Result<bool, Diagnostic> {
+    let Some(pod) = &judgement.pod else { return Ok(false) };
+    context.state.read(|view| has_join_token(view, pod)).map_err(|error| error.explain())
+}
+
+async fn plan(
+    context: &ManagerContext,
+    request: &RuleRequest,
+) -> Result<(UnixTime, IssueDecision), StateError> {
+    let at = context.state.now();
+    Ok((at, context.state.plan(|view| certus_ca::plan_by_rule(view, at, request)).await?))
+}
+
+fn explain(error: &StateError, own: &SpiffeId) -> Diagnostic {
+    match error {
+        StateError::Refused(Refusal::Rule(RuleRefusal::Blocked { node, .. })) if node != own && node.role == Role::Worker => {
+            error.explain().hint(format!(
+                "no machine of its set joins meanwhile, because their tokens are alike. An operator deletes that machine, waits \
+                 until its last token has expired, and runs: certus block remove worker/{}",
+                node.id
+            ))
+        }
+        _ => error.explain(),
     }
-    let (planned_at, plan) = planned.map_err(|error| error.explain())?;
-    if role == Role::Worker && renews.is_none() && matches!(plan, IssueDecision::New(_)) {
-        require_gone(context, &node).await?;
-    }
-    let chain = context.issuance.by_rule(request, planned_at, plan, &context.identity).await;
-    Ok((node, chain.map_err(|error| error.explain())?))
 }
 
 /// Records the e-mail addresses of a subject if one is new, so that a block of an address finds the subject.
@@ -134,7 +234,12 @@ async fn require_gone(context: &ManagerContext, node: &SpiffeId) -> Result<(), D
     {
         let message = format!("{} is connected, and only a worker that is gone is replaced", node.id);
         return Err(Diagnostic::new(error_code::UNAVAILABLE, message)
-            .hint("end the old pod or worker, or let the rule give each its own id"));
+            .hint("end the old pod or worker, or let the rule give each its own id: by a claim in --id, or with --shared for a scale set"));
     }
     Ok(())
+}
+
+/// Parses an id or the name of a rule, for which the protocol has an empty text if there is none.
+pub(crate) fn optional_id(field: &'static str, text: &str) -> Result<Option<NodeId>, certus_wire::Malformed> {
+    (!text.is_empty()).then(|| certus_wire::parsed(field, text)).transpose()
 }

@@ -22,6 +22,8 @@ mod restored;
 mod services;
 mod tokens;
 
+pub use cluster::rules::reach_of;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 

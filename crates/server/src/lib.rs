@@ -35,8 +35,9 @@ mod webhook;
 mod keys;
 mod state;
 
+pub use acme::validation::danger;
 pub use backup::BackupError;
-pub use certus_ca::{AdoptedCert, TokenName};
+pub use certus_ca::{AdmissionRule, AdoptedCert, Reach, TokenName};
 pub use effects::EffectReport;
 pub use error::StartError;
 pub use issuing::admission::service_accounts::{

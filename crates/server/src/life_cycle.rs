@@ -185,6 +185,20 @@ pub(crate) async fn forget_for_successor(
     context: &ManagerContext,
     node: &SpiffeId,
 ) -> Result<bool, StateError> {
+    if !is_due_to_be_forgotten(context, node).await? {
+        return Ok(false);
+    }
+    let forget = LifeCycleCommand::Forget { node: node.clone(), by: context.identity.clone() }.into();
+    context.state.propose(&forget).await?;
+    log(&forget);
+    Ok(true)
+}
+
+/// Returns true if [`forget_for_successor`] would forget `node`.
+pub(crate) async fn is_due_to_be_forgotten(
+    context: &ManagerContext,
+    node: &SpiffeId,
+) -> Result<bool, StateError> {
     let state = &context.state;
     let holder = state.read(|view| {
         certus_ca::node_holder(view, node)?.map(|holder| holder.forgotten_from(view)).transpose()
@@ -193,13 +207,7 @@ pub(crate) async fn forget_for_successor(
         return Ok(false);
     }
     let presence = presence(context, state.now()).await?;
-    if presence.connected.contains(node) || presence.waiting.contains(node) {
-        return Ok(false);
-    }
-    let forget = LifeCycleCommand::Forget { node: node.clone(), by: context.identity.clone() }.into();
-    state.propose(&forget).await?;
-    log(&forget);
-    Ok(true)
+    Ok(!presence.connected.contains(node) && !presence.waiting.contains(node))
 }
 
 /// Distrusts issuers that a compromised manager may have added in this manager's name, and retires those whose keys were

@@ -3,7 +3,6 @@
 //!
 //! The root's keys on disk are in `keys`.
 
-pub(crate) mod company;
 pub(crate) mod data_key;
 pub(crate) mod followers;
 pub(crate) mod forecast;

@@ -8,6 +8,7 @@
 
 mod changes;
 pub(crate) mod clock_check;
+pub(crate) mod company;
 pub(crate) mod contact;
 pub(crate) mod copies;
 pub(crate) mod fan_out;

@@ -2,13 +2,17 @@
 
 mod issuer;
 mod provider;
+mod redirect;
 mod token_review;
 mod token_source;
+mod userinfo;
 
 pub use issuer::Issuer;
-pub use provider::{BrowserLogin, DeviceLogin, Provider, ProviderClient};
+pub use provider::{BrowserLogin, DeviceLogin, Provider, ProviderClient, Tokens};
+pub use redirect::Redirect;
 pub use token_review::{Review, TokenReview};
 pub use token_source::{OidcSource, TokenSource};
+pub use userinfo::with_userinfo;
 
 use certus_pki::{Diagnostic, error_code};
 

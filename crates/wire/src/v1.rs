@@ -3026,6 +3026,12 @@ pub struct AdmitRequest {
     pub rule: ::prost::alloc::string::String,
     #[prost(bytes = "vec", tag = "4")]
     pub csr: ::prost::alloc::vec::Vec<u8>,
+    /// The node's id so far, or else its host name. Only a shared rule uses it.
+    #[prost(string, tag = "5")]
+    pub name: ::prost::alloc::string::String,
+    /// The access token of a person's login, with which the manager asks the UserInfo endpoint.
+    #[prost(string, tag = "6")]
+    pub access_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListProvidersRequest {}
@@ -3053,6 +3059,12 @@ pub struct Provider {
     /// The rules with this client.
     #[prost(string, repeated, tag = "6")]
     pub rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The redirect URIs to try in turn; empty for the default.
+    #[prost(string, repeated, tag = "7")]
+    pub redirects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if the usual scopes are needed beside `scopes`.
+    #[prost(bool, tag = "8")]
+    pub adds_usual_scopes: bool,
 }
 /// A rule that admits nodes by the claims of their tokens.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3105,6 +3117,9 @@ pub struct AdmissionRule {
     /// The nodes that have a valid certificate by this rule.
     #[prost(message, optional, tag = "23")]
     pub admitted: ::core::option::Option<Names>,
+    /// As in Provider; also in requests.
+    #[prost(string, repeated, tag = "16")]
+    pub redirects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Claim {
@@ -3113,6 +3128,9 @@ pub struct Claim {
     /// May end in `*`.
     #[prost(string, tag = "2")]
     pub value: ::prost::alloc::string::String,
+    /// Further allowed values.
+    #[prost(string, repeated, tag = "3")]
+    pub alternatives: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetRuleRequest {
@@ -3120,13 +3138,26 @@ pub struct SetRuleRequest {
     pub rule: ::core::option::Option<AdmissionRule>,
     #[prost(bool, tag = "2")]
     pub replace: bool,
+    /// Sets the rule even if it seems to admit everybody.
+    #[prost(bool, tag = "3")]
+    pub force: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListRulesRequest {}
+pub struct ListRulesRequest {
+    /// True if the manager tries to read the keys of each issuer.
+    #[prost(bool, tag = "1")]
+    pub check_issuers: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RuleList {
     #[prost(message, repeated, tag = "1")]
     pub rules: ::prost::alloc::vec::Vec<AdmissionRule>,
+    /// True if the manager knows redirects, alternatives and shared rules.
+    #[prost(bool, tag = "2")]
+    pub knows_options: bool,
+    /// The issuers whose keys cannot be read, if that was checked.
+    #[prost(message, repeated, tag = "3")]
+    pub issuer_faults: ::prost::alloc::vec::Vec<Explanation>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmIncidents {
@@ -3258,6 +3289,12 @@ pub struct RemoveRule {
 pub struct TestRulesRequest {
     #[prost(string, tag = "1")]
     pub token: ::prost::alloc::string::String,
+    /// As in AdmitRequest; empty for either role.
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+    /// As in AdmitRequest.
+    #[prost(string, tag = "3")]
+    pub rule: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RuleTest {
@@ -3266,6 +3303,12 @@ pub struct RuleTest {
     /// Why a join with this token would be refused, whatever the role.
     #[prost(message, optional, tag = "2")]
     pub refusal: ::core::option::Option<Explanation>,
+    /// The rule that admits the token. Empty from a manager that checks neither ids nor earlier uses.
+    #[prost(string, tag = "3")]
+    pub chosen: ::prost::alloc::string::String,
+    /// True if the token's pod has joined and is connected, so that the token only renews it.
+    #[prost(bool, tag = "4")]
+    pub only_renews: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RuleVerdict {

@@ -391,8 +391,8 @@ impl LifeCycleCommand {
             LifeCycleCommand::HoldRoot { .. } | LifeCycleCommand::RecordFollowers { .. } => {
                 Some(Feature::ProgramsInForce)
             }
-            LifeCycleCommand::SetRule { .. }
-            | LifeCycleCommand::RemoveRule { .. }
+            LifeCycleCommand::SetRule { rule, .. } => Some(rule.feature()),
+            LifeCycleCommand::RemoveRule { .. }
             | LifeCycleCommand::ConfirmRules { .. }
             | LifeCycleCommand::AdmitByRule { .. } => Some(Feature::AdmissionRules),
             LifeCycleCommand::Block { .. }

@@ -1,6 +1,6 @@
 //! Sets and ends blocks. A revocation of a node sets one, and a replacement ends it.
 
-use certus_pki::{CertId, Grant, Reason, Role, SpiffeId};
+use certus_pki::{CertId, Feature, Grant, Reason, Role, SpiffeId};
 
 use super::{ChangeSet, withdraw};
 use crate::limits::{ADDRESSES_MAX, BLOCK_TEXT_BYTES_MAX};
@@ -52,7 +52,7 @@ pub(super) fn set(
     let certs = enforce(change_set, &block)?;
     if let BlockTarget::Address(address) = target {
         // Their next login shows their addresses.
-        let mut unknown = read::logins_without_address(view, address, change_set.at)?;
+        let mut unknown = read::logins_without_address(view, address, &block.subjects, change_set.at)?;
         unknown.retain(|node| node.identity != *by && !change_set.revoked_nodes.contains(&node.identity));
         withdraw::nodes_without_blame(change_set, &unknown)?;
     }
@@ -159,6 +159,17 @@ pub(super) fn record_addresses(
         }
     }
     change_set.put(Table::Meta, key::addresses(subject), &Addresses { subject: subject.clone(), all });
+    if !read::uses(change_set.view, Feature::RuleOptions)? {
+        return Ok(());
+    }
+    // The subject may have logged in while its address was unknown.
+    for address in addresses.iter().take(ADDRESSES_MAX) {
+        if let Some(block) = read::block(change_set.view, &BlockTarget::address(address))? {
+            let covered =
+                read::covered_nodes(change_set.view, &Block { subjects: vec![subject.clone()], ..block })?;
+            return withdraw::nodes_without_blame(change_set, &covered);
+        }
+    }
     Ok(())
 }
 

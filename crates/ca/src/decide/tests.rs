@@ -20,6 +20,7 @@ mod root;
 mod root_rotation;
 mod rules;
 mod service;
+mod shared;
 mod subjects;
 mod withdrawals;
 

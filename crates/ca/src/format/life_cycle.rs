@@ -5,10 +5,9 @@ use certus_pki::{IssuerRef, KeyType};
 use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::command::{BeginGeneration, LifeCycleCommand, RuleRequest};
 use crate::record::{
-    Addresses, Admission, AdmissionRule, Block, BlockTarget, Cause, ChainRoot, Compromise, Incident,
-    IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, Login, OpenTask, Origin, RootPlace, RootSignature,
-    RootSignatures, RuleRecord, Selection, Since, Suspendable, Suspension, Task, Terms, TimeCorrection,
-    TokenSubject, UsedToken, Webhook,
+    Addresses, Admission, Block, BlockTarget, Cause, ChainRoot, Compromise, Incident, IssuerCert, IssuerEnd,
+    LifeCycleEvent, LifeCycleState, OpenTask, Origin, RootPlace, RootSignature, RootSignatures, RuleRecord,
+    Selection, Since, Suspendable, Suspension, Task, Terms, TimeCorrection, TokenSubject, UsedToken, Webhook,
 };
 
 persist_enum!(LifeCycleCommand, "command of the life cycle" {
@@ -152,8 +151,6 @@ persist_struct! {
     Origin { token, replaces }
     ChainRoot { root_id }
     Webhook { sealed, set_at, by }
-    AdmissionRule { name, issuer, roots, keys, audience, login, claims, token_lifetime_max, role, grant, id, names, lifetime }
-    Login { client_secret, scopes }
     RuleRecord { rule, version, by, set_at, suspended_at }
     TokenSubject { issuer, sub }
     Admission { rule, subject, is_released }

@@ -198,6 +198,12 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
             Some(WITHOUT_ADOPTED),
         ),
         (Subject::AdoptedCa, Outcome::Closed) => ("no longer trusted", Some(WITHOUT_ADOPTED)),
+        (Subject::Block, Outcome::Closed) => (
+            "these ids renew, but none joins: the blocked machine has the same tokens as a new one",
+            Some(
+                "delete the blocked machine, and end its block when its last token has expired: certus block remove NAME",
+            ),
+        ),
         (_, Outcome::Closed) => ("closed: they admit nobody new", None),
         (Subject::Block, Outcome::Blocked) => {
             ("set: they stay out until you let them back (certus block remove)", None)

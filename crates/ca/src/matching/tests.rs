@@ -5,34 +5,44 @@ use certus_pki::{Grant, Role, defaults};
 
 use super::*;
 
-const NOW: UnixTime = UnixTime::from_secs(1_800_000_000);
-const GITHUB: &str = "https://token.actions.githubusercontent.com";
+pub(super) const NOW: UnixTime = UnixTime::from_secs(1_800_000_000);
 
-fn rule(claims: &[(&str, &str)], id: &str) -> AdmissionRule {
+/// `|` separates the values of a claim.
+pub(super) fn rule(claims: &[(&str, &str)], id: &str) -> AdmissionRule {
     AdmissionRule {
         name: "ci".parse().unwrap(),
         issuer: "https://login.example.org".into(),
-        roots: String::new(),
-        keys: String::new(),
+        roots: None,
+        keys: None,
         audience: "spiffe://prod".into(),
         login: None,
-        claims: claims.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+        claims: claims
+            .iter()
+            .map(|(name, value)| Condition {
+                claim: (*name).to_owned(),
+                values: value.split('|').map(str::to_owned).collect(),
+            })
+            .collect(),
         token_lifetime_max: defaults::RULE_TOKEN_LIFETIME_MAX,
         role: Role::Worker,
         grant: Grant::None,
-        id: id.into(),
+        id: Some(id.into()),
         names: Vec::new(),
         lifetime: None,
     }
 }
 
-fn matched(rule: &AdmissionRule, more: &str) -> Result<Granted, Vec<String>> {
+fn claims(more: &str) -> TokenClaims {
     let claims = format!(
         r#"{{"iss":"https://login.example.org","aud":"spiffe://prod","sub":"s","exp":1800000300,{more}}}"#
     );
     let parts = [r#"{"alg":"ES256","kid":"k"}"#, &claims, "-"]
         .map(|part| Base64UrlUnpadded::encode_string(part.as_bytes()));
-    let matched = match_rule(rule, &TokenClaims::read(&parts.join(".")).unwrap(), None, NOW);
+    TokenClaims::read(&parts.join(".")).unwrap()
+}
+
+fn matched(rule: &AdmissionRule, more: &str) -> Result<Granted, Vec<String>> {
+    let matched = match_rule(rule, &claims(more), None, NOW);
     matched.map_err(|differences| differences.into_iter().map(|one| one.claim).collect())
 }
 
@@ -86,22 +96,71 @@ fn an_address_must_be_verified_and_a_name_stays_in_its_domain() {
 }
 
 #[test]
-fn a_rule_that_admits_everybody_is_refused() {
+fn a_claim_needs_one_of_its_values_and_two_conditions_need_both() {
+    let any = rule(&[("groups", "ops|sre-*")], "a");
+    let both = rule(&[("groups", "ops"), ("groups", "dev")], "a");
+    for (groups, expected) in [
+        (r#"["ops","dev"]"#, [true, true]),
+        (r#""sre-eu""#, [true, false]),
+        (r#"["dev"]"#, [false, false]),
+        (r#""ops\nsre-eu""#, [false, false]),
+    ] {
+        assert_eq!(
+            [&any, &both].map(|rule| matched(rule, &format!(r#""groups":{groups}"#)).is_ok()),
+            expected,
+            "{groups}"
+        );
+    }
+}
+
+#[test]
+fn each_node_of_a_shared_rule_has_its_own_id_below_the_stem_of_its_claims() {
+    let granted = |set: &str| matched(&rule(&[], "{set}_*"), &format!(r#""set":"{set}""#)).unwrap();
+    let id =
+        |set: &str, name: &str, key: u8| granted(set).id_for(&name.parse().unwrap(), &Sha256::of(&[key]));
+    let first = id("web", "vm_1.internal", 0);
+    assert_eq!(first.as_str(), "web_vm-1-6e340b9c");
+    assert_ne!(id("web", "vm_1.internal", 1), first);
+    assert_eq!(id("web", first.as_str(), 1), first);
+    let long = "a".repeat(64);
+    let sets = ["web", "web-vm", "web_vm", &long[..40], &long[..41], &long];
+    for set in sets {
+        for name in ["vm", &long, id("db", "vm", 0).as_str(), id("web_vm", "vm", 0).as_str()] {
+            assert_eq!(
+                sets.map(|other| granted(other).covers(&id(set, name, 0))),
+                sets.map(|other| other == set)
+            );
+        }
+    }
+}
+
+#[test]
+fn userinfo_adds_claims_of_the_same_subject_and_verifies_only_its_own_address() {
+    let rule = rule(&[("groups", "ops")], "{email}");
+    for (token, userinfo, expected) in [
+        (r#""a":1"#, r#""sub":"s","groups":"ops","email":"a@b","email_verified":true"#, Some(true)),
+        (r#""email":"a@b""#, r#""sub":"s","groups":"ops","email":"a@b","email_verified":true"#, Some(true)),
+        (
+            r#""email":"boss@b""#,
+            r#""sub":"s","groups":"ops","email":"a@b","email_verified":true"#,
+            Some(false),
+        ),
+        (r#""email_verified":true"#, r#""sub":"s","groups":"ops","email":"a@b""#, Some(false)),
+        (r#""groups":"dev""#, r#""sub":"s","groups":"ops","email":"a@b","email_verified":true"#, Some(false)),
+        (r#""a":1"#, r#""sub":"other","groups":"ops""#, None),
+        (r#""a":1"#, r#""groups":"ops""#, None),
+    ] {
+        let all = claims(token).with_userinfo(format!("{{{userinfo}}}").as_bytes());
+        assert_eq!(all.map(|all| match_rule(&rule, &all, None, NOW).is_ok()), expected, "{token} {userinfo}");
+    }
+}
+
+#[test]
+fn a_malformed_rule_is_refused() {
     let is_taken = |issuer: &str, claim: (&str, &str)| {
         check_rule(&AdmissionRule { issuer: issuer.into(), ..rule(&[claim], "a") }).is_ok()
     };
-    for claim in [
-        ("ref", "refs/heads/main"),
-        ("repository_id", "4*"),
-        ("sub", "repo:*"),
-        ("sub", "repo:acme*"),
-        ("repository", "*"),
-    ] {
-        assert!(!is_taken(GITHUB, claim) && !is_taken(&format!("{GITHUB}/"), claim), "{claim:?}");
-    }
-    assert!(is_taken(GITHUB, ("repository_id", "4711")) && is_taken(GITHUB, ("sub", "repo:acme/*")));
-    assert!(is_taken("https://accounts.google.com", ("/google/compute_engine/project_id", "shop")));
-    for claim in [("sub", "*"), ("aud", "spiffe://prod"), ("email", "*@example.org")] {
+    for claim in [("email", "*@example.org"), ("groups", "ops|"), ("groups", "ops\ndev"), ("", "a")] {
         assert!(!is_taken("https://login.example.org", claim), "{claim:?}");
     }
     assert!(

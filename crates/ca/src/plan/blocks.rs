@@ -6,8 +6,7 @@ use certus_pki::{Role, SpiffeId, UnixTime, escape};
 use super::Abort;
 use crate::limits::BLOCK_TEXT_BYTES_MAX;
 use crate::read::{self, AnyToken, Permit};
-use crate::record::{Block, BlockTarget, TokenRecord, TokenSubject};
-use crate::refusal::Refusal;
+use crate::record::{Block, BlockTarget, TokenRecord};
 use crate::store::{StoreError, View};
 
 /// The claims in which issuers put the address that a person logs in with.
@@ -30,37 +29,14 @@ pub fn is_address(text: &str) -> bool {
         && text.rsplit_once('@').is_some_and(|(name, domain)| !name.is_empty() && !domain.is_empty())
 }
 
-/// Returns the refusal that blocks give a token with this subject and these addresses. `is_login` is true if its rule is
-/// for people.
-pub fn refusal_by_blocks(
-    view: &dyn View,
-    at: UnixTime,
-    node: &SpiffeId,
-    (subject, is_login): (&TokenSubject, bool),
-    addresses: &[String],
-) -> Result<Option<Refusal>, StoreError> {
-    for address in addresses {
-        if let Some(block) = read::block(view, &BlockTarget::address(address))? {
-            return Ok(Some(block.refusal()));
-        }
-    }
-    let admits = || {
-        consents(view, at, node, subject, is_login)?;
-        super::check_approved(view, &super::initialised_cluster(view)?)
-    };
-    Ok(super::separate_refusal(admits())?.err())
-}
-
 /// Returns the blocks on a node that joins by a rule, each with the token that ends it. Refuses if one has none.
 pub(super) fn consents(
     view: &dyn View,
     at: UnixTime,
-    node: &SpiffeId,
-    subject: &TokenSubject,
-    is_login: bool,
+    blocks: Vec<Block>,
 ) -> Result<Vec<(Block, TokenRecord)>, Abort> {
     let mut all = Vec::new();
-    for block in read::blocks_on(view, node, Some((subject, is_login)))? {
+    for block in blocks {
         let token = match &block.target {
             BlockTarget::Id(id) => consent(view, at, id, |token| ends_block(view, token, id))?,
             BlockTarget::Subject(_) | BlockTarget::Address(_) => None,

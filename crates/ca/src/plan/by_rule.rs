@@ -45,8 +45,8 @@ pub(crate) enum Former {
 
 /// Plans the certificate of a node that joins or renews by a rule at `at`.
 ///
-/// A token admits one key, and that key may repeat it. An id stays with the subject that has it. A worker has one
-/// key at a time; a client may be logged in at several places.
+/// A token admits one key unless its rule is shared, and that key may repeat it. An id stays with the subject that has it.
+/// A worker has one key at a time; a client may be logged in at several places.
 pub fn plan_by_rule(
     view: &dyn View,
     at: UnixTime,
@@ -86,6 +86,9 @@ pub(crate) fn by_rule(
     {
         return Ok(ByRule::Existing(Box::new(record)));
     }
+    let rule = request.rule.as_ref().map(|(name, _)| read::admission_rule(view, name)).transpose()?.flatten();
+    let is_login = rule.as_ref().is_some_and(|record| record.rule.login.is_some());
+    let is_shared = rule.is_some_and(|record| record.rule.is_shared());
     match request.from {
         Some(_) if known.is_none() => return Err(RuleRefusal::NeedsToken { node: node.clone() }.into()),
         Some(from) if node.role == Role::Worker => {
@@ -95,6 +98,7 @@ pub(crate) fn by_rule(
             }
         }
         Some(from) => check_login(view, at, node, &from)?,
+        None if is_shared => {}
         None => {
             if let Some(UsedToken { cert }) =
                 get(view, Table::Meta, &key::used_token(request.token_expires_at, &request.token))?
@@ -106,9 +110,14 @@ pub(crate) fn by_rule(
         }
     }
     check_key_not_revoked(view, node, &request.public_key)?;
-    let rule = request.rule.as_ref().map(|(name, _)| read::admission_rule(view, name)).transpose()?.flatten();
-    let is_login = rule.is_some_and(|record| record.rule.login.is_some());
-    let ends = blocks::consents(view, at, node, subject, is_login)?;
+    let ends = blocks::consents(view, at, read::blocks_on(view, node, Some((subject, is_login)))?)?;
+    // Only a certificate tells a blocked machine from the others with its subject (I10).
+    if is_shared
+        && request.from.is_none()
+        && let Some(block) = read::blocks_on_siblings(view, node)?.first()
+    {
+        return Err(block.refusal().into());
+    }
     let has_blocks = read::uses(view, Feature::Withdrawals)?;
     let released = if is_login && !has_blocks { other_blocks(view, at, request)? } else { Vec::new() };
     let former = match holder {
@@ -148,7 +157,9 @@ fn terms_of(
     };
     let record = read::admission_rule(view, name)?;
     let record = record.filter(|record| {
-        record.version == *version && is_of(record.rule.role) && record.rule.issuer == request.subject.issuer
+        record.version == *version
+            && is_of(record.rule.role)
+            && record.rule.issuer.as_str() == request.subject.issuer
     });
     let record = record.ok_or(RuleRefusal::Outdated)?;
     match record.suspended_at {

@@ -11,7 +11,7 @@ use super::{
     node, uses,
 };
 use crate::limits::{CHUNK, PAGE_MAX};
-use crate::matching::id_for_address;
+use crate::matching::{id_for_address, shared};
 use crate::record::{
     Addresses, Admission, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
 };
@@ -57,6 +57,20 @@ pub fn blocks_on(
     Ok(found)
 }
 
+/// Returns the blocks of the other ids that a shared rule gives for the same claims as `node`.
+pub(crate) fn blocks_on_siblings(view: &dyn View, node: &SpiffeId) -> Result<Vec<Block>, StoreError> {
+    let Some(stem) = shared::stem_of(&node.id) else { return Ok(Vec::new()) };
+    let prefix = key::block(&BlockTarget::Id(SpiffeId { id: stem.clone(), ..node.clone() }));
+    let is_sibling = |id: &SpiffeId| id != node && shared::stem_of(&id.id).as_ref() == Some(&stem);
+    let mut found = Vec::new();
+    walk_meta(view, &[&prefix[..], b"_"].concat(), &[], |(_, value)| {
+        let block: Block = decode(Table::Meta, &value)?;
+        found.extend(matches!(&block.target, BlockTarget::Id(id) if is_sibling(id)).then_some(block));
+        Ok(true)
+    })?;
+    Ok(found)
+}
+
 /// Returns the blocks that keep a subject out under every id.
 pub(crate) fn blocks_on_subject(
     view: &dyn View,
@@ -79,6 +93,20 @@ pub(crate) fn blocks_on_subject(
         found.extend(get::<Block>(view, Table::Meta, &row)?.filter(|block| block.is_person || is_login));
     }
     Ok(found)
+}
+
+/// Returns true if no address of `subject` is known, and a blocked address has no known subject at its issuer.
+pub fn may_have_blocked_address(view: &dyn View, subject: &TokenSubject) -> Result<bool, StoreError> {
+    if !addresses(view, subject)?.is_empty() {
+        return Ok(false);
+    }
+    let mut is_open = false;
+    walk_meta(view, &key::block(&BlockTarget::address("")), &[], |(_, value)| {
+        let block: Block = decode(Table::Meta, &value)?;
+        is_open = block.subjects.iter().all(|known| known.issuer != subject.issuer);
+        Ok(!is_open)
+    })?;
+    Ok(is_open)
 }
 
 /// Returns the e-mail addresses that the tokens of `subject` have had, the newest first.
@@ -122,7 +150,7 @@ fn subjects_with(view: &dyn View, address: &str) -> Result<Vec<TokenSubject>, St
     let mut ids = BTreeMap::new();
     each_change(view, |record| match record.event {
         Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => {
-            drop(ids.insert(rule.name, id_for_address(&rule.id, address)))
+            drop(ids.insert(rule.name, rule.id.and_then(|pattern| id_for_address(&pattern, address))))
         }
         Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), subject, .. })
             if ids.get(&rule).is_some_and(|id| id.as_ref() == Some(&node.id))
@@ -135,10 +163,11 @@ fn subjects_with(view: &dyn View, address: &str) -> Result<Vec<TokenSubject>, St
     Ok(subjects)
 }
 
-/// Returns the people who logged in before addresses were recorded, and who may have `address`.
+/// Returns the people whose address is unknown, and may be `address`. `known` are the subjects that have had it.
 pub(crate) fn logins_without_address(
     view: &dyn View,
     address: &str,
+    known: &[TokenSubject],
     now: UnixTime,
 ) -> Result<Vec<NodeRecord>, StoreError> {
     let (mut earlier, mut is_recorded) = (BTreeSet::new(), false);
@@ -156,11 +185,17 @@ pub(crate) fn logins_without_address(
     // Only the hash at the end of an id depends on the case of its address.
     let readable = |id: &NodeId| id.as_str().split('_').next().map(str::to_lowercase);
     let mut found = Vec::new();
+    // A provider may leave the address to its UserInfo endpoint, which may have failed.
+    let has_userinfo = uses(view, Feature::RuleOptions)?;
     for (node, admission) in
-        admitted(view)?.into_iter().filter(|(node, _)| is_recorded && earlier.contains(&node.identity))
+        admitted(view)?.into_iter().filter(|(node, _)| node.identity.role == Role::Client)
     {
+        let is_unfound = has_userinfo && known.iter().all(|one| one.issuer != admission.subject.issuer);
+        if !(is_unfound || is_recorded && earlier.contains(&node.identity)) {
+            continue;
+        }
         let rule = admission.rule.as_ref().map(|name| admission_rule(view, name)).transpose()?.flatten();
-        let may_be_hers = match rule.and_then(|record| id_for_address(&record.rule.id, address)) {
+        let may_be_hers = match rule.and_then(|record| id_for_address(&record.rule.id?, address)) {
             Some(id) => readable(&id) == readable(&node.identity.id),
             None => is_for_people(view, &admission)?,
         };

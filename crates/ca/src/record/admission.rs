@@ -1,6 +1,6 @@
 //! The rules that admit nodes by the tokens of OpenID Connect issuers and of Kubernetes, and what they have admitted.
 
-use certus_pki::{Grant, Lifetime, NodeId, Role, Sha256, SpiffeId, UnixTime, defaults};
+use certus_pki::{Feature, Grant, Lifetime, NodeId, Role, Sha256, SpiffeId, UnixTime, defaults};
 
 use super::ClusterState;
 
@@ -9,30 +9,94 @@ use super::ClusterState;
 pub struct AdmissionRule {
     /// The rule's name.
     pub name: NodeId,
-    /// The issuer's URL, or [`AdmissionRule::KUBERNETES`].
-    pub issuer: String,
-    /// The roots of the issuer's server in PEM; empty for those of the system.
-    pub roots: String,
-    /// A fixed JWK set; empty if the managers fetch the issuer's keys.
-    pub keys: String,
+    /// The issuer of its tokens.
+    pub issuer: RuleIssuer,
+    /// The roots of the issuer's server in PEM, unless they are those of the system.
+    pub roots: Option<String>,
+    /// A fixed JWK set, unless the managers fetch the issuer's keys.
+    pub keys: Option<String>,
     /// The value that `aud` must contain. For people, that is the client id.
     pub audience: String,
     /// Set if people log in by this rule.
     pub login: Option<Login>,
-    /// The names and values of claims that must all match. A value may end in `*`.
-    pub claims: Vec<(String, String)>,
+    /// The conditions that must all hold.
+    pub claims: Vec<Condition>,
     /// The longest lifetime of a token.
     pub token_lifetime_max: Lifetime,
     /// Worker or client.
     pub role: Role,
     /// The grant of a client.
     pub grant: Grant,
-    /// The pattern of ids, with claims in braces. Empty for pods, whose id is `POD.NAMESPACE`.
-    pub id: String,
+    /// The pattern of ids, with claims in braces. `None` for pods, whose id is `POD.NAMESPACE`.
+    pub id: Option<String>,
     /// The patterns of a worker's DNS names and addresses.
     pub names: Vec<String>,
     /// The lifetime of certificates, unless it is the default.
     pub lifetime: Option<Lifetime>,
+}
+
+/// The issuer of a rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RuleIssuer {
+    /// The managers' own Kubernetes.
+    Pods,
+    /// An OpenID Connect issuer, as in the claim `iss`.
+    Oidc(String),
+}
+
+impl RuleIssuer {
+    const PODS: &str = "kubernetes";
+
+    /// Returns the issuer's name in records and in the protocol.
+    pub fn as_str(&self) -> &str {
+        match self {
+            RuleIssuer::Pods => RuleIssuer::PODS,
+            RuleIssuer::Oidc(url) => url,
+        }
+    }
+
+    /// Returns the subject `sub` of this issuer.
+    pub fn subject(&self, sub: &str) -> TokenSubject {
+        TokenSubject { issuer: self.as_str().to_owned(), sub: sub.to_owned() }
+    }
+}
+
+impl From<&str> for RuleIssuer {
+    fn from(name: &str) -> RuleIssuer {
+        if name == RuleIssuer::PODS { RuleIssuer::Pods } else { RuleIssuer::Oidc(name.to_owned()) }
+    }
+}
+
+/// A claim, and the values of which it must have one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Condition {
+    /// The claim's name, its path with dots, or a JSON pointer.
+    pub claim: String,
+    /// The allowed values. Each may end in `*`.
+    pub values: Vec<String>,
+}
+
+impl Condition {
+    /// Returns a condition with one value.
+    pub fn new(claim: &str, value: &str) -> Condition {
+        Condition { claim: claim.to_owned(), values: vec![value.to_owned()] }
+    }
+
+    /// Returns true if `value` is allowed.
+    pub fn allows(&self, value: &str) -> bool {
+        self.values
+            .iter()
+            .any(|own| own.strip_suffix('*').map_or(own == value, |start| value.starts_with(start)))
+    }
+
+    /// Returns the allowed values as one text.
+    pub fn expected(&self) -> String {
+        self.values.join(" or ")
+    }
+
+    fn includes(&self, other: &Condition) -> bool {
+        self.claim == other.claim && other.values.iter().all(|value| self.values.contains(value))
+    }
 }
 
 /// What `certus login --sso` needs beside the issuer and the client id. Everybody may read it.
@@ -42,11 +106,13 @@ pub struct Login {
     pub client_secret: String,
     /// The scopes to request beside `openid`; empty for the usual ones.
     pub scopes: Vec<String>,
+    /// The redirect URIs to try in turn; empty for the default.
+    pub redirects: Vec<String>,
 }
 
 impl AdmissionRule {
-    /// The issuer of rules for the pods of the managers' own Kubernetes.
-    pub const KUBERNETES: &str = "kubernetes";
+    /// The end of the pattern of ids if many nodes share a subject. Each node has its own text in the place of `*`.
+    pub const SHARED: &str = "_*";
 
     /// Returns the id of the rule with this name, for a [`Credential`](crate::Credential).
     pub fn id_of(name: &NodeId) -> Sha256 {
@@ -55,7 +121,20 @@ impl AdmissionRule {
 
     /// Returns true if the rule admits pods.
     pub fn is_for_pods(&self) -> bool {
-        self.issuer == AdmissionRule::KUBERNETES
+        self.issuer == RuleIssuer::Pods
+    }
+
+    /// Returns true if many nodes may have the same subject, and the same token.
+    pub fn is_shared(&self) -> bool {
+        self.id.as_ref().is_some_and(|id| id.ends_with(AdmissionRule::SHARED))
+    }
+
+    /// Returns the feature without which a manager cannot read or enforce this rule.
+    pub fn feature(&self) -> Feature {
+        let has_options = self.is_shared()
+            || self.claims.iter().any(|condition| condition.values.len() > 1)
+            || self.login.as_ref().is_some_and(|login| !login.redirects.is_empty());
+        if has_options { Feature::RuleOptions } else { Feature::AdmissionRules }
     }
 
     /// Returns the lifetime of the certificates by this rule. It is never longer than the cluster's.
@@ -71,12 +150,16 @@ impl AdmissionRule {
     /// Returns true if this rule plainly admits all that `other` does, and gives them no less.
     pub(crate) fn includes(&self, other: &AdmissionRule, cluster: &ClusterState) -> bool {
         let AdmissionRule { claims, token_lifetime_max, grant, names, lifetime, .. } = other.clone();
-        self.claims.iter().all(|claim| claims.contains(claim))
+        // Redirect URIs grant nothing.
+        let redirects = other.login.iter().flat_map(|login| login.redirects.clone()).collect();
+        let login = self.login.clone().map(|login| Login { redirects, ..login });
+        self.claims.iter().all(|own| claims.iter().any(|other| own.includes(other)))
             && names.iter().all(|name| self.names.contains(name))
             && self.token_lifetime_max >= token_lifetime_max
             && self.grant >= grant
             && self.lifetime_in(cluster) >= other.lifetime_in(cluster)
-            && *other == AdmissionRule { claims, token_lifetime_max, grant, names, lifetime, ..self.clone() }
+            && *other
+                == AdmissionRule { login, claims, token_lifetime_max, grant, names, lifetime, ..self.clone() }
     }
 }
 
@@ -118,7 +201,7 @@ pub struct Admission {
 impl Admission {
     /// Returns true if the node is a pod.
     pub fn is_pod(&self) -> bool {
-        self.subject.issuer == AdmissionRule::KUBERNETES
+        self.subject.issuer == RuleIssuer::PODS
     }
 }
 

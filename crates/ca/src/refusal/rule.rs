@@ -128,7 +128,7 @@ impl RuleRefusal {
             RuleRefusal::Exists { .. } => new.hint("add --replace to change it"),
             RuleRefusal::Outdated => new.hint("try again"),
             RuleRefusal::Suspended { since } => new.fact("suspended", since).hint("an admin checks it, then runs: certus admit confirm --unchanged-since TIME. If no admin is left: certus cluster operators create, on a manager's machine"),
-            RuleRefusal::TokenUsed => new.hint("each token admits one key: get a new token, and keep the data directory between starts"),
+            RuleRefusal::TokenUsed => new.hint("each token admits one key: get a new token. Keep the data directory between starts, and let the rule's --lifetime exceed a token's. Machines that get the same token need a rule with --shared"),
             RuleRefusal::NeedsToken { .. } => new.hint("start the worker with --oidc or --service-account-token; an operator runs `certus login` again"),
             RuleRefusal::Blocked { node, since } => new.fact("blocked", since).hint(format!(
                 "to let it join, {} runs: certus block remove {}/{}",
@@ -149,7 +149,7 @@ impl RuleRefusal {
                 "if a rule has admitted it, it joins or logs in again; if not: certus token create --role {} --id {} --replace",
                 node.role, node.id
             )),
-            RuleRefusal::OfAnother { node } => new.hint(pass_on(node)),
+            RuleRefusal::OfAnother { node } => new.hint(format!("if both need an identity, an admin puts {{sub}} into the --id of the rule. Otherwise, {}", pass_on(node))),
         }
     }
 }

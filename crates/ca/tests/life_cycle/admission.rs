@@ -16,7 +16,7 @@ use crate::world::{Manager, World, admin};
 const LIFETIME: Lifetime = Lifetime::from_days(50);
 
 fn issuer(kind: Kind) -> String {
-    if kind == Kind::RulePod { AdmissionRule::KUBERNETES } else { "https://login.test" }.to_owned()
+    if kind == Kind::RulePod { "kubernetes" } else { "https://login.test" }.to_owned()
 }
 
 impl World {
@@ -26,16 +26,16 @@ impl World {
         let lifetime = Some(LIFETIME.min(self.model.lifetime_of(kind)));
         let rule = AdmissionRule {
             name: own.parse().unwrap(),
-            issuer: issuer(kind),
-            roots: String::new(),
-            keys: String::new(),
+            issuer: issuer(kind).as_str().into(),
+            roots: None,
+            keys: None,
             audience: "spiffe://prod".to_owned(),
             login: None,
-            claims: vec![("sub".to_owned(), name.to_owned())],
+            claims: vec![certus_ca::Condition::new("sub", name)],
             token_lifetime_max: defaults::RULE_TOKEN_LIFETIME_MAX,
             role: role(kind).unwrap(),
             grant: if kind == Kind::RuleOperator { Grant::Admin } else { Grant::None },
-            id: "{sub}".to_owned(),
+            id: Some("{sub}".to_owned()),
             names: Vec::new(),
             lifetime,
         };

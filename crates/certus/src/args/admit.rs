@@ -38,7 +38,7 @@ pub(crate) enum AdmitCommand {
         no_question: super::options::withdrawal::NoQuestion,
     },
     /// Say which rule admits a token, or which claim differs. Exits with 3 if none does
-    #[command(after_help = "The token goes to a manager, which admits nobody with it.
+    #[command(after_help = "The token goes to a manager, which decides as for a new node, and admits nobody.
 
 Examples:
   certus admit test token.jwt
@@ -47,6 +47,12 @@ Examples:
         /// File with the token; `-` reads standard input
         #[arg(value_name = "FILE|-")]
         file: PathBuf,
+        /// The rule that the node would name
+        #[arg(long, value_name = "NAME")]
+        rule: Option<NodeId>,
+        /// The role that it would join in [default: either]
+        #[arg(long, value_name = "ROLE")]
+        role: Option<RuleRole>,
     },
     /// Let rules admit again that were suspended after a compromise
     #[command(
@@ -76,16 +82,22 @@ Examples:
     after_help = "All claims must match. A claim that is a list matches if it contains the value. Nested claims are
 written with dots, or as a JSON pointer. Needs the grant admin.
 
+A rule for a public issuer, such as GitHub, needs a claim that names an owner. For other issuers the
+command says whom the rule admits; on a terminal it asks before it gives operate or admin.
+
 Examples:
   certus admit add deploy --issuer https://token.actions.githubusercontent.com \\
-      --claim repository_id=4711 --claim ref=refs/heads/main --grant operate --id 'ci-{run_id}'
+      --claim repository_id=4711 --claim ref=refs/heads/main --grant operate --id 'ci-{run_id}-{sub}'
       jobs of GitHub Actions: certus login URL --oidc github
   certus admit add staff --issuer https://login.example.org --client-id certus \\
-      --claim groups=ops --grant operate
+      --claim-any groups=ops,sre --redirect-uri http://localhost:8250/callback --grant operate
       people: certus login URL --sso
   certus admit add machines --issuer https://accounts.google.com \\
       --claim google.compute_engine.project_id=shop --id 'vm-{google.compute_engine.instance_name}'
       workers: certus worker start --manager URL --oidc gcp
+  certus admit add web --issuer https://sts.windows.net/TENANT/ --audience api://certus \\
+      --claim oid=PRINCIPAL --shared
+      all machines of a scale set
   certus admit add shop --service-account 'shop/*'
       all pods of a namespace"
 )]
@@ -98,7 +110,7 @@ pub(crate) struct AddRule {
     #[arg(long, value_name = "URL")]
     pub(crate) issuer: Option<String>,
     /// Pods of the managers' Kubernetes: NAMESPACE/NAME, or NAMESPACE/*
-    #[arg(long, value_name = "NS/NAME", conflicts_with_all = ["claim", "role", "grant", "id", "audience", "client_id", "issuer_roots", "keys"])]
+    #[arg(long, value_name = "NS/NAME", conflicts_with_all = ["claim", "claim_any", "shared", "role", "grant", "id", "audience", "client_id", "issuer_roots", "keys"])]
     pub(crate) service_account: Option<String>,
     /// Service of these pods, whose names they get; may be repeated [default: the one named as the account]
     #[arg(long, value_name = "NAME", value_delimiter = ',', conflicts_with = "issuer")]
@@ -109,15 +121,21 @@ pub(crate) struct AddRule {
     /// A claim that must match; the value may end in *; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = claim)]
     pub(crate) claim: Vec<(String, String)>,
+    /// A claim that must match one of these values; `\,` is a comma in a value; may be repeated
+    #[arg(long, value_name = "NAME=VALUE,VALUE", value_parser = claim)]
+    pub(crate) claim_any: Vec<(String, String)>,
     /// Role of the nodes [default: client with --grant or --client-id, else worker]
     #[arg(long, value_name = "ROLE")]
     pub(crate) role: Option<RuleRole>,
     /// What a client may do [default: read]
     #[arg(long, value_name = "GRANT")]
     pub(crate) grant: Option<GrantWord>,
-    /// Id of the nodes, with claims in braces [default: {email} for people, else NAME-{sub}]
+    /// Id of the nodes, with claims in braces [default: {email} for people, NAME with --shared, else NAME-{sub}]
     #[arg(long, value_name = "PATTERN")]
     pub(crate) id: Option<String>,
+    /// Many nodes have the same subject and perhaps the same token, as in a scale set. Each gets the id, `_`, its host name and a tag
+    #[arg(long, conflicts_with = "client_id")]
+    pub(crate) shared: bool,
     /// DNS name of a worker, with claims in braces before its domain; may be repeated
     #[arg(long, value_name = "PATTERN", value_delimiter = ',')]
     pub(crate) san: Vec<String>,
@@ -136,6 +154,9 @@ pub(crate) struct AddRule {
     /// Scopes of a login beside `openid` [default: email, profile and groups, if the issuer has them]
     #[arg(long, value_name = "SCOPE", value_delimiter = ',', requires = "client_id")]
     pub(crate) scope: Vec<String>,
+    /// Redirect URI of a login, on loopback. Without a port, any free one; if repeated, the first that is free [default: `http://127.0.0.1/callback`]
+    #[arg(long, value_name = "URI", requires = "client_id")]
+    pub(crate) redirect_uri: Vec<String>,
     /// File with the roots of the issuer's server [default: those of the system]
     #[arg(long, value_name = "FILE")]
     pub(crate) issuer_roots: Option<PathBuf>,
@@ -148,6 +169,9 @@ pub(crate) struct AddRule {
     /// Replace the rule with this name. A lower grant holds at once, the other terms from each node's next renewal
     #[arg(long)]
     pub(crate) replace: bool,
+    /// Add the rule without a question, even if it seems to admit everybody
+    #[arg(long)]
+    pub(crate) force: bool,
 }
 
 /// The roles that a rule can give.

@@ -9,7 +9,7 @@ use certus_sources::oidc::TokenSource;
 use clap::{Args, ValueEnum};
 
 /// `certus login`.
-#[derive(Args, Default)]
+#[derive(Args)]
 #[command(
     after_help = "Without options, shows a code and waits until an operator approves it and chooses your grant. With
 --sso or --oidc, an admission rule gives the id and the grant. `certus cluster status` shows

@@ -28,7 +28,7 @@ pub(crate) async fn run(context: &Context, command: AdmitCommand) -> Result<Exit
         AdmitCommand::Add(args) => add::run(context, *args).await,
         AdmitCommand::List => list::run(context).await,
         AdmitCommand::Remove { name, revoke, dry_run, .. } => remove(context, &name, revoke, dry_run).await,
-        AdmitCommand::Test { file } => test::run(context, &file).await,
+        AdmitCommand::Test { file, rule, role } => test::run(context, &file, rule, role).await,
         AdmitCommand::Confirm { unchanged_since, incidents, dry_run } => {
             let kind = confirmation::Kind::AdmissionRules;
             let exit =

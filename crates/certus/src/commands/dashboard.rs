@@ -12,10 +12,8 @@ use serde::Serialize;
 use crate::args::Dashboard;
 use crate::context::Context;
 use crate::daemon::Signals;
+use crate::output::login::OPENERS;
 use crate::output::terminal::Exit;
-
-/// The programs that open a file in the user's browser.
-pub(super) const OPENERS: [&str; 2] = ["xdg-open", "open"];
 
 #[derive(Serialize)]
 struct Report<'a> {

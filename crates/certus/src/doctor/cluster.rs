@@ -90,10 +90,11 @@ pub(super) fn reachability(replies: &ManagerReplies) -> Check {
         let names = count(replies.inside_kubernetes as u64, "name");
         seen = format!("{seen}; not checked: {names} inside Kubernetes");
     }
+    let issuers = replies.issuer_faults.iter().cloned().filter_map(explanation_from_wire).map(warning);
     Check::of(
         "reachability",
         seen,
-        bad.into_iter().filter_map(|answer| unreachable(replies, answer)).collect(),
+        bad.into_iter().filter_map(|answer| unreachable(replies, answer)).chain(issuers).collect(),
     )
 }
 

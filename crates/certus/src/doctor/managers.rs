@@ -51,6 +51,8 @@ pub(super) struct ManagerReplies {
     pub(super) status: Option<Result<v1::ClusterStatus, Diagnostic>>,
     /// The operators and programs with an identity.
     pub(super) clients: Vec<v1::NodeRecord>,
+    /// The issuers of admission rules that the manager which answers cannot read.
+    pub(super) issuer_faults: Vec<v1::Explanation>,
 }
 
 impl ManagerReplies {
@@ -64,6 +66,7 @@ impl ManagerReplies {
             inside_kubernetes: 0,
             status: None,
             clients: Vec::new(),
+            issuer_faults: Vec::new(),
         };
         let Some(roots) = targets.usable().next() else {
             return none(
@@ -88,6 +91,7 @@ impl ManagerReplies {
         let is_operator = targets.caller().is_some_and(|caller| caller.identity.role == Role::Client);
         let mut status = None;
         let mut clients = Vec::new();
+        let mut issuer_faults = Vec::new();
         if let Some(works) = answers.iter().find(|answer| answer.info.is_ok())
             && query.caller.is_some()
         {
@@ -103,6 +107,10 @@ impl ManagerReplies {
             };
             if replied.is_ok() {
                 clients = clients_of(&api).await;
+                let rules = api
+                    .cluster(async |mut c| c.list_rules(v1::ListRulesRequest { check_issuers: true }).await)
+                    .await;
+                issuer_faults = rules.unwrap_or_default().issuer_faults;
             }
             status = Some(replied);
         }
@@ -114,6 +122,7 @@ impl ManagerReplies {
             inside_kubernetes,
             status,
             clients,
+            issuer_faults,
         }
     }
 

@@ -3,6 +3,7 @@
 mod blocks;
 mod fixture;
 mod issuers;
+mod manual;
 mod people;
 mod rules;
 mod sources;

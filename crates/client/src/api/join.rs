@@ -190,24 +190,18 @@ pub struct JoinParameters<'a> {
     pub key: &'a dyn KeySource,
     /// The time at which the manager's answer is verified.
     pub clock: &'a Clock,
-    /// Set if `secret` is a JWT and the node can renew with one: the name of the rule, or an empty text. The rule then
-    /// gives the id.
-    pub rule: Option<&'a str>,
+    /// Set if `secret` is a JWT and the node can renew with one. The rule then gives the id: `id` counts only for a
+    /// shared rule, and at older managers, which admit only pods.
+    pub rule: Option<ByRule<'a>>,
 }
 
-impl<'a> JoinParameters<'a> {
-    /// Returns the parameters of a node with the token of an OpenID Connect issuer or of Kubernetes. `id` is for
-    /// older managers, which admit only pods.
-    pub fn by_rule(
-        pin: Pin,
-        (token, rule): (&'a str, &'a str),
-        role: Role,
-        id: &'a NodeId,
-        key: &'a PrivateKey,
-        clock: &'a Clock,
-    ) -> JoinParameters<'a> {
-        JoinParameters { pin, secret: token.as_bytes(), role, id, key, clock, rule: Some(rule) }
-    }
+/// The further parameters of a join by an admission rule. No `Debug` (I7).
+#[derive(Clone, Copy)]
+pub struct ByRule<'a> {
+    /// The rule, if several may match.
+    pub name: Option<&'a str>,
+    /// The access token of a person's login.
+    pub access_token: Option<&'a str>,
 }
 
 /// Joins over an open TCP connection. `first` limits the time until the manager's first answer, `limit` that
@@ -248,8 +242,10 @@ async fn join_over(
                     .admit(v1::AdmitRequest {
                         token: String::from_utf8_lossy(secret).into_owned(),
                         role,
-                        rule: rule.to_owned(),
+                        rule: rule.name.unwrap_or_default().to_owned(),
                         csr,
+                        name: id.to_string(),
+                        access_token: rule.access_token.unwrap_or_default().to_owned(),
                     })
                     .await
             }

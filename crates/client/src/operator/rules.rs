@@ -14,13 +14,18 @@ impl ManagerClient {
 
     /// Returns all rules.
     pub async fn rules(&self) -> CallResult<Vec<v1::AdmissionRule>> {
-        let answer = self.api.cluster(async |mut c| c.list_rules(v1::ListRulesRequest {}).await).await;
-        self.explain_result(answer).map(|list| list.rules).map_err(explain_older)
+        self.rule_list().await.map(|list| list.rules)
+    }
+
+    /// Returns all rules, and which options of rules the manager knows.
+    pub async fn rule_list(&self) -> CallResult<v1::RuleList> {
+        let answer =
+            self.api.cluster(async |mut c| c.list_rules(v1::ListRulesRequest::default()).await).await;
+        self.explain_result(answer).map_err(explain_older)
     }
 
     /// Compares a token with the rules.
-    pub async fn test_rules(&self, token: &str) -> CallResult<v1::RuleTest> {
-        let request = v1::TestRulesRequest { token: token.to_owned() };
+    pub async fn test_rules(&self, request: v1::TestRulesRequest) -> CallResult<v1::RuleTest> {
         self.explain_result(self.api.cluster(async |mut c| c.test_rules(request).await).await)
             .map_err(explain_older)
     }

@@ -323,6 +323,14 @@ pub fn of_adopted(cert: &v1::AdoptedCert) -> v1::Cert {
     }
 }
 
+/// Formats the condition of an admission rule on one claim.
+pub fn claim(claim: &certus_wire::v1::Claim) -> String {
+    claim
+        .alternatives
+        .iter()
+        .fold(format!("{}={}", claim.name, claim.value), |text, value| text + " or " + value)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

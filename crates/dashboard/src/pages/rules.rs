@@ -1,6 +1,6 @@
 //! The admission rules: whose tokens admit a node without a secret.
 
-use certus_client::view::format::{named, short_node, thousands};
+use certus_client::view::format::{claim, named, short_node, thousands};
 use certus_pki::{Diagnostic, Lifetime};
 use certus_wire::v1;
 
@@ -28,11 +28,7 @@ pub(super) async fn list(visit: &Visit) -> Result<Page, Diagnostic> {
 }
 
 pub(super) fn row(visit: &Visit, rule: &v1::AdmissionRule) -> Vec<Cell> {
-    let claims = Vec::from_iter(
-        rule.claims
-            .iter()
-            .map(|claim| format!("`{}`", format!("{}={}", claim.name, claim.value).replace('`', "'"))),
-    );
+    let claims = Vec::from_iter(rule.claims.iter().map(|one| format!("`{}`", claim(one).replace('`', "'"))));
     let audience = match (rule.audience.as_str(), rule.for_people) {
         ("", _) => String::new(),
         (audience, true) => format!("people, with the client id {audience}"),

@@ -1,22 +1,29 @@
-//! Obtains the node's identity: loads stored credentials, or joins with a token.
+//! Obtains the node's identity: loads stored credentials, or joins with a token, by a rule or by an approval.
 
-use std::path::PathBuf;
+mod approval;
+pub(crate) mod by_rule;
+mod error;
+
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use certus_client::api::{
-    Api, ApiError, JoinError, JoinFirstError, JoinParameters, Joined, KeySource, dialable, join_first,
+    Api, ApiError, JoinParameters, Joined, KeySource, dialable, join_first, until_answered,
 };
 use certus_client::files::{IdentityDir, NewCredentials, NodeDir, Stored};
 use certus_client::readmission::readmission_hint;
 use certus_os::files::FileError;
-use certus_os::files::names::{CREDENTIALS, JOURNAL, RECEIPTS};
+use certus_os::files::names::{JOURNAL, RECEIPTS};
 use certus_pki::diagnostic::{Diagnostic, Explain};
+use certus_pki::token::Pin;
 use certus_pki::verify::verify_peer;
-use certus_pki::{JoinToken, KeyType, NodeId, PrivateKey, Purpose, Rejection, Role, UnixTime, error_code};
+use certus_pki::{
+    JoinToken, KeyType, Lifetime, NodeId, PrivateKey, Purpose, Rejection, Role, UnixTime, error_code,
+};
 use certus_runtime::boxed;
 use certus_runtime::metrics::Metrics;
 use certus_runtime::ownership::Ownership;
+use certus_sources::oidc::OidcSource;
 use certus_tls::HandshakeError;
 use certus_wire::v1;
 use parking_lot::Mutex;
@@ -25,6 +32,40 @@ use crate::member::journal::Journal;
 use crate::member::kept_file::KeptFile;
 use crate::member::readmission::refusal;
 use crate::spec::NodeOptions;
+pub use error::EnrolError;
+
+/// How a node without usable credentials joins.
+#[derive(Clone, Default)]
+pub enum JoinMethod {
+    /// With the join token in its options.
+    #[default]
+    Token,
+    /// By an admission rule. The node also renews with the tokens of `source`.
+    Rule {
+        /// The source of its JWTs.
+        source: OidcSource,
+        /// Verifies the managers. A node with credentials has their roots.
+        pin: Option<Pin>,
+        /// True for a pod, whose command line never changes. A machine records its source.
+        is_pod: bool,
+    },
+    /// By an operator's approval.
+    Approval {
+        /// Verifies the managers.
+        pin: Pin,
+    },
+}
+
+/// The settings of a join.
+#[derive(Clone, Default)]
+pub struct Enrolment {
+    /// The method.
+    pub method: JoinMethod,
+    /// How long a manager or an issuer that does not answer is waited for; `None` for one attempt.
+    pub timeout: Option<Lifetime>,
+    /// True if the id in the options is only a default, which gives way to the id of a join token.
+    pub is_id_default: bool,
+}
 
 /// The node's credentials and their directory.
 pub struct Enrolled {
@@ -32,6 +73,15 @@ pub struct Enrolled {
     pub dir: IdentityDir,
     /// The credentials.
     pub stored: Stored,
+}
+
+/// The inputs of each method.
+#[derive(Clone, Copy)]
+struct Applicant<'a> {
+    dir: &'a NodeDir,
+    options: &'a NodeOptions,
+    managers: &'a [String],
+    timeout: Lifetime,
 }
 
 /// Loads the stored credentials, or joins with the token if they are unusable.
@@ -44,10 +94,51 @@ pub async fn enrol(
     options: &NodeOptions,
     managers: &[String],
 ) -> Result<Enrolled, EnrolError> {
-    let id = match &options.id {
-        Some(id) => id.clone(),
-        None => only_id(node_dir, options.role)?,
+    enrol_by(node_dir, options, managers, &Enrolment::default()).await
+}
+
+/// Loads the stored credentials, or joins as `enrolment` says.
+#[boxed]
+pub(crate) async fn enrol_by(
+    dir: &NodeDir,
+    options: &NodeOptions,
+    managers: &[String],
+    enrolment: &Enrolment,
+) -> Result<Enrolled, EnrolError> {
+    let timeout = enrolment.timeout.unwrap_or(Lifetime::from_secs(0));
+    let applicant = Applicant { dir, options, managers, timeout };
+    let mut id = options.id.clone().map_or_else(|| only_id(dir, options.role), Ok)?;
+    let recorded = dir.token_source().map_err(EnrolError::File)?;
+    let leaves_rule = by_rule::is_leaving(recorded.as_deref(), &enrolment.method, options.token.is_some())?;
+    match &enrolment.method {
+        JoinMethod::Token => {}
+        JoinMethod::Rule { source, pin, is_pod } => {
+            id = by_rule::join(applicant, id, source, *pin, *is_pod).await?
+        }
+        JoinMethod::Approval { pin } => approval::join(applicant, &id, *pin).await?,
+    }
+    let attempt = |id: NodeId| {
+        until_answered(
+            timeout,
+            move || load_or_join(applicant, id.clone(), leaves_rule),
+            EnrolError::is_passing,
+        )
     };
+    let enrolled = attempt(id.clone()).await;
+    let refusal = enrolled.as_ref().err().filter(|_| enrolment.is_id_default).map(Explain::explain);
+    let Some(admitted) = refusal.as_ref().and_then(certus_wire::status::admitted_id) else { return enrolled };
+    dir.forget_request(options.role, &id).map_err(EnrolError::File)?;
+    tracing::info!(id = %admitted, "using the id in the token");
+    attempt(admitted).await
+}
+
+/// Loads the credentials of `id`. Joins with the token if they are unusable, or are those of a rule that the node leaves.
+async fn load_or_join(
+    applicant: Applicant<'_>,
+    id: NodeId,
+    leaves_rule: bool,
+) -> Result<Enrolled, EnrolError> {
+    let Applicant { dir: node_dir, options, managers, .. } = applicant;
     let dir = node_dir.identity(options.role, &id);
     let stored = dir.load().map_err(EnrolError::File)?;
     let unusable = match stored {
@@ -59,6 +150,7 @@ pub async fn enrol(
             Err(Rejection::Expired { .. }) if options.token.is_none() => return Ok(Enrolled { dir, stored }),
             // Our clock may be behind, and would reject what a token gives too.
             Err(Rejection::NotYetValid { .. }) => return Ok(Enrolled { dir, stored }),
+            Ok(()) if leaves_rule => None,
             Ok(()) => match &options.token {
                 Some(_) => match refused_by_managers(&dir, &stored, options, managers).await {
                     Some(why) => Some(EnrolError::Refused { id: id.clone(), why }),
@@ -81,12 +173,17 @@ pub async fn enrol(
     };
     let stored = match (join_any_manager(&dir, options, managers, token, &id).await, unusable) {
         (Ok(stored), _) => stored,
+        // It could not renew the rule's certificate.
+        (Err(error), _) if leaves_rule => return Err(error),
         (Err(error), Some(EnrolError::Refused { why, .. })) => continue_refused(&dir, error, &why)?,
         (Err(error), Some(EnrolError::Unusable { why: Rejection::Expired { .. }, .. })) => {
             continue_expired(&dir, error)?
         }
         (Err(error), _) => return Err(error),
     };
+    if leaves_rule {
+        node_dir.keep_token_source("").map_err(EnrolError::File)?;
+    }
     node_dir.keep_managers(managers).map_err(EnrolError::File)?;
     Ok(Enrolled { dir, stored })
 }
@@ -209,17 +306,19 @@ async fn join_any_manager(
     if let Some(error) = failure.into_inner() {
         return Err(EnrolError::File(error));
     }
-    let (manager, joined) = joined.map_err(|error| match error {
-        JoinFirstError::NoAddress => EnrolError::NoManager,
-        JoinFirstError::Join(error) => EnrolError::Join(error),
-    })?;
-    let key = key.into_inner().ok_or(EnrolError::NoManager)?;
-    let Joined { identity, chain, bundle, managers } = joined;
-    dir.store(&NewCredentials { key: &key, chain: &chain, bundle: &bundle }).map_err(EnrolError::File)?;
-    dir.keep_managers(&dialable(&managers)).map_err(EnrolError::File)?;
-    tracing::info!(%identity, manager, epoch = %bundle.epoch(), "joined");
+    let (manager, joined) = joined?;
+    store(dir, &key.into_inner().ok_or(EnrolError::NoManager)?, &joined, &manager)?;
     let lost = || EnrolError::Lost { id: id.clone(), dir: dir.path().into() };
     dir.load().map_err(EnrolError::File)?.ok_or_else(lost)
+}
+
+/// Stores the identity with which the manager at `manager` has admitted this node.
+fn store(dir: &IdentityDir, key: &PrivateKey, joined: &Joined, manager: &str) -> Result<(), EnrolError> {
+    let Joined { identity, chain, bundle, managers } = joined;
+    dir.store(&NewCredentials { key, chain, bundle }).map_err(EnrolError::File)?;
+    dir.keep_managers(&dialable(managers)).map_err(EnrolError::File)?;
+    tracing::info!(%identity, manager, epoch = %bundle.epoch(), "joined");
+    Ok(())
 }
 
 /// The key to join with. It stays the same until a manager issues a certificate for it or refuses.
@@ -251,110 +350,4 @@ pub(crate) fn learned(dir: &IdentityDir) -> Vec<String> {
         Vec::new()
     });
     dialable(&stored)
-}
-
-/// A failed enrolment.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum EnrolError {
-    /// A file cannot be used.
-    #[error(transparent)]
-    File(FileError),
-    /// No manager admitted the node.
-    #[error(transparent)]
-    Join(JoinError),
-    /// There are no stored credentials and no token.
-    #[error("node {id} is not enrolled, and no token was given")]
-    NoToken {
-        /// The configured role.
-        role: Role,
-        /// The configured id.
-        id: NodeId,
-    },
-    /// No id was given, and there is not exactly one identity of this role in the data directory.
-    #[error("{} stored here for the role {role}, and no id was given", count_identities(.ids.len()))]
-    WhichId {
-        /// The configured role.
-        role: Role,
-        /// The ids with stored credentials.
-        ids: Vec<NodeId>,
-    },
-    /// There is a token, but no manager to join.
-    #[error("no manager's address is known")]
-    NoManager,
-    /// A manager reported earlier that the node was removed.
-    #[error("node {id} was removed from the cluster")]
-    Removed {
-        /// The node.
-        id: NodeId,
-    },
-    /// The node was enrolled here, but its credentials file is missing.
-    #[error("the credentials of {id} disappeared from {}", .dir.display())]
-    Lost {
-        /// The node.
-        id: NodeId,
-        /// The directory that had the credentials.
-        dir: PathBuf,
-    },
-    /// The stored credentials do not verify, for example because they have expired.
-    #[error("the credentials of {id} are not usable: {why}")]
-    Unusable {
-        /// The node.
-        id: NodeId,
-        /// The reason.
-        why: Rejection,
-    },
-    /// The managers refuse the stored credentials.
-    #[error("{}", .why.message)]
-    Refused {
-        /// The node.
-        id: NodeId,
-        /// The managers' reason.
-        why: Diagnostic,
-    },
-}
-
-fn count_identities(count: usize) -> String {
-    match count {
-        0 => "no credentials are".to_owned(),
-        count => format!("credentials of {count} nodes are"),
-    }
-}
-
-impl Explain for EnrolError {
-    fn explain(&self) -> Diagnostic {
-        let again = |id: &NodeId| {
-            format!("certus token create --id {id} --replace, then start with --token-file FILE")
-        };
-        match self {
-            EnrolError::File(error) => error.explain(),
-            EnrolError::Join(error) => error.explain(),
-            EnrolError::NoToken { role, id } => Diagnostic::new(error_code::NOT_ENROLLED, self.to_string())
-                .hint(format!(
-                    "certus token create --role {role} --id {id}, then start with --token-file FILE. \
-                     If the node joined before, use the same --id or --data-dir"
-                )),
-            EnrolError::WhichId { ids, .. } => {
-                let ids: Vec<_> = ids.iter().map(NodeId::as_str).collect();
-                let diagnostic = Diagnostic::new(error_code::NOT_ENROLLED, self.to_string());
-                let diagnostic =
-                    if ids.is_empty() { diagnostic } else { diagnostic.fact("kept", ids.join(", ")) };
-                diagnostic.hint("select one with --id ID")
-            }
-            EnrolError::NoManager => Diagnostic::new(error_code::UNREACHABLE, self.to_string())
-                .hint("name one with --manager HOST:PORT"),
-            EnrolError::Lost { id, .. } => Diagnostic::new(error_code::NOT_ENROLLED, self.to_string())
-                .fact("missing", CREDENTIALS)
-                .hint(format!("put the file back; or {}", again(id))),
-            EnrolError::Refused { why, .. } => why.clone(),
-            EnrolError::Removed { id } => {
-                Diagnostic::new(error_code::REMOVED, self.to_string()).hint(again(id))
-            }
-            EnrolError::Unusable { id, why } => {
-                let mut diagnostic = Diagnostic::new(error_code::OWN_CERTIFICATE, self.to_string());
-                diagnostic.facts = why.explain().facts;
-                diagnostic.hint(again(id))
-            }
-        }
-    }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use certus_client::api::{
-    Api, ApiError, Approval, ApprovalRequest, JoinError, JoinFirstError, JoinParameters, Joined,
+    Api, ApiError, Approval, ApprovalRequest, ByRule, JoinError, JoinFirstError, JoinParameters, Joined,
     PendingApproval, ask_approval, join_first, successor_root,
 };
 use certus_client::files::{IdentityDir, Stored};
@@ -124,9 +124,10 @@ impl Recovery {
             )
             .ok()?;
         let addresses = self.api.addresses();
-        let proof = (token.as_str(), source.rule.as_deref().unwrap_or_default());
+        let SpiffeId { role, id, .. } = &self.identity;
+        let rule = Some(ByRule { name: source.rule.as_deref(), access_token: None });
         let parameters =
-            JoinParameters::by_rule(pin, proof, self.identity.role, &self.identity.id, key, &self.clock);
+            JoinParameters { pin, secret: token.as_bytes(), role: *role, id, key, clock: &self.clock, rule };
         let join = || join_first(&addresses, &parameters);
         self.enforced.send_modify(|enforced| enforced.is_paused = true);
         let mut joined = join().await;

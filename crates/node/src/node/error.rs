@@ -37,7 +37,7 @@ impl StartError {
     /// Returns true if the error is transient: the same start may succeed later without any change by the
     /// operator.
     pub fn is_passing(&self) -> bool {
-        matches!(self, StartError::Enrol(EnrolError::Join(error)) if error.is_passing())
+        matches!(self, StartError::Enrol(error) if error.is_passing())
     }
 }
 

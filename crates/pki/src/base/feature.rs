@@ -62,6 +62,8 @@ pub enum Feature {
     TimeCorrection,
     /// The log records the steps that an incident or a root rotation leaves to operators.
     Checklist,
+    /// An admission rule can have several values for a claim, redirect URIs, and many nodes for one subject.
+    RuleOptions,
 }
 
 impl Feature {
@@ -91,6 +93,7 @@ impl Feature {
         Feature::EmailNames,
         Feature::TimeCorrection,
         Feature::Checklist,
+        Feature::RuleOptions,
     ];
 
     /// Returns the name.
@@ -120,6 +123,7 @@ impl Feature {
             Feature::EmailNames => "email-names",
             Feature::TimeCorrection => "time-correction",
             Feature::Checklist => "checklist",
+            Feature::RuleOptions => "rule-options",
         }
     }
 }

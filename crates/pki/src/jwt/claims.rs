@@ -51,6 +51,26 @@ impl TokenClaims {
         self
     }
 
+    /// Adds the claims of a UserInfo response that the token lacks. `None` if the response is not a JSON object about
+    /// the token's subject (OpenID Connect Core 5.3.2).
+    pub fn with_userinfo(mut self, response: &[u8]) -> Option<TokenClaims> {
+        let mut more: Map<String, Value> = serde_json::from_slice(response).ok()?;
+        if *more.get("sub")? != self.registered.subject {
+            return None;
+        }
+        let own = self.all.as_object_mut()?;
+        // `email_verified` is about the address in the same document.
+        match own.get("email") {
+            None if more.contains_key("email") => drop(own.remove("email_verified")),
+            email if email != more.get("email") => drop(more.remove("email_verified")),
+            _ => {}
+        }
+        for (name, value) in more {
+            own.entry(name).or_insert(value);
+        }
+        Some(self)
+    }
+
     /// Returns each claim that has values, by a name that [`values`](Self::values) takes.
     pub fn listed(&self) -> Vec<(String, Vec<String>)> {
         let mut listed = Vec::new();

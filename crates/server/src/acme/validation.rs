@@ -5,7 +5,7 @@
 //! Errors never quote a response body, which could come from an internal server.
 
 mod address_guard;
-mod danger;
+pub mod danger;
 mod http;
 mod network;
 

@@ -5,8 +5,7 @@
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{
-    AdmissionRule, Command, CreateToken, Holder, HolderKind, JoinRequest, NodeState, Refusal, Reply,
-    RuleRefusal, TokenSubject,
+    Command, CreateToken, Holder, HolderKind, JoinRequest, NodeState, Refusal, Reply, RuleIssuer, RuleRefusal,
 };
 use certus_pki::jwt::{PodToken, TokenClaims};
 use certus_pki::{
@@ -54,10 +53,7 @@ pub(crate) async fn join_by_token(
     if !state.catch_up().await {
         return Err(StateError::Behind.explain());
     }
-    let subject = TokenSubject {
-        issuer: AdmissionRule::KUBERNETES.to_owned(),
-        sub: judgement.claims.registered.subject.clone(),
-    };
+    let subject = RuleIssuer::Pods.subject(&judgement.claims.registered.subject);
     let refusal =
         state.read(|view| match certus_ca::blocks_on(view, node, Some((&subject, false)))?.first() {
             Some(block) => Ok(Some(block.refusal())),

@@ -1,8 +1,9 @@
 //! The calls that need no certificate: information about the manager, and joining with a token.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use certus_ca::{JoinRequest, Login, NodeState, Refusal};
+use certus_ca::{Candidate, JoinRequest, Login, NodeState, Refusal, Wish};
 use certus_pki::{Diagnostic, Explain, NodeId, Role, SpiffeId, error_code};
 use certus_wire::v1;
 use tonic::{Request, Response, Status};
@@ -12,10 +13,10 @@ use zeroize::{Zeroize, Zeroizing};
 use super::node::journal;
 use super::{Caller, refuse};
 use crate::admit::by_join_token::join_by_token;
-use crate::admit::{Application, admit};
+use crate::admit::{Application, admit, optional_id};
 use crate::approvals;
 use crate::context::ManagerContext;
-use crate::issuing::admission::{Wish, service_accounts};
+use crate::issuing::admission::{Proof, service_accounts};
 use crate::issuing::issuance::IssueError;
 use crate::life_cycle::forget_for_successor;
 use crate::state::replicated_state::StateError;
@@ -76,11 +77,22 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
 
     async fn admit(&self, request: Request<v1::AdmitRequest>) -> Result<Response<v1::Credentials>, Status> {
         let caller = request.extensions().get::<Caller>().cloned();
-        let v1::AdmitRequest { token, role, rule, csr } = request.into_inner();
+        let v1::AdmitRequest { token, role, rule, csr, name, access_token } = request.into_inner();
         let token = Zeroizing::new(token);
+        let access_token = Zeroizing::new(access_token);
         let public_key = certus_wire::csr_of(&csr).map_err(|error| refuse(&error))?.public_key;
         let role = certus_wire::parsed("role", &role).map_err(|error| refuse(&error))?;
-        let application = Application { token: &token, role, rule: &rule, public_key, renews: None };
+        let application = Application {
+            proof: Proof {
+                token: &token,
+                access_token: Some(access_token.as_str()).filter(|token| !token.is_empty()),
+            },
+            role,
+            rule: optional_id("rule", &rule).map_err(|error| refuse(&error))?,
+            name: optional_id("name", &name).map_err(|error| refuse(&error))?,
+            public_key,
+            renews: None,
+        };
         self.answer(admit(&self.context, application).await, caller.as_ref())
     }
 
@@ -105,37 +117,8 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         _request: Request<v1::ListProvidersRequest>,
     ) -> Result<Response<v1::ProviderList>, Status> {
         self.context.state.catch_up().await;
-        let mut providers: Vec<v1::Provider> = Vec::new();
-        for rule in self
-            .context
-            .admission
-            .candidates()
-            .map_err(|error| refuse(&error))?
-            .into_iter()
-            .map(|one| one.rule)
-        {
-            let Some(Login { client_secret, scopes }) = rule.login else { continue };
-            match providers
-                .iter_mut()
-                .find(|known| known.issuer == rule.issuer && known.client_id == rule.audience)
-            {
-                Some(known) => {
-                    known.rules.push(rule.name.to_string());
-                    let more: Vec<String> =
-                        scopes.into_iter().filter(|scope| !known.scopes.contains(scope)).collect();
-                    known.scopes.extend(more);
-                }
-                None => providers.push(v1::Provider {
-                    rules: vec![rule.name.to_string()],
-                    issuer: rule.issuer,
-                    client_id: rule.audience,
-                    roots: rule.roots,
-                    client_secret,
-                    scopes,
-                }),
-            }
-        }
-        Ok(Response::new(v1::ProviderList { providers }))
+        let candidates = self.context.admission.candidates().map_err(|error| refuse(&error))?;
+        Ok(Response::new(v1::ProviderList { providers: providers(candidates) }))
     }
 
     async fn login(&self, request: Request<v1::LoginRequest>) -> Result<Response<v1::LoginReply>, Status> {
@@ -151,6 +134,32 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
             refuse(&explanation)
         })
     }
+}
+
+/// Returns one entry for each client of a provider. It has what any of its rules needs.
+fn providers(candidates: Vec<Candidate>) -> Vec<v1::Provider> {
+    let mut providers: BTreeMap<(String, String), v1::Provider> = BTreeMap::new();
+    for Candidate { rule, .. } in candidates {
+        let Some(Login { client_secret, scopes, redirects }) = rule.login else { continue };
+        let known = providers.entry((rule.issuer.as_str().to_owned(), rule.audience)).or_default();
+        known.rules.push(rule.name.to_string());
+        known.adds_usual_scopes |= scopes.is_empty();
+        for (known, own) in
+            [(&mut known.client_secret, client_secret), (&mut known.roots, rule.roots.unwrap_or_default())]
+        {
+            if known.is_empty() {
+                *known = own;
+            }
+        }
+        for (known, mut own) in [(&mut known.scopes, scopes), (&mut known.redirects, redirects)] {
+            own.retain(|one| !known.contains(one));
+            known.extend(own);
+        }
+    }
+    providers
+        .into_iter()
+        .map(|((issuer, client_id), rest)| v1::Provider { issuer, client_id, ..rest })
+        .collect()
 }
 
 fn read(request: &v1::JoinRequest) -> Result<JoinRequest, Diagnostic> {
@@ -176,8 +185,8 @@ impl Bootstrap {
         let role = certus_wire::parsed("role", &request.role).map_err(malformed)?;
         let id = certus_wire::parsed("id", &request.id).map_err(malformed)?;
         let node = SpiffeId { cluster: self.context.identity.cluster.clone(), role, id };
-        let wish = Wish { role: Some(role), ..Wish::default() };
-        let judgement = self.context.admission.judge_for(token, &wish).await?;
+        let wish = Wish::of(role);
+        let judgement = self.context.admission.judge_for(Proof::of(token), &wish).await?;
         judgement.choose(&wish)?;
         let chain = join_by_token(&self.context, &judgement, &node, public_key).await?;
         Ok((node, chain))

@@ -8,7 +8,7 @@ mod outstanding;
 mod policy;
 mod remove;
 mod revoke;
-mod rules;
+pub(super) mod rules;
 mod settings;
 mod status;
 mod webhook;
@@ -96,8 +96,10 @@ impl v1::cluster_server::Cluster for Cluster {
         self.add_rule(request.into_inner(), by).await.map(Response::new)
     }
 
-    async fn list_rules(&self, _request: Request<v1::ListRulesRequest>) -> Answer<v1::RuleList> {
-        self.rules().await.map(|rules| Response::new(v1::RuleList { rules }))
+    async fn list_rules(&self, request: Request<v1::ListRulesRequest>) -> Answer<v1::RuleList> {
+        let issuer_faults =
+            if request.get_ref().check_issuers { self.issuer_faults().await? } else { Vec::new() };
+        Ok(Response::new(v1::RuleList { rules: self.rules().await?, knows_options: true, issuer_faults }))
     }
 
     async fn list_blocks(&self, request: Request<v1::ListRequest>) -> Answer<v1::BlockList> {
@@ -105,7 +107,7 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn test_rules(&self, request: Request<v1::TestRulesRequest>) -> Answer<v1::RuleTest> {
-        self.test_token(&zeroize::Zeroizing::new(request.into_inner().token)).await.map(Response::new)
+        self.test_token(request.into_inner()).await.map(Response::new)
     }
 
     async fn list_audit(&self, request: Request<v1::ListAuditRequest>) -> Answer<v1::AuditList> {
@@ -130,7 +132,7 @@ impl v1::cluster_server::Cluster for Cluster {
         planned.map_err(|error| self.refused(&error))?;
         let role = create.role;
         if role == certus_pki::Role::Manager {
-            crate::root::company::require_room_for_issuer(&self.context.state)
+            crate::state::company::require_room_for_issuer(&self.context.state)
                 .map_err(|error| refuse(&error))?;
         }
         let id = create.id.as_ref().map_or_else(|| "any".to_owned(), ToString::to_string);

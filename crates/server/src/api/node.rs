@@ -23,8 +23,9 @@ use tracing::{debug, info, warn};
 
 use super::auth_layer::{forged, is_on_record};
 use super::{Caller, caller_of, identity_of, peer_of, programs, refuse};
-use crate::admit::{Application, admit};
+use crate::admit::{Application, admit, optional_id};
 use crate::context::ManagerContext;
+use crate::issuing::admission::Proof;
 use crate::issuing::holders::is_live;
 use crate::state::features::use_feature;
 use crate::state::replicated_state::StateError;
@@ -61,8 +62,15 @@ impl v1::node_server::Node for Node {
                 .is_some();
         let (from, public_key) = (peer.peer.cert, csr.public_key);
         let renewed = if is_by_rule {
-            let application =
-                Application { token, role: node.role, rule, public_key, renews: Some((&node, from)) };
+            let rule = optional_id("rule", rule).map_err(|error| refuse(&error))?;
+            let application = Application {
+                proof: Proof::of(token),
+                role: node.role,
+                rule,
+                name: None,
+                public_key,
+                renews: Some((&node, from)),
+            };
             admit(&self.context, application).await.map(|(_, chain)| chain).map_err(|why| (why, false))
         } else {
             let renewed =

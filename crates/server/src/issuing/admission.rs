@@ -3,35 +3,26 @@
 //! The unverified `iss` of a token only selects rules; it is never called.
 
 mod judge;
+mod refusal;
 mod review;
 pub(crate) mod service_accounts;
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-use certus_ca::AdmissionRule;
-use certus_pki::UnixTime;
+use certus_ca::{AdmissionRule, Candidate};
 use certus_sources::oidc::Issuer;
 use parking_lot::Mutex;
 
 use crate::state::replicated_state::{ReplicatedState, StateError};
-pub(crate) use judge::{Judgement, Wish};
+pub(crate) use judge::{Judgement, Proof};
 use service_accounts::ServiceAccounts;
-
-/// A rule on record, or one for a service account in the manager's options.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Candidate {
-    pub(crate) rule: AdmissionRule,
-    /// `None` for an option.
-    pub(crate) version: Option<u64>,
-    pub(crate) suspended_at: Option<UnixTime>,
-}
 
 /// The keys of the issuers, and the service accounts in this manager's options.
 pub(crate) struct Admission {
     state: Arc<ReplicatedState>,
     /// By the URL and the roots of each issuer.
-    issuers: Mutex<HashMap<(String, String), Issuer>>,
+    issuers: Mutex<HashMap<(String, Option<String>), Issuer>>,
     pub(crate) pods: OnceLock<ServiceAccounts>,
 }
 
@@ -53,7 +44,7 @@ impl Admission {
         let mut issuers = self.issuers.lock();
         if issuers.len() > all.len() {
             issuers.retain(|(url, roots), _| {
-                all.iter().any(|one| one.rule.issuer == *url && one.rule.roots == *roots)
+                all.iter().any(|one| one.rule.issuer.as_str() == url && one.rule.roots == *roots)
             });
         }
         Ok(all)
@@ -61,7 +52,17 @@ impl Admission {
 
     /// Returns the issuer of a rule without fixed keys.
     pub(crate) fn issuer(&self, rule: &AdmissionRule) -> Issuer {
-        let new = || Issuer::new(&rule.issuer, &rule.roots, self.state.clock.clone());
-        self.issuers.lock().entry((rule.issuer.clone(), rule.roots.clone())).or_insert_with(new).clone()
+        let new = || {
+            Issuer::new(
+                rule.issuer.as_str(),
+                rule.roots.as_deref().unwrap_or_default(),
+                self.state.clock.clone(),
+            )
+        };
+        self.issuers
+            .lock()
+            .entry((rule.issuer.as_str().to_owned(), rule.roots.clone()))
+            .or_insert_with(new)
+            .clone()
     }
 }

@@ -35,7 +35,7 @@ impl Manager {
             .into_iter()
             .map(|one| one.rule);
         let claims = rules.filter(certus_ca::AdmissionRule::is_for_pods).flat_map(|rule| rule.claims);
-        Ok(claims.filter(|(name, _)| name == "namespace").map(|(_, namespace)| namespace).collect())
+        Ok(claims.filter(|one| one.claim == "namespace").flat_map(|one| one.values).collect())
     }
 
     /// Returns true if the root with this key is or was a root of the cluster.

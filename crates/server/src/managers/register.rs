@@ -60,7 +60,7 @@ impl Registration {
             }
         }
         self.root_data_key.fetch_if_missing().await?;
-        crate::root::company::require_room_for_issuer(state)?;
+        crate::state::company::require_room_for_issuer(state)?;
         let mut features = state.read(|view| certus_ca::features(view))?;
         if let Some(unknown) = features.iter().position(|feature| !request.understands.contains(feature)) {
             let node = request.node;

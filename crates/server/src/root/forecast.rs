@@ -76,7 +76,7 @@ impl Forecast {
     pub(crate) fn root_warning(&self, logged: Option<UnixTime>, now: UnixTime) -> Option<Diagnostic> {
         let is_soon = self.root_not_after <= now.plus(ROOT_ENDS_SOON);
         let is_logged = logged.is_some_and(|at| now.secs_since(at) < REPEAT_AFTER);
-        let of_company = || super::company::alert_of_state(self.company.as_ref()?, now);
+        let of_company = || crate::state::company::alert_of_state(self.company.as_ref()?, now);
         let of_root = is_soon.then(|| {
             let end = self.root_not_after;
             let message = format!("the root of the cluster expires {}", end.relative_to(now));

@@ -132,8 +132,9 @@ impl OfflineRoot {
         let forecast = self.managers.state.read(|view| Forecast::read(view, now));
         let forecast = forecast.map_err(MaintenanceError::State)?.ok_or(MaintenanceError::NoIdentity)?;
         self.metrics.root(forecast.offline, forecast.issuing_until);
-        self.metrics
-            .signed_until(forecast.company.as_ref().map(|company| super::company::leads_until(company, now)));
+        self.metrics.signed_until(
+            forecast.company.as_ref().map(|company| crate::state::company::leads_until(company, now)),
+        );
         Ok(forecast)
     }
 

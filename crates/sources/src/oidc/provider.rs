@@ -1,34 +1,31 @@
-//! A person's login at an OpenID Connect provider: in the browser (RFC 8252, with PKCE), or by the device flow (RFC 8628).
+//! A person's login at an OpenID Connect provider: in the browser (RFC 8252) or by the device flow (RFC 8628), both with PKCE.
 
-use std::net::Ipv4Addr;
 use std::time::Duration;
 
-use axum::Router;
-use axum::http::{StatusCode, Uri, header};
-use axum::routing::get;
 use base64ct::{Base64UrlUnpadded, Encoding};
 use bytes::Bytes;
 use certus_pki::escape::shorten;
-use certus_pki::{Diagnostic, Sha256};
+use certus_pki::{Diagnostic, Sha256, error_code};
 use certus_runtime::clock::system_clock;
-use http::Request;
+use http::{Request, Response, StatusCode, header};
 use serde_json::Value;
-use tokio::net::TcpListener;
-use tokio::sync::mpsc;
-use tokio::time::Instant;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio::time::{Instant, sleep, timeout};
 use zeroize::Zeroizing;
 
+use super::redirect::{Callback, Redirect};
 use super::{encoded, no_token, with_query};
 use crate::bearer::jwt_keys::DISCOVERY;
 use crate::https::{HttpsClient, broken};
 
-/// How long a person may take.
-const LOGIN_WITHIN: Duration = Duration::from_secs(600);
+/// How long a person may take, unless a device code has its own lifetime; and the limit of that lifetime.
+const LOGIN_SECS: u64 = 600;
+const DEVICE_CODE_SECS_MAX: u64 = 1800;
 /// The scopes that are requested if the rule names none and the provider lists them.
 const USUAL_SCOPES: [&str; 3] = ["email", "profile", "groups"];
 /// RFC 8628 3.2 and 3.5: the default pause between two polls, and its growth at `slow_down`.
 const POLL_SECS: u64 = 5;
+/// Documents no PKCE for the device flow, and its token endpoint refuses a verifier that it does not expect.
+const GOOGLE: &str = "https://accounts.google.com";
 
 /// The registration of Certus at a provider.
 #[derive(Clone, Debug, Default)]
@@ -43,6 +40,18 @@ pub struct ProviderClient {
     pub secret: String,
     /// The scopes beside `openid`; empty for the usual ones.
     pub scopes: Vec<String>,
+    /// True if the usual scopes are requested beside `scopes`.
+    pub adds_usual_scopes: bool,
+    /// The redirect URIs to try in turn; empty for the default.
+    pub redirects: Vec<Redirect>,
+}
+
+/// The tokens of a login. No `Debug` (I7).
+pub struct Tokens {
+    /// The ID token.
+    pub id: Zeroizing<String>,
+    /// The access token, for the UserInfo endpoint.
+    pub access: Option<Zeroizing<String>>,
 }
 
 /// A provider, with its discovery document.
@@ -57,10 +66,8 @@ pub struct BrowserLogin<'a> {
     /// The address that the person opens.
     pub url: String,
     provider: &'a Provider,
-    redirect: String,
     verifier: Zeroizing<String>,
-    answers: mpsc::Receiver<Vec<(String, String)>>,
-    _server: DropGuard,
+    callback: Callback,
 }
 
 /// A login that waits for a person at another device. No `Debug` (I7).
@@ -70,6 +77,7 @@ pub struct DeviceLogin<'a> {
     /// The code that the person types or compares.
     pub code: String,
     provider: &'a Provider,
+    verifier: Zeroizing<String>,
     answer: Value,
 }
 
@@ -83,14 +91,26 @@ impl Provider {
         let request =
             Request::get(format!("{}{DISCOVERY}", client.issuer.trim_end_matches('/'))).body(Bytes::new());
         let answer = https.send(request.map_err(|error| broken(&error))?).await.map_err(|error| *error.0)?;
-        let document: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
+        if !answer.status().is_success() {
+            return Err(unexpected(answer.status())
+                .fact("request", format!("the discovery document of {}", client.issuer)));
+        }
+        let mut document: Value = serde_json::from_slice(answer.body()).unwrap_or_default();
         if document["issuer"] != client.issuer {
-            let actual = document["issuer"].as_str().map_or_else(
-                || format!("none, with status {}", answer.status()),
-                |issuer| shorten(issuer, 200),
-            );
+            let actual = shorten(document["issuer"].as_str().unwrap_or("none"), 200);
             return Err(no_token("the provider's discovery document does not name this issuer")
                 .compared(&client.issuer, actual));
+        }
+        // GitLab lists the grant, and not its endpoint.
+        let has_grant = document["grant_types_supported"]
+            .as_array()
+            .is_some_and(|all| all.contains(&"device_code".into()));
+        if has_grant
+            && document["device_authorization_endpoint"].is_null()
+            && let Some(url) =
+                document["authorization_endpoint"].as_str().filter(|url| url.ends_with("/oauth/authorize"))
+        {
+            document["device_authorization_endpoint"] = format!("{url}_device").into();
         }
         Ok(Provider { client, https, document })
     }
@@ -100,43 +120,20 @@ impl Provider {
     /// # Errors
     /// The provider has no such login, or no port is free.
     pub async fn in_browser(&self, nonce: &str) -> Result<BrowserLogin<'_>, Diagnostic> {
-        let no_port = |error| {
-            no_token("cannot listen for the browser").fact("the system says", error).hint("add --no-browser")
-        };
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.map_err(no_port)?;
-        let redirect = format!("http://{}/callback", listener.local_addr().map_err(no_port)?);
         let (state, verifier) = (random()?, random()?);
-        let challenge = Base64UrlUnpadded::encode_string(Sha256::of(verifier.as_bytes()).as_bytes());
+        let callback = Redirect::listen(&self.client.redirects, &state).await?;
         let parameters = [
             ("response_type", "code"),
             ("client_id", &self.client.id),
-            ("redirect_uri", &redirect),
+            ("redirect_uri", &callback.uri),
             ("scope", &self.scope()),
             ("state", &state),
             ("nonce", nonce),
-            ("code_challenge", &challenge),
+            ("code_challenge", &challenge(&verifier)),
             ("code_challenge_method", "S256"),
         ];
         let url = with_query(&self.url_for_browser(&self.document, "authorization_endpoint")?, &parameters);
-        let (sender, answers) = mpsc::channel(1);
-        let expected = ("state".to_owned(), state.to_string());
-        let callback = async move |uri: Uri| {
-            let answer: Vec<(String, String)> =
-                form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).into_owned().collect();
-            // Any page may call this port. Only the provider knows the state.
-            if !answer.contains(&expected) {
-                return (StatusCode::BAD_REQUEST, "This is not the login that Certus waits for.\n");
-            }
-            let _ = sender.try_send(answer);
-            (StatusCode::OK, "Certus has the provider's answer. Close this page, and see your terminal.\n")
-        };
-        let stop = CancellationToken::new();
-        tokio::spawn(certus_runtime::net::http1::serve(
-            listener,
-            Router::new().route("/callback", get(callback)),
-            stop.clone(),
-        ));
-        Ok(BrowserLogin { url, provider: self, redirect, verifier, answers, _server: stop.drop_guard() })
+        Ok(BrowserLogin { url, provider: self, verifier, callback })
     }
 
     /// Begins a login at another device.
@@ -144,15 +141,26 @@ impl Provider {
     /// # Errors
     /// The provider has no device flow, or refuses the client.
     pub async fn at_device(&self) -> Result<DeviceLogin<'_>, Diagnostic> {
-        let answer = self.post("device_authorization_endpoint", &[("scope", &self.scope())]).await?;
-        let code = answer["user_code"].as_str().ok_or_else(|| refusal(&answer))?.to_owned();
+        let mut verifier = random()?;
+        let form = [
+            ("scope", &*self.scope()),
+            ("code_challenge", &challenge(&verifier)),
+            ("code_challenge_method", "S256"),
+        ];
+        if self.client.issuer == GOOGLE {
+            verifier.clear();
+        }
+        let answer = self
+            .post("device_authorization_endpoint", if verifier.is_empty() { &form[..1] } else { &form })
+            .await?;
+        let code = answer["user_code"].as_str().ok_or_else(|| self.refusal(&answer, None))?.to_owned();
         // Google has another name for it.
         let names = ["verification_uri_complete", "verification_url"];
         let url = self.url_for_browser(
             &answer,
             names.into_iter().find(|name| answer[name].is_string()).unwrap_or("verification_uri"),
         )?;
-        Ok(DeviceLogin { url, code, provider: self, answer })
+        Ok(DeviceLogin { url, code, provider: self, verifier, answer })
     }
 
     fn scope(&self) -> String {
@@ -161,9 +169,19 @@ impl Provider {
                 .as_array()
                 .map_or(*scope != "groups", |all| all.contains(&(*scope).into()))
         };
-        let usual = USUAL_SCOPES.into_iter().filter(is_offered).filter(|_| self.client.scopes.is_empty());
-        let own = self.client.scopes.iter().map(String::as_str).filter(|scope| *scope != "openid");
-        ["openid"].into_iter().chain(usual).chain(own).collect::<Vec<_>>().join(" ")
+        let usual = USUAL_SCOPES
+            .into_iter()
+            .filter(is_offered)
+            .filter(|_| self.client.scopes.is_empty() || self.client.adds_usual_scopes);
+        let own = self.client.scopes.iter().map(String::as_str);
+        let mut seen = std::collections::BTreeSet::new();
+        ["openid"]
+            .into_iter()
+            .chain(usual)
+            .chain(own)
+            .filter(|scope| seen.insert(*scope))
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     /// Returns a web address. A program that opens it would also open files and other programs.
@@ -178,89 +196,170 @@ impl Provider {
     fn lacks(&self, name: &str) -> Diagnostic {
         let why = no_token(format!("the provider names no `{name}`")).fact("issuer", &self.client.issuer);
         if name.starts_with("device") {
-            why.hint("it has no device flow: leave out --no-browser")
+            why.hint("it has no device flow: run `certus login --sso` without --no-browser")
         } else {
             why
         }
     }
 
+    pub(super) fn endpoint(&self, name: &str) -> Result<&str, Diagnostic> {
+        self.document[name].as_str().ok_or_else(|| self.lacks(name))
+    }
+
+    pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response<Bytes>, Diagnostic> {
+        self.https.send(request).await.map_err(|error| *error.0)
+    }
+
+    /// Posts the parameters that are not empty. Returns an OAuth error like a result: providers differ in its status.
     async fn post(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<Value, Diagnostic> {
-        let url = self.document[endpoint].as_str().ok_or_else(|| self.lacks(endpoint))?;
+        let url = self.endpoint(endpoint)?;
         let client = [("client_id", self.client.id.as_str()), ("client_secret", &self.client.secret)];
         let form: Vec<_> =
-            client.into_iter().filter(|(_, value)| !value.is_empty()).chain(form.iter().copied()).collect();
+            client.iter().chain(form).copied().filter(|(_, value)| !value.is_empty()).collect();
         let request = Request::post(url)
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded")
             .header(header::ACCEPT, "application/json");
-        let request = request.body(encoded(&form).into()).map_err(|error| broken(&error))?;
-        let answer = self.https.send(request).await.map_err(|error| *error.0)?;
-        serde_json::from_slice(answer.body())
-            .map_err(|_| no_token("the provider's answer is not JSON").fact("status", answer.status()))
+        let response =
+            self.send(request.body(encoded(&form).into()).map_err(|error| broken(&error))?).await?;
+        let status = response.status();
+        let answer: Value = serde_json::from_slice(response.body()).unwrap_or_default();
+        let is_refusal = status.is_client_error()
+            && status != StatusCode::TOO_MANY_REQUESTS
+            && answer["error"].is_string();
+        if status.is_success() && answer.is_object() || is_refusal || answer["error"] == "slow_down" {
+            return Ok(answer);
+        }
+        // A successful response may have tokens (I7).
+        let text = if status.is_success() {
+            "something that is not JSON".into()
+        } else {
+            String::from_utf8_lossy(response.body())
+        };
+        Err(unexpected(status).fact("URL", shorten(url, 200)).fact("it says", shorten(text.trim(), 200)))
+    }
+
+    fn tokens(&self, answer: &Value, redirect: Option<&str>) -> Result<Tokens, Diagnostic> {
+        let token = |name: &str| answer[name].as_str().map(|token| Zeroizing::new(token.to_owned()));
+        Ok(Tokens {
+            id: token("id_token").ok_or_else(|| self.refusal(answer, redirect))?,
+            access: token("access_token"),
+        })
+    }
+
+    /// Explains an error response (RFC 6749 4.1.2.1 and 5.2). `redirect` is `None` in the device flow.
+    fn refusal(&self, answer: &Value, redirect: Option<&str>) -> Diagnostic {
+        let said: Vec<&str> =
+            ["error", "error_description"].iter().filter_map(|name| answer[name].as_str()).collect();
+        let client = &self.client.id;
+        let hint = match (answer["error"].as_str(), redirect) {
+            (Some("invalid_scope"), _) => format!(
+                "an admin allows the scopes `{}` for the client {client}, or gives the rule others with --scope",
+                self.scope()
+            ),
+            (Some("access_denied" | "authorization_declined"), _) => format!(
+                "if you did not decline, ask an admin of the provider for access to the client {client}"
+            ),
+            (Some("expired_token" | "server_error" | "temporarily_unavailable"), _) => {
+                "run the command again".to_owned()
+            }
+            (Some("invalid_client"), _) => format!(
+                "an admin checks that the client {client} exists, is public and may use this flow. Google needs --public-client-secret in the rule"
+            ),
+            (None, _) => format!("an admin checks that the client {client} may have the scope `openid`"),
+            (_, Some(uri)) => format!(
+                "try again. An admin checks that the client {client} is public, and may redirect to {uri}"
+            ),
+            (_, None) => format!(
+                "run `certus login --sso` without --no-browser, or let an admin enable the device flow for the client {client}"
+            ),
+        };
+        let said = if said.is_empty() { "nothing".to_owned() } else { shorten(&said.join(": "), 500) };
+        no_token("the provider has given no ID token").fact("it says", said).hint(hint)
     }
 }
 
 impl BrowserLogin<'_> {
-    /// Waits for the person, and returns the ID token.
+    /// Waits for the person.
     ///
     /// # Errors
     /// The person or the provider refuses, or nobody logs in.
-    pub async fn token(mut self) -> Result<Zeroizing<String>, Diagnostic> {
-        let answer = tokio::time::timeout(LOGIN_WITHIN, self.answers.recv())
-            .await
-            .ok()
-            .flatten()
-            .ok_or_else(too_late)?;
-        let answer = Value::from_iter(answer);
-        let code = answer["code"].as_str().ok_or_else(|| refusal(&answer))?;
+    pub async fn tokens(mut self) -> Result<Tokens, Diagnostic> {
+        let provider = self.provider;
+        let redirect = self.callback.uri.as_str();
+        let Ok(Some(answer)) = timeout(Duration::from_secs(LOGIN_SECS), self.callback.answers.recv()).await
+        else {
+            return Err(no_token(format!("nobody has logged in within {} minutes", LOGIN_SECS / 60)).fact("redirect", redirect).hint(
+                "if the provider refuses this redirect, an admin gives the rule the registered one with --redirect-uri. If the \
+                 browser is on another machine, add --no-browser",
+            ));
+        };
+        // RFC 9207.
+        if let Some(issuer) = answer["iss"].as_str().filter(|issuer| *issuer != provider.client.issuer) {
+            return Err(no_token("the browser has brought the answer of another provider")
+                .compared(&provider.client.issuer, shorten(issuer, 200)));
+        }
         let form = [
             ("grant_type", "authorization_code"),
-            ("code", code),
-            ("redirect_uri", &self.redirect),
+            ("code", answer["code"].as_str().ok_or_else(|| provider.refusal(&answer, Some(redirect)))?),
+            ("redirect_uri", redirect),
             ("code_verifier", &self.verifier),
         ];
-        id_token(&self.provider.post("token_endpoint", &form).await?)
+        provider.tokens(&provider.post("token_endpoint", &form).await?, Some(redirect))
     }
 }
 
 impl DeviceLogin<'_> {
-    /// Waits for the person, and returns the ID token.
+    /// Waits for the person. `show` gets each new failure of the provider that may pass.
     ///
     /// # Errors
-    /// The person or the provider refuses, or nobody logs in.
-    pub async fn token(self) -> Result<Zeroizing<String>, Diagnostic> {
+    /// The person or the provider refuses, or the code expires.
+    pub async fn tokens(self, show: impl Fn(&Diagnostic)) -> Result<Tokens, Diagnostic> {
         let form = [
             ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
             ("device_code", self.answer["device_code"].as_str().unwrap_or_default()),
+            ("code_verifier", &self.verifier),
         ];
-        let mut pause = self.answer["interval"].as_u64().unwrap_or(POLL_SECS).clamp(1, 60);
-        let end = Instant::now() + LOGIN_WITHIN;
-        while Instant::now() < end {
-            tokio::time::sleep(Duration::from_secs(pause)).await;
-            let answer = self.provider.post("token_endpoint", &form).await;
-            match answer.as_ref().map(|answer| answer["error"].as_str()) {
-                Ok(Some("authorization_pending")) => {}
-                Ok(Some("slow_down")) | Err(_) => pause += POLL_SECS,
-                Ok(_) => return id_token(&answer?),
+        let secs =
+            |name: &str| self.answer[name].as_u64().or_else(|| self.answer[name].as_str()?.parse().ok());
+        let mut pause = secs("interval").unwrap_or(POLL_SECS).clamp(1, DEVICE_CODE_SECS_MAX);
+        let end = Instant::now()
+            + Duration::from_secs(secs("expires_in").unwrap_or(LOGIN_SECS).min(DEVICE_CODE_SECS_MAX));
+        let mut failure = None;
+        while let Some(left) = end.checked_duration_since(Instant::now()) {
+            sleep(Duration::from_secs(pause).min(left)).await;
+            let last = failure.take();
+            match self.provider.post("token_endpoint", &form).await {
+                Ok(answer) if answer["error"] == "authorization_pending" => {}
+                Ok(answer) if answer["error"] == "slow_down" => pause += POLL_SECS,
+                Err(why) if why.code == error_code::UNREACHABLE => {
+                    if last.as_ref() != Some(&why) {
+                        show(&why);
+                    }
+                    failure = Some(why);
+                    pause += POLL_SECS;
+                }
+                answer => return self.provider.tokens(&answer?, None),
             }
         }
-        Err(too_late())
+        Err(failure.unwrap_or_else(|| {
+            no_token("the code has expired, and nobody has logged in").hint("run the command again")
+        }))
     }
 }
 
-fn id_token(answer: &Value) -> Result<Zeroizing<String>, Diagnostic> {
-    answer["id_token"].as_str().map(|token| Zeroizing::new(token.to_owned())).ok_or_else(|| refusal(answer))
+/// Returns the error for a response that is not one of OAuth. Its code is `UNREACHABLE` if the status may pass.
+pub(super) fn unexpected(status: StatusCode) -> Diagnostic {
+    let may_pass = status.is_server_error()
+        || matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT);
+    let code = if may_pass { error_code::UNREACHABLE } else { error_code::NO_OIDC_TOKEN };
+    Diagnostic::new(code, "the provider gives no valid answer")
+        .fact("status", status)
+        .hint("check the provider, and any proxy or firewall on the way to it")
 }
 
-fn refusal(answer: &Value) -> Diagnostic {
-    let said: Vec<&str> =
-        ["error", "error_description"].iter().filter_map(|name| answer[name].as_str()).collect();
-    let said = if said.is_empty() { "nothing".to_owned() } else { shorten(&said.join(": "), 300) };
-    no_token("the provider has given no ID token").fact("it says", said).hint("try again. An admin checks that the client is public, and may redirect to http://127.0.0.1/callback with any port")
-}
-
-fn too_late() -> Diagnostic {
-    no_token(format!("nobody has logged in within {} minutes", LOGIN_WITHIN.as_secs() / 60))
-        .hint("run the command again; --no-browser works where the browser is on another machine")
+/// RFC 7636 4.2.
+fn challenge(verifier: &str) -> String {
+    Base64UrlUnpadded::encode_string(Sha256::of(verifier.as_bytes()).as_bytes())
 }
 
 fn random() -> Result<Zeroizing<String>, Diagnostic> {

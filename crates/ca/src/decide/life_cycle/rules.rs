@@ -53,8 +53,9 @@ pub(super) fn set(
         }
         // A running worker cannot change its id.
         Some(known) if known.rule.id != rule.id && has_workers => {
-            let allowed = format!("{} while it has workers; add another rule", known.rule.id);
-            return Err(Refusal::out_of_bounds("id of this rule", allowed, &rule.id).into());
+            let [was, is] = [&known.rule, rule].map(|rule| rule.id.as_deref().unwrap_or_default());
+            let allowed = format!("{was} while it has workers; add another rule");
+            return Err(Refusal::out_of_bounds("id of this rule", allowed, is).into());
         }
         None if read::admission_rules(change_set.view)?.len() >= ADMISSION_RULES_MAX => {
             return Err(Refusal::out_of_bounds(

@@ -117,7 +117,7 @@ fn i10_a_change_after_the_restore_cancels_no_lost_withdrawal() {
     set(
         &mut world,
         AdmissionRule {
-            claims: vec![("groups".into(), "few".into())],
+            claims: vec![crate::Condition::new("groups", "few")],
             ..rule("pods", Role::Worker, Grant::None)
         },
     );
@@ -356,7 +356,7 @@ fn i6_the_journal_has_the_newest_revocations_and_they_displace_nothing() {
 
 #[test]
 fn a_rule_outlasts_a_restore_only_if_it_has_lost_nothing() {
-    let claim = |name: &str| (name.to_owned(), "x".to_owned());
+    let claim = |name: &str| crate::Condition::new(name, "x");
     let (hour, day) = (Lifetime::from_hours(1), Lifetime::from_days(1));
     let base = AdmissionRule {
         claims: vec![claim("a"), claim("b")],
@@ -372,6 +372,8 @@ fn a_rule_outlasts_a_restore_only_if_it_has_lost_nothing() {
         (with(&|rule| rule.lifetime = Some(day)), true),
         (with(&|rule| rule.grant = Grant::Admin), true),
         (with(&|rule| rule.claims.truncate(1)), true),
+        (with(&|rule| rule.claims[0].values.push("y".into())), true),
+        (with(&|rule| rule.claims[0].values = vec!["y".into(), "z".into()]), false),
         (with(&|rule| rule.lifetime = Some(hour)), false),
         (with(&|rule| rule.grant = Grant::Read), false),
         (with(&|rule| rule.claims.push(claim("c"))), false),

@@ -133,7 +133,7 @@ fn an_operator_who_has_kept_to_her_lowered_grant_or_was_admitted_anew_is_not_bla
 #[test]
 fn i10_a_person_by_a_rule_that_was_changed_loses_what_she_has_delegated() {
     let narrower = AdmissionRule {
-        claims: vec![("groups".into(), "few".into())],
+        claims: vec![crate::Condition::new("groups", "few")],
         ..rule("staff", Role::Client, Grant::Admin)
     };
     for changed in [narrower, rule("staff", Role::Client, Grant::Read)] {

@@ -10,7 +10,7 @@ use crate::tables::{META_ADMISSION, META_ADMITTED_UNTIL, META_REVOKED_POD, META_
 use crate::tests::{World, id, identity, key, manager, operator, worker};
 use crate::{
     AdmissionRule, Command, CreateToken, IssueDecision, Issued, LifeCycleCommand, Presence, Refusal,
-    RenewalDenied, Reply, RuleRefusal, RuleRequest, Target, TokenSubject, read,
+    RenewalDenied, Reply, RuleRefusal, RuleRequest, Target, read,
 };
 
 const HOUR: Lifetime = Lifetime::from_hours(1);
@@ -18,16 +18,16 @@ const HOUR: Lifetime = Lifetime::from_hours(1);
 pub(super) fn rule(name: &str, role: Role, grant: Grant) -> AdmissionRule {
     AdmissionRule {
         name: id(name),
-        issuer: if name == "pods" { AdmissionRule::KUBERNETES } else { "https://login.example.org" }.into(),
-        roots: String::new(),
-        keys: String::new(),
+        issuer: if name == "pods" { "kubernetes" } else { "https://login.example.org" }.into(),
+        roots: None,
+        keys: None,
         audience: "spiffe://prod".into(),
         login: None,
-        claims: vec![("groups".into(), name.into())],
+        claims: vec![crate::Condition::new("groups", name)],
         token_lifetime_max: defaults::RULE_TOKEN_LIFETIME_MAX,
         role,
         grant,
-        id: "{sub}".into(),
+        id: Some("{sub}".into()),
         names: Vec::new(),
         lifetime: Some(HOUR),
     }
@@ -62,7 +62,7 @@ pub(super) fn request(world: &World, rule: &str, name: &str) -> RuleRequest {
     let public_key = key().public_key().clone();
     RuleRequest {
         rule: Some((id(rule), record.version)),
-        subject: TokenSubject { issuer: record.rule.issuer, sub: name.into() },
+        subject: record.rule.issuer.subject(name),
         token: public_key.hash(),
         token_expires_at: world.now.plus(Lifetime::from_minutes(5)),
         node: identity(record.rule.role, name),
@@ -261,7 +261,7 @@ fn a_replaced_rule_lowers_grants_at_once_and_keeps_the_ids_of_workers() {
     assert_eq!(read::grant_of(&world.store, &ann).unwrap(), Grant::Read);
 
     join(&mut world, "vms", "db").unwrap();
-    let rule = AdmissionRule { id: "new-{sub}".into(), ..rule("vms", Role::Worker, Grant::None) };
+    let rule = AdmissionRule { id: Some("new-{sub}".into()), ..rule("vms", Role::Worker, Grant::None) };
     let replace = LifeCycleCommand::SetRule { rule, replace: true, by: operator() };
     assert!(matches!(world.apply(&replace.into()), Err(Refusal::OutOfBounds { .. })));
 }
@@ -269,7 +269,7 @@ fn a_replaced_rule_lowers_grants_at_once_and_keeps_the_ids_of_workers() {
 #[test]
 fn a_removed_person_is_blocked_under_every_id_also_after_the_login_has_ended() {
     let mut world = world();
-    let login = Some(crate::Login { client_secret: String::new(), scopes: Vec::new() });
+    let login = Some(crate::Login::default());
     set(&mut world, AdmissionRule { login, ..rule("staff", Role::Client, Grant::Read) });
     let ann = join(&mut world, "staff", "ann").unwrap().node;
     pass(&mut world, 2);

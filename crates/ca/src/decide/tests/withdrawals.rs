@@ -167,7 +167,7 @@ fn an_address_keeps_its_subject_out_also_after_a_change_of_the_address() {
 #[test]
 fn an_address_finds_a_login_of_an_earlier_version_by_its_id() {
     let mut world = world();
-    set(&mut world, AdmissionRule { id: "{email}".into(), ..rule("staff", Role::Client, Grant::Read) });
+    set(&mut world, AdmissionRule { id: Some("{email}".into()), ..rule("staff", Role::Client, Grant::Read) });
     let node = SpiffeId { id: crate::matching::id_for_address("{email}", ANN).unwrap(), ..client("a") };
     let login = RuleRequest { node, ..request(&world, "staff", "4711") };
     let ann = admit(&mut world, &login).unwrap();
@@ -177,11 +177,11 @@ fn an_address_finds_a_login_of_an_earlier_version_by_its_id() {
 #[test]
 fn an_address_logs_out_the_earlier_logins_that_may_have_it() {
     let mut world = world_with(|feature| *feature != Feature::Withdrawals);
-    let login = Some(crate::Login { client_secret: String::new(), scopes: Vec::new() });
+    let login = Some(crate::Login::default());
     set(&mut world, AdmissionRule { login: login.clone(), ..rule("staff", Role::Client, Grant::Read) });
     set(
         &mut world,
-        AdmissionRule { login, id: "{email}".into(), ..rule("named", Role::Client, Grant::Read) },
+        AdmissionRule { login, id: Some("{email}".into()), ..rule("named", Role::Client, Grant::Read) },
     );
     let [capitals, other] = ["Ann@Example.org", "bob@example.org"].map(|address| {
         let node =
@@ -191,11 +191,12 @@ fn an_address_logs_out_the_earlier_logins_that_may_have_it() {
     });
     let unknown = join(&mut world, "staff", "4711").unwrap().cert;
     use_feature(&mut world, Feature::Withdrawals);
-    let later = join(&mut world, "staff", "4712").unwrap().cert;
+    shows_address(&mut world, "4712", "dan@example.org");
+    let [later, withheld] = ["4712", "4713"].map(|name| join(&mut world, "staff", name).unwrap().cert);
     run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
     assert_eq!(
-        [capitals, other, unknown, later].map(|cert| is_live(&world, cert)),
-        [false, true, false, true]
+        [capitals, other, unknown, later, withheld].map(|cert| is_live(&world, cert)),
+        [false, true, false, true, false]
     );
     join(&mut world, "staff", "4711").unwrap();
 }
@@ -413,4 +414,19 @@ fn the_certificates_of_programs_end_with_that_of_a_worker_by_rule() {
     world.wait(Lifetime::from_minutes(40));
     let end = |node| read::dependents_end(&world.store, node, world.now).unwrap();
     assert_eq!((end(&vm), end(&web)), (Some(own_end), None));
+}
+
+#[test]
+fn a_login_without_an_address_ends_when_a_blocked_one_is_shown() {
+    let mut world = world();
+    let [ann, bob] = ["ann", "bob"].map(|name| join(&mut world, "staff", name).unwrap().cert);
+    let is_doubtful = |world: &World| {
+        read::may_have_blocked_address(&world.store, &request(world, "staff", "bob").subject).unwrap()
+    };
+    assert!(!is_doubtful(&world));
+    run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
+    assert!(is_doubtful(&world));
+    shows_address(&mut world, "ann", ANN);
+    shows_address(&mut world, "bob", "bob@example.org");
+    assert!(!is_live(&world, ann) && is_live(&world, bob) && !is_doubtful(&world));
 }

@@ -17,15 +17,19 @@ fn rule() -> AdmissionRule {
     AdmissionRule {
         name: id("ci"),
         issuer: "issuer".into(),
-        roots: "roots".into(),
-        keys: "keys".into(),
+        roots: Some("roots".into()),
+        keys: Some("keys".into()),
         audience: "audience".into(),
-        login: Some(Login { client_secret: "secret".into(), scopes: vec!["email".into()] }),
-        claims: vec![("groups".into(), "ops".into())],
+        login: Some(Login {
+            client_secret: "secret".into(),
+            scopes: vec!["email".into()],
+            redirects: Vec::new(),
+        }),
+        claims: vec![crate::Condition::new("groups", "ops")],
         token_lifetime_max: Lifetime::from_hours(25),
         role: Role::Client,
         grant: Grant::Operate,
-        id: "{email}".into(),
+        id: Some("{email}".into()),
         names: vec!["{host}.internal".into()],
         lifetime: Some(Lifetime::from_hours(1)),
     }
@@ -58,6 +62,9 @@ fn the_encodings_have_not_changed() {
         is_renewal: true,
     };
     let record = RuleRecord { rule: rule(), version: 7, by: operator(), set_at: AT, suspended_at: Some(AT) };
+    let mut with_options = record.clone();
+    with_options.rule.claims[0].values.push("sre".into());
+    with_options.rule.login.as_mut().unwrap().redirects.push("http://localhost".into());
     let today = [
         command("set", LifeCycleCommand::SetRule { rule: rule(), replace: true, by: operator() }),
         command("remove", LifeCycleCommand::RemoveRule { name: id("ci"), revoke: true, by: operator() }),
@@ -78,6 +85,7 @@ fn the_encodings_have_not_changed() {
         checked("rule", &record),
         checked("admission", &Admission { rule: Some(id("ci")), subject: subject(), is_released: true }),
         checked("used-token", &UsedToken { cert: cert() }),
+        checked("rule-options", &with_options),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "rules.hex would now be:\n{today}");

@@ -7,8 +7,9 @@ use certus_pki::{Feature, UnixTime};
 use super::{Comparison, Suspects};
 use crate::command::{Command, LifeCycleCommand, ServiceCommand};
 use crate::life_cycle::report::{Outcome, Subject};
+use crate::matching::shared;
 use crate::read::{self, Credential};
-use crate::record::{Block, BlockTarget, Event, LifeCycleEvent, Suspendable};
+use crate::record::{AdmissionRule, Block, BlockTarget, Event, LifeCycleEvent, Suspendable};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_BLOCK, decode};
 
@@ -95,11 +96,18 @@ impl Comparison<'_> {
                     let block: Block = decode(Table::Meta, is)?;
                     if implied.iter().all(|one| one.target != block.target) {
                         self.report.add(Subject::Block, Outcome::Blocked, &block.target, block.at);
+                        if let Some(ids) = self.shared_ids(&block)? {
+                            self.report.add(Subject::Block, Outcome::Closed, ids, block.at);
+                        }
                     }
                 }
                 (Some(was), None) => {
                     let block: Block = decode(Table::Meta, &was)?;
                     self.report.add(Subject::Block, Outcome::Unblocked, &block.target, block.at);
+                    if let (BlockTarget::Id(id), Some(_)) = (&block.target, self.shared_ids(&block)?) {
+                        let others = read::blocks_on_siblings(self.after, id)?;
+                        remaining.extend(others.into_iter().map(|one| (one.target.to_string(), one.at)));
+                    }
                     remaining.extend(
                         self.same_party(&block)?.into_iter().map(|one| (one.target.to_string(), one.at)),
                     );
@@ -111,6 +119,16 @@ impl Comparison<'_> {
             .into_iter()
             .for_each(|(name, at)| self.report.add(Subject::Block, Outcome::StillBlocked, name, at));
         self.ended_by_intruder(suspects)
+    }
+
+    /// Returns the pattern of the ids that cannot join while `block` holds, if its id is one of a shared rule.
+    fn shared_ids(&self, block: &Block) -> Result<Option<String>, StoreError> {
+        let BlockTarget::Id(node) = &block.target else { return Ok(None) };
+        let Some(stem) = shared::stem_of(&node.id) else { return Ok(None) };
+        let has_rule = read::admission_rules(self.after)?
+            .iter()
+            .any(|one| one.rule.is_shared() && one.rule.role == node.role);
+        Ok(has_rule.then(|| format!("{}/{stem}{}", node.role, AdmissionRule::SHARED)))
     }
 
     /// Returns the remaining blocks that cover the party of an ended one.

@@ -66,7 +66,7 @@ pub(super) fn of_rules() -> Vec<Door> {
 }
 
 pub(super) fn subject(n: usize) -> TokenSubject {
-    TokenSubject { issuer: rule(NODES[n].rule.unwrap()).issuer, sub: NODES[n].sub.to_owned() }
+    rule(NODES[n].rule.unwrap()).issuer.subject(NODES[n].sub)
 }
 
 pub(super) fn address(n: usize) -> String {

@@ -55,16 +55,16 @@ pub(super) fn rule(number: usize) -> AdmissionRule {
     let role = if number < 2 { Role::Worker } else { Role::Client };
     AdmissionRule {
         name: name.parse().unwrap(),
-        issuer: if name == "pods" { AdmissionRule::KUBERNETES } else { "https://login.test" }.to_owned(),
-        roots: String::new(),
-        keys: String::new(),
+        issuer: if name == "pods" { "kubernetes" } else { "https://login.test" }.into(),
+        roots: None,
+        keys: None,
         audience: "spiffe://prod".to_owned(),
         login: (name == "staff").then(Login::default),
-        claims: vec![("team".to_owned(), name.to_owned())],
+        claims: vec![certus_ca::Condition::new("team", name)],
         token_lifetime_max: defaults::RULE_TOKEN_LIFETIME_MAX,
         role,
         grant: if role == Role::Client { Grant::Admin } else { Grant::None },
-        id: "{name}".to_owned(),
+        id: Some("{name}".to_owned()),
         names: Vec::new(),
         lifetime: Some(HOUR),
     }

@@ -2,11 +2,15 @@
 
 use std::path::PathBuf;
 
+use certus_client::operator::ManagerClient;
+use certus_client::view::format;
 use certus_pki::jwt::ServiceAccount;
 use certus_pki::{Diagnostic, Grant, Lifetime, error_code};
+use certus_server::api::reach_of;
+use certus_server::{AdmissionRule, Reach};
 use certus_wire::{REVIEW_CLAIM, v1};
 
-use super::list::{RuleData, describe};
+use super::list::{RuleData, describe, is_shared};
 use crate::args::{AddRule, RuleRole};
 use crate::context::{Context, login_url};
 use crate::files::read_text_file;
@@ -16,16 +20,51 @@ use crate::output::terminal::Exit;
 pub(super) const KUBERNETES: &str = "kubernetes";
 
 pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagnostic> {
-    let (replace, requires_review) = (args.replace, args.require_review);
+    let AddRule { replace, force, require_review, .. } = args;
     let rule = rule_of(args)?;
     let managers = context.managers().await?;
-    if requires_review {
+    if require_review {
         // A manager without blocks would store the rule, and not enforce it.
         managers.blocks().await?;
     }
+    if is_shared(&rule)
+        || !rule.redirects.is_empty()
+        || rule.claims.iter().any(|claim| !claim.alternatives.is_empty())
+    {
+        require_options(&managers).await?;
+    }
+    let request = v1::SetRuleRequest { rule: Some(rule.clone()), replace, force };
+    let doubt = (reach_of(&request, managers.cluster())? == Reach::Unknown).then(|| whom(&rule));
+    // Scripts cannot answer, and get the note alone.
+    let asks = !force
+        && context.terminal.can_ask()
+        && rule.grant.parse().is_ok_and(|grant: Grant| grant >= Grant::Operate);
+    if let Some(doubt) = doubt.as_ref().filter(|_| asks) {
+        context.terminal.note(doubt);
+        confirm(&rule.grant)?;
+    }
     let restore = managers.restored().await.ok().and_then(|restored| restored.restore);
     let held = restore.and_then(|state| state.held_rules).unwrap_or_default().names;
-    let rule = managers.set_rule(v1::SetRuleRequest { rule: Some(rule), replace }).await?;
+    let rule = managers.set_rule(request).await?;
+    if let Some(doubt) = doubt.filter(|_| !asks) {
+        context.terminal.note(&doubt);
+    }
+    let is_repeated =
+        |claim: &&v1::Claim| rule.claims.iter().filter(|other| other.name == claim.name).count() > 1;
+    if let Some(v1::Claim { name, .. }) = rule.claims.iter().find(is_repeated) {
+        context.terminal.note(&format!(
+            "a token needs each of these values of {name}; if one is enough, use --claim-any {name}=A,B"
+        ));
+    }
+    if let Some(v1::Claim { name, .. }) = rule
+        .claims
+        .iter()
+        .find(|one| one.alternatives.is_empty() && one.value.contains(',') && !one.value.contains('='))
+    {
+        context
+            .terminal
+            .note(&format!("the comma is a part of the value of {name}; --claim-any takes a list"));
+    }
     if held.contains(&rule.name) && rule.grant == Grant::Admin.to_string() {
         context.terminal.note("this confirms the rule after the restore: each of its admins has the grant admin again at the next login");
     }
@@ -40,6 +79,52 @@ pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagno
     };
     context.terminal.report(&RuleData::of(&rule), || format!("{}\nnext      {next}", describe(&rule)));
     Ok(Exit::Done)
+}
+
+/// Refuses a manager that would ignore the newer fields of a request.
+pub(super) async fn require_options(managers: &ManagerClient) -> Result<(), Diagnostic> {
+    let older =
+        Diagnostic::new(error_code::VERSIONS_DIFFER, "this manager is of a version without these options");
+    managers.rule_list().await?.knows_options.then_some(()).ok_or(older.hint("upgrade the managers"))
+}
+
+/// Says whom a rule admits.
+fn whom(rule: &v1::AdmissionRule) -> String {
+    let claims = Vec::from_iter(rule.claims.iter().map(format::claim)).join(", and ");
+    let with = if claims.is_empty() { "" } else { " with " };
+    format!(
+        "this rule admits everybody who gets a token from {}{with}{claims}. If that issuer also signs for strangers, one \
+         claim must name your organization",
+        rule.issuer
+    )
+}
+
+fn confirm(grant: &str) -> Result<(), Diagnostic> {
+    match inquire::Confirm::new(&format!("Give all of them the grant {grant}?")).with_default(false).prompt()
+    {
+        Ok(true) => Ok(()),
+        Ok(false) | Err(_) => Err(Diagnostic::new(error_code::USAGE, "the rule was not set")
+            .hint("add a --claim that only your own have; --force skips this question")),
+    }
+}
+
+fn claim(name: &str, value: &str) -> v1::Claim {
+    v1::Claim { name: name.to_owned(), value: value.to_owned(), alternatives: Vec::new() }
+}
+
+/// Returns one condition for each name in the options `--claim-any`.
+fn claims_with_alternatives(options: &[(String, String)]) -> Vec<v1::Claim> {
+    let mut claims: Vec<v1::Claim> = Vec::new();
+    for (name, list) in options {
+        // No argument has a NUL.
+        for value in list.replace("\\,", "\0").split(',').map(|value| value.trim().replace('\0', ",")) {
+            match claims.iter_mut().find(|known| known.name == *name) {
+                Some(known) => known.alternatives.push(value),
+                None => claims.push(claim(name, &value)),
+            }
+        }
+    }
+    claims
 }
 
 fn rule_of(args: AddRule) -> Result<v1::AdmissionRule, Diagnostic> {
@@ -60,17 +145,32 @@ fn rule_of(args: AddRule) -> Result<v1::AdmissionRule, Diagnostic> {
         for_people,
         client_secret: args.public_client_secret.unwrap_or_default(),
         scopes: args.scope,
-        claims: args.claim.into_iter().map(|(name, value)| v1::Claim { name, value }).collect(),
+        claims: args
+            .claim
+            .iter()
+            .map(|(name, value)| claim(name, value))
+            .chain(claims_with_alternatives(&args.claim_any))
+            .collect(),
+        redirects: args.redirect_uri,
         token_lifetime_max_secs: args.max_token_lifetime.map_or(0, Lifetime::secs),
         role: if is_client { "client" } else { "worker" }.to_owned(),
         grant: grant.to_string(),
-        id: args.id.unwrap_or_else(|| {
-            if for_people { "{email}".to_owned() } else { format!("{}-{{sub}}", args.name) }
+        id: args.id.unwrap_or_else(|| match (for_people, args.shared) {
+            (true, _) => "{email}".to_owned(),
+            (_, true) => args.name.to_string(),
+            _ => format!("{}-{{sub}}", args.name),
         }),
         names: args.san,
         lifetime_secs: args.lifetime.map_or(0, Lifetime::secs),
         ..Default::default()
     };
+    match (args.shared, is_shared(&rule)) {
+        (true, false) => rule.id += AdmissionRule::SHARED,
+        (false, true) => {
+            return Err(Diagnostic::new(error_code::USAGE, "an id that ends in `_*` needs --shared"));
+        }
+        _ => {}
+    }
     match args.service_account {
         Some(account) => for_pods(&mut rule, &account, &args.service)?,
         None if rule.issuer == KUBERNETES => {
@@ -79,9 +179,7 @@ fn rule_of(args: AddRule) -> Result<v1::AdmissionRule, Diagnostic> {
         }
         None => {}
     }
-    rule.claims.extend(
-        args.require_review.then(|| v1::Claim { name: REVIEW_CLAIM.to_owned(), value: "*".to_owned() }),
-    );
+    rule.claims.extend(args.require_review.then(|| claim(REVIEW_CLAIM, "*")));
     Ok(rule)
 }
 
@@ -100,7 +198,6 @@ fn for_pods(rule: &mut v1::AdmissionRule, text: &str, services: &[String]) -> Re
         );
         return Err(why.compared("web", service).hint("--san takes any DNS name"));
     }
-    let claim = |name: &str, value: &str| v1::Claim { name: name.to_owned(), value: value.to_owned() };
     rule.issuer = KUBERNETES.to_owned();
     rule.id.clear();
     rule.claims = vec![claim("namespace", &account.namespace)];

@@ -153,8 +153,9 @@ pub(crate) async fn note_unknown(
         },
         Some(block_target::Kind::Address(address)) if !is_dry_run => match managers.blocks().await {
             Ok(blocks) if blocks.iter().any(|block| is_unused(block, address)) => {
-                "no login with this address is on record; the block holds when one comes. Check its spelling. An \
-                 operator who joined with a token or an approval has no address: remove her by her id"
+                "no login with this address is on record; the block holds when one comes, and people whose provider sends \
+                 no address are kept out. Check its spelling. An operator who joined with a token or an approval has no \
+                 address: remove her by her id"
             }
             _ => return false,
         },

@@ -1,7 +1,9 @@
 //! `certus admit list`, and a rule as text and as data.
 
 use certus_client::view::alarms::named;
+use certus_client::view::format::claim;
 use certus_pki::{Diagnostic, Lifetime};
+use certus_server::AdmissionRule;
 use certus_wire::{REVIEW_CLAIM, v1};
 use serde::Serialize;
 
@@ -23,6 +25,9 @@ pub(super) struct RuleData {
     audience: Option<String>,
     claims: Vec<ClaimData>,
     for_people: bool,
+    scopes: Vec<String>,
+    redirect_uris: Vec<String>,
+    shared: bool,
     has_fixed_keys: bool,
     requires_review: bool,
     role: String,
@@ -43,6 +48,8 @@ pub(super) struct RuleData {
 struct ClaimData {
     name: String,
     value: String,
+    /// Further allowed values.
+    alternatives: Vec<String>,
 }
 
 impl RuleData {
@@ -58,9 +65,12 @@ impl RuleData {
                 .iter()
                 .filter(|claim| !(requires_review(rule) && claim.name == REVIEW_CLAIM))
                 .cloned()
-                .map(|v1::Claim { name, value }| ClaimData { name, value })
+                .map(|v1::Claim { name, value, alternatives }| ClaimData { name, value, alternatives })
                 .collect(),
             for_people: rule.for_people,
+            scopes: rule.scopes.clone(),
+            redirect_uris: rule.redirects.clone(),
+            shared: is_shared(rule),
             has_fixed_keys: !rule.keys.is_empty(),
             requires_review: requires_review(rule),
             role: rule.role.clone(),
@@ -89,6 +99,10 @@ pub(super) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
         rules.iter().map(describe).chain([last]).collect::<Vec<_>>().join("\n\n")
     });
     Ok(Exit::Done)
+}
+
+pub(super) fn is_shared(rule: &v1::AdmissionRule) -> bool {
+    rule.id.ends_with(AdmissionRule::SHARED)
 }
 
 fn requires_review(rule: &v1::AdmissionRule) -> bool {
@@ -124,14 +138,17 @@ pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
             "admits",
             format!("tokens of {} with the {audience} {}{keys}", rule.issuer, rule.audience),
         ));
-        lines.extend(rule.claims.iter().map(|claim| ("claim", format!("{}={}", claim.name, claim.value))));
-        if rule.id.contains("{email}") {
+        lines.extend(rule.claims.iter().map(|one| ("claim", claim(one))));
+        if rule.id.contains("{email}") || rule.claims.iter().any(|claim| claim.name == "email") {
             lines.push(("claim", "email_verified=true".to_owned()));
         }
         let grant =
             if rule.role == "client" { format!(" with the grant {}", rule.grant) } else { String::new() };
         lines.push(("as", format!("{} {}{grant}, for {lifetime}", rule.role, rule.id)));
     }
+    lines.extend(is_shared(rule).then(|| ("shared", "a token admits any number of nodes".to_owned())));
+    lines.extend(rule.redirects.iter().map(|uri| ("redirect", uri.clone())));
+    lines.extend((!rule.scopes.is_empty()).then(|| ("scopes", rule.scopes.join(", "))));
     lines.extend((!rule.names.is_empty()).then(|| ("names", rule.names.join(", "))));
     lines.extend(rule.admitted.as_ref().filter(|all| all.count > 0).map(|all| {
         let shown = &all.names[..all.names.len().min(5)];

@@ -4,11 +4,12 @@ use std::path::Path;
 
 use certus_pki::escape::{line, shorten};
 use certus_pki::jwt::TokenClaims;
-use certus_pki::{Diagnostic, Explain, error_code};
+use certus_pki::{Diagnostic, Explain, NodeId, error_code};
 use certus_wire::status::explanation_from_wire;
 use certus_wire::v1;
 use serde::Serialize;
 
+use crate::args::RuleRole;
 use crate::context::Context;
 use crate::files::read_text_file;
 use crate::output::format::DiagnosticData;
@@ -17,6 +18,8 @@ use crate::output::terminal::Exit;
 #[derive(Serialize)]
 struct Report {
     admitted: bool,
+    /// The rule that admits it.
+    rule: Option<String>,
     issuer: String,
     subject: String,
     /// The rules for the token's issuer.
@@ -42,7 +45,12 @@ struct Difference {
     actual: Vec<String>,
 }
 
-pub(super) async fn run(context: &Context, file: &Path) -> Result<Exit, Diagnostic> {
+pub(super) async fn run(
+    context: &Context,
+    file: &Path,
+    rule: Option<NodeId>,
+    role: Option<RuleRole>,
+) -> Result<Exit, Diagnostic> {
     let text = read_text_file(file)?;
     let token = text.trim();
     let claims = TokenClaims::read(token)
@@ -51,7 +59,12 @@ pub(super) async fn run(context: &Context, file: &Path) -> Result<Exit, Diagnost
         })?
         .registered;
     let managers = context.managers().await?;
-    let test = managers.test_rules(token).await?;
+    if rule.is_some() || role.is_some() {
+        super::add::require_options(&managers).await?;
+    }
+    let role = role.map_or("", |role| if role == RuleRole::Client { "client" } else { "worker" }).to_owned();
+    let rule = rule.map(|rule| rule.to_string()).unwrap_or_default();
+    let test = managers.test_rules(v1::TestRulesRequest { token: token.to_owned(), role, rule }).await?;
     let refusal = test.refusal.clone().and_then(explanation_from_wire);
     let mut lines = vec![format!("token     {} of {}", line(&claims.subject), line(&claims.issuer))];
     lines.extend(test.rules.iter().flat_map(describe));
@@ -64,15 +77,22 @@ pub(super) async fn run(context: &Context, file: &Path) -> Result<Exit, Diagnost
             if issuers.is_empty() { "none".to_owned() } else { issuers.join(", ") }
         ));
     }
-    lines.push(refusal.as_ref().map_or_else(
-        || "admitted  yes, unless its id is taken or another key has used it".to_owned(),
-        |why| format!("refused   {} {}", why.code, why.message),
-    ));
-    let of_review = refusal.as_ref().filter(|why| why.code == error_code::NO_TOKEN_REVIEW);
-    lines.extend(of_review.and_then(|why| why.hint.as_ref()).map(|hint| format!("to do     {hint}")));
+    lines.push(match (&refusal, test.chosen.as_str()) {
+        (Some(why), _) => format!("refused   {} {}", why.code, why.message),
+        (None, "") => "admitted  yes, unless its id is taken or another key has used it".to_owned(),
+        (None, rule) if test.only_renews => {
+            format!("admitted  yes, by {rule}, for renewals: its pod has joined, and is connected")
+        }
+        (None, rule) => format!("admitted  yes, by {rule}"),
+    });
+    // Without a match, the lines above say more than the hint for a node.
+    let has_match = test.rules.iter().any(|rule| !rule.node.is_empty());
+    let hinted = refusal.as_ref().filter(|why| has_match && why.code != error_code::BEARER_REJECTED);
+    lines.extend(hinted.and_then(|why| why.hint.as_ref()).map(|hint| format!("to do     {hint}")));
     let rules = test.rules.into_iter().map(verdict).collect();
     let report = Report {
         admitted: refusal.is_none(),
+        rule: Some(test.chosen).filter(|rule| !rule.is_empty()),
         issuer: claims.issuer,
         subject: claims.subject,
         rules,

@@ -14,7 +14,7 @@ use crate::args::Join;
 use crate::commands::cluster::autolock::{given_or_new_key, report_with_key};
 use crate::commands::node::start;
 use crate::context::Context;
-use crate::daemon::{Signals, until_answered};
+use crate::daemon::Signals;
 use crate::files::secret;
 use crate::join_token::{self, TokenSources};
 use crate::output::terminal::Exit;
@@ -73,14 +73,16 @@ pub(crate) async fn run(context: &Context, join: Join) -> Result<Exit, Diagnosti
     };
     let address = options.advertise.clone();
     let mut signals = Signals::listen()?;
-    let attempt = async || certus_server::join(&options).await;
-    let joining = until_answered(join.join_timeout, attempt, JoinManagerError::is_passing);
+    let attempt = || certus_server::join(&options);
+    let joining =
+        certus_client::api::until_answered(join.join_timeout, attempt, JoinManagerError::is_passing);
     let Some(mut joined) = signals.unless_stopped(joining).await else { return Ok(Exit::Done) };
     // Without --id the host name was tried. If the token is for another id, use that one.
     if let (None, Err(error)) = (&join.id, &joined)
         && let Some(admitted) = certus_wire::status::admitted_id(&error.explain())
     {
-        let forgotten = join_token::forget_request(&data_dir, Role::Manager, &id);
+        let forgotten = certus_client::files::NodeDir::open(&data_dir)
+            .and_then(|dir| dir.forget_request(Role::Manager, &id));
         forgotten.map_err(|error| error.explain())?;
         options.id = admitted;
         let Some(again) = signals.unless_stopped(certus_server::join(&options)).await else {

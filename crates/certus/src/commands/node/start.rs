@@ -1,8 +1,6 @@
 //! `certus node start`: runs a node in the foreground until it is stopped.
 
 mod agent;
-mod approval;
-mod by_rule;
 mod programs;
 
 use std::convert::Infallible;
@@ -14,17 +12,23 @@ use certus_client::home;
 use certus_config::{Config, MtlsWord, NodeKind, Overrides, warnings};
 use certus_node::admin::AdminPorts;
 use certus_node::crl_file::CrlFileSpec;
-use certus_node::{Crls, Node, NodeConfig, NodeOptions, PeerId, StartError, Succession};
+use certus_node::{
+    Crls, Enrolment, JoinMethod, Node, NodeConfig, NodeOptions, PeerId, StartError, Succession,
+};
+use certus_pki::jwt::PodToken;
+use certus_pki::token::Pin;
 use certus_pki::{Diagnostic, Explain, NodeId, Role, error_code};
 use certus_runtime::metrics::SideTask;
 use certus_server::{Manager, ManagerOptions};
 use certus_sources::ct_watch::CtWatchSpec;
+use certus_sources::oidc::TokenSource;
 use certus_sources::{MaterialSpec, Pem};
 
+use crate::args::options::oidc::source_of;
 use crate::args::{MTLS_REQUIRED, NodeRole, Start};
 use crate::context::Context;
-use crate::daemon::{SignalEvent, Signals, Store, until_answered};
-use crate::files::secret;
+use crate::daemon::{SignalEvent, Signals, Store};
+use crate::files::{read_text_file, secret};
 use crate::join_token::{self, TokenSources};
 use crate::output::terminal::Exit;
 
@@ -89,7 +93,7 @@ async fn worker(context: &Context, start: &Start) -> Result<Exit, Diagnostic> {
     let mut config = read_config_and_warn(start, NodeKind::Worker)?;
     programs::check_sockets(&config.workloads)?;
     if let Some(token) = &start.service_account_token {
-        config.id = Some(by_rule::pod_id(token)?);
+        config.id = Some(pod_id(token)?);
     }
     if let Some(id) = config.id.as_ref().filter(|_| start.oidc.is_some()) {
         let why = Diagnostic::new(error_code::CONFIGURATION, "with --oidc, the admission rule gives the id");
@@ -99,56 +103,41 @@ async fn worker(context: &Context, start: &Start) -> Result<Exit, Diagnostic> {
     let data_dir = start.data_dir.clone().or(config.data_dir.clone());
     let data_dir = context.data_dir(data_dir, "worker")?;
     let (succession, store) = succession(&data_dir, start).await?;
-    by_rule::require_source(start, succession.dir())?;
     let is_id_asked = start.id.is_some() || config.id.is_some();
     let crls = config.lists.crls.clone();
     let certificates = std::mem::take(&mut config.certificates);
     let mut options = worker_options(context, start, config, succession.dir())?;
     let programs = programs::of(certificates, &mut options, start.delivery_dir.clone());
-    // Without a configured id, try the host name first.
-    let tried = options.id.clone().filter(|_| !is_id_asked && start.oidc.is_none());
+    let enrolment = Enrolment {
+        method: join_method(start, start.pin.or(context.pin), options.token.is_some()),
+        timeout: Some(start.join_timeout),
+        is_id_default: options.id.is_some() && !is_id_asked && start.oidc.is_none(),
+    };
     // Handle signals only now, so that ctrl-c works as usual during the prompt for the token.
     let mut signals = Signals::listen_with(store)?;
-    let pin = start.pin.or(context.pin);
-    if let Some(source) = by_rule::source(start) {
-        let admitted = by_rule::join(&mut options, succession.dir(), &source, pin, start);
-        match signals.unless_stopped(admitted).await {
-            Some(Err(why)) if start.service_account_token.is_some() => {
-                return Err(by_rule::hint_for_pod(why));
-            }
-            Some(admitted) => admitted?,
-            None => return Ok(Exit::Done),
-        }
-    }
-    let pin = pin.filter(|_| approval::is_needed(&options, succession.dir()));
-    if let Some(pin) = pin {
-        let admitted = approval::wait(&options, succession.dir(), pin);
-        match signals.unless_stopped(admitted).await {
-            Some(admitted) => admitted?,
-            None => return Ok(Exit::Done),
-        }
-    }
-    // A failed attempt releases the lock of the data directory.
-    let mut taken = Some(succession);
-    let again =
-        async || Succession::of(&data_dir, Vec::new(), start.take_over).await.map_err(StartError::File);
-    let attempt = async || {
-        let succession = match taken.take() {
-            Some(taken) => taken,
-            None => again().await?,
-        };
-        let started =
-            Node::start_with_programs(options.clone(), succession, crls.clone(), programs.clone()).await;
-        let (Some(tried), Err(refused)) = (&tried, &started) else { return started };
-        // If the token is for another id, use that one.
-        let Some(admitted) = certus_wire::status::admitted_id(&refused.explain()) else { return started };
-        join_token::forget_request(&data_dir, Role::Worker, tried).map_err(StartError::File)?;
-        tracing::info!(id = %admitted, "using the id in the token");
-        let options = NodeOptions { id: Some(admitted), ..options.clone() };
-        Node::start_with_programs(options, again().await?, crls.clone(), programs.clone()).await
-    };
-    let starting = until_answered(start.join_timeout, attempt, StartError::is_passing);
+    let starting = Node::start_with_programs(options, succession, crls, programs, enrolment);
     run_node(&mut signals, starting, start, ConfigOverrides::of(context, start, NodeKind::Worker)).await
+}
+
+fn join_method(start: &Start, pin: Option<Pin>, has_token: bool) -> JoinMethod {
+    let of_pod = start.service_account_token.clone().map(TokenSource::File);
+    let is_pod = of_pod.is_some();
+    match (start.oidc.clone().or(of_pod), pin) {
+        (Some(source), _) => JoinMethod::Rule {
+            source: source_of(source, start.oidc_audience.as_ref(), start.rule.as_ref()),
+            pin,
+            is_pod,
+        },
+        (None, Some(pin)) if !has_token => JoinMethod::Approval { pin },
+        (None, _) => JoinMethod::Token,
+    }
+}
+
+/// Returns the id that the token gives to this pod.
+fn pod_id(token: &Path) -> Result<NodeId, Diagnostic> {
+    PodToken::unverified_id(read_text_file(token)?.trim()).map_err(|why| {
+        why.explain().fact("file", token.display()).hint("mount a projected volume with a serviceAccountToken whose audience is `certus`, and name its file")
+    })
 }
 
 /// Locks a data directory. Waits for the process that has it to end, or replaces that process if requested.
@@ -179,9 +168,6 @@ async fn run_node(
     node.set_reporting(config.report_connections);
     let of_candidates = flags.clone();
     node.reads_with_crls_by(move |text, path| of_candidates.read(text, path));
-    if let Some(source) = by_rule::source(start) {
-        node.set_token_source(source).await;
-    }
     signals.keep(&node.listening().await);
     let mut is_ready = false;
     let failure = loop {

@@ -26,6 +26,7 @@ fn reached(answers: Vec<ManagerReply>) -> ManagerReplies {
         inside_kubernetes: 0,
         status: None,
         clients: Vec::new(),
+        issuer_faults: Vec::new(),
     }
 }
 

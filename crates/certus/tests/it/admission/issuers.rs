@@ -35,7 +35,7 @@ fn i9_joins_go_on_while_an_issuer_changes_its_key_or_hangs() {
     let requests = || issuer.state.lock().unwrap().requests.len() - before;
     let csr = Csr::make(&PrivateKey::generate(KeyType::P256).ok().unwrap(), "a").unwrap();
     let request =
-        v1::AdmitRequest { token: job(&issuer, 4), role: "client".into(), rule: String::new(), csr };
+        v1::AdmitRequest { token: job(&issuer, 4), role: "client".into(), csr, ..Default::default() };
     std::thread::scope(|scope| {
         scope.spawn(|| {
             tokio::runtime::Runtime::new().unwrap().block_on(async {

@@ -1,93 +1,186 @@
 //! `certus login --sso` at npm's `oidc-provider`. `provider.mjs` runs it, and plays the person.
 
 use std::path::Path;
+use std::process::Command;
 
 use test_requirements::{has_program, missing};
 
+use super::manual::rule_line;
 use crate::support::approvals::login_url;
-use crate::support::harness::{World, port, until};
+use crate::support::harness::{Daemon, World, port, until};
 
-#[test]
-fn a_person_logs_in_by_both_flows_until_she_leaves_the_group() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let (tools, script) =
-        (root.join("../../target/tools/browser"), root.join("tests/it/admission/provider.mjs"));
-    if !has_program("node") {
-        return;
+const TOOLS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/tools/browser");
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/it/admission/provider.mjs");
+
+/// A cluster and a provider.
+struct Company {
+    provider: Daemon,
+    _manager: Daemon,
+    world: World,
+    issuer: String,
+    redirect_port: String,
+    /// The options of a first login.
+    sso: String,
+}
+
+fn node(world: &World, words: &[&str]) -> Command {
+    world.command_of("node".as_ref(), &[&[SCRIPT, TOOLS], words].concat())
+}
+
+impl Company {
+    fn with(provider: &str) -> Option<Company> {
+        has_program("node").then_some(())?;
+        if !Path::new(TOOLS).join("node_modules/oidc-provider").exists() {
+            missing("oidc-provider is not installed (.ci/run --install-only)");
+            return None;
+        }
+        let world = World::new();
+        world.write(
+            "groups.json",
+            r#"{"ann": ["dev", "ops"], "bob": ["ops"], "sam": ["sre"], "eve": ["dev"]}"#,
+        );
+        let [own_port, redirect_port] = [port(), port()].map(|port| port.to_string());
+        let mut serve = node(&world, &["serve", &own_port, provider]);
+        serve.env("REDIRECT_PORT", &redirect_port);
+        let (provider, _manager) = (world.daemon_with(serve), world.manager());
+        until("the provider listens", || provider.out().contains("listening"), || provider.log());
+        let sso = format!("{} --sso", login_url(&world));
+        Some(Company {
+            provider,
+            _manager,
+            world,
+            issuer: format!("http://127.0.0.1:{own_port}"),
+            redirect_port,
+            sso,
+        })
     }
-    if !tools.join("node_modules/oidc-provider").exists() {
-        return missing("oidc-provider is not installed (.ci/run --install-only)");
+
+    fn rule(&self, options: &str) {
+        self.world
+            .line(&format!("admit add staff --replace --issuer {} --client-id certus {options}", self.issuer))
+            .ok();
     }
-    let world = World::new();
-    let node = |words: &[&str]| {
-        world.command_of(
-            "node".as_ref(),
-            &[&[script.to_str().unwrap(), tools.to_str().unwrap()], words].concat(),
-        )
-    };
-    let (_manager, port) = (world.manager(), port());
-    let provider = world.daemon_with(node(&["serve", &port.to_string()]));
-    until("the provider listens", || provider.out().contains("listening"), || provider.log());
-    let issuer = format!("http://127.0.0.1:{port}");
-    let add = |lifetime| {
-        world
-            .run(&[
-                "admit",
-                "add",
-                "staff",
-                "--issuer",
-                &issuer,
-                "--client-id",
-                "certus",
-                "--claim",
-                "groups=ops",
-                "--grant",
-                "operate",
-                "--replace",
-                "--lifetime",
-                lifetime,
-            ])
-            .ok()
-    };
-    let url = login_url(&world);
-    let log_in = |name: &str, options: &[&str]| {
-        let mut command = world.command(&[&["--home", name, "login"], options].concat());
+
+    /// Starts a login, and returns it with the address that it shows.
+    fn begin(&self, name: &str, options: &str) -> (Daemon, String) {
+        let mut command = self.world.command(&["--home", name, "login"]);
         // No browser of this machine is started.
-        command.env("SSH_CONNECTION", "yes");
-        let login = world.daemon_with(command);
+        command.args(options.split_whitespace()).env("SSH_CONNECTION", "yes");
+        let login = self.world.daemon_with(command);
         let link = || {
             login
                 .log()
                 .split_inclusive('\n')
-                .find_map(|line| Some(line[line.find(&issuer)?..].strip_suffix('\n')?.to_owned()))
+                .find_map(|line| Some(line[line.find(&self.issuer)?..].strip_suffix('\n')?.to_owned()))
         };
         until("it shows the address", || link().is_some(), || login.log());
-        world.run_with(node(&["visit", &link().unwrap(), name]), "").ok();
-        let log = login.log_path().to_owned();
-        (login.ended(), std::fs::read_to_string(log).unwrap())
-    };
-    let status = |name| world.run(&["--home", name, "cluster", "status"]);
+        let link = link().unwrap();
+        (login, link)
+    }
 
-    add("1h");
-    world.write("groups.json", r#"{"ann": ["dev", "ops"], "bob": ["ops"], "eve": ["dev"]}"#);
-    for (name, flow) in [("ann", &[&url, "--sso"][..]), ("bob", &[&url, "--sso", "--no-browser"])] {
-        let (code, log) = log_in(name, flow);
-        assert_eq!(code, 0, "{log}");
+    fn finish(&self, name: &str, (login, link): (Daemon, String)) -> Result<String, String> {
+        self.world.run_with(node(&self.world, &["visit", &link, name]), "").ok();
+        outcome(login)
+    }
+
+    fn log_in(&self, name: &str, options: &str) -> Result<String, String> {
+        self.finish(name, self.begin(name, options))
+    }
+}
+
+/// Returns what a login has said.
+fn outcome(login: Daemon) -> Result<String, String> {
+    let path = login.log_path().to_owned();
+    let (code, log) = (login.ended(), std::fs::read_to_string(path).unwrap());
+    if code == 0 { Ok(log) } else { Err(log) }
+}
+
+#[test]
+fn a_person_logs_in_by_both_flows_until_she_leaves_the_group() {
+    let Some(company) = Company::with("") else { return };
+    let Company { world, sso, issuer, .. } = &company;
+    let status = |name| world.run(&["--home", name, "cluster", "status"]);
+    company.rule("--claim-any groups=ops,sre --grant operate --lifetime 1h");
+    for (name, flow) in [("ann", ""), ("sam", "--no-browser")] {
+        company.log_in(name, &format!("{sso} {flow}")).unwrap();
         status(name).ok();
     }
-    let audit = world.run(&["cluster", "audit"]).ok().stdout;
-    assert!(
-        audit.lines().any(|line| ["ann-example.org_", "staff", &issuer, "subject ann"]
-            .iter()
-            .all(|fact| line.contains(fact))),
-        "{audit}"
-    );
-    let (code, log) = log_in("eve", &[&url, "--sso"]);
-    assert!(code != 0 && log.contains("groups=dev") && !log.contains("=ops"), "{log}");
+    assert!(company.log_in("sam", "").unwrap().contains("with the code"));
+    let audit = world.line("cluster audit").ok().stdout;
+    let facts = ["ann-example.org_", "staff", issuer, "subject ann"];
+    assert!(audit.lines().any(|line| facts.iter().all(|fact| line.contains(fact))), "{audit}");
+    let log = company.log_in("eve", sso).unwrap_err();
+    assert!(log.contains("groups=dev") && !log.contains("=ops") && !log.contains("admit test"), "{log}");
 
-    add("10s");
-    assert_eq!(log_in("ann", &[]).0, 0);
+    company.rule("--claim groups=ops --grant operate --lifetime 10s");
+    company.log_in("ann", "").unwrap();
     world.write("groups.json", r#"{"ann": ["dev"]}"#);
+    // A login that waits holds up neither her commands nor another login.
+    let _waiting = company.begin("ann", "");
     until("her access ends", || status("ann").stderr.contains("login --sso"), String::new);
-    assert_ne!(log_in("ann", &["--sso"]).0, 0);
+    company.log_in("ann", "--sso").unwrap_err();
+}
+
+#[test]
+fn the_manuals_rule_for_each_provider_works_with_its_stand_in() {
+    for name in ["okta", "auth0", "entra", "keycloak", "gitlab", "google"] {
+        let Some(company) = Company::with(name) else { return };
+        let (line, issuer) = rule_line(name);
+        let line = line.replace("8250", &company.redirect_port).replace(" ID ", " certus ");
+        company.world.line(&line.replace(issuer.trim_end_matches('/'), &company.issuer)).ok();
+        company.log_in("ann", &company.sso).expect(name);
+        let device = company.begin("bob", &format!("{} --no-browser", company.sso));
+        until("it has polled", || company.provider.out().contains("pending"), || device.0.log());
+        company.finish("bob", device).expect(name);
+        let refusal = company.log_in("eve", &company.sso).expect_err(name);
+        assert!(refusal.contains("CT-2111") && refusal.contains("differs"), "{name}: {refusal}");
+        company.world.line("--home bob node list").ok();
+        company.world.line("block add bob@example.org").ok();
+        assert!(company.log_in("bob", "--sso").expect_err(name).contains("blocked"));
+    }
+}
+
+#[test]
+fn a_person_learns_what_her_provider_lacks_or_refuses() {
+    let Some(company) = Company::with("entra") else { return };
+    company.rule("--redirect-uri http://localhost --claim roles=ops");
+    let refusal = company.log_in("ann", &company.sso).unwrap_err();
+    assert!(refusal.contains("email_verified") && refusal.contains("--id"), "{refusal}");
+
+    company.world.write("token.status", "502");
+    let (login, _) = company.begin("bob", &format!("{} --no-browser", company.sso));
+    login.wait_for_log("502 Bad Gateway");
+    company.world.write("token.status", "403");
+    assert!(outcome(login).unwrap_err().contains("403 Forbidden"));
+
+    let Some(company) = Company::with("keycloak") else { return };
+    company.rule("--claim groups=/ops");
+    let refusal = company.log_in("ann", &company.sso).unwrap_err();
+    assert!(refusal.contains("invalid_scope") && refusal.contains("--scope"), "{refusal}");
+
+    let Company { provider, world, issuer, .. } = &company;
+    provider.signal(rustix::process::Signal::KILL);
+    let doctor = || world.line("doctor").stdout;
+    until(
+        "doctor names the issuer",
+        || doctor().contains(&format!("cannot read the keys of {issuer}")),
+        doctor,
+    );
+}
+
+#[test]
+fn i10_a_blocked_person_stays_out_if_her_address_is_withheld() {
+    let Some(company) = Company::with("thin") else { return };
+    let Company { world, sso, .. } = &company;
+    company.rule("--claim roles=ops --id {sub}");
+    world.line("block add ann@example.org").ok();
+    company.log_in("bob", sso).unwrap();
+    let (login, link) = company.begin("ann", sso);
+    assert!(
+        company.finish("ann", (login, link.replace("+email", ""))).unwrap_err().contains("no e-mail address")
+    );
+    for status in ["503", "401"] {
+        world.write("userinfo.status", status);
+        assert!(company.log_in("ann", sso).unwrap_err().contains(&format!("status {status}")));
+    }
 }

@@ -1,28 +1,78 @@
 // npm's oidc-provider, and a person who logs in at it.
-//   node provider.mjs TOOLS serve PORT       the groups of each person are in groups.json
+//   node provider.mjs TOOLS serve PORT [AS]  as strict as the provider AS; the groups of each person are in groups.json
 //   node provider.mjs TOOLS visit URL NAME   follows redirects, and sends each form
-import { readFileSync } from "node:fs";
+import { createHash } from "node:crypto";
+import { existsSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { pathToFileURL } from "node:url";
 
 const [tools, action, target, name] = process.argv.slice(2);
 
+const EMAIL = ["email", "email_verified"];
+// redirect: as registered; a port in it must match. token: the claims of the ID token; userinfo has all but `never`.
+// scopes: those that the client may ask for. pending: the status of a poll before the login.
+const USUAL = { path: "", redirect: "http://127.0.0.1/callback", token: [...EMAIL, "groups"], never: [], listed: ["groups"], pending: 400 };
+const exact = `http://localhost:${process.env.REDIRECT_PORT}/callback`;
+const PROVIDERS = {
+  thin: { token: ["roles"] },
+  okta: { redirect: exact, token: ["email"] },
+  auth0: { path: "/", redirect: exact, token: [...EMAIL, "https://example.org/roles"], listed: [], pending: 403 },
+  entra: { redirect: "http://localhost", token: ["email", "oid", "roles"], never: ["email_verified", "groups"], listed: [] },
+  keycloak: { scopes: "openid email profile", prefix: "/", needsDevicePkce: true },
+  gitlab: { token: EMAIL, scopes: "openid email", listed: [], prefix: "acme/", hidesDeviceEndpoint: true },
+  google: { token: [...EMAIL, "hd"], never: ["groups"], listed: [], secret: "SECRET", pending: 428, urlField: "verification_url" },
+};
+
 if (action === "serve") {
   const { default: Provider } = await import(pathToFileURL(createRequire(`${tools}/`).resolve("oidc-provider")));
-  const claims = (sub) => ({ sub, email: `${sub}@example.org`, email_verified: true, groups: JSON.parse(readFileSync("groups.json"))[sub] });
-  new Provider(`http://127.0.0.1:${target}`, {
+  const as = { ...USUAL, ...PROVIDERS[name] };
+  const claims = (sub, use) => {
+    const roles = JSON.parse(readFileSync("groups.json"))[sub];
+    const all = {
+      email: `${sub}@example.org`, email_verified: true, oid: `oid-${sub}`, roles, "https://example.org/roles": roles,
+      groups: roles.map((role) => (as.prefix ?? "") + role), hd: roles.includes("ops") ? "example.org" : "dev.example.org",
+    };
+    const isSent = ([claim]) => (use === "id_token" ? as.token.includes(claim) : !as.never.includes(claim));
+    return { sub, ...Object.fromEntries(Object.entries(all).filter(isSent)) };
+  };
+  const provider = new Provider(`http://127.0.0.1:${target}${as.path}`, {
     clients: [{
       client_id: "certus",
-      application_type: "native",
-      token_endpoint_auth_method: "none",
-      redirect_uris: ["http://127.0.0.1/callback"],
+      client_secret: as.secret,
+      application_type: as.redirect === exact ? "web" : "native",
+      token_endpoint_auth_method: as.secret ? "client_secret_post" : "none",
+      redirect_uris: [as.redirect],
+      scope: as.scopes,
       grant_types: ["authorization_code", "urn:ietf:params:oauth:grant-type:device_code"],
     }],
-    claims: { openid: ["sub"], email: ["email", "email_verified"], groups: ["groups"] },
+    scopes: ["openid", "profile", ...as.listed],
+    claims: { openid: ["sub", "oid", "roles", "https://example.org/roles", "groups", "hd"], email: EMAIL },
     conformIdTokenClaims: false,
+    pkce: { required: () => true },
+    routes: { authorization: "/oauth/authorize", device_authorization: "/oauth/authorize_device" },
     features: { deviceFlow: { enabled: true } },
-    findAccount: (_, accountId) => ({ accountId, claims: () => claims(accountId) }),
-  }).listen(Number(target), "127.0.0.1", () => console.log("listening"));
+    findAccount: (_, accountId) => ({ accountId, claims: (use) => claims(accountId, use) }),
+  });
+  const challenges = new Map();
+  provider.use(async (ctx, next) => {
+    await next();
+    const [route, form] = [ctx.oidc?.route, ctx.oidc?.body];
+    if (route === "discovery" && as.hidesDeviceEndpoint) {
+      Object.assign(ctx.body, { device_authorization_endpoint: undefined, grant_types_supported: ["device_code"] });
+    } else if (route === "device_authorization" && ctx.status === 200) {
+      challenges.set(ctx.body.device_code, form.code_challenge_method === "S256" && form.code_challenge);
+      const { verification_uri_complete: url, verification_uri: _, ...rest } = ctx.body;
+      ctx.body = { ...rest, [as.urlField ?? "verification_uri"]: url, interval: 1 };
+    } else if (ctx.body?.error === "authorization_pending") {
+      ctx.status = as.pending;
+      console.log("pending");
+    } else if (route === "token" && form.device_code && as.needsDevicePkce) {
+      const challenge = createHash("sha256").update(form.code_verifier ?? "").digest("base64url");
+      if (challenge !== challenges.get(form.device_code)) [ctx.status, ctx.body] = [400, { error: "invalid_grant" }];
+    }
+    if (existsSync(`${route}.status`)) [ctx.status, ctx.body] = [Number(readFileSync(`${route}.status`)), "<p>the proxy</p>"];
+  });
+  provider.listen(Number(target), "127.0.0.1", () => console.log("listening"));
 } else {
   const cookies = new Map();
   let [url, body] = [target, undefined];

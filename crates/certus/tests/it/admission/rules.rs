@@ -40,6 +40,8 @@ fn i6_only_a_matching_token_gets_a_certificate_and_a_refusal_never_shows_the_rul
         (forged, "signature"),
         (used, "CT-2104"),
     ] {
+        let test = world.run_with(world.command(&["admit", "test", "-"]), &token);
+        assert!(test.code == 3 && test.stdout.contains(code), "{code}: {}", test.stdout);
         let said = log_in(&world, &url, "stranger", &token);
         let text = format!("{}{}", said.stdout, said.stderr);
         assert!(said.code != 0 && text.contains(code) && !text.contains(&token), "{code}: {text}");
@@ -176,4 +178,76 @@ fn a_compromised_manager_suspends_the_rules_until_an_admin_confirms_them() {
     };
     until("the rule is older than the intrusion", confirm, String::new);
     log_in(world, &url, "after", &issuer.token(&json!({}))).ok();
+}
+
+#[test]
+fn a_node_names_its_rule_and_leaves_it_with_a_join_token_from_any_source() {
+    let (world, issuer) = (World::new(), Issuer::start());
+    let _manager = world.manager();
+    issuer.rule(&world, "one", &[]);
+    issuer.rule(&world, "other", &[]);
+    for (run, source) in ["CERTUS_TOKEN", "token_file"].into_iter().enumerate() {
+        world.write_secret("vm.jwt", &issuer.token(&json!({ "run_id": run })));
+        assert!(world.line("admit test vm.jwt").stdout.contains("several rules"));
+        assert_eq!(world.line("admit test vm.jwt --rule other --json").ok().json()["rule"], "other");
+        let start =
+            || world.command(&["worker", "start", "--manager", &login_url(&world), "--data-dir", source]);
+        let rule_after = |command| {
+            let vm = world.daemon_with(command);
+            vm.wait_for_log("watching the managers");
+            assert_eq!(vm.end(), 0);
+            world.line(&format!("node info ci-{run} --json")).ok().json()["admission"]["rule"].clone()
+        };
+        let mut by_rule = start();
+        by_rule.env("CERTUS_OIDC", "file:vm.jwt").env("CERTUS_RULE", "other");
+        assert_eq!(rule_after(by_rule), "other");
+
+        let mut wrong = start();
+        wrong.env("CERTUS_TOKEN", world.line("token create").ok().stdout.trim());
+        world.run_with(wrong, "").failed(1, "CT-2106");
+
+        let token = world.line(&format!("token create --id ci-{run} --replace")).ok().stdout;
+        let file = world.write_secret("join.token", &token);
+        let mut by_token = start();
+        match source {
+            "token_file" => by_token
+                .arg("--config")
+                .arg(world.write("vm.yaml", &format!("token_file: {}", file.display()))),
+            variable => by_token.env(variable, token.trim()),
+        };
+        assert!(rule_after(by_token).is_null() && rule_after(start()).is_null());
+    }
+}
+
+#[test]
+fn a_rule_for_an_unknown_issuer_says_whom_it_admits_and_asks_on_a_terminal() {
+    const ON_TERMINAL: &str = "import os, pty, sys
+child, terminal = pty.fork()
+if not child: os.execv(sys.argv[2], sys.argv[2:])
+seen = b''
+while b'y/N' not in seen and b'next' not in seen: seen += os.read(terminal, 999)
+if b'y/N' in seen: os.write(terminal, sys.argv[1].encode() + b'\\r')
+sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))";
+    let (world, issuer) = (World::new(), Issuer::start());
+    let _manager = world.manager();
+    let add = format!("admit add ci --issuer {}", issuer.url);
+    let note = world.line(&format!(r"{add} --claim-any team=a\,b,c --grant admin")).ok().stderr;
+    assert!(note.contains("everybody") && note.contains("team=a,b or c"), "{note}");
+    assert!(world.line(&format!("{add} --replace")).failed(2, "CT-5101").stderr.contains("--force"));
+    world.line(&format!("{add} --replace --force")).ok();
+    if !test_requirements::has_program("python3") {
+        return;
+    }
+    for (options, answer, expected) in [
+        ("read", "n", "read"),
+        ("operate", "n", "read"),
+        ("operate", "y", "operate"),
+        ("admin --force", "n", "admin"),
+    ] {
+        let mut python =
+            world.command_of("python3".as_ref(), &["-c", ON_TERMINAL, answer, env!("CARGO_BIN_EXE_certus")]);
+        python.args(format!("{add} --replace --claim team=a --grant {options}").split(' '));
+        assert_eq!(world.run_with(python, "").code == 0, options.starts_with(expected));
+        assert_eq!(world.line("admit list --json").ok().json()["rules"][0]["grant"], expected);
+    }
 }

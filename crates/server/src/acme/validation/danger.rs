@@ -1,4 +1,4 @@
-//! TLS without certificate verification, for validation only. In `tls-alpn-01` the certificate is the
+//! TLS without certificate verification, for validation and probes only. In `tls-alpn-01` the certificate is the
 //! challenge response, and in `http-01` the server may have no valid certificate yet.
 
 use std::io;
@@ -60,8 +60,11 @@ pub(super) async fn acme_certificate(io: BoxedIo, name: &San, key: ServerKey) ->
     certificate.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the server sent no certificate"))
 }
 
-/// Starts TLS with the target of an `http-01` redirect.
-pub(super) async fn web_server(io: BoxedIo, host: &San) -> io::Result<TlsStream<BoxedIo>> {
+/// Starts TLS with the target of an `http-01` redirect, or of a probe that kubelet would not verify either.
+///
+/// # Errors
+/// The handshake fails.
+pub async fn web_server(io: BoxedIo, host: &San) -> io::Result<TlsStream<BoxedIo>> {
     handshake(io, &host.to_string(), vec![b"http/1.1".to_vec()], ServerKey::Any).await
 }
 

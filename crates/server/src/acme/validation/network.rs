@@ -14,7 +14,7 @@ use tokio::net::{TcpStream, lookup_host};
 use crate::state::group::Managers;
 
 /// A connection.
-pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
+pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 

@@ -50,7 +50,11 @@ async fn a_pod_is_forgotten_after_its_expiry_and_its_name_can_join_again() {
     let join = async |manager: &Manager, number, audience| {
         let context = manager.context();
         let token = token(&key, context.state.now(), number, audience);
-        let judgement = context.admission.judge_for(&token, &Default::default()).await.unwrap();
+        let judgement = context
+            .admission
+            .judge_for(crate::issuing::admission::Proof::of(&token), &certus_ca::Wish::of(Role::Worker))
+            .await
+            .unwrap();
         let public_key = PrivateKey::generate(KeyType::P256).ok().unwrap().public_key().clone();
         join_by_token(context, &judgement, &"spiffe://prod/worker/web-0.shop".parse().unwrap(), public_key)
             .await

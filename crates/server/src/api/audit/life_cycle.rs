@@ -109,17 +109,19 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             ("root_followed", vec![("root", root.to_string()), ("workers", workers.to_string())])
         }
         LifeCycleEvent::RuleSet { rule } => {
-            let mut facts = vec![("rule", rule.name.to_string()), ("issuer", rule.issuer.clone())];
-            facts.extend(rule.claims.iter().map(|(name, value)| ("claim", format!("{name}={value}"))));
-            let texts = [("audience", &rule.audience), ("id", &rule.id)]
-                .into_iter()
-                .chain(rule.names.iter().map(|name| ("name", name)));
+            let mut facts =
+                vec![("rule", rule.name.to_string()), ("issuer", rule.issuer.as_str().to_owned())];
+            facts
+                .extend(rule.claims.iter().map(|one| ("claim", format!("{}={}", one.claim, one.expected()))));
+            facts.extend((!rule.audience.is_empty()).then(|| ("audience", rule.audience.clone())));
+            facts.extend(rule.id.clone().map(|id| ("id", id)));
+            facts.extend(rule.names.iter().map(|name| ("name", name.clone())));
             facts.extend(
-                texts.filter(|(_, text)| !text.is_empty()).map(|(label, text)| (label, text.clone())),
+                rule.login.iter().flat_map(|login| &login.redirects).map(|uri| ("redirect", uri.clone())),
             );
             let files = [("roots", &rule.roots), ("keys", &rule.keys)]
                 .into_iter()
-                .filter(|(_, text)| !text.is_empty());
+                .filter_map(|(label, text)| Some((label, text.as_ref()?)));
             facts.extend(
                 files.map(|(label, text)| (label, certus_pki::Sha256::of(text.as_bytes()).to_string())),
             );

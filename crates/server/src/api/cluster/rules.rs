@@ -1,7 +1,14 @@
 //! Adds, lists and tests the rules that admit nodes by their tokens.
 
-use certus_ca::{AdmissionRule, LifeCycleCommand, Login, TokenSubject};
-use certus_pki::{Diagnostic, Feature, Lifetime, SpiffeId, UnixTime, defaults, error_code};
+use std::collections::BTreeMap;
+
+use certus_ca::{
+    AdmissionRule, Candidate, Condition, LifeCycleCommand, Login, NoRule, Reach, RuleIssuer, Wish,
+};
+use certus_pki::{
+    ClusterName, Diagnostic, Explain, Feature, Lifetime, Role, SpiffeId, UnixTime, defaults, error_code,
+};
+use certus_sources::oidc::Redirect;
 use certus_wire::status::explanation_to_wire;
 use certus_wire::{Malformed, parsed, v1};
 use tonic::Status;
@@ -9,8 +16,9 @@ use tracing::info;
 
 use super::Cluster;
 use super::outstanding::names;
+use crate::admit::{self, Tested, optional_id};
 use crate::api::refuse;
-use crate::issuing::admission::{Candidate, Wish};
+use crate::issuing::admission::Proof;
 use crate::state::features::use_feature;
 
 impl Cluster {
@@ -20,9 +28,7 @@ impl Cluster {
         by: SpiffeId,
     ) -> Result<v1::AdmissionRule, Status> {
         let context = &self.context;
-        let rule =
-            from_wire(request.rule.unwrap_or_default(), &context.identity).map_err(|error| refuse(&error))?;
-        certus_ca::check_rule(&rule).map_err(|why| refuse(&why))?;
+        let (rule, _) = checked(&request, &context.identity.cluster).map_err(|why| refuse(&why))?;
         if rule.is_for_pods() && context.admission.pods.get().is_none() {
             let why =
                 Diagnostic::new(error_code::CONFIGURATION, "this manager has no keys for the tokens of pods");
@@ -30,7 +36,7 @@ impl Cluster {
         }
         // A typing error would otherwise show only at the first join.
         if !rule.is_for_pods()
-            && rule.keys.is_empty()
+            && rule.keys.is_none()
             && let Some(why) = context.admission.issuer(&rule).fault().await
         {
             let message = format!("the keys of the issuer cannot be read: {}", why.message);
@@ -38,10 +44,13 @@ impl Cluster {
             return Err(refuse(&why.hint("--issuer must be exactly the claim `iss`. --issuer-roots names the roots of a private server, and --keys a fixed JWK set")));
         }
         self.use_rules().await?;
-        // Managers without this feature would admit the rule's pods by a laxer rule.
-        if rule.claims.iter().any(|(name, _)| name == certus_wire::REVIEW_CLAIM) {
+        // Managers without this feature would admit the rule's pods by a laxer rule, or a blocked machine under a new id.
+        if rule.claims.iter().any(|one| one.claim == certus_wire::REVIEW_CLAIM)
+            || rule.feature() == Feature::RuleOptions
+        {
             use_feature(&context.managers, Feature::Withdrawals).await.map_err(|error| refuse(&error))?;
         }
+        use_feature(&context.managers, rule.feature()).await.map_err(|error| refuse(&error))?;
         let name = rule.name.clone();
         self.propose(&LifeCycleCommand::SetRule { rule, replace: request.replace, by: by.clone() }.into())
             .await?;
@@ -65,8 +74,7 @@ impl Cluster {
         let read = context.state.scan(|view| {
             let mut admitted = Vec::new();
             for (node, admission) in certus_ca::admitted(view)? {
-                let is_there =
-                    connected.contains_key(&node.identity) || node.identity.role == certus_pki::Role::Client;
+                let is_there = connected.contains_key(&node.identity) || node.identity.role == Role::Client;
                 if is_there && certus_ca::cert(view, &node.newest)?.is_some_and(|cert| cert.is_live(now)) {
                     admitted.push((node.identity.id, admission));
                 }
@@ -77,7 +85,7 @@ impl Cluster {
         let listed = candidates.into_iter().map(|candidate| {
             let rule = candidate.rule;
             let record = records.iter().find(|record| Some(record.version) == candidate.version);
-            let account: Vec<&str> = rule.claims.iter().map(|(_, value)| value.as_str()).collect();
+            let account: Vec<String> = rule.claims.iter().map(Condition::expected).collect();
             let account = format!("system:serviceaccount:{}", account.join(":"));
             let is_by_it = |admission: &certus_ca::Admission| match record {
                 Some(_) => admission.rule.as_ref() == Some(&rule.name),
@@ -96,18 +104,72 @@ impl Cluster {
         Ok(listed.collect())
     }
 
-    pub(super) async fn test_token(&self, token: &str) -> Result<v1::RuleTest, Status> {
+    /// Tries to read the keys of each issuer, and returns the failures.
+    pub(super) async fn issuer_faults(&self) -> Result<Vec<v1::Explanation>, Status> {
+        let admission = &self.context.admission;
+        let candidates = admission.candidates().map_err(|error| refuse(&error))?;
+        let mut by_issuer: BTreeMap<_, Vec<&AdmissionRule>> = BTreeMap::new();
+        for Candidate { rule, .. } in
+            candidates.iter().filter(|one| !one.rule.is_for_pods() && one.rule.keys.is_none())
+        {
+            by_issuer.entry((rule.issuer.as_str(), &rule.roots)).or_default().push(rule);
+        }
+        let mut checks = tokio::task::JoinSet::new();
+        for ((url, _), rules) in by_issuer {
+            let issuer = admission.issuer(rules[0]);
+            let why = Diagnostic::new(error_code::UNAVAILABLE, format!("manager {} cannot read the keys of {url}", self.context.identity.id))
+                .fact("rules", Vec::from_iter(rules.iter().map(|rule| rule.name.as_str())).join(", "))
+                .hint("check the issuer, and the manager's way to it. Until then only the keys that it has read since its start admit nodes");
+            checks
+                .spawn(async move { Some(explanation_to_wire(&why.fact("because", issuer.fault().await?))) });
+        }
+        Ok(checks.join_all().await.into_iter().flatten().collect())
+    }
+
+    pub(super) async fn test_token(&self, request: v1::TestRulesRequest) -> Result<v1::RuleTest, Status> {
         let context = &self.context;
-        let wish = Wish::default();
-        let judgement = context.admission.judge_for(token, &wish).await.map_err(|why| refuse(&why))?;
+        let token = zeroize::Zeroizing::new(request.token);
+        let rule = optional_id("rule", &request.rule).map_err(|error| refuse(&error))?;
+        let roles = match request.role.as_str() {
+            "" => vec![Role::Worker, Role::Client],
+            role => vec![parsed("role", role).map_err(|error| refuse(&error))?],
+        };
+        let wish = |role| Wish { rule: rule.as_ref(), ..Wish::of(role) };
+        context.state.catch_up().await;
+        let candidates = context.admission.candidates().map_err(|error| refuse(&error))?;
+        let judgement =
+            context.admission.judge(Proof::of(&token), &candidates).await.map_err(|why| refuse(&why))?;
+        let mut test =
+            v1::RuleTest { rules: self.verdicts(&judgement.verdicts).await, ..v1::RuleTest::default() };
+        for wish in roles.into_iter().map(wish) {
+            let choice = certus_ca::choose(&judgement.verdicts, &wish);
+            match admit::test(context, &judgement, &wish).await {
+                Ok(tested) => {
+                    let chosen = choice.map(|(one, _)| one.rule.name.to_string()).unwrap_or_default();
+                    return Ok(v1::RuleTest {
+                        refusal: None,
+                        chosen,
+                        only_renews: tested == Tested::OnlyRenews,
+                        ..test
+                    });
+                }
+                Err(_) if test.refusal.is_some() && matches!(choice, Err(NoRule::OtherRole(_))) => {}
+                Err(why) => test.refusal = Some(explanation_to_wire(&why)),
+            }
+        }
+        Ok(test)
+    }
+
+    async fn verdicts(&self, verdicts: &[certus_ca::Verdict]) -> Vec<v1::RuleVerdict> {
+        let context = &self.context;
         let mut rules = Vec::new();
-        for verdict in &judgement.verdicts {
+        for verdict in verdicts {
             let rule = &verdict.candidate.rule;
             let mut fault = verdict.fault.clone();
             if fault.as_ref().is_some_and(|why| why.code == error_code::UNAVAILABLE) {
                 fault = context.admission.issuer(rule).fault().await.or(fault);
             }
-            let suspended = verdict.candidate.suspended_at.map(|since| {
+            let suspended = verdict.candidate.suspended_at.filter(|_| verdict.matched.is_ok()).map(|since| {
                 certus_pki::Explain::explain(&certus_ca::Refusal::from(certus_ca::RuleRefusal::Suspended {
                     since,
                 }))
@@ -126,8 +188,9 @@ impl Cluster {
                     .collect(),
                 node: granted
                     .map(|granted| {
-                        SpiffeId { role: rule.role, id: granted.id.clone(), ..context.identity.clone() }
-                            .to_string()
+                        let node =
+                            SpiffeId { role: rule.role, id: granted.id.clone(), ..context.identity.clone() };
+                        format!("{node}{}", if granted.is_shared { AdmissionRule::SHARED } else { "" })
                     })
                     .unwrap_or_default(),
                 names: granted
@@ -137,28 +200,7 @@ impl Cluster {
                     .collect(),
             });
         }
-        let refusal = match judgement.choose(&wish) {
-            Err(why) => Some(why),
-            Ok((Candidate { rule, .. }, granted)) => {
-                let node = SpiffeId { role: rule.role, id: granted.id.clone(), ..context.identity.clone() };
-                let subject = TokenSubject {
-                    issuer: rule.issuer.clone(),
-                    sub: judgement.claims.registered.subject.clone(),
-                };
-                let (addresses, now) = (certus_ca::addresses_in(&judgement.claims), context.state.now());
-                let refusal = context.state.read(|view| {
-                    certus_ca::refusal_by_blocks(
-                        view,
-                        now,
-                        &node,
-                        (&subject, rule.login.is_some()),
-                        &addresses,
-                    )
-                });
-                refusal.map_err(|error| refuse(&error))?.as_ref().map(certus_pki::Explain::explain)
-            }
-        };
-        Ok(v1::RuleTest { rules, refusal: refusal.as_ref().map(explanation_to_wire) })
+        rules
     }
 
     /// Returns the origin of a node that a rule has admitted, and the lifetime that the rule gives now.
@@ -176,8 +218,7 @@ impl Cluster {
         let own = candidates.iter().find(|one| match &admission.rule {
             Some(name) => one.version.is_some() && one.rule.name == *name,
             None => {
-                one.version.is_none()
-                    && one.rule.claims.iter().map(|(_, value)| value.as_str()).eq(account.clone())
+                one.version.is_none() && one.rule.claims.iter().map(Condition::expected).eq(account.clone())
             }
         });
         let converted = v1::Admission {
@@ -190,21 +231,58 @@ impl Cluster {
     }
 }
 
-fn from_wire(rule: v1::AdmissionRule, own: &SpiffeId) -> Result<AdmissionRule, Malformed> {
+/// Checks a rule as a manager of `cluster` does, and returns whom it admits. With `force`, a rule that seems to admit
+/// everybody has an unknown reach.
+///
+/// # Errors
+/// The rule is malformed, or admits everybody.
+pub fn reach_of(request: &v1::SetRuleRequest, cluster: &ClusterName) -> Result<Reach, Diagnostic> {
+    checked(request, cluster).map(|(_, reach)| reach)
+}
+
+fn checked(
+    request: &v1::SetRuleRequest,
+    cluster: &ClusterName,
+) -> Result<(AdmissionRule, Reach), Diagnostic> {
+    let rule =
+        from_wire(request.rule.clone().unwrap_or_default(), cluster).map_err(|error| error.explain())?;
+    certus_ca::check_rule(&rule)?;
+    for uri in rule.login.iter().flat_map(|login| &login.redirects) {
+        let invalid = |form| {
+            Diagnostic::new(error_code::USAGE, format!("a redirect URI of the rule is not valid: {form}"))
+        };
+        uri.parse::<Redirect>().map_err(|form| invalid(form).fact("actual", uri))?;
+    }
+    let reach =
+        certus_ca::check_reach(&rule).or_else(|why| request.force.then_some(Reach::Unknown).ok_or(why))?;
+    Ok((rule, reach))
+}
+
+fn from_wire(rule: v1::AdmissionRule, cluster: &ClusterName) -> Result<AdmissionRule, Malformed> {
     let given = |secs: u32| (secs > 0).then(|| Lifetime::from_secs(secs));
-    let has_default_audience = rule.audience.is_empty() && rule.issuer != AdmissionRule::KUBERNETES;
+    let text = |text: String| (!text.is_empty()).then_some(text);
+    let condition = |claim: v1::Claim| Condition {
+        claim: claim.name,
+        values: [vec![claim.value], claim.alternatives].concat(),
+    };
+    let issuer = RuleIssuer::from(rule.issuer.as_str());
+    let has_default_audience = rule.audience.is_empty() && issuer != RuleIssuer::Pods;
     Ok(AdmissionRule {
         name: parsed("name", &rule.name)?,
-        issuer: rule.issuer,
-        roots: rule.roots,
-        keys: rule.keys,
-        audience: if has_default_audience { own.cluster.uri() } else { rule.audience },
-        login: rule.for_people.then_some(Login { client_secret: rule.client_secret, scopes: rule.scopes }),
-        claims: rule.claims.into_iter().map(|claim| (claim.name, claim.value)).collect(),
+        issuer,
+        roots: text(rule.roots),
+        keys: text(rule.keys),
+        audience: if has_default_audience { cluster.uri() } else { rule.audience },
+        login: rule.for_people.then_some(Login {
+            client_secret: rule.client_secret,
+            scopes: rule.scopes,
+            redirects: rule.redirects,
+        }),
+        claims: rule.claims.into_iter().map(condition).collect(),
         token_lifetime_max: given(rule.token_lifetime_max_secs).unwrap_or(defaults::RULE_TOKEN_LIFETIME_MAX),
         role: parsed("role", &rule.role)?,
         grant: parsed("grant", &rule.grant)?,
-        id: rule.id,
+        id: text(rule.id),
         names: rule.names,
         lifetime: given(rule.lifetime_secs),
     })
@@ -212,21 +290,26 @@ fn from_wire(rule: v1::AdmissionRule, own: &SpiffeId) -> Result<AdmissionRule, M
 
 fn to_wire(rule: AdmissionRule) -> v1::AdmissionRule {
     let for_people = rule.login.is_some();
-    let Login { client_secret, scopes } = rule.login.unwrap_or_default();
+    let Login { client_secret, scopes, redirects } = rule.login.unwrap_or_default();
+    let claim = |Condition { claim, values }| {
+        let mut values = values.into_iter();
+        v1::Claim { name: claim, value: values.next().unwrap_or_default(), alternatives: values.collect() }
+    };
     v1::AdmissionRule {
         name: rule.name.to_string(),
-        issuer: rule.issuer,
-        roots: rule.roots,
-        keys: rule.keys,
+        issuer: rule.issuer.as_str().to_owned(),
+        roots: rule.roots.unwrap_or_default(),
+        keys: rule.keys.unwrap_or_default(),
         audience: rule.audience,
         for_people,
         client_secret,
         scopes,
-        claims: rule.claims.into_iter().map(|(name, value)| v1::Claim { name, value }).collect(),
+        redirects,
+        claims: rule.claims.into_iter().map(claim).collect(),
         token_lifetime_max_secs: rule.token_lifetime_max.secs(),
         role: rule.role.to_string(),
         grant: rule.grant.to_string(),
-        id: rule.id,
+        id: rule.id.unwrap_or_default(),
         names: rule.names,
         ..Default::default()
     }

@@ -63,7 +63,7 @@ impl Cluster {
         if settings.leaf_lifetime.max(operator_lifetime.unwrap_or(settings.leaf_lifetime))
             > before.signed_lifetime()
         {
-            crate::root::company::require_room_for_issuer(&self.context.state)
+            crate::state::company::require_room_for_issuer(&self.context.state)
                 .map_err(|error| refuse(&error))?;
         }
         let is_new_type = key_type.is_some_and(|key_type| key_type != self.key_type(&before));

@@ -184,7 +184,7 @@ fn root_state(
     v1::RootState {
         key_uri,
         keys,
-        company: context.state.scan(|view| crate::root::company::status(view, now)).ok().flatten(),
+        company: context.state.scan(|view| crate::state::company::status(view, now)).ok().flatten(),
         offline: forecast.offline,
         issuing_until: forecast.issuing_until.secs(),
         alert: alert.map(|alert| certus_wire::status::explanation_to_wire(&alert)),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use certus_ca::AdmissionRule;
+use certus_ca::{AdmissionRule, Candidate};
 use certus_pki::{Diagnostic, error_code};
 use certus_sources::oidc::{Review, TokenReview};
 use certus_wire::status::explanation_to_wire;
@@ -10,7 +10,7 @@ use certus_wire::{REVIEW_CLAIM, v1};
 use parking_lot::Mutex;
 use tracing::{info, warn};
 
-use super::{Admission, Candidate};
+use super::Admission;
 
 /// How often a manager tests its right while the alarm is raised, so that it ends soon after a repair.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -19,7 +19,7 @@ const INTERVALS_WHILE_WORKING: u32 = 12;
 
 /// Returns true if `rule` admits only tokens that Kubernetes has confirmed.
 pub(super) fn is_required_by(rule: &AdmissionRule) -> bool {
-    rule.is_for_pods() && rule.claims.iter().any(|(name, _)| name == REVIEW_CLAIM)
+    rule.is_for_pods() && rule.claims.iter().any(|one| one.claim == REVIEW_CLAIM)
 }
 
 /// The TokenReviews of one manager.

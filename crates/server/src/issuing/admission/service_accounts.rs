@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
-use certus_ca::AdmissionRule;
+use certus_ca::{AdmissionRule, Candidate, Condition, RuleIssuer};
 use certus_pki::diagnostic::Diagnostic;
 use certus_pki::jwt::{PodToken, ServiceAccount, ServiceAccountError, TokenClaims};
 use certus_pki::name::NameError;
@@ -12,7 +12,6 @@ use certus_sources::bearer::service_account_keys::{KeySetSource, ServiceAccountK
 use certus_sources::oidc::TokenReview;
 use certus_tls::Clock;
 
-use super::Candidate;
 use super::review::Reviews;
 
 /// A service account whose pods may join, as `shop/web` or `shop/web=web.shop.svc`.
@@ -113,19 +112,19 @@ impl ServiceAccounts {
         self.allowed.iter().map(|(account, names)| {
             let rule = AdmissionRule {
                 name: "service-account".parse().expect("a valid name"),
-                issuer: AdmissionRule::KUBERNETES.to_owned(),
-                roots: String::new(),
-                keys: String::new(),
+                issuer: RuleIssuer::Pods,
+                roots: None,
+                keys: None,
                 audience: String::new(),
                 login: None,
                 claims: vec![
-                    ("namespace".to_owned(), account.namespace.clone()),
-                    ("account".to_owned(), account.name.clone()),
+                    Condition::new("namespace", &account.namespace),
+                    Condition::new("account", &account.name),
                 ],
                 token_lifetime_max: defaults::RULE_TOKEN_LIFETIME_MAX,
                 role: Role::Worker,
                 grant: Grant::None,
-                id: String::new(),
+                id: None,
                 names: names.clone(),
                 lifetime: None,
             };

@@ -238,7 +238,7 @@ impl ServiceIssuance {
         let now = self.managers.state.now();
         // No service depends on the cluster's first issuer yet, so that one can wait for the company.
         if root.is_awaited && self.keeper.recorded(now).map_err(MaintenanceError::State)?.is_empty() {
-            crate::root::company::require_room_for_issuer(&self.managers.state)
+            crate::state::company::require_room_for_issuer(&self.managers.state)
                 .map_err(MaintenanceError::State)?;
         }
         // Before the key is generated: an RSA key takes seconds, and the root may stay offline for many

@@ -7,7 +7,7 @@ use certus_wire::v1;
 use certus_wire::v1::company_root_request::Step;
 
 use super::RootRotator;
-use crate::root::company;
+use crate::state::company;
 use crate::state::features::use_feature;
 
 impl RootRotator {

@@ -12,9 +12,9 @@ use tokio::time::{Instant, sleep};
 ///
 /// # Errors
 /// The error of the last attempt.
-pub(crate) async fn until_answered<T, E: Explain>(
+pub async fn until_answered<T, E: Explain, F: Future<Output = Result<T, E>>>(
     limit: Lifetime,
-    mut attempt: impl AsyncFnMut() -> Result<T, E>,
+    mut attempt: impl FnMut() -> F,
     is_temporary: impl Fn(&E) -> bool,
 ) -> Result<T, E> {
     let start = Instant::now();

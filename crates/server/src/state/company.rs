@@ -20,7 +20,7 @@ pub(crate) fn status(view: &dyn View, now: UnixTime) -> Result<Option<v1::Compan
     certus_ca::company(view, now)?.map(|company| to_wire(view, &company, now)).transpose()
 }
 
-pub(super) fn to_wire(
+pub(crate) fn to_wire(
     view: &dyn View,
     company: &Company,
     now: UnixTime,
@@ -46,7 +46,7 @@ pub(super) fn to_wire(
 }
 
 /// Returns the serials that the company must revoke if a root is compromised, also those of removed signatures.
-pub(super) fn serials(view: &dyn View, now: UnixTime) -> Result<Vec<String>, StoreError> {
+pub(crate) fn serials(view: &dyn View, now: UnixTime) -> Result<Vec<String>, StoreError> {
     let valid = certus_ca::valid_signatures(view, now)?;
     Ok(valid
         .iter()
@@ -55,7 +55,7 @@ pub(super) fn serials(view: &dyn View, now: UnixTime) -> Result<Vec<String>, Sto
 }
 
 /// Formats the first names with their holders.
-pub(super) fn named(outside: &[(Holder, San)]) -> Vec<String> {
+pub(crate) fn named(outside: &[(Holder, San)]) -> Vec<String> {
     let describe = |(holder, name): &(Holder, San)| match holder.kind() {
         certus_ca::HolderKind::ManagerPort => format!("{name} (a manager's port for ACME)"),
         _ if holder.name() == name.to_string() => name.to_string(),
@@ -65,7 +65,7 @@ pub(super) fn named(outside: &[(Holder, San)]) -> Vec<String> {
 }
 
 /// Returns the time until which chains lead to the company's root. It is in the past if they do not.
-pub(super) fn leads_until(company: &Company, now: UnixTime) -> UnixTime {
+pub(crate) fn leads_until(company: &Company, now: UnixTime) -> UnixTime {
     if company.is_presented() { company.signature.not_after } else { company.signature.not_after.min(now) }
 }
 
@@ -95,7 +95,7 @@ fn has_overlong_chain(view: &dyn View, company: &Company, now: UnixTime) -> Resu
 }
 
 /// Returns the alert that follows from the state and the expiry alone.
-pub(super) fn alert_of_state(company: &Company, now: UnixTime) -> Option<Diagnostic> {
+pub(crate) fn alert_of_state(company: &Company, now: UnixTime) -> Option<Diagnostic> {
     let end = company.signature.not_after;
     let refused = "programs with only the company's root refuse the cluster";
     let message = match company.state {
@@ -118,7 +118,7 @@ pub(super) fn alert_of_state(company: &Company, now: UnixTime) -> Option<Diagnos
 }
 
 /// Fails while a rotation waits for the company.
-pub(super) fn require_answer(state: &ReplicatedState) -> Result<(), StateError> {
+pub(crate) fn require_answer(state: &ReplicatedState) -> Result<(), StateError> {
     refuse_if_awaited(state, |_| true, "To finish without it: certus cluster root rotate --finish --force")
 }
 
@@ -147,7 +147,7 @@ fn refuse_if_awaited(
 }
 
 /// Fails if the company has signed the new root. Services then have chains that do not lead to the former one.
-pub(super) fn require_unsigned(state: &ReplicatedState) -> Result<(), StateError> {
+pub(crate) fn require_unsigned(state: &ReplicatedState) -> Result<(), StateError> {
     let (company, rotation) =
         state.read(|view| Ok((certus_ca::company(view, state.now())?, certus_ca::root_rotation(view)?)))?;
     if !company.zip(rotation).is_some_and(|(company, rotation)| {
@@ -163,7 +163,7 @@ pub(super) fn require_unsigned(state: &ReplicatedState) -> Result<(), StateError
 }
 
 /// Returns true if a trusted issuer for nodes is below an undone root, and so one step further from `root`.
-pub(super) fn has_distant_issuer(
+pub(crate) fn has_distant_issuer(
     view: &dyn View,
     root: &Certificate,
     now: UnixTime,

@@ -1,0 +1,55 @@
+//! Chooses a person's provider, and lets her log in there.
+
+use certus_node::RuleJoin;
+use certus_pki::{Diagnostic, Explain, Signer, error_code};
+use certus_sources::oidc::{Provider, ProviderClient, Tokens};
+use certus_wire::v1;
+
+use crate::{Progress, Session};
+
+impl Session<'_> {
+    pub(crate) async fn ask_person(
+        &self,
+        join: &RuleJoin<'_>,
+        rule: Option<&str>,
+        no_browser: bool,
+    ) -> Result<Tokens, Diagnostic> {
+        let providers = join.providers().await.map_err(|error| error.explain())?;
+        let provider = Provider::discover(choose(providers, rule)?).await?;
+        if no_browser {
+            let login = provider.at_device().await?;
+            (self.show)(Progress::Device { url: &login.url, code: &login.code });
+            return login.tokens(|why| (self.show)(Progress::ProviderFails(why))).await;
+        }
+        // The token is then of no use with another key.
+        let login = provider.in_browser(&format!("certus-{}", join.key.public_key().hash())).await?;
+        (self.show)(Progress::Browser(&login.url));
+        login.tokens().await
+    }
+}
+
+fn choose(mut providers: Vec<v1::Provider>, rule: Option<&str>) -> Result<ProviderClient, Diagnostic> {
+    let rules = providers.iter().flat_map(|provider| provider.rules.clone()).collect::<Vec<_>>().join(", ");
+    providers.retain(|provider| rule.is_none_or(|rule| provider.rules.iter().any(|own| own == rule)));
+    let why = |message: &str| Diagnostic::new(error_code::NO_RULE_ADMITS, message);
+    match <[_; 1]>::try_from(providers) {
+        Ok([provider]) => Ok(ProviderClient {
+            issuer: provider.issuer,
+            roots: provider.roots,
+            id: provider.client_id,
+            secret: provider.client_secret,
+            scopes: provider.scopes,
+            adds_usual_scopes: provider.adds_usual_scopes,
+            redirects: provider.redirects.iter().filter_map(|uri| uri.parse().ok()).collect(),
+        }),
+        Err(_) if rules.is_empty() => Err(why("this cluster has no rule for people")
+            .hint("an admin adds one: certus admit add NAME --issuer URL --client-id ID --claim NAME=VALUE")),
+        Err(_) => {
+            let message = rule
+                .map_or("which rule? They have different providers or clients".to_owned(), |rule| {
+                    format!("no rule for people is called {rule}")
+                });
+            Err(why(&message).fact("rules", rules).hint("choose one with --sso --rule NAME"))
+        }
+    }
+}
