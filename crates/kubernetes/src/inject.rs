@@ -1,12 +1,15 @@
 //! Adds the sidecar to the workloads in a YAML stream, as their annotations say. A second run changes nothing.
 
 mod annotations;
+mod application;
+mod resources;
 mod services;
 mod sidecar;
 #[cfg(test)]
 mod tests;
+mod yaml;
 
-use certus_pki::{Diagnostic, error_code};
+use certus_pki::Diagnostic;
 use serde_json::Value;
 
 use annotations::{CONFIG, Wishes};
@@ -40,9 +43,8 @@ pub struct Injected {
 /// # Errors
 /// The text is not YAML, or an annotation is not valid.
 pub fn inject(text: &str, options: &Options) -> Result<Injected, Diagnostic> {
-    let texts = documents(text.trim_start_matches('\u{feff}'));
-    let mut before: Vec<Value> =
-        texts.iter().enumerate().map(|(at, text)| parse(text, at + 1)).collect::<Result<_, _>>()?;
+    let stream = yaml::Stream::read(text)?;
+    let mut before = stream.documents.clone();
     let mut after = before.clone();
     let (mut served, mut notes) = (Vec::new(), Vec::new());
     for object in objects(&mut after) {
@@ -69,48 +71,11 @@ pub fn inject(text: &str, options: &Options) -> Result<Injected, Diagnostic> {
     for one in &served {
         notes.extend(services::lead_to(one, &objects(&mut before), objects(&mut after), &bare));
     }
-    let mut output = String::new();
-    for ((text, before), after) in texts.iter().zip(&before).zip(&after) {
-        if before == after {
-            output += text;
-        } else {
-            output += if text.starts_with("---") { "---\n" } else { "" };
-            output += &serde_saphyr::to_string(after)
-                .map_err(|error| Diagnostic::new(error_code::CONFIGURATION, error.to_string()))?;
-        }
-    }
     Ok(Injected {
-        text: output,
+        text: stream.write(&after)?,
         objects: objects(&mut after).into_iter().map(|object| object.clone()).collect(),
         notes,
     })
-}
-
-/// Splits a stream before each `---` at the start of a line, as kubectl does.
-fn documents(text: &str) -> Vec<String> {
-    let mut all = vec![String::new()];
-    for line in text.split_inclusive('\n') {
-        if line
-            .strip_prefix("---")
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with(char::is_whitespace))
-        {
-            all.push(String::new());
-        }
-        all.last_mut().into_iter().for_each(|last| last.push_str(line));
-    }
-    all.retain(|text| !text.is_empty());
-    all
-}
-
-/// Reads a document as Kubernetes does, by YAML 1.1: `0644` is octal, `yes` is true, and the last of equal keys counts.
-fn parse(text: &str, number: usize) -> Result<Value, Diagnostic> {
-    let options = serde_saphyr::options! { legacy_octal_numbers: true, duplicate_keys: serde_saphyr::DuplicateKeyPolicy::LastWins, with_snippet: false };
-    let values = serde_saphyr::from_str_multiple_with_options::<Value, Vec<Value>>(text, options);
-    let invalid = |error| {
-        Diagnostic::new(error_code::CONFIGURATION, format!("document {number} is not valid YAML"))
-            .fact("because", error)
-    };
-    Ok(values.map_err(invalid)?.into_iter().next().unwrap_or_default())
 }
 
 /// Returns the objects of the documents, with the items of lists.
@@ -153,8 +118,16 @@ fn workload(
         }
         return Ok(None);
     };
-    let ports = sidecar::add(template, &wishes, options, &earlier)?;
-    notes.extend(sidecar::doubts(&template["spec"], &ports).iter().map(|doubt| format!("{name} {doubt}")));
+    let doubts = sidecar::add(template, &wishes, options, &earlier)?;
+    if own["resourceVersion"].is_string() {
+        application::clear_replaced(&mut template["spec"]);
+    }
+    let ports = wishes
+        .served
+        .iter()
+        .map(|(outer, inner)| (*outer, application::targets(&template["spec"], *inner)))
+        .collect();
+    notes.extend(doubts.iter().map(|doubt| format!("{name} {doubt}")));
     Ok(Some(Served {
         name: name.to_owned(),
         namespace: own["namespace"].clone(),

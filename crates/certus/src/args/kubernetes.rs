@@ -122,6 +122,8 @@ pub(crate) struct KubernetesManager {
   certus/call: 9080=web:80        the application reaches Service web at 127.0.0.1:9080;
                                   [::]:9080=web:80 opens that port to other pods too
   certus/inject: \"true\"           only an identity; \"false\" leaves a workload alone
+  certus/cpu-limit: 500m          the sidecar's resources, or none; also certus/cpu-request,
+                                  certus/memory-limit and certus/memory-request
 
 A Service in the input that leads to a served port gets the sidecar's port as its target. Other
 documents stay as they are. A second run keeps the settings of the first, unless you give others.

@@ -332,7 +332,7 @@ pub(crate) struct Start {
         requires = "oidc"
     )]
     pub(crate) rule: Option<NodeId>,
-    /// Answer kubelet's probes of a service on loopback, at port 7446: PORT, or PORT/PATH; may be repeated
+    /// Answer kubelet's probes and hooks of a service on loopback, at port 7446: PORT, PORT/PATH, https:PORT/PATH or grpc:PORT/SERVICE; may be repeated
     #[arg(long, help_heading = "Workers", value_name = "PORT[/PATH]")]
     pub(crate) probe: Vec<certus_kubernetes::probes::Probe>,
     /// Id of the node [default: the host name]

@@ -1,5 +1,6 @@
 //! Reads the annotations of a workload, and turns them into the sidecar's configuration.
 
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use certus_pki::escape::shorten;
@@ -8,7 +9,9 @@ use serde_json::{Value, json};
 
 /// The annotation in which the configuration reaches the sidecar.
 pub(super) const CONFIG: &str = "certus/config";
-const KNOWN: [&str; 5] = ["certus/inject", "certus/serve", "certus/allow", "certus/call", CONFIG];
+const KNOWN: [&str; 4] = ["certus/inject", "certus/serve", "certus/allow", "certus/call"];
+const RESOURCES: [&str; 4] =
+    ["certus/cpu-request", "certus/cpu-limit", "certus/memory-request", "certus/memory-limit"];
 /// The sidecar's port for the first served port. Further ones count up.
 const FIRST_PORT: u16 = 8443;
 /// The sidecar's variable with the pod's namespace. Manifests often do not name it.
@@ -21,6 +24,8 @@ pub(super) struct Wishes {
     allow: Vec<String>,
     /// The address in the pod, and that of a Service.
     pub(super) called: Vec<(SocketAddr, String)>,
+    /// The annotations for requests and limits, by name.
+    pub(super) resources: BTreeMap<String, String>,
 }
 
 impl Wishes {
@@ -28,9 +33,11 @@ impl Wishes {
     /// for no sidecar.
     pub(super) fn read(places: [&Value; 3]) -> Result<Option<Wishes>, Diagnostic> {
         let mut names = places.iter().filter_map(|place| place.as_object()).flat_map(|all| all.keys());
-        if let Some(name) = names.find(|name| name.starts_with("certus/") && !KNOWN.contains(&name.as_str()))
+        let known = [KNOWN, RESOURCES].concat();
+        if let Some(name) = names
+            .find(|name| name.starts_with("certus/") && *name != CONFIG && !known.contains(&name.as_str()))
         {
-            return Err(invalid("an annotation", &KNOWN[..4].join(", "), name));
+            return Err(invalid("an annotation", &known.join(", "), name));
         }
         let list = |name: &str| match places.iter().find_map(|place| place.get(name)) {
             None => Ok(Vec::new()),
@@ -55,7 +62,13 @@ impl Wishes {
                 "name the port, and the service accounts that may call it: certus/allow: edge, shop/*",
             ));
         }
+        let mut resources = BTreeMap::new();
+        for name in RESOURCES {
+            resources.insert(name.to_owned(), list(name)?.join(","));
+        }
+        resources.retain(|_, text| !text.is_empty());
         Ok(Some(Wishes {
+            resources,
             served: (FIRST_PORT..)
                 .zip(serve)
                 .map(|(usual, text)| served(usual, text))

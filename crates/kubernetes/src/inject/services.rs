@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+use super::application::is_tcp;
+
 /// A pod template that serves ports, for the Services that select it.
 pub(super) struct Served {
     pub(super) name: String,
@@ -46,11 +48,13 @@ pub(super) fn lead_to(
         if was["kind"] != "Service" || !selects(was, &served.labels) {
             continue;
         }
-        for (at, entry) in items(&was["spec"]["ports"])
-            .enumerate()
-            .filter(|(_, entry)| entry.is_object() && entry["protocol"] != "UDP")
+        for (at, entry) in
+            items(&was["spec"]["ports"]).enumerate().filter(|(_, entry)| entry.is_object() && is_tcp(entry))
         {
-            let target = entry.get("targetPort").unwrap_or(&entry["port"]);
+            let target = entry
+                .get("targetPort")
+                .filter(|port| !port.is_null() && **port != 0)
+                .unwrap_or(&entry["port"]);
             let earlier = served
                 .earlier
                 .iter()

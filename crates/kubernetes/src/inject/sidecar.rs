@@ -1,18 +1,15 @@
-//! Changes one pod template: the sidecar, its volumes, and the application's probes and end.
+//! Adds the sidecar and its volumes to one pod template.
 
 use certus_pki::Diagnostic;
 use serde_json::{Value, json};
 
-use super::Options;
 use super::annotations::{CONFIG, Wishes, invalid};
+use super::application::{self, SIDECAR as NAME, containers, declared};
+use super::{Options, resources};
 use crate::probes::{self, Probe};
 
-const NAME: &str = "certus";
 const VOLUMES: [&str; 2] = ["certus-identity", "certus-start"];
 const HEALTH_PORT: u16 = 7445;
-/// Callers still send connections to a pod for a moment after its deletion has begun.
-const STOP_AFTER_SECS: u32 = 5;
-const PROBES: [&str; 3] = ["startupProbe", "readinessProbe", "livenessProbe"];
 
 /// The [`Options`] for one sidecar.
 struct Settings {
@@ -50,13 +47,13 @@ fn named<'a>(list: &'a Value, name: &str) -> &'a Value {
 
 /// Adds the sidecar, or replaces that with the configuration `earlier`.
 ///
-/// Returns each port of the sidecar, with the number and names of the application's.
+/// Returns notes for the user.
 pub(super) fn add(
     template: &mut Value,
     wishes: &Wishes,
     options: &Options,
     earlier: &Value,
-) -> Result<Vec<(u16, Vec<Value>)>, Diagnostic> {
+) -> Result<Vec<String>, Diagnostic> {
     check_shape(template)?;
     let spec = &mut template["spec"];
     let own = [("initContainers", NAME), ("volumes", VOLUMES[0]), ("volumes", VOLUMES[1])];
@@ -66,38 +63,14 @@ pub(super) fn add(
         return Err(invalid(&format!("a name in {list}"), "another one than the sidecar's", name));
     }
     let settings = Settings::of(options, spec, earlier);
-    let containers = spec["containers"].as_array_mut().map(Vec::as_mut_slice).unwrap_or_default();
-    check_ports(containers, wishes)?;
-    let mut ports = Vec::new();
-    let mut relayed = Vec::new();
-    for (outer, inner) in &wishes.served {
-        let owner = containers
-            .iter()
-            .position(|container| declared(container).any(|port| port["containerPort"] == *inner));
-        let container = &mut containers[owner.unwrap_or(0)];
-        let names = declared(container)
-            .filter(|port| port["containerPort"] == *inner)
-            .filter_map(|port| port.get("name").cloned());
-        ports.push((*outer, [Value::from(*inner)].into_iter().chain(names).collect::<Vec<_>>()));
-        // Otherwise the pod gets calls before the application listens, and after it has stopped.
-        if container["readinessProbe"].is_null() {
-            container["readinessProbe"] = json!({ "tcpSocket": { "port": inner }, "periodSeconds": 2 });
-        }
-        if container["lifecycle"]["preStop"].is_null() {
-            container["lifecycle"]["preStop"] = json!({ "sleep": { "seconds": STOP_AFTER_SECS } });
-        }
-    }
-    for container in containers {
-        for name in PROBES {
-            relayed.extend(
-                container
-                    .get_mut(name)
-                    .and_then(|probe| relay(probe, &ports))
-                    .filter(|probe| !relayed.contains(probe)),
-            );
-        }
-    }
-    let sidecar = container(spec, &relayed, wishes, &settings);
+    check_ports(spec, wishes)?;
+    let mut doubts = doubts(spec, wishes);
+    let served = Vec::from_iter(wishes.served.iter().map(|(_, inner)| *inner));
+    application::guard_start_and_end(spec, &served, !earlier.is_null());
+    let relayed = application::relay(spec, &served, &mut doubts);
+    let mut sidecar = container(spec, &relayed, wishes, &settings);
+    sidecar["resources"] =
+        resources::of(spec, &wishes.resources, &named(&spec["initContainers"], NAME)["resources"])?;
     put(&mut spec["initContainers"], sidecar);
     let token = json!({ "serviceAccountToken": { "audience": settings.audience, "path": "token" } });
     let field = json!({ "fieldPath": format!("metadata.annotations['{CONFIG}']") });
@@ -105,11 +78,11 @@ pub(super) fn add(
     put(&mut spec["volumes"], json!({ "name": VOLUMES[0], "emptyDir": { "medium": "Memory" } }));
     put(&mut spec["volumes"], json!({ "name": VOLUMES[1], "projected": { "sources": [token, config] } }));
     template["metadata"]["annotations"][CONFIG] = wishes.config(&settings.managers).to_string().into();
-    Ok(ports)
+    Ok(doubts)
 }
 
 /// Returns the reasons why a pod with the sidecar may not work as its author expects.
-pub(super) fn doubts(spec: &Value, ports: &[(u16, Vec<Value>)]) -> Vec<String> {
+fn doubts(spec: &Value, wishes: &Wishes) -> Vec<String> {
     let mut doubts = Vec::new();
     if spec["serviceAccountName"].as_str().is_none_or(|account| account == "default") {
         doubts.push("has the service account `default`, so `allow` cannot tell it from other pods: set serviceAccountName".to_owned());
@@ -119,12 +92,14 @@ pub(super) fn doubts(spec: &Value, ports: &[(u16, Vec<Value>)]) -> Vec<String> {
             "has hostNetwork, so every program on its machine can use the sidecar's local ports".to_owned(),
         );
     }
-    for container in spec["containers"].as_array().into_iter().flatten() {
-        for name in PROBES {
-            let is_served =
-                |kind| ports.iter().any(|(_, targets)| targets.contains(&container[name][kind]["port"]));
-            if ["httpGet", "tcpSocket", "grpc"].into_iter().any(is_served) {
-                doubts.push(format!("has a {name} that the sidecar cannot relay; it fails if the application listens on loopback only"));
+    for container in containers(spec) {
+        for port in application::probed(container).filter(|port| own_ports(wishes).any(|own| own == *port)) {
+            doubts.push(format!("has a probe or hook of port {port}, which is now the sidecar's; it does not reach the application"));
+        }
+        for (_, inner) in &wishes.served {
+            if declared(container).any(|port| port["containerPort"] == *inner && port["hostPort"].is_number())
+            {
+                doubts.push(format!("has a hostPort for port {inner}, which does not lead to the sidecar"));
             }
         }
     }
@@ -133,7 +108,7 @@ pub(super) fn doubts(spec: &Value, ports: &[(u16, Vec<Value>)]) -> Vec<String> {
 
 /// Checks the types of the fields that are written.
 fn check_shape(template: &Value) -> Result<(), Diagnostic> {
-    let containers = template["spec"]["containers"].as_array().into_iter().flatten();
+    let containers = containers(&template["spec"]);
     let objects = [&template["metadata"], &template["metadata"]["annotations"]]
         .into_iter()
         .chain(containers.flat_map(|one| [one, &one["lifecycle"]]));
@@ -148,13 +123,19 @@ fn check_shape(template: &Value) -> Result<(), Diagnostic> {
     }
 }
 
-fn declared(container: &Value) -> impl Iterator<Item = &Value> {
-    container["ports"].as_array().into_iter().flatten()
+/// Returns the sidecar's ports.
+fn own_ports(wishes: &Wishes) -> impl Iterator<Item = u16> {
+    wishes
+        .served
+        .iter()
+        .map(|(outer, _)| *outer)
+        .chain(wishes.called.iter().map(|(local, _)| local.port()))
+        .chain([HEALTH_PORT, probes::PORT])
 }
 
 /// The containers of a pod share its ports.
-fn check_ports(containers: &[Value], wishes: &Wishes) -> Result<(), Diagnostic> {
-    if containers.iter().any(|container| container["name"] == NAME) {
+fn check_ports(spec: &Value, wishes: &Wishes) -> Result<(), Diagnostic> {
+    if containers(spec).any(|container| container["name"] == NAME) {
         return Err(invalid("the name of a container", "another one than the sidecar's", NAME));
     }
     let served = &wishes.served;
@@ -164,15 +145,10 @@ fn check_ports(containers: &[Value], wishes: &Wishes) -> Result<(), Diagnostic> 
         return Err(invalid("certus/serve", "each port once", &port.to_string()));
     }
     let of_application =
-        containers.iter().flat_map(declared).filter_map(|port| port["containerPort"].as_u64());
+        containers(spec).flat_map(declared).filter_map(|port| port["containerPort"].as_u64());
     let mut taken: Vec<u64> =
         of_application.chain(wishes.served.iter().map(|(_, inner)| u64::from(*inner))).collect();
-    let own = wishes
-        .served
-        .iter()
-        .map(|(outer, _)| *outer)
-        .chain(wishes.called.iter().map(|(local, _)| local.port()));
-    for port in own.chain([HEALTH_PORT, probes::PORT]).map(u64::from) {
+    for port in own_ports(wishes).map(u64::from) {
         if taken.contains(&port) {
             let why =
                 invalid("a port of the sidecar", "one that nothing else in the pod has", &port.to_string());
@@ -182,31 +158,6 @@ fn check_ports(containers: &[Value], wishes: &Wishes) -> Result<(), Diagnostic> 
         taken.push(port);
     }
     Ok(())
-}
-
-/// Sends a probe of a served port through the sidecar, so that the application may listen on loopback.
-fn relay(probe: &mut Value, ports: &[(u16, Vec<Value>)]) -> Option<Probe> {
-    let kind = ["httpGet", "tcpSocket"].into_iter().find(|kind| probe[kind].is_object())?;
-    let action = &probe[kind];
-    let path = action["path"].as_str().unwrap_or_default();
-    if kind == "httpGet" && action["port"] == probes::PORT {
-        return path.strip_prefix('/')?.parse().ok();
-    }
-    if action.get("host").is_some() || action["scheme"] == "HTTPS" {
-        return None;
-    }
-    let port = &ports.iter().find(|(_, targets)| targets.contains(&action["port"]))?.1[0];
-    let relayed: Probe = if kind == "httpGet" {
-        format!("{port}/{}", path.strip_prefix('/').unwrap_or(path))
-    } else {
-        port.to_string()
-    }
-    .parse()
-    .ok()?;
-    let mut action = probe.as_object_mut()?.remove(kind)?;
-    (action["port"], action["path"]) = (probes::PORT.into(), format!("/{relayed}").into());
-    probe["httpGet"] = action;
-    Some(relayed)
 }
 
 fn container(spec: &Value, relayed: &[Probe], wishes: &Wishes, settings: &Settings) -> Value {
@@ -227,7 +178,7 @@ fn container(spec: &Value, relayed: &[Probe], wishes: &Wishes, settings: &Settin
         |(outer, _)| json!({ "name": format!("mtls-{outer}"), "containerPort": outer, "protocol": "TCP" }),
     );
     let ready = json!({ "path": "/ready", "port": HEALTH_PORT });
-    let mut sidecar = json!({
+    json!({
         "name": NAME,
         "image": settings.image,
         // Starts before the application, and stops after it.
@@ -247,17 +198,11 @@ fn container(spec: &Value, relayed: &[Probe], wishes: &Wishes, settings: &Settin
             "capabilities": { "drop": ["ALL"] },
             "seccompProfile": { "type": "RuntimeDefault" },
         },
-        "resources": { "requests": { "cpu": "20m", "memory": "32Mi" } },
         "volumeMounts": [
             { "name": VOLUMES[1], "mountPath": "/run/certus", "readOnly": true },
             { "name": VOLUMES[0], "mountPath": "/var/lib/certus" },
         ],
-    });
-    // The resources of an earlier sidecar may have been tuned.
-    if let Some(resources) = named(&spec["initContainers"], NAME).get("resources") {
-        sidecar["resources"] = resources.clone();
-    }
-    sidecar
+    })
 }
 
 /// Replaces the item with the same name, or puts a new one first: other init containers may call services.

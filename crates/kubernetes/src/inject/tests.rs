@@ -126,10 +126,123 @@ fn a_pod_that_may_not_work_gets_a_note() {
         (format!("{WEB}{canary}"), "without a sidecar"),
         (format!("{WEB}{policy}"), "now need port 8443"),
         (WEB.replace("{selector:", "{clusterIP: None, selector:"), "headless"),
-        (WEB.replace("port: http}, period", "port: http, scheme: HTTPS}, period"), "livenessProbe"),
+        (WEB.replace("full=1", "a b"), "livenessProbe"),
+        (WEB.replace("port: http}, period", "port: 8443}, period"), "now the sidecar's"),
+        (WEB.replace("containerPort: 8080", "containerPort: 8080, hostPort: 80"), "hostPort"),
         (disabled, "keeps its earlier sidecar"),
     ] {
         let notes = injected(&text).unwrap().notes;
         assert!(notes.len() == 1 && notes[0].contains(note), "{note}: {notes:?}");
+    }
+}
+
+/// Injects a pod that serves port 8080. Returns its spec, after checking that a second run changes nothing.
+fn pod(annotations: &str, spec: &str) -> Result<Value, Diagnostic> {
+    let first = injected(&format!(
+        "kind: Pod\nmetadata: {{annotations: {{certus/serve: '8080', certus/allow: a, {annotations}}}}}\nspec: {{{spec}}}"
+    ))?;
+    assert_eq!(injected(&first.text).unwrap().objects, first.objects);
+    Ok(first.objects[0]["spec"].clone())
+}
+
+#[test]
+fn all_that_kubelet_sends_arrives_at_its_own_container() {
+    let spec = pod(
+        "",
+        "containers: [{name: exporter, ports: [{name: http, containerPort: 9113}], livenessProbe: {httpGet: {port: http}}, \
+           startupProbe: {httpGet: {port: 8080, host: db}}, readinessProbe: {tcpSocket: {port: 8080}}}], \
+         initContainers: [{name: web, restartPolicy: Always, ports: [{name: http, containerPort: 8080}], \
+           startupProbe: {grpc: {port: 8080, service: a.B}}, \
+           livenessProbe: {httpGet: {port: http, scheme: HTTPS, path: 'a b#c', httpHeaders: [{name: A, value: b}]}}, \
+           lifecycle: {postStart: {httpGet: {port: 8080}}, preStop: {httpGet: {port: http, path: /drain}}}}]",
+    )
+    .unwrap();
+    let (exporter, web) = (&spec["containers"][0], &spec["initContainers"][1]);
+    assert_eq!(exporter["livenessProbe"], json!({ "httpGet": { "port": "http" } }));
+    assert_eq!(exporter["startupProbe"], json!({ "httpGet": { "port": 8080, "host": "db" } }));
+    assert_eq!(web["lifecycle"]["preStop"], json!({ "httpGet": { "path": "/8080/drain", "port": 7446 } }));
+    let headers = json!([{ "name": "A", "value": "b" }]);
+    assert_eq!(
+        web["livenessProbe"]["httpGet"],
+        json!({ "path": "/https:8080/a%20b", "port": 7446, "scheme": "HTTP", "httpHeaders": headers })
+    );
+    let expected = ["8080", "grpc:8080/a.B", "https:8080/a%20b", "8080/", "8080/drain"]
+        .map(|one| format!("--probe={one}"));
+    assert_eq!(spec["initContainers"][0]["args"].as_array().unwrap()[7..], expected);
+    assert_eq!(application::targets(&spec, 8080), [8080], "for a Service, `http` is the exporter's port");
+}
+
+#[test]
+fn the_application_keeps_its_grace_period_after_the_pause() {
+    for (grace, hooks, expected) in [
+        ("null", "{}", json!([35, 5])),
+        ("3", "{}", json!([8, 5])),
+        ("0", "{}", json!([0, null])),
+        ("3", "{preStop: {sleep: {seconds: 1}}}", json!([3, 1])),
+    ] {
+        let spec =
+            pod("", &format!("terminationGracePeriodSeconds: {grace}, containers: [{{lifecycle: {hooks}}}]"))
+                .unwrap();
+        let pause = &spec["containers"][0]["lifecycle"]["preStop"]["sleep"]["seconds"];
+        assert_eq!(json!([spec["terminationGracePeriodSeconds"], pause]), expected);
+    }
+}
+
+#[test]
+fn the_resources_follow_the_application_unless_annotations_set_them() {
+    let guaranteed = "requests: {cpu: 1000m}, limits: {cpu: 1, memory: 1Gi}";
+    for (own, annotations, expected) in [
+        ("", "", Some("20m - 32Mi -")),
+        ("limits: {memory: 1Gi}", "", Some("20m - 32Mi 256Mi")),
+        ("requests: {cpu: 0.5}, limits: {cpu: 1, memory: 1Gi}", "", Some("20m 500m 32Mi 256Mi")),
+        (guaranteed, "", Some("200m 200m 128Mi 128Mi")),
+        (guaranteed, "certus/cpu-limit: none, certus/memory-request: 1G", Some("200m - 1G 1G")),
+        ("", "certus/cpu-limit: 10m, certus/memory-limit: 64Mi", Some("10m 10m 32Mi 64Mi")),
+        ("", "certus/cpu-limit: 10m, certus/cpu-request: '1'", None),
+        ("", "certus/memory-limit: 64MB", None),
+        ("", "certus/memory-limit: 128m", None),
+        (guaranteed, "certus/cpu-limit: 500m", Some("500m 500m 128Mi 128Mi")),
+        ("", "certus/cpu-limit: '-1'", None),
+    ] {
+        let shown = pod(annotations, &format!("containers: [{{resources: {{{own}}}}}]")).ok().map(|spec| {
+            let all = &spec["initContainers"][0]["resources"];
+            ["cpu", "memory"]
+                .map(|name| ["requests", "limits"].map(|list| all[list][name].as_str().unwrap_or("-")))
+                .concat()
+                .join(" ")
+        });
+        assert_eq!(shown.as_deref(), expected, "{own} {annotations}");
+    }
+}
+
+#[test]
+fn concatenated_json_objects_are_a_stream() {
+    let objects = yaml::Stream::read(WEB).unwrap().documents;
+    let output = injected(&String::from_iter(objects.iter().map(|one| format!("{one:#}")))).unwrap().text;
+    assert_eq!(injected(&output).unwrap().objects, injected(WEB).unwrap().objects);
+}
+
+#[test]
+fn all_containers_pause_and_a_live_object_loses_its_replaced_probe() {
+    let spec =
+        pod("", "containers: [{name: proxy}, {name: web, livenessProbe: {grpc: {port: 8080}}}]").unwrap();
+    assert!([0, 1].iter().all(|at| spec["containers"][at]["lifecycle"]["preStop"].is_object()));
+    assert!(spec["containers"][0]["readinessProbe"].is_null());
+    let live = WEB.replace("{name: web, ", "{resourceVersion: '1', ").replace("httpGet", "tcpSocket");
+    let probe = "/spec/template/spec/containers/0/livenessProbe/tcpSocket";
+    assert_eq!(injected(&live).unwrap().objects[1].pointer(probe), Some(&Value::Null));
+}
+
+#[test]
+fn the_sidecar_fits_into_the_resources_of_the_whole_pod() {
+    let own = "resources: {requests: {cpu: 100m}, limits: {cpu: 200m}}";
+    for (annotation, expected) in [
+        ("", Some(json!({}))),
+        ("certus/cpu-limit: 100m", Some(json!({ "requests": { "cpu": "0" }, "limits": { "cpu": "100m" } }))),
+        ("certus/cpu-limit: 300m", None),
+        ("certus/cpu-request: 1m", None),
+    ] {
+        let spec = pod(annotation, &format!("{own}, containers: [{{{own}}}]"));
+        assert_eq!(spec.ok().map(|spec| spec["initContainers"][0]["resources"].clone()), expected);
     }
 }

@@ -250,16 +250,45 @@ fn the_roots_reach_each_admitted_namespace_and_follow_a_rotation() {
     cluster.joins("shop/web", "web-0", &[]);
 }
 
+/// A gRPC health service, and a web server with TLS 1.2.
+const GRPC_AND_HTTPS: &str = "
+http2.createServer((request, response) => request.once('data', (message) => {
+  const status = request.url == '/grpc.health.v1.Health/Check' && { '': 1, sick: 2 }[message.subarray(7)];
+  response.writeHead(200, { 'content-type': 'application/grpc' }).addTrailers({ 'grpc-status': status ? 0 : 5 });
+  response.end(Buffer.from(status ? [0, 0, 0, 0, 2, 8, status] : []));
+})).listen(process.argv[1], '127.0.0.1');
+https.createServer({ key: fs.readFileSync('a.key'), cert: fs.readFileSync('a.crt'), maxVersion: 'TLSv1.2' },
+  (_, response) => response.writeHead(204).end()).listen(process.argv[2], '127.0.0.1');";
+
 #[test]
 fn the_sidecar_relays_only_the_listed_probes_and_only_their_status() {
     let cluster = Cluster::start(&["--service-account", "shop/web"]);
     let (open, closed) = (service(), port());
     let probes = [format!("{open}/healthz?full=1"), open.to_string(), closed.to_string()];
-    let options = probes.each_ref().map(|probe| format!("--probe={probe}"));
-    let _web = cluster.joins("shop/web", "web-0", &options.each_ref().map(String::as_str));
+    let (grpc, https) = (port(), port());
+    let others = [
+        format!("grpc:{grpc}/"),
+        format!("grpc:{grpc}/sick"),
+        format!("grpc:{grpc}/unknown"),
+        format!("https:{https}/a"),
+    ];
+    let options = Vec::from_iter(probes.iter().chain(&others).flat_map(|probe| ["--probe", probe]));
+    let _web = cluster.joins("shop/web", "web-0", &options);
     let ask = |probe: &String| answer(certus_kubernetes::probes::PORT, &format!("/{probe}"));
     assert_eq!(probes.each_ref().map(ask), [200, 200, 502].map(|status| (status, String::new())));
     for other in [format!("{open}/admin"), format!("{open}/healthz"), String::new()] {
         assert_eq!(ask(&other).0, 404, "{other}");
+    }
+    if test_requirements::has_program("node") && test_requirements::has_program("openssl") {
+        let world = &cluster.world;
+        world.shell("openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=a -keyout a.key -out a.crt").ok();
+        let words = ["-e", GRPC_AND_HTTPS, &grpc.to_string(), &https.to_string()];
+        let servers = world.daemon_with(world.command_of("node".as_ref(), &words));
+        let statuses = || others.each_ref().map(|probe| ask(probe).0);
+        until(
+            "the servers answer",
+            || statuses() == [200, 503, 502, 204],
+            || format!("{:?}{}", statuses(), servers.log()),
+        );
     }
 }

@@ -53,3 +53,45 @@ fn the_plugin_is_a_post_renderer_of_helm() {
     let objects = parse(&helm(&[&["template", "web", "./web"][..], &renderer].concat()));
     assert_eq!(pods(&objects)[0]["spec"]["initContainers"][0]["image"], "example.com/certus:1");
 }
+
+#[test]
+fn kubectl_reads_each_scalar_as_it_did_before() {
+    if !has_program("kubectl") {
+        return;
+    }
+    let world = World::new();
+    let words = "65e1234 65e12 1e3 oN on On yEs y N nUll ~ tRUE 0644 089 0o7 0X1f 0b11 -0x1 1_000 _1 1__0 .5 ._5 1. +1 1.10 1:20 \
+                 2026-01-01 0x .iNf inf nan 1e = 12345678901234567890123 0-1 a#b a\\b";
+    let texts = [
+        "\ta\nb\n",
+        " a\nb",
+        "a\n b\n",
+        "a\nb\n\n",
+        "a\r\nb",
+        "a\u{85}b\u{2028}\u{feff}\u{7f}",
+        "a:",
+        "",
+        "<<",
+        "a\n---\nb",
+        &"a  b ".repeat(40),
+    ];
+    let quoted = words.split(' ').chain(texts).map(|text| {
+        format!("\"{}\"", String::from_iter(text.chars().map(|c| format!("\\u{:04x}", u32::from(c)))))
+    });
+    let keys = String::from_iter(quoted.clone().map(|text| format!("- ? {text}\n  : 1\n")));
+    let items = String::from_iter(
+        words.split(' ').map(str::to_owned).chain(quoted).map(|text| format!("- {text}\n")),
+    );
+    let input = format!(
+        "apiVersion: v1\nkind: Pod\nmetadata: {{name: a, annotations: {{certus/inject: 'true'}}}}\nspec: {{containers: [{{name: a}}]}}\n\
+         values:\n{items}{keys}- &one {{on: 1, 010: oN}}\n- {{<<: *one, a: !!str 1}}\n"
+    );
+    let read = |yaml: &str| {
+        let kubectl =
+            world.command_of("kubectl".as_ref(), &["label", "--local", "-f", "-", "a=b", "-o", "json"]);
+        world.run_with(kubectl, yaml).ok().json()["values"].clone()
+    };
+    let output = world.run_with(world.command(&["kubernetes", "inject"]), &input).ok().stdout;
+    assert!(output.contains("initContainers"));
+    assert_eq!(read(&output), read(&input), "{output}");
+}

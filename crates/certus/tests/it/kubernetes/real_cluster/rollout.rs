@@ -1,12 +1,18 @@
-//! An injected Deployment of 20 replicas, which Helm installs and rolls while another pod calls it.
+//! An injected Deployment of 20 replicas, which Helm installs and rolls under a ResourceQuota while another pod calls it.
 
 use std::time::Instant;
+
+use serde_json::json;
 
 use super::{Kubernetes, SERVICE, install};
 use crate::support::harness::until;
 
 const REPLICAS: usize = 20;
 const ROLLED_OUT: &str = "kubectl rollout status deployment/web --timeout=280s";
+/// The container has limits for the quota.
+const MORE: &str = "
+          resources: {requests: {cpu: 1m, memory: 8Mi}, limits: {cpu: 500m, memory: 64Mi}}
+          livenessProbe: {httpGet: {path: /index.html, port: http}, timeoutSeconds: 10}";
 /// Prints a line that changes if a manager is replaced or restarted.
 const MANAGERS: &str =
     "kubectl -n certus get pods -o jsonpath='{.items[*].metadata.uid} {.items[*].status..restartCount}'";
@@ -27,7 +33,7 @@ fn an_injected_deployment_is_rolled_without_a_failed_request() {
     kubernetes.world.write("web/Chart.yaml", "{apiVersion: v2, name: web, version: 1.0.0}");
     let example = kubernetes.shell("cat $DEPLOY/kubernetes/examples/sidecar.yaml");
     let image = format!(
-        "localhost/busybox:1\n          command: [sh, -c, '{SERVICE}', '{{{{ .Release.Revision }}}}']"
+        "localhost/busybox:1\n          command: [sh, -c, '{SERVICE}', '{{{{ .Release.Revision }}}}']{MORE}"
     );
     let template = example.replace("replicas: 2", &format!("replicas: {REPLICAS}"));
     kubernetes
@@ -41,9 +47,16 @@ fn an_injected_deployment_is_rolled_without_a_failed_request() {
         until("the former pods are gone", || pods() == REPLICAS, || kubernetes.state());
         println!("{REPLICAS} new pods after {:.0?}", start.elapsed());
     };
-    release();
     kubernetes.apply("examples/edge.yaml");
-    kubernetes.shell("kubectl rollout status deployment/edge --timeout=3m");
+    kubernetes.shell(
+        "kubectl rollout status deployment/edge --timeout=3m
+         kubectl create quota all --hard=requests.cpu=100,requests.memory=100Gi,limits.cpu=100,limits.memory=100Gi",
+    );
+    kubernetes.eventually(
+        "{ kubectl run bare --image=none --dry-run=server 2>&1 || true; } | grep 'must specify limits'",
+    );
+    release();
+    hooks_and_probes_arrive(&kubernetes);
     kubernetes.shell(
         "kubectl get pods -l app=web -o jsonpath='{.items[0].metadata.name}' >deleted
          kubectl create token web --audience certus --bound-object-kind Pod --bound-object-name $(cat deleted) >token
@@ -61,8 +74,46 @@ fn an_injected_deployment_is_rolled_without_a_failed_request() {
         "{}",
         said.stdout
     );
+    // The pods of `edge` have no limits.
+    kubernetes.shell("kubectl delete quota all");
     withdraw(&kubernetes);
     assert_eq!(kubernetes.shell(MANAGERS), managers);
+}
+
+/// A pod of the class Guaranteed with a short grace period, whose two containers call their ports `http`.
+fn hooks_and_probes_arrive(kubernetes: &Kubernetes) {
+    let container = |name: &str, address: &str, port: u16| {
+        let script = format!(
+            "trap exit TERM; echo >/dev/shm/index.html; httpd -vv -f -p {address}:{port} -h /dev & wait"
+        );
+        json!({
+            "name": name, "image": "localhost/busybox:1", "command": ["sh", "-c", script],
+            "ports": [{ "name": "http", "containerPort": port }],
+            "resources": { "limits": { "cpu": "100m", "memory": "64Mi" } },
+            "readinessProbe": { "httpGet": { "path": "/shm", "port": "http" }, "periodSeconds": 1 },
+        })
+    };
+    let mut exporter = container("exporter", "0.0.0.0", 9113);
+    exporter["lifecycle"] = json!({ "preStop": { "httpGet": { "path": "/drain", "port": 8080 } } });
+    let pod = json!({
+        "apiVersion": "v1", "kind": "Pod",
+        "metadata": { "name": "two", "annotations": { "certus/serve": "8080", "certus/allow": "edge" } },
+        "spec": {
+            "serviceAccountName": "web", "terminationGracePeriodSeconds": 3,
+            "containers": [container("app", "127.0.0.1", 8080), exporter],
+        },
+    });
+    kubernetes.world.write("two.json", &pod.to_string());
+    kubernetes.shell(
+        "certus kubernetes inject two.json | kubectl apply -f -
+         kubectl wait --for=condition=Ready --timeout=2m pod/two
+         test $(kubectl get pod two -o jsonpath={.status.qosClass}) = Guaranteed
+         kubectl logs two -c exporter | grep url:/shm/
+         kubectl logs two -c app -f >app.log &
+         until grep url:/shm/ app.log; do sleep 0.1; done
+         kubectl delete pod two; wait
+         grep url:/drain app.log",
+    );
 }
 
 fn only_running_pods_are_listed(kubernetes: &Kubernetes) {
