@@ -156,7 +156,8 @@ fn imports_between_siblings(modules: &Modules<'_>) -> Imports {
     let paths: Paths = modules.iter().map(|(module, file)| (module, import_paths(file))).collect();
     let mut imports: Imports = modules.keys().map(|module| (module.clone(), BTreeSet::new())).collect();
     for (module, used) in &paths {
-        for target in used.iter().filter_map(|path| defining_module(module, path, &paths)) {
+        let inline = inline_paths(modules[*module]);
+        for target in used.iter().chain(&inline).filter_map(|path| defining_module(module, path, &paths)) {
             let shared = module.iter().zip(&target).take_while(|(a, b)| a == b).count();
             if shared < module.len() && shared < target.len() && target != [COMPAT] {
                 imports.entry(module[..=shared].to_vec()).or_default().insert(target[..=shared].to_vec());
@@ -213,6 +214,18 @@ fn import_paths(file: &File) -> Vec<Vec<String>> {
         if starts_item && shipped.contains(&(line_of(&file.code, at) + 1)) {
             expand(&[], item, &mut paths);
         }
+    }
+    paths
+}
+
+/// The paths that begin with `crate::` outside tests.
+fn inline_paths(file: &File) -> Vec<Vec<String>> {
+    let mut paths = Vec::new();
+    for (_, line) in file.shipped_lines() {
+        let words = line.split(|c: char| !(c.is_alphanumeric() || matches!(c, '_' | ':')));
+        words
+            .filter(|word| word.starts_with("crate::") && !word.ends_with("::"))
+            .for_each(|word| expand(&[], word, &mut paths));
     }
     paths
 }
@@ -279,7 +292,7 @@ fn a_circle_between_folders_is_reported_also_behind_a_reexport() {
             ("crates/x/src/b/two.rs", last),
         ])
     };
-    for circle in ["use crate::a::Whole;", "use crate::Whole;"] {
+    for circle in ["use crate::a::Whole;", "use crate::Whole;", "fn f() { crate::a::run(1) }"] {
         let found = import_circles(&tree(circle));
         assert!(found.len() == 1 && found[0].contains("a -> b -> a"), "{found:?}");
     }
