@@ -198,6 +198,12 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
             Some(WITHOUT_ADOPTED),
         ),
         (Subject::AdoptedCa, Outcome::Closed) => ("no longer trusted", Some(WITHOUT_ADOPTED)),
+        (Subject::Block, Outcome::Listed) => (
+            "other people are logged out too, because their address is unknown; they return with a login that shows one",
+            Some(
+                "if their provider sends none, replace this block: certus block add --issuer URL --subject SUB",
+            ),
+        ),
         (Subject::Block, Outcome::Closed) => (
             "these ids renew, but none joins: the blocked machine has the same tokens as a new one",
             Some(

@@ -193,7 +193,8 @@ fn an_address_logs_out_the_earlier_logins_that_may_have_it() {
     use_feature(&mut world, Feature::Withdrawals);
     shows_address(&mut world, "4712", "dan@example.org");
     let [later, withheld] = ["4712", "4713"].map(|name| join(&mut world, "staff", name).unwrap().cert);
-    run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
+    let effects = run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
+    assert_eq!(names(&effects, Subject::Block, Outcome::Listed), [ANN]);
     assert_eq!(
         [capitals, other, unknown, later, withheld].map(|cert| is_live(&world, cert)),
         [false, true, false, true, false]

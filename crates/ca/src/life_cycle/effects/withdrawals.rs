@@ -96,6 +96,12 @@ impl Comparison<'_> {
                     let block: Block = decode(Table::Meta, is)?;
                     if implied.iter().all(|one| one.target != block.target) {
                         self.report.add(Subject::Block, Outcome::Blocked, &block.target, block.at);
+                        if let BlockTarget::Address(address) = &block.target
+                            && !read::logins_without_address(self.before, address, &block.subjects, self.now)?
+                                .is_empty()
+                        {
+                            self.report.add(Subject::Block, Outcome::Listed, address, block.at);
+                        }
                         if let Some(ids) = self.shared_ids(&block)? {
                             self.report.add(Subject::Block, Outcome::Closed, ids, block.at);
                         }

@@ -49,6 +49,29 @@ pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagno
     if let Some(doubt) = doubt.filter(|_| !asks) {
         context.terminal.note(&doubt);
     }
+    note_surprises(context, &rule);
+    if held.contains(&rule.name) && rule.grant == Grant::Admin.to_string() {
+        context.terminal.note("this confirms the rule after the restore: each of its admins has the grant admin again at the next login");
+    }
+    let url =
+        managers.working().zip(managers.known_root()).and_then(|(address, root)| login_url(&address, &root));
+    let url = url.unwrap_or_else(|| "certus://HOST:PORT#PIN".to_owned());
+    let source = match &rule.audience {
+        usual if *usual == managers.cluster().uri() => "--oidc SOURCE".to_owned(),
+        other => format!("--oidc SOURCE --oidc-audience {}", certus_pki::diagnostic::in_shell(other)),
+    };
+    let next = match rule.role.as_str() {
+        _ if rule.issuer == KUBERNETES => "certus kubernetes inject FILE".to_owned(),
+        _ if rule.for_people => format!("certus login '{url}' --sso"),
+        "client" => format!("certus login '{url}' {source}"),
+        _ => format!("certus worker start --manager '{url}' {source}"),
+    };
+    context.terminal.report(&RuleData::of(&rule), || format!("{}\nnext      {next}", describe(&rule)));
+    Ok(Exit::Done)
+}
+
+/// Notes the options that may not do what their user expects.
+fn note_surprises(context: &Context, rule: &v1::AdmissionRule) {
     let is_repeated =
         |claim: &&v1::Claim| rule.claims.iter().filter(|other| other.name == claim.name).count() > 1;
     if let Some(v1::Claim { name, .. }) = rule.claims.iter().find(is_repeated) {
@@ -65,20 +88,9 @@ pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagno
             .terminal
             .note(&format!("the comma is a part of the value of {name}; --claim-any takes a list"));
     }
-    if held.contains(&rule.name) && rule.grant == Grant::Admin.to_string() {
-        context.terminal.note("this confirms the rule after the restore: each of its admins has the grant admin again at the next login");
+    if rule.for_people && !rule.keys.is_empty() {
+        context.terminal.note("with --keys, the ID token must have all claims. It needs `email` too, once any address is blocked");
     }
-    let url =
-        managers.working().zip(managers.known_root()).and_then(|(address, root)| login_url(&address, &root));
-    let url = url.unwrap_or_else(|| "certus://HOST:PORT#PIN".to_owned());
-    let next = match rule.role.as_str() {
-        _ if rule.issuer == KUBERNETES => "certus kubernetes inject FILE".to_owned(),
-        _ if rule.for_people => format!("certus login '{url}' --sso"),
-        "client" => format!("certus login '{url}' --oidc SOURCE"),
-        _ => format!("certus worker start --manager '{url}' --oidc SOURCE"),
-    };
-    context.terminal.report(&RuleData::of(&rule), || format!("{}\nnext      {next}", describe(&rule)));
-    Ok(Exit::Done)
 }
 
 /// Refuses a manager that would ignore the newer fields of a request.
