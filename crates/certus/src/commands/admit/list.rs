@@ -49,6 +49,7 @@ struct ClaimData {
     name: String,
     value: String,
     /// Further allowed values.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     alternatives: Vec<String>,
 }
 

@@ -92,7 +92,7 @@ pub(super) fn nodes(book: &Book) {
     world.write_secret("job.jwt", &world.run(&jwt).ok().stdout);
     ask(
         "certus admit add",
-        &["admit", "add", "ci", "--issuer", "ci", "--keys", "issuer.json", "--claim", "sub=job"],
+        &["admit", "add", "ci", "--issuer", "ci", "--keys", "issuer.json", "--claim-any", "sub=job,task"],
     );
     ask("certus admit list", &["admit", "list"]);
     ask("certus admit test", &["admit", "test", "job.jwt"]);
