@@ -52,8 +52,8 @@ pub use read::company::{
 pub use read::journal;
 pub use read::{
     AnyToken, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit, active_of_role,
-    all_issuers, compromise, grant_to_admit, holders, holders_except_nodes, live_service_certs, node_holder,
-    open_tokens, permits, terms, workload_rules,
+    all_issuers, compromise, grant_to_admit, handed_over_to, holders, holders_except_nodes,
+    live_service_certs, node_holder, open_tokens, permits, terms, workload_rules,
 };
 pub use read::{
     CertFilter, CertOrder, Cursor, Deltas, ListingCa, NodeFilter, Page, RestoredCopy, Successor,

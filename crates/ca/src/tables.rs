@@ -420,6 +420,11 @@ pub(crate) mod key {
         [&b"origin/"[..], token.as_bytes()].concat()
     }
 
+    /// The subject that may use a join token by a rule.
+    pub(crate) fn hand_over(token: &TokenId) -> Vec<u8> {
+        [&b"hand over/"[..], token.as_bytes()].concat()
+    }
+
     pub(crate) fn issuer_end(key_hash: &Sha256) -> Vec<u8> {
         [META_ISSUER_END, key_hash.as_bytes()].concat()
     }

@@ -35,7 +35,7 @@ pub(crate) struct Application<'a> {
     pub(crate) renews: Option<(&'a SpiffeId, CertId)>,
 }
 
-/// What a token that is admitted is good for.
+/// The result of `admit test` for an admitted token.
 #[derive(PartialEq, Eq)]
 pub(crate) enum Tested {
     Joins,
@@ -75,7 +75,7 @@ pub(crate) async fn admit(
     {
         planned = plan(context, &request).await;
     }
-    let (planned_at, plan) = planned.map_err(|error| explain(&error, &node))?;
+    let (planned_at, plan) = planned.map_err(|error| explain(&error, &request))?;
     if role == Role::Worker && renews.is_none() && matches!(plan, IssueDecision::New(_)) {
         require_gone(context, &node).await?;
     }
@@ -108,7 +108,7 @@ pub(crate) async fn test(
         {
             false
         }
-        Err(error) => return Err(explain(&error, node)),
+        Err(error) => return Err(explain(&error, &request)),
     };
     let gone = if node.role == Role::Worker { require_gone(context, node).await } else { Ok(()) };
     match gone {
@@ -194,8 +194,12 @@ async fn plan(
     Ok((at, context.state.plan(|view| certus_ca::plan_by_rule(view, at, request)).await?))
 }
 
-fn explain(error: &StateError, own: &SpiffeId) -> Diagnostic {
+fn explain(error: &StateError, request: &RuleRequest) -> Diagnostic {
+    let RuleRequest { node: own, subject, .. } = request;
     match error {
+        StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { node })) => {
+            error.explain().hint(RuleRefusal::hand_over_hint(node, &subject.issuer, &subject.sub))
+        }
         StateError::Refused(Refusal::Rule(RuleRefusal::Blocked { node, .. })) if node != own && node.role == Role::Worker => {
             error.explain().hint(format!(
                 "no machine of its set joins meanwhile, because their tokens are alike. An operator deletes that machine, waits \

@@ -301,6 +301,7 @@ impl Cluster {
             ttl_secs: 3600,
             uses: 1,
             replace: false,
+            subject: None,
         };
         edit(&mut request);
         let reply = self.operator.api.cluster(async |mut c| c.create_token(request).await).await?;

@@ -195,7 +195,10 @@ mod tests {
             id: "web-1".into(),
             csr: vec![],
         };
-        let shown = format!("{join:?} {:?}", v1::CreateTokenReply { token: "abab".into(), expires_at: 7 });
+        let shown = format!(
+            "{join:?} {:?}",
+            v1::CreateTokenReply { token: "abab".into(), expires_at: 7, has_subject: false }
+        );
         assert!(shown.contains("web-1") && shown.contains('7'), "{shown}");
         assert!(!shown.contains("171") && !shown.contains("ab"), "{shown}");
         let service = v1::ServiceToken { hmac_key: "abab".into(), ..v1::ServiceToken::default() };

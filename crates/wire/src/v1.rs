@@ -1408,6 +1408,9 @@ pub struct CreateTokenRequest {
     /// The grant of a client that joins with the token; empty for other roles.
     #[prost(string, tag = "7")]
     pub grant: ::prost::alloc::string::String,
+    /// With `replace`: the only subject that may take the id by an admission rule, without the token's secret.
+    #[prost(message, optional, tag = "8")]
+    pub subject: ::core::option::Option<TokenSubject>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]
@@ -1417,6 +1420,9 @@ pub struct CreateTokenReply {
     pub token: ::prost::alloc::string::String,
     #[prost(int64, tag = "2")]
     pub expires_at: i64,
+    /// True if the token has the requested subject. Older managers ignore that field.
+    #[prost(bool, tag = "3")]
+    pub has_subject: bool,
 }
 /// `after` is the cursor from the previous page; empty for the first page.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1467,6 +1473,9 @@ pub struct Token {
     /// In that reply: whether other programs learn of those revocations.
     #[prost(message, repeated, tag = "17")]
     pub effects: ::prost::alloc::vec::Vec<Effect>,
+    /// As in CreateTokenRequest.
+    #[prost(message, optional, tag = "18")]
+    pub subject: ::core::option::Option<TokenSubject>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TokenList {

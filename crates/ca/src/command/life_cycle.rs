@@ -68,6 +68,13 @@ pub enum LifeCycleCommand {
     /// Creates a token that replaces a node by itself, as an approval does. The node keeps the token that admitted it
     /// first, and so its terms. The token is void once the node has a newer certificate.
     Readmit(CreateToken),
+    /// Creates a token that replaces an id, and that one subject can use by an admission rule.
+    HandOver {
+        /// The token.
+        create: CreateToken,
+        /// The subject that may take the id.
+        subject: TokenSubject,
+    },
     /// Replaces the terms and the names of a token of either kind. They apply at the next renewal.
     SetTerms {
         /// The token.
@@ -407,6 +414,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::BeginDrill { .. } => Some(Feature::Journal),
             LifeCycleCommand::SetTimeBack { .. } => Some(Feature::TimeCorrection),
             LifeCycleCommand::EndStep { .. } => Some(Feature::Checklist),
+            LifeCycleCommand::HandOver { .. } => Some(Feature::HandOver),
             _ => Some(Feature::LifeCycle),
         }
     }
@@ -416,6 +424,7 @@ impl LifeCycleCommand {
         match self {
             LifeCycleCommand::BeginGeneration(BeginGeneration { by, .. })
             | LifeCycleCommand::Readmit(CreateToken { by, .. })
+            | LifeCycleCommand::HandOver { create: CreateToken { by, .. }, .. }
             | LifeCycleCommand::RetireIssuer { by, .. }
             | LifeCycleCommand::DisownIssuer { by, .. }
             | LifeCycleCommand::ReportCompromise { by, .. }

@@ -181,7 +181,7 @@ fn grant_for(target: &BlockTarget) -> Grant {
     }
 }
 
-fn check_target(change_set: &ChangeSet<'_>, target: &BlockTarget) -> Result<(), Refusal> {
+pub(super) fn check_target(change_set: &ChangeSet<'_>, target: &BlockTarget) -> Result<(), Refusal> {
     match target {
         BlockTarget::Id(id) if id.cluster == change_set.cluster.name => Ok(()),
         BlockTarget::Id(id) => Err(Refusal::UnknownNode { node: id.clone() }),

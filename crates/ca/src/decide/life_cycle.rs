@@ -38,6 +38,9 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
     match command {
         LifeCycleCommand::BeginGeneration(begin) => return restore::begin(change_set, begin),
         LifeCycleCommand::Readmit(create) => return readmit(change_set, create),
+        LifeCycleCommand::HandOver { create, subject } => {
+            return token::hand_over(change_set, create, subject);
+        }
         LifeCycleCommand::RetireIssuer { issuer, .. } => retire_issuer(change_set, issuer)?,
         LifeCycleCommand::DisownIssuer { issuer, .. } => disown_issuer(change_set, issuer, by)?,
         LifeCycleCommand::ReportCompromise { node, salt, cert, .. } => {
@@ -151,7 +154,9 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
     use LifeCycleCommand as Command;
     Ok(Event::LifeCycle(match command.clone() {
         Command::BeginGeneration(begin) => return restore::refusal_event(view, begin.backup_made_at),
-        Command::Readmit(create) => return token::creation_event(view, &create),
+        Command::Readmit(create) | Command::HandOver { create, .. } => {
+            return token::creation_event(view, &create);
+        }
         Command::RetireIssuer { issuer, .. } => LifeCycleEvent::IssuerEnded { issuer, distrusted: false },
         Command::DisownIssuer { issuer, .. } => LifeCycleEvent::IssuerEnded { issuer, distrusted: true },
         Command::ReportCompromise { node, .. } | Command::ReportOperator { node, .. } => {

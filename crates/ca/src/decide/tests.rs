@@ -4,6 +4,7 @@ mod adopt;
 mod audit;
 mod clock;
 mod features;
+mod hand_over;
 mod hold;
 mod invariants;
 mod join;

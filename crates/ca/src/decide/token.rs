@@ -3,13 +3,14 @@
 use certus_pki::defaults::{TOKEN_TTL_MAX, TOKEN_USES_MAX};
 use certus_pki::{Feature, Grant, Role, San, SpiffeId, TokenId};
 
-use super::{ChangeSet, service};
+use super::{ChangeSet, block, service};
 use crate::command::{CreateToken, Reply};
 use crate::plan::{Abort, check_company_names, check_confirmed, require_grant};
 use crate::read;
-use crate::record::{Event, LifeCycleEvent, NodeRecord, TokenRecord};
+use crate::record::{BlockTarget, Event, LifeCycleEvent, NodeRecord, TokenRecord, TokenSubject};
 use crate::refusal::Refusal;
-use crate::store::{StoreError, View};
+use crate::store::{StoreError, Table, View};
+use crate::tables::key;
 
 pub(super) fn create(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Result<Reply, Abort> {
     let creator = change_set.require_active(&create.by)?;
@@ -48,6 +49,29 @@ pub(super) fn create(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Re
     change_set.put_token(&record);
     change_set.audit(Some(create.by.clone()), creation_event(change_set.view, create)?, None);
     Ok(Reply::TokenCreated { token, expires_at })
+}
+
+/// Creates a token that `subject` can use by a rule.
+pub(super) fn hand_over(
+    change_set: &mut ChangeSet<'_>,
+    new: &CreateToken,
+    subject: &TokenSubject,
+) -> Result<Reply, Abort> {
+    if !new.replace || new.role == Role::Manager {
+        return Err(Refusal::out_of_bounds(
+            "token with a subject",
+            "one that replaces a worker or a client",
+            "another",
+        )
+        .into());
+    }
+    block::check_target(change_set, &BlockTarget::Subject(subject.clone()))?;
+    let reply = create(change_set, new)?;
+    let token = TokenId::from(new.secret_hash);
+    change_set.put(Table::Meta, key::hand_over(&token), subject);
+    let event = LifeCycleEvent::HandOverAllowed { token, subject: subject.clone() };
+    change_set.audit(Some(new.by.clone()), Event::LifeCycle(event), None);
+    Ok(reply)
 }
 
 pub(super) fn creation_event(view: &dyn View, create: &CreateToken) -> Result<Event, StoreError> {

@@ -37,6 +37,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     41 = RemoveRule { name, revoke, by };
     42 = ConfirmRules { unchanged_since, by };
     43 = AdmitByRule { request, planned_at, der, by };
+    44 = HandOver { create, subject };
     50 = SetRootSignature { signature, by };
     51 = PlaceRoot { place, by };
     52 = AbandonIssuer { issuer, signs_lists, by };
@@ -83,6 +84,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     41 = RuleRemoved { name, revoke };
     42 = RulesConfirmed { unchanged_since };
     43 = AdmittedByRule { node, rule, subject, serial, is_renewal };
+    44 = HandOverAllowed { token, subject };
     50 = RootSigned { root, signer, serial };
     51 = RootSignatureRemoved;
     52 = RootPlaced { place };
@@ -213,4 +215,5 @@ documents! {
     Suspension = 0x64;
     TimeCorrection = 0x6a;
     OpenTask = 0x6b;
+    TokenSubject = 0x6c;
 }

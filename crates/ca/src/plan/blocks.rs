@@ -5,8 +5,8 @@ use certus_pki::{Role, SpiffeId, UnixTime, escape};
 
 use super::Abort;
 use crate::limits::BLOCK_TEXT_BYTES_MAX;
-use crate::read::{self, AnyToken, Permit};
-use crate::record::{Block, BlockTarget, TokenRecord};
+use crate::read::{self, AnyToken, HolderKind, Permit};
+use crate::record::{Admission, Block, BlockTarget, TokenRecord};
 use crate::store::{StoreError, View};
 
 /// The claims in which issuers put the address that a person logs in with.
@@ -29,42 +29,69 @@ pub fn is_address(text: &str) -> bool {
         && text.rsplit_once('@').is_some_and(|(name, domain)| !name.is_empty() && !domain.is_empty())
 }
 
-/// Returns the blocks on a node that joins by a rule, each with the token that ends it. Refuses if one has none.
-pub(super) fn consents(
-    view: &dyn View,
-    at: UnixTime,
-    blocks: Vec<Block>,
-) -> Result<Vec<(Block, TokenRecord)>, Abort> {
-    let mut all = Vec::new();
-    for block in blocks {
-        let token = match &block.target {
-            BlockTarget::Id(id) => consent(view, at, id, |token| ends_block(view, token, id))?,
-            BlockTarget::Subject(_) | BlockTarget::Address(_) => None,
-        };
-        let token = token.ok_or_else(|| block.refusal())?;
-        all.push((block, token));
-    }
-    Ok(all)
+/// Finds the open join tokens that a join by a rule may use up, although it does not have their secrets.
+#[derive(Clone, Copy)]
+pub(super) struct Consent<'a> {
+    pub(super) view: &'a dyn View,
+    pub(super) at: UnixTime,
+    /// The origin of the joining node.
+    pub(super) admission: &'a Admission,
+    /// False to decide as versions without the feature `hand-over` do: any subject may use a token.
+    pub(super) checks_subject: bool,
 }
 
-/// Returns an open join token that replaces `node`, and that `counts`.
-pub(super) fn consent(
-    view: &dyn View,
-    at: UnixTime,
-    node: &SpiffeId,
-    counts: impl Fn(&TokenRecord) -> Result<bool, StoreError>,
-) -> Result<Option<TokenRecord>, StoreError> {
-    for open in read::open_tokens(view, at)? {
-        if let AnyToken::Node(token) = &open
-            && token.replace
-            && token.names(node)
-            && read::permits(view, open.credential(), at)? == Permit::Open
-            && counts(token)?
-        {
-            return Ok(Some(token.clone()));
+impl Consent<'_> {
+    /// Returns each block with the token that ends it. Refuses if one has none.
+    pub(super) fn to_end(self, blocks: Vec<Block>) -> Result<Vec<(Block, TokenRecord)>, Abort> {
+        let mut all = Vec::new();
+        for block in blocks {
+            let token = match &block.target {
+                BlockTarget::Id(id) => self.find(id, true)?,
+                BlockTarget::Subject(_) | BlockTarget::Address(_) => None,
+            };
+            let token = token.ok_or_else(|| block.refusal())?;
+            all.push((block, token));
+        }
+        Ok(all)
+    }
+
+    /// Returns a token that replaces `node`.
+    pub(super) fn to_replace(self, node: &SpiffeId) -> Result<Option<TokenRecord>, StoreError> {
+        self.find(node, self.checks_subject)
+    }
+
+    fn find(self, node: &SpiffeId, must_end_block: bool) -> Result<Option<TokenRecord>, StoreError> {
+        for open in read::open_tokens(self.view, self.at)? {
+            if let AnyToken::Node(token) = &open
+                && token.replace
+                && token.names(node)
+                && read::permits(self.view, open.credential(), self.at)? == Permit::Open
+                && (!must_end_block || ends_block(self.view, token, node)?)
+                && (!self.checks_subject || self.is_for_subject(token, node)?)
+            {
+                return Ok(Some(token.clone()));
+            }
+        }
+        Ok(None)
+    }
+
+    /// A token is for the subject that it names, or else for the one that had the id last.
+    fn is_for_subject(self, token: &TokenRecord, node: &SpiffeId) -> Result<bool, StoreError> {
+        if let Some(named) = read::handed_over_to(self.view, &token.token)? {
+            return Ok(named == self.admission.subject);
+        }
+        match read::last_admission(self.view, node)? {
+            Some((_, last)) => Ok(last.subject == self.admission.subject),
+            None => self.follows_older_pod(node),
         }
     }
-    Ok(None)
+
+    /// Returns true if a pod joins, and a sidecar of an earlier version has its id. That record has no account.
+    pub(super) fn follows_older_pod(self, node: &SpiffeId) -> Result<bool, StoreError> {
+        Ok(self.admission.is_pod()
+            && read::admission(self.view, node)?.is_none()
+            && read::node_holder(self.view, node)?.is_some_and(|holder| holder.kind() == HolderKind::Pod))
+    }
 }
 
 /// Returns true if a person has created `token` to replace `node`. Managers create those of pods by themselves, and an

@@ -2,13 +2,14 @@
 
 use certus_pki::{CertId, Feature, Grant, LeafPlan, Role, SpiffeId, UnixTime, defaults};
 
+use super::blocks::Consent;
 use super::{
-    Abort, Renewal, blocks, check_key_not_revoked, initialised_cluster, renew_with_proof, separate_refusal,
+    Abort, Renewal, check_key_not_revoked, initialised_cluster, renew_with_proof, separate_refusal,
     window_is_over,
 };
 use crate::command::{IssueDecision, RenewRequest, RuleRequest};
 use crate::limits::{CERTS_PER_NODE_MAX, TOKEN_REMEMBERED};
-use crate::read::{self, Holder, HolderKind};
+use crate::read;
 use crate::record::{
     Admission, Block, CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord, UsedToken,
 };
@@ -52,7 +53,8 @@ pub fn plan_by_rule(
     at: UnixTime,
     request: &RuleRequest,
 ) -> Result<Result<IssueDecision, Refusal>, StoreError> {
-    let planned = initialised_cluster(view).and_then(|cluster| by_rule(view, &cluster, at, at, request));
+    let planned =
+        initialised_cluster(view).and_then(|cluster| by_rule(view, &cluster, at, at, request, true));
     separate_refusal(planned.map(|planned| match planned {
         ByRule::New(new) => IssueDecision::New(new.plan),
         ByRule::Existing(record) => IssueDecision::Existing { der: record.der },
@@ -60,12 +62,15 @@ pub fn plan_by_rule(
 }
 
 /// Decides on a request at `at`; its certificate is planned for `planned_at`.
+///
+/// A manager always sets `checks_subject` for what it proposes. The log sets it only with the feature `hand-over` (I2).
 pub(crate) fn by_rule(
     view: &dyn View,
     cluster: &ClusterState,
     at: UnixTime,
     planned_at: UnixTime,
     request: &RuleRequest,
+    checks_subject: bool,
 ) -> Result<ByRule, Abort> {
     let at = at.max(cluster.last_at);
     let RuleRequest { node, subject, .. } = request;
@@ -110,7 +115,8 @@ pub(crate) fn by_rule(
         }
     }
     check_key_not_revoked(view, node, &request.public_key)?;
-    let ends = blocks::consents(view, at, read::blocks_on(view, node, Some((subject, is_login)))?)?;
+    let consent = Consent { view, at, admission: &admission, checks_subject };
+    let ends = consent.to_end(read::blocks_on(view, node, Some((subject, is_login)))?)?;
     // Only a certificate tells a blocked machine from the others with its subject (I10).
     if is_shared
         && request.from.is_none()
@@ -119,10 +125,10 @@ pub(crate) fn by_rule(
         return Err(block.refusal().into());
     }
     let has_blocks = read::uses(view, Feature::Withdrawals)?;
-    let released = if is_login && !has_blocks { other_blocks(view, at, request)? } else { Vec::new() };
+    let released = if is_login && !has_blocks { other_blocks(consent, request)? } else { Vec::new() };
     let former = match holder {
         None => Former::None,
-        Some(holder) => former(view, at, holder, known.as_ref(), request, (&admission, grant))?,
+        Some(holder) => former(consent, holder, known.as_ref(), request, grant)?,
     };
     if let Former::Continues(holder) = &former
         && holder.window_count >= CERTS_PER_NODE_MAX
@@ -198,13 +204,13 @@ fn issued_for(
 
 /// Decides what becomes of `holder`. `known` is its origin, if that has the request's subject.
 fn former(
-    view: &dyn View,
-    at: UnixTime,
+    consent: Consent<'_>,
     holder: NodeRecord,
     known: Option<&Admission>,
     request: &RuleRequest,
-    (admission, grant): (&Admission, Grant),
+    grant: Grant,
 ) -> Result<Former, Abort> {
+    let Consent { view, admission, .. } = consent;
     let node = holder.identity.clone();
     let refusal = match (holder.state, known) {
         (NodeState::Active, Some(known)) => {
@@ -225,39 +231,27 @@ fn former(
             RuleRefusal::OfAnother { node: node.clone() }
         }
         (NodeState::Revoked { at: since, .. }, _) => RuleRefusal::Blocked { node: node.clone(), since },
-        (NodeState::Active, None) => {
-            // The record of a sidecar of an earlier version does not have its account.
-            let is_older_pod = read::admission(view, &node)?.is_none()
-                && Holder::of_node(view, holder.clone())?.kind() == HolderKind::Pod;
-            if is_older_pod && admission.is_pod() {
-                return Ok(Former::Replaced(holder, None));
-            }
-            RuleRefusal::OfAnother { node: node.clone() }
+        (NodeState::Active, None) if consent.follows_older_pod(&node)? => {
+            return Ok(Former::Replaced(holder, None));
         }
+        (NodeState::Active, None) => RuleRefusal::OfAnother { node: node.clone() },
     };
-    let token = consent(view, at, &node)?.ok_or(refusal)?;
+    let token = consent.to_replace(&node)?.ok_or(refusal)?;
     super::grants::check_replaced(view, &holder, grant, &token.by)?;
     Ok(Former::Replaced(holder, Some(Box::new(token))))
 }
 
 /// Refuses a person who is blocked under another id: an id may change with a claim, such as `email`. Jobs and machines
 /// may share a subject, so only their ids are blocked.
-fn other_blocks(
-    view: &dyn View,
-    at: UnixTime,
-    request: &RuleRequest,
-) -> Result<Vec<(SpiffeId, TokenRecord)>, Abort> {
+fn other_blocks(consent: Consent<'_>, request: &RuleRequest) -> Result<Vec<(SpiffeId, TokenRecord)>, Abort> {
     let mut released = Vec::new();
-    for (node, since) in read::blocked_clients(view, &request.subject)? {
+    for (node, since) in read::blocked_clients(consent.view, &request.subject)? {
         if node != request.node {
-            let token = consent(view, at, &node)?
+            let token = consent
+                .to_replace(&node)?
                 .ok_or_else(|| RuleRefusal::Blocked { node: node.clone(), since })?;
             released.push((node, token));
         }
     }
     Ok(released)
-}
-
-fn consent(view: &dyn View, at: UnixTime, node: &SpiffeId) -> Result<Option<TokenRecord>, StoreError> {
-    blocks::consent(view, at, node, |_| Ok(true))
 }

@@ -8,7 +8,7 @@ use super::{cluster, is_forgotten, node, service_account, service_token, token};
 use crate::limits::CHUNK;
 use crate::record::{
     AccountId, ClusterState, Credential, NodeState, Origin, RuleRecord, ServiceAccount, ServiceToken, Since,
-    Terms, TokenRecord, WorkloadRule,
+    Terms, TokenRecord, TokenSubject, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -94,6 +94,11 @@ pub fn terms(view: &dyn View, token: &TokenId) -> Result<Option<Terms>, StoreErr
 /// Returns the origin of `token`, if the token readmits a node.
 pub(crate) fn origin(view: &dyn View, token: &TokenId) -> Result<Option<Origin>, StoreError> {
     get(view, Table::Meta, &key::origin(token))
+}
+
+/// Returns the subject that a join token hands its id over to.
+pub fn handed_over_to(view: &dyn View, token: &TokenId) -> Result<Option<TokenSubject>, StoreError> {
+    get(view, Table::Meta, &key::hand_over(token))
 }
 
 /// Returns the grant that is needed to admit a node of this role.

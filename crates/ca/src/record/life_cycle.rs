@@ -399,6 +399,13 @@ pub enum LifeCycleEvent {
         /// The party.
         target: BlockTarget,
     },
+    /// A new token lets a subject take its id by a rule.
+    HandOverAllowed {
+        /// The token.
+        token: TokenId,
+        /// The subject.
+        subject: TokenSubject,
+    },
     /// The token of a subject had new e-mail addresses.
     AddressesRecorded {
         /// The subject.

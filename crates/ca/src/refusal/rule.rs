@@ -1,5 +1,6 @@
 //! Refusals that concern admission rules, blocks and suspensions.
 
+use certus_pki::diagnostic::in_shell;
 use certus_pki::{Diagnostic, ErrorCode, NodeId, SpiffeId, UnixTime, error_code, escape};
 
 use super::Refusal;
@@ -113,16 +114,6 @@ impl RuleRefusal {
     }
 
     pub(super) fn explain(&self, new: Diagnostic) -> Diagnostic {
-        let who =
-            |node: &SpiffeId| if node.role == certus_pki::Role::Worker { "an operator" } else { "an admin" };
-        let pass_on = |node: &SpiffeId| {
-            format!(
-                "to let it join, {} runs: certus token create --role {} --id {} --replace. Nobody needs that token",
-                who(node),
-                node.role,
-                node.id
-            )
-        };
         match self {
             RuleRefusal::Unknown { .. } => new.hint("certus admit list"),
             RuleRefusal::Exists { .. } => new.hint("add --replace to change it"),
@@ -149,9 +140,27 @@ impl RuleRefusal {
                 "if a rule has admitted it, it joins or logs in again; if not: certus token create --role {} --id {} --replace",
                 node.role, node.id
             )),
-            RuleRefusal::OfAnother { node } => new.hint(format!("if both need an identity, an admin puts {{sub}} into the --id of the rule. Otherwise, {}", pass_on(node))),
+            RuleRefusal::OfAnother { node } => new.hint(Self::hand_over_hint(node, "ISS", "SUB")),
         }
     }
+
+    /// Returns the next step for a subject whose claims give the id of another node.
+    pub fn hand_over_hint(node: &SpiffeId, issuer: &str, sub: &str) -> String {
+        format!(
+            "if both need an identity, an admin puts {{sub}} into the --id of the rule. If this one replaces the other, {} runs: \
+             certus token create --role {} --id {} --replace --issuer {} --subject {}",
+            who(node),
+            node.role,
+            node.id,
+            in_shell(issuer),
+            in_shell(sub)
+        )
+    }
+}
+
+/// Names the kind of operator who may admit `node`.
+fn who(node: &SpiffeId) -> &'static str {
+    if node.role == certus_pki::Role::Worker { "an operator" } else { "an admin" }
 }
 
 impl Block {

@@ -147,6 +147,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
             | LifeCycleCommand::Forget { .. }
             | LifeCycleCommand::SetRule { .. }
             | LifeCycleCommand::AdmitByRule { .. }
+            | LifeCycleCommand::HandOver { .. }
             | LifeCycleCommand::Readmit(_) => Place::Routine,
             LifeCycleCommand::BeginGeneration(begin) if begin.backup_made_at.is_none() => {
                 Place::Event(Event::Recover)

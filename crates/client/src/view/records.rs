@@ -41,6 +41,10 @@ pub fn token_terms(token: &v1::Token) -> String {
     let secret_url = token.secret_url.then(|| "secret URL".to_owned());
     let terms = [
         secret_url,
+        token
+            .subject
+            .as_ref()
+            .map(|to| format!("for subject {}", certus_pki::escape::shorten(&to.subject, 80))),
         time("lifetime", token.leaf_lifetime_secs),
         time("forget after", token.forget_after_secs),
         profiles,

@@ -73,8 +73,16 @@ pub(super) async fn create(visit: &Visit) -> Result<Page, Diagnostic> {
             vec![dry_run(vec![message]), Block::Form(confirmation(visit, "Create now", &kept, LIST.1))];
         return Ok(Page { title: "Create a token?".to_owned(), command, blocks });
     }
-    let request =
-        v1::CreateTokenRequest { role, id, sans, ttl_secs: lifetime.secs(), uses, replace: false, grant };
+    let request = v1::CreateTokenRequest {
+        role,
+        id,
+        sans,
+        ttl_secs: lifetime.secs(),
+        uses,
+        replace: false,
+        grant,
+        subject: None,
+    };
     let reply = visit.managers.create_token(request).await?;
     let text =
         format!("The token admits {whom}; it expires {}.", at(reply.expires_at).relative_to(visit.now));

@@ -62,8 +62,11 @@ pub enum Feature {
     TimeCorrection,
     /// The log records the steps that an incident or a root rotation leaves to operators.
     Checklist,
-    /// An admission rule can have several values for a claim, redirect URIs, and many nodes for one subject.
+    /// An admission rule can have several values for a claim, redirect URIs, and many nodes for one subject. A block of an
+    /// address revokes the logins whose address is unknown.
     RuleOptions,
+    /// A token that replaces an id can name a subject. No other new subject can use it by a rule.
+    HandOver,
 }
 
 impl Feature {
@@ -94,6 +97,7 @@ impl Feature {
         Feature::TimeCorrection,
         Feature::Checklist,
         Feature::RuleOptions,
+        Feature::HandOver,
     ];
 
     /// Returns the name.
@@ -124,6 +128,7 @@ impl Feature {
             Feature::TimeCorrection => "time-correction",
             Feature::Checklist => "checklist",
             Feature::RuleOptions => "rule-options",
+            Feature::HandOver => "hand-over",
         }
     }
 }

@@ -136,12 +136,19 @@ impl v1::cluster_server::Cluster for Cluster {
                 .map_err(|error| refuse(&error))?;
         }
         let id = create.id.as_ref().map_or_else(|| "any".to_owned(), ToString::to_string);
-        let reply = self.propose(&Command::CreateToken(create)).await?;
+        let subject = request.into_inner().subject;
+        let has_subject = subject.is_some();
+        let command = match subject {
+            Some(subject) => self.hand_over(create, subject).await?,
+            None => Command::CreateToken(create),
+        };
+        let reply = self.propose(&command).await?;
         let Reply::TokenCreated { token: name, expires_at } = reply else { return Err(unexpected_reply()) };
         info!(token = %name, %role, %id, %expires_at, "token created");
         Ok(Response::new(v1::CreateTokenReply {
             token: token.reveal().to_string(),
             expires_at: expires_at.secs(),
+            has_subject,
         }))
     }
 

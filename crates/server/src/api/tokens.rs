@@ -32,6 +32,8 @@ pub(super) fn token_to_wire(view: &dyn View, token: AnyToken) -> Result<v1::Toke
             revoked_at: token.revoked_at.map(UnixTime::secs),
             by: token.by.to_string(),
             replace: token.replace,
+            subject: certus_ca::handed_over_to(view, &token.token)?
+                .map(|to| v1::TokenSubject { issuer: to.issuer, subject: to.sub }),
             ..v1::Token::default()
         },
     };

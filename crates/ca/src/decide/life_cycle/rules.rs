@@ -3,7 +3,7 @@
 use std::ops::Bound::{Excluded, Included};
 
 use certus_pki::defaults::LEAF_LIFETIME_MIN;
-use certus_pki::{Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
+use certus_pki::{Feature, Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
 
 use crate::command::{Reply, RuleRequest};
 use crate::decide::incident::{self, Confirmation};
@@ -144,8 +144,9 @@ pub(super) fn admit(
 ) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
     let at = change_set.at;
+    let checks_subject = read::uses(change_set.view, Feature::HandOver)?;
     let NewByRule { plan, grant, admission, former, ends, released } =
-        match plan::by_rule(change_set.view, &change_set.cluster, at, planned_at, request)? {
+        match plan::by_rule(change_set.view, &change_set.cluster, at, planned_at, request, checks_subject)? {
             ByRule::New(new) => *new,
             ByRule::Existing(record) => return Ok(Reply::Admitted(admit::existing(*record))),
         };

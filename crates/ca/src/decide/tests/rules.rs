@@ -72,7 +72,7 @@ pub(super) fn request(world: &World, rule: &str, name: &str) -> RuleRequest {
     }
 }
 
-fn sign(world: &World, request: &RuleRequest) -> Result<Vec<u8>, Refusal> {
+pub(super) fn sign(world: &World, request: &RuleRequest) -> Result<Vec<u8>, Refusal> {
     let serial = Serial::from_random(*request.public_key.hash().as_bytes().first_chunk().unwrap());
     Ok(match crate::plan_by_rule(&world.store, world.now, request).unwrap()? {
         IssueDecision::New(plan) => world.issuer.sign_leaf(&plan, serial, &world.issuer_key).unwrap(),

@@ -65,6 +65,18 @@ fn the_encodings_have_not_changed() {
     let mut with_options = record.clone();
     with_options.rule.claims[0].values.push("sre".into());
     with_options.rule.login.as_mut().unwrap().redirects.push("http://localhost".into());
+    let create = crate::CreateToken {
+        secret_hash: digest(1),
+        root: digest(2),
+        role: Role::Worker,
+        id: Some(id("web-1")),
+        sans: Vec::new(),
+        ttl: Lifetime::from_hours(1),
+        uses: 1,
+        replace: true,
+        grant: Grant::None,
+        by: operator(),
+    };
     let today = [
         command("set", LifeCycleCommand::SetRule { rule: rule(), replace: true, by: operator() }),
         command("remove", LifeCycleCommand::RemoveRule { name: id("ci"), revoke: true, by: operator() }),
@@ -86,6 +98,12 @@ fn the_encodings_have_not_changed() {
         checked("admission", &Admission { rule: Some(id("ci")), subject: subject(), is_released: true }),
         checked("used-token", &UsedToken { cert: cert() }),
         checked("rule-options", &with_options),
+        command("hand-over", LifeCycleCommand::HandOver { create, subject: subject() }),
+        event(
+            "audit-hand-over",
+            LifeCycleEvent::HandOverAllowed { token: digest(1).into(), subject: subject() },
+        ),
+        checked("handed-over-to", &subject()),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "rules.hex would now be:\n{today}");

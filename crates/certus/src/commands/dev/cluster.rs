@@ -124,6 +124,7 @@ impl DevCluster {
             ttl_secs: certus_pki::defaults::TOKEN_TTL.secs(),
             uses: 1,
             replace,
+            subject: None,
         };
         let reply = self.managers.create_token(request).await?;
         let text = zeroize::Zeroizing::new(reply.token);

@@ -56,6 +56,11 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         uses,
         replace: create.replace,
         grant: if role == "client" { create.grant.grant().to_string() } else { String::new() },
+        subject: create
+            .issuer
+            .clone()
+            .zip(create.subject.clone())
+            .map(|(issuer, subject)| v1::TokenSubject { issuer, subject }),
     };
     let managers = context.managers().await?;
     let reply = managers.create_token(request).await?;
@@ -64,6 +69,11 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         .parse::<JoinToken>()
         .map_err(|error| Diagnostic::new(error_code::BAD_MESSAGE, error.to_string()))?
         .id();
+    if create.subject.is_some() && !reply.has_subject {
+        // That manager would let any subject use the token.
+        managers.revoke_token(id).await.map_err(|why| not_shown(why, &id.to_string()))?;
+        return Err(set::too_old("--subject"));
+    }
     set::of_new(&managers, id, &create.terms).await?;
     let expires = format::at(reply.expires_at);
     let report = Report {
@@ -89,8 +99,10 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         && blocks.iter().any(|block| target_text(block.target.as_ref()) == name)
     {
         context.terminal.note(&match create.replace {
+true if create.subject.is_some() => format!("{name} is blocked; its next join ends that"),
             true => format!(
-                "{name} is blocked; its next join ends that, with this token or by a rule that admits the id"
+                "{name} is blocked; its next join ends that. If a rule has admitted it, the same subject needs no token for that join; \
+                 to keep it out: certus block add --issuer URL --subject TEXT"
             ),
             false => {
                 format!("{name} is blocked, so this token admits nobody until: certus block remove {name}")
@@ -105,6 +117,9 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         };
         let until = expires.relative_to(format::now());
         context.terminal.info(&format!("token {id} admits {whom}; it expires {until} ({expires})"));
+        if create.subject.is_some() {
+            context.terminal.info("the subject needs no token: its next join by a rule uses this one up, and gets the rule's terms");
+        }
     }
     Ok(Exit::Done)
 }

@@ -37,6 +37,11 @@ pub(super) struct TokenData {
     revoked_at: Option<String>,
     created_by: String,
     replace: bool,
+    /// The issuer and the subject that may take the id by a rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    issuer: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    subject: Option<String>,
     /// The lifetime of certificates; `None` if the cluster's setting applies.
     leaf_lifetime_secs: Option<u32>,
     forget_after_secs: Option<u32>,
@@ -102,6 +107,8 @@ pub(super) fn data(token: &v1::Token, now: UnixTime) -> TokenData {
         revoked_at: token.revoked_at.map(format::rfc3339),
         created_by: token.by.clone(),
         replace: token.replace,
+        issuer: token.subject.as_ref().map(|to| to.issuer.clone()),
+        subject: token.subject.as_ref().map(|to| to.subject.clone()),
         leaf_lifetime_secs: token.leaf_lifetime_secs,
         forget_after_secs: token.forget_after_secs,
         profiles: token.profiles.clone(),

@@ -251,3 +251,26 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))";
         assert_eq!(world.line("admit list --json").ok().json()["rules"][0]["grant"], expected);
     }
 }
+
+#[test]
+fn the_line_in_a_refusal_hands_an_id_over_to_that_subject_only() {
+    let (world, issuer) = (World::new(), Issuer::start());
+    let _manager = world.manager();
+    issuer.rule(&world, "jobs", &["--grant", "read"]);
+    let url = login_url(&world);
+    let job = |sub: &str| {
+        world.write_secret("job.jwt", &issuer.token(&json!({ "sub": sub })));
+        world.line(&format!("--home {sub} login {url} --oidc file:job.jwt"))
+    };
+    job("first").ok();
+    world.line("token create --role client --id ci-1 --replace").ok();
+    let refusal = job("second").failed(1, "CT-2106").stderr.split_whitespace().collect::<Vec<_>>().join(" ");
+    let line = &refusal[refusal.find("token create").unwrap()..refusal.find("--subject second").unwrap()];
+    assert_ne!(world.line(&format!("{} --subject second", line.trim().replace("http:", "https:"))).code, 0);
+    world.line(&format!("{line}--subject second")).ok();
+    assert!(world.line("token list").ok().stdout.contains("for subject second"));
+    job("third").failed(1, "CT-2106");
+    job("second").ok();
+    assert_ne!(world.line("--home first node list").code, 0);
+    assert!(world.line("cluster audit --json").ok().stdout.contains("hand_over_allowed"));
+}

@@ -149,6 +149,10 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
         }
         LifeCycleEvent::BlockEnded { block: Block { target, .. } }
         | LifeCycleEvent::UnblockRequested { target } => ("block_ended", party(target)),
+        LifeCycleEvent::HandOverAllowed { token, subject } => (
+            "hand_over_allowed",
+            [vec![("token", token.to_string())], party(&BlockTarget::Subject(subject.clone()))].concat(),
+        ),
         LifeCycleEvent::AddressesRecorded { subject, addresses } => (
             "addresses_recorded",
             [party(&BlockTarget::Subject(subject.clone())), list("addresses", addresses.iter())].concat(),

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use certus_ca::{
-    AdmissionRule, Candidate, Condition, LifeCycleCommand, Login, NoRule, Reach, RuleIssuer, Wish,
+    AdmissionRule, Candidate, Command, Condition, CreateToken, LifeCycleCommand, Login, NoRule, Reach,
+    RuleIssuer, TokenSubject, Wish,
 };
 use certus_pki::{
     ClusterName, Diagnostic, Explain, Feature, Lifetime, Role, SpiffeId, UnixTime, defaults, error_code,
@@ -56,6 +57,25 @@ impl Cluster {
             .await?;
         info!(rule = %name, %by, "an admission rule was set");
         Ok(self.rules().await?.into_iter().find(|rule| rule.name == name.as_str()).unwrap_or_default())
+    }
+
+    /// Returns the command for a token that hands its id over to `subject`.
+    pub(super) async fn hand_over(
+        &self,
+        create: CreateToken,
+        v1::TokenSubject { issuer, subject: sub }: v1::TokenSubject,
+    ) -> Result<Command, Status> {
+        let rules = self.context.admission.candidates().map_err(|error| refuse(&error))?;
+        if !rules.iter().any(|one| one.rule.issuer.as_str() == issuer && one.rule.role == create.role) {
+            let why = Diagnostic::new(
+                error_code::UNKNOWN_RULE,
+                format!("no rule of this issuer admits a {}", create.role),
+            );
+            return Err(refuse(&why.hint("compare --issuer and --role with `certus admit list`")));
+        }
+        self.use_rules().await?;
+        use_feature(&self.context.managers, Feature::HandOver).await.map_err(|error| refuse(&error))?;
+        Ok(LifeCycleCommand::HandOver { create, subject: TokenSubject { issuer, sub } }.into())
     }
 
     pub(super) async fn use_rules(&self) -> Result<(), Status> {
