@@ -67,6 +67,13 @@ impl Bootstrap for Works {
         Err(Status::unimplemented("not part of this benchmark"))
     }
 
+    async fn redeem_code(
+        &self,
+        _: Request<certus_wire::v1::RedeemCodeRequest>,
+    ) -> Result<Response<certus_wire::v1::RedeemCodeReply>, Status> {
+        Err(Status::unimplemented("not part of this benchmark"))
+    }
+
     async fn list_providers(
         &self,
         _: Request<ListProvidersRequest>,

@@ -81,6 +81,13 @@ pub fn match_rule(
         differences
             .extend((!token.audience.contains(&rule.audience)).then(|| differs("aud", &rule.audience)));
     }
+    // Another client may add this one to its audience (OpenID Connect Core 3.1.3.7).
+    if rule.login.is_some()
+        && token.audience.contains(&rule.audience)
+        && claims.values("azp").iter().any(|client| *client != rule.audience)
+    {
+        differences.push(differs("azp", &rule.audience));
+    }
     let lifetime = token.expires_at.secs_since(token.issued_at.unwrap_or(now).min(now));
     if lifetime > rule.token_lifetime_max.secs().into() {
         let actual = Lifetime::from_secs(u32::try_from(lifetime).unwrap_or(u32::MAX));

@@ -52,7 +52,7 @@ pub use join::{JoinError, Joined, is_manager_at, join, join_any, join_as_pod};
 pub use journal::return_journal;
 pub use manager_channel::{ExpectedManager, channel_to_any_manager, manager_channel, never_sent};
 pub use patience::until_answered;
-pub use providers::greet;
+pub use providers::{greet, redeem_code};
 
 /// The generated client for the calls of nodes.
 pub type NodeClient = v1::node_client::NodeClient<Failover>;

@@ -165,10 +165,7 @@ impl Session<'_> {
                 let tokens = self.ask_person(&join, rule.as_deref(), *no_browser).await?;
                 let _lock = self.home.lock_identity()?;
                 self.check_replaceable(request)?;
-                let rule = ByRule {
-                    name: rule.as_deref(),
-                    access_token: tokens.access.as_ref().map(|token| token.as_str()),
-                };
+                let rule = ByRule { name: rule.as_deref(), access_token: &tokens.access, tag: &tokens.tag };
                 save(join.with_token(&tokens.id, rule).await.map_err(|error| error.explain())?)
             }
         }

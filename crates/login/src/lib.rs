@@ -55,7 +55,7 @@ pub struct Request<'a> {
 /// Reads a join token, once it is needed.
 pub type ReadToken<'a> = &'a (dyn Fn() -> Result<JoinToken, Diagnostic> + Sync);
 
-/// What a login waits for, or could not do.
+/// The progress of a login, and its transient failures.
 pub enum Progress<'a> {
     /// The state of the request for approval of the key with this hash.
     Approval(ApprovalProgress, Sha256),

@@ -1,8 +1,9 @@
 //! Chooses a person's provider, and lets her log in there.
 
+use certus_client::api::redeem_code;
 use certus_node::RuleJoin;
 use certus_pki::{Diagnostic, Explain, Signer, error_code};
-use certus_sources::oidc::{Provider, ProviderClient, Tokens};
+use certus_sources::oidc::{Code, OauthError, Provider, ProviderClient, TokenResponse, Tokens};
 use certus_wire::v1;
 
 use crate::{Progress, Session};
@@ -15,17 +16,34 @@ impl Session<'_> {
         no_browser: bool,
     ) -> Result<Tokens, Diagnostic> {
         let providers = join.providers().await.map_err(|error| error.explain())?;
-        let provider = Provider::discover(choose(providers, rule)?).await?;
+        let client = choose(providers, rule)?;
+        let provider = Provider::discover(client.clone()).await?;
+        let manager = |code| redeem(join, &client, code);
         if no_browser {
             let login = provider.at_device().await?;
             (self.show)(Progress::Device { url: &login.url, code: &login.code });
-            return login.tokens(|why| (self.show)(Progress::ProviderFails(why))).await;
+            return login.tokens(manager, |why| (self.show)(Progress::ProviderFails(why))).await;
         }
         // The token is then of no use with another key.
         let login = provider.in_browser(&format!("certus-{}", join.key.public_key().hash())).await?;
         (self.show)(Progress::Browser(&login.url));
-        login.tokens().await
+        login.tokens(manager).await
     }
+}
+
+async fn redeem(join: &RuleJoin<'_>, client: &ProviderClient, code: Code) -> Option<TokenResponse> {
+    let request = v1::RedeemCodeRequest {
+        issuer: client.issuer.clone(),
+        client_id: client.id.clone(),
+        code: code.value.to_string(),
+        code_verifier: code.verifier.to_string(),
+        redirect_uri: code.redirect.unwrap_or_default(),
+    };
+    let reply = redeem_code(join.managers, join.pin, request, join.clock).await?;
+    Some(match reply.id_token.is_empty() {
+        true => Err(OauthError { code: reply.error, description: reply.error_description }),
+        false => Ok(Tokens { id: reply.id_token.into(), access: reply.access_token.into(), tag: reply.tag }),
+    })
 }
 
 fn choose(mut providers: Vec<v1::Provider>, rule: Option<&str>) -> Result<ProviderClient, Diagnostic> {

@@ -66,6 +66,20 @@ macro_rules! debug_without_token {
 }
 debug_without_token!(AdmitRequest, RenewRequest, TestRulesRequest);
 
+/// Omits the code (I7).
+impl std::fmt::Debug for v1::RedeemCodeRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RedeemCodeRequest").field("issuer", &self.issuer).finish_non_exhaustive()
+    }
+}
+
+/// Omits the tokens (I7).
+impl std::fmt::Debug for v1::RedeemCodeReply {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("RedeemCodeReply").field("error", &self.error).finish_non_exhaustive()
+    }
+}
+
 /// Omits the token (I7).
 impl std::fmt::Debug for v1::CreateTokenReply {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -109,6 +123,7 @@ pub const CALLS: &[&str] = &[
     "/certus.v1.Bootstrap/Login",
     "/certus.v1.Bootstrap/Admit",
     "/certus.v1.Bootstrap/ListProviders",
+    "/certus.v1.Bootstrap/RedeemCode",
     "/certus.v1.Bootstrap/GiveWay",
     "/certus.v1.Bootstrap/ReturnJournal",
     "/certus.v1.Node/Renew",

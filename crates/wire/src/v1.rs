@@ -3041,6 +3041,41 @@ pub struct AdmitRequest {
     /// The access token of a person's login, with which the manager asks the UserInfo endpoint.
     #[prost(string, tag = "6")]
     pub access_token: ::prost::alloc::string::String,
+    /// As in RedeemCodeReply; empty if no manager has redeemed the code.
+    #[prost(bytes = "vec", tag = "7")]
+    pub tag: ::prost::alloc::vec::Vec<u8>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct RedeemCodeRequest {
+    #[prost(string, tag = "1")]
+    pub issuer: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    /// An authorization code or a device code.
+    #[prost(string, tag = "3")]
+    pub code: ::prost::alloc::string::String,
+    #[prost(string, tag = "4")]
+    pub code_verifier: ::prost::alloc::string::String,
+    /// Empty for a device code.
+    #[prost(string, tag = "5")]
+    pub redirect_uri: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[prost(skip_debug)]
+pub struct RedeemCodeReply {
+    #[prost(string, tag = "1")]
+    pub id_token: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub access_token: ::prost::alloc::string::String,
+    /// Proves to every manager that the provider has given both tokens together.
+    #[prost(bytes = "vec", tag = "3")]
+    pub tag: ::prost::alloc::vec::Vec<u8>,
+    /// Set instead, if the provider has given none (RFC 6749 5.2).
+    #[prost(string, tag = "4")]
+    pub error: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub error_description: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListProvidersRequest {}
@@ -3835,6 +3870,13 @@ pub mod bootstrap_client {
         ) -> rpc::Reply<'_, super::ProviderList> {
             self.0.unary("/certus.v1.Bootstrap/ListProviders", request.into_request())
         }
+        /// Redeems the code of a login at one of these issuers, so that managers can trust its access token.
+        pub fn redeem_code(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RedeemCodeRequest>,
+        ) -> rpc::Reply<'_, super::RedeemCodeReply> {
+            self.0.unary("/certus.v1.Bootstrap/RedeemCode", request.into_request())
+        }
         /// From a restored manager, to a manager that the restore has left behind.
         pub fn give_way(
             &mut self,
@@ -3885,6 +3927,11 @@ pub mod bootstrap_server {
             &self,
             request: tonic::Request<super::ListProvidersRequest>,
         ) -> Result<tonic::Response<super::ProviderList>, tonic::Status>;
+        /// Redeems the code of a login at one of these issuers, so that managers can trust its access token.
+        async fn redeem_code(
+            &self,
+            request: tonic::Request<super::RedeemCodeRequest>,
+        ) -> Result<tonic::Response<super::RedeemCodeReply>, tonic::Status>;
         /// From a restored manager, to a manager that the restore has left behind.
         async fn give_way(
             &self,
@@ -3948,6 +3995,9 @@ pub mod bootstrap_server {
                         service,
                         |service, request| service.list_providers(request),
                     )
+                }
+                "/certus.v1.Bootstrap/RedeemCode" => {
+                    call.unary(service, |service, request| service.redeem_code(request))
                 }
                 "/certus.v1.Bootstrap/GiveWay" => {
                     call.unary(service, |service, request| service.give_way(request))

@@ -25,7 +25,7 @@ pub struct Verdict {
     pub candidate: Candidate,
     /// Why the token does not verify with the rule's keys.
     pub fault: Option<Diagnostic>,
-    /// What the rule gives for the token's claims, or the claims that differ.
+    /// The id and the names that the rule gives, or the claims that differ.
     pub matched: Result<Granted, Vec<Difference>>,
 }
 

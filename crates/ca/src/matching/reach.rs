@@ -6,7 +6,7 @@ use certus_pki::{Diagnostic, error_code};
 
 use crate::record::{AdmissionRule, Condition};
 
-/// Whom the conditions of a rule admit.
+/// The set of subjects that the conditions of a rule admit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reach {
     /// The subjects of named owners at a public issuer, or the pods of the managers' own Kubernetes.

@@ -196,12 +196,14 @@ pub struct JoinParameters<'a> {
 }
 
 /// The further parameters of a join by an admission rule. No `Debug` (I7).
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub struct ByRule<'a> {
     /// The rule, if several may match.
     pub name: Option<&'a str>,
     /// The access token of a person's login.
-    pub access_token: Option<&'a str>,
+    pub access_token: &'a str,
+    /// The tag of the manager that has got that token.
+    pub tag: &'a [u8],
 }
 
 /// Joins over an open TCP connection. `first` limits the time until the manager's first answer, `limit` that
@@ -245,7 +247,8 @@ async fn join_over(
                         rule: rule.name.unwrap_or_default().to_owned(),
                         csr,
                         name: id.to_string(),
-                        access_token: rule.access_token.unwrap_or_default().to_owned(),
+                        access_token: rule.access_token.to_owned(),
+                        tag: rule.tag.to_vec(),
                     })
                     .await
             }

@@ -1,14 +1,20 @@
-//! What a node must know before it gets a token from an issuer: the cluster's name, and where people log in.
+//! The calls before a join by a rule: for the cluster's name, its providers, and a person's tokens.
+
+use std::time::Duration;
 
 use certus_pki::token::Pin;
 use certus_pki::{ClusterName, Diagnostic, error_code};
 use certus_tls::Clock;
 use certus_wire::v1;
+use tokio::time::{Instant, timeout};
 
 use super::dial::connect_manager;
 use super::error::ApiError;
 use super::failover::DIAL_MAX;
 use super::join::{JoinError, JoinFirstError, connect_bootstrap, failed, not_connected, timed_out};
+
+/// No further manager is asked after this time, and one may take as long: a code may expire after a minute.
+const REDEEM_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Asks the first manager below the pinned root that answers. The providers are read only if `wants_providers` is set.
 ///
@@ -43,15 +49,34 @@ pub async fn greet(
                 .map_err(|status| failed(address, &status))?;
             Ok((manager.cluster, list.into_inner().providers))
         };
-        match tokio::time::timeout(2 * DIAL_MAX, ask)
-            .await
-            .unwrap_or_else(|_| Err(timed_out(address, 2 * DIAL_MAX)))
-        {
+        match timeout(2 * DIAL_MAX, ask).await.unwrap_or_else(|_| Err(timed_out(address, 2 * DIAL_MAX))) {
             Ok(found) => return Ok(found),
             Err(error) => last = JoinFirstError::Join(error),
         }
     }
     Err(last)
+}
+
+/// Lets a manager below the pinned root redeem the code of a login (I13). `None` if none gets the provider's response.
+pub async fn redeem_code(
+    addresses: &[String],
+    pin: Pin,
+    request: v1::RedeemCodeRequest,
+    clock: &Clock,
+) -> Option<v1::RedeemCodeReply> {
+    let begin = Instant::now();
+    for address in addresses {
+        let connect = async {
+            connect_bootstrap(connect_manager(address).await.ok()?, address, pin, clock()).await.ok()
+        };
+        if begin.elapsed() < REDEEM_TIMEOUT
+            && let Ok(Some((mut client, _))) = timeout(DIAL_MAX, connect).await
+            && let Ok(Ok(reply)) = timeout(REDEEM_TIMEOUT, client.redeem_code(request.clone())).await
+        {
+            return Some(reply.into_inner());
+        }
+    }
+    None
 }
 
 pub(super) fn older_manager(address: &str) -> JoinError {

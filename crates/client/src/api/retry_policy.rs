@@ -24,6 +24,8 @@ const TABLE: &[(&str, Repeat)] = &[
     // As with `Join`.
     ("/certus.v1.Bootstrap/Admit", Repeat::Freely),
     ("/certus.v1.Bootstrap/ListProviders", Repeat::Freely),
+    // The provider refuses a code that was used.
+    ("/certus.v1.Bootstrap/RedeemCode", Repeat::Freely),
     // It is for one manager, and no other can answer for it.
     ("/certus.v1.Bootstrap/GiveWay", Repeat::Never),
     ("/certus.v1.Bootstrap/ReturnJournal", Repeat::Freely),

@@ -125,7 +125,7 @@ impl Recovery {
             .ok()?;
         let addresses = self.api.addresses();
         let SpiffeId { role, id, .. } = &self.identity;
-        let rule = Some(ByRule { name: source.rule.as_deref(), access_token: None });
+        let rule = Some(ByRule { name: source.rule.as_deref(), ..ByRule::default() });
         let parameters =
             JoinParameters { pin, secret: token.as_bytes(), role: *role, id, key, clock: &self.clock, rule };
         let join = || join_first(&addresses, &parameters);

@@ -29,6 +29,7 @@ pub const TABLE: &[(&str, Requirement)] = &[
     ("/certus.v1.Bootstrap/Login", Requirement::Nothing),
     ("/certus.v1.Bootstrap/Admit", Requirement::Nothing),
     ("/certus.v1.Bootstrap/ListProviders", Requirement::Nothing),
+    ("/certus.v1.Bootstrap/RedeemCode", Requirement::Nothing),
     // The request has a proof of the cluster key: the caller's certificate is newer than the record here.
     ("/certus.v1.Bootstrap/GiveWay", Requirement::Nothing),
     // Only entries with a manager's tag count, and only after a restore.

@@ -1,6 +1,7 @@
 //! The calls that need no certificate: information about the manager, and joining with a token.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use certus_ca::{Candidate, JoinRequest, Login, NodeState, Refusal, Wish};
@@ -77,16 +78,13 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
 
     async fn admit(&self, request: Request<v1::AdmitRequest>) -> Result<Response<v1::Credentials>, Status> {
         let caller = request.extensions().get::<Caller>().cloned();
-        let v1::AdmitRequest { token, role, rule, csr, name, access_token } = request.into_inner();
+        let v1::AdmitRequest { token, role, rule, csr, name, access_token, tag } = request.into_inner();
         let token = Zeroizing::new(token);
         let access_token = Zeroizing::new(access_token);
         let public_key = certus_wire::csr_of(&csr).map_err(|error| refuse(&error))?.public_key;
         let role = certus_wire::parsed("role", &role).map_err(|error| refuse(&error))?;
         let application = Application {
-            proof: Proof {
-                token: &token,
-                access_token: Some(access_token.as_str()).filter(|token| !token.is_empty()),
-            },
+            proof: Proof { token: &token, access_token: &access_token, tag: &tag },
             role,
             rule: optional_id("rule", &rule).map_err(|error| refuse(&error))?,
             name: optional_id("name", &name).map_err(|error| refuse(&error))?,
@@ -121,10 +119,26 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
         Ok(Response::new(v1::ProviderList { providers: providers(candidates) }))
     }
 
+    async fn redeem_code(
+        &self,
+        request: Request<v1::RedeemCodeRequest>,
+    ) -> Result<Response<v1::RedeemCodeReply>, Status> {
+        let from = address_of(&request)?;
+        let log = |why: &Diagnostic| {
+            if self.context.rejections.should_log(why.code, Some(from.ip())) {
+                info!(%from, explanation = %why, "the code of a login was not redeemed");
+            }
+        };
+        // The reason may tell about the managers' network, so only the log has it.
+        let reply =
+            self.context.admission.redeem(request.into_inner(), from.ip(), log).await.inspect_err(log);
+        let refusal =
+            || refuse(&Diagnostic::new(error_code::NO_OIDC_TOKEN, "this manager cannot redeem the code"));
+        reply.ok().flatten().map(Response::new).ok_or_else(refusal)
+    }
+
     async fn login(&self, request: Request<v1::LoginRequest>) -> Result<Response<v1::LoginReply>, Status> {
-        let caller = request.extensions().get::<Caller>().cloned();
-        let address =
-            caller.ok_or_else(|| Status::internal("the connection has no peer information"))?.address;
+        let address = address_of(&request)?;
         let login = approvals::login(&self.context, request.get_ref(), address);
         login.map(Response::new).map_err(|explanation| {
             self.context.metrics.refused(explanation.code);
@@ -134,6 +148,11 @@ impl v1::bootstrap_server::Bootstrap for Bootstrap {
             refuse(&explanation)
         })
     }
+}
+
+fn address_of<T>(request: &Request<T>) -> Result<SocketAddr, Status> {
+    let caller = request.extensions().get::<Caller>();
+    Ok(caller.ok_or_else(|| Status::internal("the connection has no peer information"))?.address)
 }
 
 /// Returns one entry for each client of a provider. It has what any of its rules needs.

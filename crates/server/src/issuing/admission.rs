@@ -3,6 +3,7 @@
 //! The unverified `iss` of a token only selects rules; it is never called.
 
 mod judge;
+mod redeem;
 mod refusal;
 mod review;
 pub(crate) mod service_accounts;
@@ -13,8 +14,11 @@ use std::sync::{Arc, OnceLock};
 use certus_ca::{AdmissionRule, Candidate};
 use certus_sources::oidc::Issuer;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
+use crate::keys::ManagerDir;
 use crate::state::replicated_state::{ReplicatedState, StateError};
+use crate::throttle::rate_limit::RateLimit;
 pub(crate) use judge::{Judgement, Proof};
 use service_accounts::ServiceAccounts;
 
@@ -24,11 +28,22 @@ pub(crate) struct Admission {
     /// By the URL and the roots of each issuer.
     issuers: Mutex<HashMap<(String, Option<String>), Issuer>>,
     pub(crate) pods: OnceLock<ServiceAccounts>,
+    dir: ManagerDir,
+    /// Bound the requests to token endpoints, for each network and for all.
+    code_rate: RateLimit,
+    redeeming: Semaphore,
 }
 
 impl Admission {
-    pub(crate) fn new(state: Arc<ReplicatedState>) -> Admission {
-        Admission { state, issuers: Mutex::default(), pods: OnceLock::new() }
+    pub(crate) fn new(state: Arc<ReplicatedState>, dir: ManagerDir) -> Admission {
+        Admission {
+            state,
+            issuers: Mutex::default(),
+            pods: OnceLock::new(),
+            dir,
+            code_rate: RateLimit::new(),
+            redeeming: Semaphore::new(redeem::AT_ONCE),
+        }
     }
 
     /// Returns the rules on record, then those in this manager's options.

@@ -204,7 +204,7 @@ impl Handles {
             recovering: tokio::sync::Mutex::default(),
             former_managers: FormerManagers::new(managers.clone(), dir.clone()),
             services: Arc::new(ServiceIssuance::new(managers.clone(), dir.clone(), issuance.clone())),
-            admission: crate::issuing::admission::Admission::new(state.clone()),
+            admission: crate::issuing::admission::Admission::new(state.clone(), dir.clone()),
             acme: std::sync::OnceLock::new(),
             public_port_fault: parking_lot::Mutex::default(),
             rate: RateLimit::new(),

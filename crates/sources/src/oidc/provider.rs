@@ -12,6 +12,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 use zeroize::Zeroizing;
 
+use super::code::{Code, OauthError, Redeemer, TokenResponse, Tokens};
 use super::redirect::{Callback, Redirect};
 use super::{encoded, no_token, with_query};
 use crate::bearer::jwt_keys::DISCOVERY;
@@ -44,14 +45,6 @@ pub struct ProviderClient {
     pub adds_usual_scopes: bool,
     /// The redirect URIs to try in turn; empty for the default.
     pub redirects: Vec<Redirect>,
-}
-
-/// The tokens of a login. No `Debug` (I7).
-pub struct Tokens {
-    /// The ID token.
-    pub id: Zeroizing<String>,
-    /// The access token, for the UserInfo endpoint.
-    pub access: Option<Zeroizing<String>>,
 }
 
 /// A provider, with its discovery document.
@@ -153,7 +146,10 @@ impl Provider {
         let answer = self
             .post("device_authorization_endpoint", if verifier.is_empty() { &form[..1] } else { &form })
             .await?;
-        let code = answer["user_code"].as_str().ok_or_else(|| self.refusal(&answer, None))?.to_owned();
+        let code = answer["user_code"]
+            .as_str()
+            .ok_or_else(|| self.refusal(&OauthError::of(&answer), None))?
+            .to_owned();
         // Google has another name for it.
         let names = ["verification_uri_complete", "verification_url"];
         let url = self.url_for_browser(
@@ -211,7 +207,7 @@ impl Provider {
     }
 
     /// Posts the parameters that are not empty. Returns an OAuth error like a result: providers differ in its status.
-    async fn post(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<Value, Diagnostic> {
+    pub(super) async fn post(&self, endpoint: &str, form: &[(&str, &str)]) -> Result<Value, Diagnostic> {
         let url = self.endpoint(endpoint)?;
         let client = [("client_id", self.client.id.as_str()), ("client_secret", &self.client.secret)];
         let form: Vec<_> =
@@ -238,34 +234,32 @@ impl Provider {
         Err(unexpected(status).fact("URL", shorten(url, 200)).fact("it says", shorten(text.trim(), 200)))
     }
 
-    fn tokens(&self, answer: &Value, redirect: Option<&str>) -> Result<Tokens, Diagnostic> {
-        let token = |name: &str| answer[name].as_str().map(|token| Zeroizing::new(token.to_owned()));
-        Ok(Tokens {
-            id: token("id_token").ok_or_else(|| self.refusal(answer, redirect))?,
-            access: token("access_token"),
-        })
+    /// Returns true if UserInfo may have claims that the ID token lacks. That of Entra ID has none, and its conditional
+    /// access would judge a manager's address.
+    pub(super) fn has_more_claims(&self) -> bool {
+        self.document["userinfo_endpoint"].is_string() && self.document["msgraph_host"].is_null()
     }
 
-    /// Explains an error response (RFC 6749 4.1.2.1 and 5.2). `redirect` is `None` in the device flow.
-    fn refusal(&self, answer: &Value, redirect: Option<&str>) -> Diagnostic {
+    /// Explains an error response. `redirect` is `None` in the device flow.
+    fn refusal(&self, error: &OauthError, redirect: Option<&str>) -> Diagnostic {
         let said: Vec<&str> =
-            ["error", "error_description"].iter().filter_map(|name| answer[name].as_str()).collect();
+            [&*error.code, &error.description].into_iter().filter(|text| !text.is_empty()).collect();
         let client = &self.client.id;
-        let hint = match (answer["error"].as_str(), redirect) {
-            (Some("invalid_scope"), _) => format!(
+        let hint = match (error.code.as_str(), redirect) {
+            ("invalid_scope", _) => format!(
                 "an admin allows the scopes `{}` for the client {client}, or gives the rule others with --scope",
                 self.scope()
             ),
-            (Some("access_denied" | "authorization_declined"), _) => format!(
+            ("access_denied" | "authorization_declined", _) => format!(
                 "if you did not decline, ask an admin of the provider for access to the client {client}"
             ),
-            (Some("expired_token" | "server_error" | "temporarily_unavailable"), _) => {
+            ("expired_token" | "server_error" | "temporarily_unavailable", _) => {
                 "run the command again".to_owned()
             }
-            (Some("invalid_client"), _) => format!(
+            ("invalid_client", _) => format!(
                 "an admin checks that the client {client} exists, is public and may use this flow. Google needs --public-client-secret in the rule"
             ),
-            (None, _) => format!("an admin checks that the client {client} may have the scope `openid`"),
+            ("", _) => format!("an admin checks that the client {client} may have the scope `openid`"),
             (_, Some(uri)) => format!(
                 "try again. An admin checks that the client {client} is public, and may redirect to {uri}"
             ),
@@ -279,11 +273,14 @@ impl Provider {
 }
 
 impl BrowserLogin<'_> {
-    /// Waits for the person.
+    /// Waits for the person. `manager` redeems the code, if it can.
     ///
     /// # Errors
     /// The person or the provider refuses, or nobody logs in.
-    pub async fn tokens(mut self) -> Result<Tokens, Diagnostic> {
+    pub async fn tokens<F: Future<Output = Option<TokenResponse>>>(
+        mut self,
+        manager: impl Fn(Code) -> F,
+    ) -> Result<Tokens, Diagnostic> {
         let provider = self.provider;
         let redirect = self.callback.uri.as_str();
         let Ok(Some(answer)) = timeout(Duration::from_secs(LOGIN_SECS), self.callback.answers.recv()).await
@@ -298,27 +295,30 @@ impl BrowserLogin<'_> {
             return Err(no_token("the browser has brought the answer of another provider")
                 .compared(&provider.client.issuer, shorten(issuer, 200)));
         }
-        let form = [
-            ("grant_type", "authorization_code"),
-            ("code", answer["code"].as_str().ok_or_else(|| provider.refusal(&answer, Some(redirect)))?),
-            ("redirect_uri", redirect),
-            ("code_verifier", &self.verifier),
-        ];
-        provider.tokens(&provider.post("token_endpoint", &form).await?, Some(redirect))
+        let refusal = |error| provider.refusal(&error, Some(redirect));
+        let value = answer["code"].as_str().ok_or_else(|| refusal(OauthError::of(&answer)))?;
+        let code = Code {
+            value: value.to_owned().into(),
+            verifier: self.verifier,
+            redirect: Some(redirect.to_owned()),
+        };
+        Redeemer::new(provider, code, manager).attempt().await?.map_err(refusal)
     }
 }
 
 impl DeviceLogin<'_> {
-    /// Waits for the person. `show` gets each new failure of the provider that may pass.
+    /// Waits for the person. `manager` redeems the code, if it can. `show` gets each new failure of the provider that may pass.
     ///
     /// # Errors
     /// The person or the provider refuses, or the code expires.
-    pub async fn tokens(self, show: impl Fn(&Diagnostic)) -> Result<Tokens, Diagnostic> {
-        let form = [
-            ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
-            ("device_code", self.answer["device_code"].as_str().unwrap_or_default()),
-            ("code_verifier", &self.verifier),
-        ];
+    pub async fn tokens<F: Future<Output = Option<TokenResponse>>>(
+        self,
+        manager: impl Fn(Code) -> F,
+        show: impl Fn(&Diagnostic),
+    ) -> Result<Tokens, Diagnostic> {
+        let value = self.answer["device_code"].as_str().unwrap_or_default().to_owned().into();
+        let mut redeemer =
+            Redeemer::new(self.provider, Code { value, verifier: self.verifier, redirect: None }, manager);
         let secs =
             |name: &str| self.answer[name].as_u64().or_else(|| self.answer[name].as_str()?.parse().ok());
         let mut pause = secs("interval").unwrap_or(POLL_SECS).clamp(1, DEVICE_CODE_SECS_MAX);
@@ -328,9 +328,9 @@ impl DeviceLogin<'_> {
         while let Some(left) = end.checked_duration_since(Instant::now()) {
             sleep(Duration::from_secs(pause).min(left)).await;
             let last = failure.take();
-            match self.provider.post("token_endpoint", &form).await {
-                Ok(answer) if answer["error"] == "authorization_pending" => {}
-                Ok(answer) if answer["error"] == "slow_down" => pause += POLL_SECS,
+            match redeemer.attempt().await {
+                Ok(Err(error)) if error.code == "authorization_pending" => {}
+                Ok(Err(error)) if error.code == "slow_down" => pause += POLL_SECS,
                 Err(why) if why.code == error_code::UNREACHABLE => {
                     if last.as_ref() != Some(&why) {
                         show(&why);
@@ -338,7 +338,7 @@ impl DeviceLogin<'_> {
                     failure = Some(why);
                     pause += POLL_SECS;
                 }
-                answer => return self.provider.tokens(&answer?, None),
+                answer => return answer?.map_err(|error| self.provider.refusal(&error, None)),
             }
         }
         Err(failure.unwrap_or_else(|| {

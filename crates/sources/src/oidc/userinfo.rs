@@ -12,18 +12,16 @@ use certus_pki::jwt::TokenClaims;
 use certus_pki::{Diagnostic, error_code};
 use http::Request;
 use http::header::{ACCEPT, AUTHORIZATION};
-use serde_json::Value;
 
-use super::no_token;
 use super::provider::{Provider, ProviderClient, unexpected};
+use super::{no_token, within};
 use crate::https::broken;
 
 /// The person's machine waits ten seconds for the manager.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The claims in which an access token names its client: RFC 9068, Keycloak and Auth0, Okta, Entra ID.
-const CLIENT_CLAIMS: [&str; 4] = ["client_id", "azp", "cid", "appid"];
 
-/// Returns the verified `claims` of an ID token for `client`, with those of the UserInfo endpoint.
+/// Returns the verified `claims` of an ID token for `client`, with those of the UserInfo endpoint. `is_redeemed_by_manager`
+/// says that a manager has got both tokens in one response.
 ///
 /// # Errors
 /// The access token is not of the same login, or the endpoint gives no claims. The code is `UNREACHABLE` if a later
@@ -32,11 +30,17 @@ pub async fn with_userinfo(
     client: ProviderClient,
     claims: &TokenClaims,
     access_token: &str,
+    is_redeemed_by_manager: bool,
 ) -> Result<TokenClaims, Diagnostic> {
-    if access_token.len() > RULE_TOKEN_BYTES_MAX
-        || !is_of_login(access_token, &claims.values("at_hash"), &client.id)
-    {
-        return Err(no_token("the access token does not belong to this ID token"));
+    if access_token.len() > RULE_TOKEN_BYTES_MAX {
+        return Err(no_token("the access token is too long"));
+    }
+    // Another client of the provider may give the same person other claims.
+    if !is_redeemed_by_manager && !has_hash(access_token, &claims.values("at_hash")) {
+        return Err(Diagnostic::new(
+            error_code::UNREACHABLE,
+            "not asked: no manager has got this access token from the provider",
+        ));
     }
     let ask = async {
         let provider = Provider::discover(client).await?;
@@ -45,9 +49,7 @@ pub async fn with_userinfo(
             .header(ACCEPT, "application/json");
         provider.send(request.body(Bytes::new()).map_err(|error| broken(&error))?).await
     };
-    let timed_out =
-        |_| Diagnostic::new(error_code::UNREACHABLE, format!("no answer within {} s", TIMEOUT.as_secs()));
-    let answer = tokio::time::timeout(TIMEOUT, ask).await.map_err(timed_out)??;
+    let answer = within(TIMEOUT, ask).await?;
     if !answer.status().is_success() {
         return Err(unexpected(answer.status()));
     }
@@ -57,19 +59,14 @@ pub async fn with_userinfo(
         .ok_or_else(|| no_token("the response is not plain JSON about the subject of the ID token"))
 }
 
-/// Returns false if either token shows that the access token is of another login. Another client of the provider may
-/// give the same person other claims.
-fn is_of_login(access_token: &str, at_hash: &[String], client_id: &str) -> bool {
+/// Returns true if the claim `at_hash` binds the access token to the ID token (OpenID Connect Core 3.1.3.8).
+fn has_hash(access_token: &str, at_hash: &[String]) -> bool {
     let hashes = [&SHA256, &SHA384, &SHA512].map(|algorithm| {
         Base64UrlUnpadded::encode_string(
             &digest(algorithm, access_token.as_bytes()).as_ref()[..algorithm.output_len / 2],
         )
     });
-    // The provider verifies the signature.
-    let payload = access_token.split('.').nth(1).and_then(|text| Base64UrlUnpadded::decode_vec(text).ok());
-    let own: Value = payload.and_then(|json| serde_json::from_slice(&json).ok()).unwrap_or_default();
-    at_hash.iter().all(|hash| hashes.contains(hash))
-        && CLIENT_CLAIMS.iter().filter_map(|name| own.get(name)).all(|client| client == client_id)
+    matches!(at_hash, [hash] if hashes.contains(hash))
 }
 
 #[cfg(test)]
@@ -80,9 +77,7 @@ mod tests {
     fn an_access_token_of_another_login_is_refused() {
         // OpenID Connect Core, A.3.
         let at_hash = ["77QmUPtjPfzWtF2AnpK9RQ".to_owned()];
-        assert!(is_of_login("jHkWEdUXMU1BwAsC4vtUsZwnNvTIxEl0z9K3vx5KF0Y", &at_hash, "certus"));
-        assert!(!is_of_login("other", &at_hash, "certus"));
-        let jwt = format!("a.{}.c", Base64UrlUnpadded::encode_string(br#"{"azp":"wiki"}"#));
-        assert!(is_of_login(&jwt, &[], "wiki") && !is_of_login(&jwt, &[], "certus"));
+        assert!(has_hash("jHkWEdUXMU1BwAsC4vtUsZwnNvTIxEl0z9K3vx5KF0Y", &at_hash));
+        assert!(!has_hash("other", &at_hash) && !has_hash("other", &[]));
     }
 }

@@ -22,6 +22,8 @@ fn the_generated_code_matches_the_protocol() {
     let secret = [
         ".certus.v1.JoinRequest",
         ".certus.v1.CreateTokenReply",
+        ".certus.v1.RedeemCodeRequest",
+        ".certus.v1.RedeemCodeReply",
         ".certus.v1.ServiceToken",
         ".certus.v1.AdmitRequest",
         ".certus.v1.RenewRequest",

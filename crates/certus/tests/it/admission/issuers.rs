@@ -103,3 +103,21 @@ fn openbao_admits_a_worker() {
     let vm = worker(&world, "vm");
     until("it is connected", || nodes(&world, &["--connected"]).starts_with("ci-entity"), || vm.log());
 }
+
+#[test]
+fn a_rule_for_people_refuses_the_id_token_of_another_client() {
+    let (world, issuer) = (World::new(), Issuer::start());
+    let _manager = world.manager();
+    issuer.rule(&world, "staff", &["--client-id", "certus"]);
+    let of = |client: &str| {
+        log_in(
+            &world,
+            &login_url(&world),
+            client,
+            &issuer.token(&json!({ "aud": ["wiki", "certus"], "azp": client })),
+        )
+    };
+    let refused = of("wiki");
+    assert!(refused.code == 1 && refused.stderr.contains("azp=wiki"), "{}", refused.stderr);
+    of("certus").ok();
+}

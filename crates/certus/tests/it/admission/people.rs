@@ -3,6 +3,10 @@
 use std::path::Path;
 use std::process::Command;
 
+use certus_client::api::{ByRule, redeem_code};
+use certus_pki::{Explain, KeyType, Lifetime, PrivateKey, Role};
+use certus_sources::oidc::{Code, Provider, ProviderClient, Tokens};
+use certus_wire::v1;
 use test_requirements::{has_program, missing};
 
 use super::manual::rule_line;
@@ -182,5 +186,75 @@ fn i10_a_blocked_person_stays_out_if_her_address_is_withheld() {
     for status in ["503", "401"] {
         world.write("userinfo.status", status);
         assert!(company.log_in("ann", sso).unwrap_err().contains(&format!("status {status}")));
+    }
+}
+
+#[test]
+fn userinfo_counts_only_with_an_access_token_of_the_same_login() {
+    let Some(company) = Company::with("thin") else { return };
+    let Company { world, issuer, .. } = &company;
+    company.rule("--claim groups=ops --grant admin");
+    world.line(&format!("admit add readers --issuer {issuer} --client-id wiki --claim groups=ops")).ok();
+    let managers = &[world.manager_address().to_string()];
+    let pin = login_url(world).split_once('#').unwrap().1.parse().unwrap();
+    let clock = &certus_node::system_clock();
+    let tokens = async |name: &str, id: &str| {
+        let client = ProviderClient { issuer: issuer.clone(), id: id.into(), ..Default::default() };
+        let provider = Provider::discover(client).await.unwrap();
+        let login = provider.in_browser("any").await.unwrap();
+        world.run_with(node(world, &["visit", &login.url, name]), "").ok();
+        let manager = |code: Code| async move {
+            let request = v1::RedeemCodeRequest {
+                issuer: issuer.clone(),
+                client_id: id.into(),
+                code: code.value.to_string(),
+                code_verifier: code.verifier.to_string(),
+                redirect_uri: code.redirect.unwrap(),
+            };
+            let without_rule = v1::RedeemCodeRequest { client_id: "other".into(), ..request.clone() };
+            assert!(redeem_code(managers, pin, without_rule, clock).await.is_none());
+            let reply = redeem_code(managers, pin, request, clock).await.unwrap();
+            Some(Ok(Tokens { id: reply.id_token.into(), access: reply.access_token.into(), tag: reply.tag }))
+        };
+        login.tokens(manager).await.unwrap()
+    };
+    let join = async |id: &str, access_token: &str, tag: &[u8]| {
+        let (key, name) = (&PrivateKey::generate(KeyType::P256).ok().unwrap(), &"pc".parse().unwrap());
+        let join = certus_node::RuleJoin {
+            managers,
+            pin,
+            role: Role::Client,
+            name,
+            key,
+            timeout: Lifetime::from_secs(20),
+            clock,
+        };
+        let joined = join.with_token(id, ByRule { name: Some("staff"), access_token, tag }).await;
+        joined.map(drop).map_err(|why| why.explain().to_string())
+    };
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let (own, wiki) = (tokens("eve", "certus").await, tokens("eve", "wiki").await);
+        for tag in [&[][..], &own.tag, &wiki.tag] {
+            let refusal = join(&own.id, &wiki.access, tag).await.unwrap_err();
+            assert!(refusal.contains("not asked"), "{refusal}");
+        }
+        assert!(join(&own.id, &own.access, &own.tag).await.unwrap_err().contains("groups=dev"));
+        let ann = tokens("ann", "certus").await;
+        join(&ann.id, &ann.access, &ann.tag).await.unwrap();
+    });
+}
+
+#[test]
+fn her_machine_redeems_the_code_if_the_provider_keeps_the_managers_out() {
+    let Some(company) = Company::with("gitlab") else { return };
+    for (status, flow) in [("503", ""), ("403", ""), ("403", "--no-browser")] {
+        let log_in = |rule| {
+            company.rule(rule);
+            company.world.write("once.status", status);
+            company.log_in("ann", &format!("{} {flow}", company.sso))
+        };
+        log_in("--scope email --claim email=ann@example.org").unwrap();
+        let refusal = log_in("--scope email --claim groups=acme/ops").unwrap_err();
+        assert!(refusal.contains("not asked") && refusal.contains("log in again"), "{refusal}");
     }
 }

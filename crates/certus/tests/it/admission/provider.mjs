@@ -2,7 +2,7 @@
 //   node provider.mjs TOOLS serve PORT [AS]  as strict as the provider AS; the groups of each person are in groups.json
 //   node provider.mjs TOOLS visit URL NAME   follows redirects, and sends each form
 import { createHash } from "node:crypto";
-import { existsSync, readFileSync } from "node:fs";
+import { existsSync, readFileSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
 import { pathToFileURL } from "node:url";
 
@@ -17,7 +17,7 @@ const PROVIDERS = {
   thin: { token: ["roles"] },
   okta: { redirect: exact, token: ["email"] },
   auth0: { path: "/", redirect: exact, token: [...EMAIL, "https://example.org/roles"], listed: [], pending: 403 },
-  entra: { redirect: "http://localhost", token: ["email", "oid", "roles"], never: ["email_verified", "groups"], listed: [] },
+  entra: { redirect: "http://localhost", token: ["email", "oid", "roles"], never: ["email_verified", "groups"], listed: [], graph: "graph.example.org" },
   keycloak: { scopes: "openid email profile", prefix: "/", needsDevicePkce: true },
   gitlab: { token: EMAIL, scopes: "openid email", listed: [], prefix: "acme/", hidesDeviceEndpoint: true },
   google: { token: [...EMAIL, "hd"], never: ["groups"], listed: [], secret: "SECRET", pending: 428, urlField: "verification_url" },
@@ -26,8 +26,9 @@ const PROVIDERS = {
 if (action === "serve") {
   const { default: Provider } = await import(pathToFileURL(createRequire(`${tools}/`).resolve("oidc-provider")));
   const as = { ...USUAL, ...PROVIDERS[name] };
-  const claims = (sub, use) => {
-    const roles = JSON.parse(readFileSync("groups.json"))[sub];
+  const claims = (sub, use, client) => {
+    // At the wiki, everybody is in the group ops.
+    const roles = client === "wiki" ? ["ops"] : JSON.parse(readFileSync("groups.json"))[sub];
     const all = {
       email: `${sub}@example.org`, email_verified: true, oid: `oid-${sub}`, roles, "https://example.org/roles": roles,
       groups: roles.map((role) => (as.prefix ?? "") + role), hd: roles.includes("ops") ? "example.org" : "dev.example.org",
@@ -36,27 +37,33 @@ if (action === "serve") {
     return { sub, ...Object.fromEntries(Object.entries(all).filter(isSent)) };
   };
   const provider = new Provider(`http://127.0.0.1:${target}${as.path}`, {
-    clients: [{
-      client_id: "certus",
+    clients: ["certus", "wiki"].map((client_id) => ({
+      client_id,
       client_secret: as.secret,
       application_type: as.redirect === exact ? "web" : "native",
       token_endpoint_auth_method: as.secret ? "client_secret_post" : "none",
       redirect_uris: [as.redirect],
       scope: as.scopes,
       grant_types: ["authorization_code", "urn:ietf:params:oauth:grant-type:device_code"],
-    }],
+    })),
     scopes: ["openid", "profile", ...as.listed],
     claims: { openid: ["sub", "oid", "roles", "https://example.org/roles", "groups", "hd"], email: EMAIL },
     conformIdTokenClaims: false,
     pkce: { required: () => true },
     routes: { authorization: "/oauth/authorize", device_authorization: "/oauth/authorize_device" },
     features: { deviceFlow: { enabled: true } },
-    findAccount: (_, accountId) => ({ accountId, claims: (use) => claims(accountId, use) }),
+    findAccount: (ctx, accountId) => ({ accountId, claims: (use) => claims(accountId, use, ctx.oidc.client.clientId) }),
   });
   const challenges = new Map();
   provider.use(async (ctx, next) => {
+    // Stands in for a firewall or a network zone that keeps out the managers: it takes the next request for tokens.
+    if (ctx.path === "/token" && existsSync("once.status")) {
+      [ctx.status, ctx.body] = [Number(readFileSync("once.status")), { error: "access_denied" }];
+      return rmSync("once.status");
+    }
     await next();
     const [route, form] = [ctx.oidc?.route, ctx.oidc?.body];
+    if (route === "discovery") ctx.body.msgraph_host = as.graph;
     if (route === "discovery" && as.hidesDeviceEndpoint) {
       Object.assign(ctx.body, { device_authorization_endpoint: undefined, grant_types_supported: ["device_code"] });
     } else if (route === "device_authorization" && ctx.status === 200) {

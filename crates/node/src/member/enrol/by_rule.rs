@@ -48,7 +48,7 @@ impl RuleJoin<'_> {
         let attempt = || async {
             let (cluster, _) = greet(self.managers, self.pin, false, self.clock).await.map_err(failed)?;
             let token = source.token(&cluster).await.map_err(EnrolError::ByRule)?;
-            self.attempt(&token, ByRule { name: source.rule.as_deref(), access_token: None }).await
+            self.attempt(&token, ByRule { name: source.rule.as_deref(), ..ByRule::default() }).await
         };
         until_answered(self.timeout, attempt, EnrolError::is_passing).await
     }
@@ -111,7 +111,7 @@ pub(super) fn is_leaving(
     }
 }
 
-/// What a worker does at its start.
+/// The first step of a worker's start.
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     /// Starts with its certificate. If that has expired, its roots verify the managers when it runs.

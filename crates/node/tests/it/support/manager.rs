@@ -236,6 +236,13 @@ impl v1::bootstrap_server::Bootstrap for Calls {
         Err(Status::unimplemented("this manager has no rules"))
     }
 
+    async fn redeem_code(
+        &self,
+        _: Request<v1::RedeemCodeRequest>,
+    ) -> Result<Response<v1::RedeemCodeReply>, Status> {
+        Err(Status::unimplemented("this manager has no rules"))
+    }
+
     async fn list_providers(
         &self,
         _: Request<v1::ListProvidersRequest>,

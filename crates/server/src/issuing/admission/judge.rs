@@ -6,9 +6,10 @@ use certus_ca::{AdmissionRule, Candidate, Granted, Verdict, Wish, match_rule};
 use certus_pki::defaults::RULE_TOKEN_BYTES_MAX;
 use certus_pki::jwt::{JwtKeys, JwtPolicy, JwtRejection, PodToken, TokenClaims};
 use certus_pki::{Diagnostic, Explain, Lifetime, UnixTime};
-use certus_sources::oidc::{ProviderClient, with_userinfo};
+use certus_sources::oidc::with_userinfo;
 use certus_wire::REVIEW_CLAIM;
 
+use super::redeem::client_of;
 use super::service_accounts::is_of_pod;
 use super::{Admission, review};
 
@@ -16,13 +17,15 @@ use super::{Admission, review};
 #[derive(Clone, Copy)]
 pub(crate) struct Proof<'a> {
     pub(crate) token: &'a str,
-    /// Only a person's login has one.
-    pub(crate) access_token: Option<&'a str>,
+    /// Empty unless a person logs in.
+    pub(crate) access_token: &'a str,
+    /// The tag of the manager that has got both tokens, or empty.
+    pub(crate) tag: &'a [u8],
 }
 
 impl<'a> Proof<'a> {
     pub(crate) fn of(token: &'a str) -> Proof<'a> {
-        Proof { token, access_token: None }
+        Proof { token, access_token: "", tag: &[] }
     }
 }
 
@@ -85,8 +88,8 @@ impl Admission {
                 matched: match_rule(rule, claims, None, now),
             });
         }
-        if let Some(access_token) = proof.access_token {
-            Box::pin(judgement.add_userinfo(access_token, now)).await;
+        if !proof.access_token.is_empty() {
+            Box::pin(judgement.add_userinfo(self, proof, now)).await;
         }
         let claims = &judgement.claims;
         let Some(pods) = self.pods.get().filter(|_| is_of_pod(claims)) else { return Ok(judgement) };
@@ -170,30 +173,23 @@ impl Judgement {
     }
 
     /// Asks the UserInfo endpoint if the ID token lacks a claim of a rule, or an address by which blocks find the person.
-    async fn add_userinfo(&mut self, access_token: &str, now: UnixTime) {
+    async fn add_userinfo(&mut self, admission: &Admission, proof: Proof<'_>, now: UnixTime) {
         let lacks_claim = |verdict: &Verdict| {
             verdict.matched.as_ref().is_err_and(|all| all.iter().any(|one| one.actual.is_empty()))
         };
         let lacks_address = certus_ca::addresses_in(&self.claims).is_empty();
         let asking = self
             .logins()
-            .find(|one| one.candidate.rule.keys.is_none() && (lacks_address || lacks_claim(one)));
-        let Some(asking) = asking.map(|verdict| verdict.candidate.rule.clone()) else { return };
-        let client = ProviderClient {
-            issuer: asking.issuer.as_str().to_owned(),
-            roots: asking.roots.clone().unwrap_or_default(),
-            id: asking.audience.clone(),
-            ..ProviderClient::default()
-        };
-        match with_userinfo(client, &self.claims, access_token).await {
+            .filter(|one| lacks_address || lacks_claim(one))
+            .find_map(|one| client_of(&one.candidate.rule));
+        let Some(client) = asking else { return };
+        let is_redeemed = admission.has_redeemed(&client, proof);
+        match with_userinfo(client.clone(), &self.claims, proof.access_token, is_redeemed).await {
             Ok(claims) => self.claims = claims,
             Err(why) => self.userinfo_fault = Some(why),
         }
         for Verdict { candidate: Candidate { rule, .. }, matched, .. } in &mut self.verdicts {
-            if rule.login.is_some()
-                && rule.keys.is_none()
-                && (&rule.audience, &rule.roots) == (&asking.audience, &asking.roots)
-            {
+            if client_of(rule).is_some_and(|own| (&own.id, &own.roots) == (&client.id, &client.roots)) {
                 *matched = match_rule(rule, &self.claims, None, now);
             }
         }

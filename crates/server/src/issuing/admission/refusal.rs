@@ -15,8 +15,7 @@ const FIRST_VALUE_CHARS_SHOWN: usize = 800;
 /// The claims that differ in each token of a subject, and tell an admin nothing.
 const UNTOLD: [&str; 9] = ["exp", "iat", "nbf", "jti", "nonce", "at_hash", "c_hash", "auth_time", "sid"];
 
-const ASK_AGAIN: &str =
-    "log in again. An admin checks that the provider's UserInfo endpoint answers the managers";
+const ASK_AGAIN: &str = "log in again. An admin checks that the provider's token and UserInfo endpoints answer the managers; their logs have the reason";
 
 impl Judgement {
     pub(super) fn refusal(&self, why: NoRule, wish: &Wish<'_>) -> Diagnostic {

@@ -170,6 +170,7 @@ fn effect(call: &str) -> Effect {
         | "Bootstrap/Login"
         | "Bootstrap/Admit"
         | "Bootstrap/ListProviders"
+        | "Bootstrap/RedeemCode"
         | "Bootstrap/GiveWay"
         | "Bootstrap/ReturnJournal"
         | "Node/ReturnJournal"
