@@ -74,7 +74,8 @@ pub use read::{
 };
 pub use read::{
     addresses, begins_withdrawals, block, blocks, blocks_on, clients_with_address, dependents_end,
-    has_lost_right, has_mixed_suspensions, is_blocked_by_record, last_cert_of, may_have_blocked_address,
+    has_lost_id, has_lost_right, has_mixed_suspensions, is_blocked_by_record, last_cert_of,
+    may_have_blocked_address,
 };
 pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
 pub use read::{bare_id_certs, ends_urls, node_subject};

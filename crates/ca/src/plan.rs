@@ -22,6 +22,7 @@ use crate::refusal::{Refusal, RenewalDenied, RuleRefusal, ServiceRefusal};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, get_required, key};
 
+pub(crate) use blocks::ends_block;
 pub use blocks::{addresses_in, is_address};
 pub use by_rule::plan_by_rule;
 pub(crate) use by_rule::{ByRule, Former, NewByRule, by_rule};
@@ -151,12 +152,20 @@ pub(crate) fn join(
         return Ok(Join::Existing(Box::new(record)));
     }
     check_token(&token, at, request.role, &request.id)?;
+    if token.replace && read::handed_over_to(view, &token.token)?.is_some() {
+        return Err(Refusal::out_of_bounds(
+            "use of this token",
+            "a join of its subject by a rule",
+            "its secret",
+        )
+        .into());
+    }
     let holder = read::node(view, &node)?;
     let is_free = holder.is_none() || (cluster.life_cycle.is_some() && read::is_forgotten(view, &node)?);
     let origin = read::origin(view, &token.token)?;
     let ends = read::block(view, &BlockTarget::Id(node.clone()))?;
     if let Some(block) = &ends
-        && !blocks::ends_block(view, &token, &node)?
+        && !ends_block(view, &token, &node)?
     {
         return Err(block.refusal().into());
     }

@@ -29,8 +29,8 @@ pub use adopted::{
     untrusted_adopted_issuers,
 };
 pub use blocks::{
-    addresses, block, blocks, blocks_on, clients_with_address, is_blocked_by_record, last_cert_of,
-    may_have_blocked_address,
+    addresses, block, blocks, blocks_on, clients_with_address, has_lost_id, is_blocked_by_record,
+    last_cert_of, may_have_blocked_address,
 };
 pub(crate) use blocks::{
     blocks_on_siblings, blocks_on_subject, covered_nodes, implied_blocks, last_admission,

@@ -23,8 +23,8 @@ mod token_options;
 mod withdrawal;
 mod workload;
 
-pub(crate) use admission::UsedToken;
 pub use admission::{Admission, AdmissionRule, Condition, Login, RuleIssuer, RuleRecord, TokenSubject};
+pub(crate) use admission::{LostId, UsedToken};
 pub use adopted::{AdoptedCa, AdoptedCert, AdoptedIssuer};
 pub use authorization::{AuthorizationId, AuthorizationOutcome};
 pub use checklist::Cause;

@@ -93,6 +93,8 @@ pub(crate) const META_USED_TOKEN: &[u8] = b"used token/";
 pub(crate) const META_BLOCK: &[u8] = b"block/";
 /// Followed by the hash of a subject whose tokens have had e-mail addresses.
 pub(crate) const META_ADDRESSES: &[u8] = b"addresses/";
+/// The ids that subjects have lost to another party.
+pub(crate) const META_LOST_ID: &[u8] = b"lost id/";
 /// Followed by the number of an incident.
 pub(crate) const META_INCIDENT: &[u8] = b"incident/";
 
@@ -338,6 +340,10 @@ pub(crate) mod key {
 
     pub(crate) fn addresses(of: &TokenSubject) -> Vec<u8> {
         [META_ADDRESSES, subject(of).as_bytes()].concat()
+    }
+
+    pub(crate) fn lost_id(id: &SpiffeId, by: &TokenSubject) -> Vec<u8> {
+        [META_LOST_ID, subject(by).as_bytes(), &node(id)].concat()
     }
 
     fn subject(subject: &TokenSubject) -> Sha256 {

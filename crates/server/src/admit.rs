@@ -5,8 +5,8 @@
 pub(crate) mod by_join_token;
 
 use certus_ca::{
-    BlockTarget, IssueDecision, LifeCycleCommand, NodeState, Refusal, RuleRefusal, RuleRequest, TokenSubject,
-    Wish,
+    BlockTarget, IssueDecision, LifeCycleCommand, NodeState, Refusal, RuleIssuer, RuleRefusal, RuleRequest,
+    TokenSubject, Wish,
 };
 use certus_pki::{
     CertId, Diagnostic, Explain, Feature, KeyType, NodeId, PrivateKey, PublicKey, Role, Signer, SpiffeId,
@@ -75,7 +75,7 @@ pub(crate) async fn admit(
     {
         planned = plan(context, &request).await;
     }
-    let (planned_at, plan) = planned.map_err(|error| explain(&error, &request))?;
+    let (planned_at, plan) = planned.map_err(|error| explain(context, &error, &request))?;
     if role == Role::Worker && renews.is_none() && matches!(plan, IssueDecision::New(_)) {
         require_gone(context, &node).await?;
     }
@@ -108,7 +108,7 @@ pub(crate) async fn test(
         {
             false
         }
-        Err(error) => return Err(explain(&error, &request)),
+        Err(error) => return Err(explain(context, &error, &request)),
     };
     let gone = if node.role == Role::Worker { require_gone(context, node).await } else { Ok(()) };
     match gone {
@@ -194,11 +194,24 @@ async fn plan(
     Ok((at, context.state.plan(|view| certus_ca::plan_by_rule(view, at, request)).await?))
 }
 
-fn explain(error: &StateError, request: &RuleRequest) -> Diagnostic {
+fn explain(context: &ManagerContext, error: &StateError, request: &RuleRequest) -> Diagnostic {
     let RuleRequest { node: own, subject, .. } = request;
+    let hand_over = RuleRefusal::hand_over_hint(own, &subject.issuer, &subject.sub);
+    let has_other_subject = || {
+        context
+            .state
+            .read(|view| certus_ca::admission(view, own))
+            .is_ok_and(|known| known.is_some_and(|known| known.subject != *subject))
+    };
     match error {
-        StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { node })) => {
-            error.explain().hint(RuleRefusal::hand_over_hint(node, &subject.issuer, &subject.sub))
+        StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { .. })) if subject.issuer == RuleIssuer::Pods.as_str() => {
+            error.explain().hint(hand_over)
+        }
+        StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { .. })) => {
+            error.explain().hint(format!("a rule with {{sub}} in its --id gives each subject its own id. But {hand_over}"))
+        }
+        StateError::Refused(Refusal::Rule(RuleRefusal::Blocked { node, .. })) if node == own && has_other_subject() => {
+            error.explain().hint(format!("another subject had it; {hand_over}"))
         }
         StateError::Refused(Refusal::Rule(RuleRefusal::Blocked { node, .. })) if node != own && node.role == Role::Worker => {
             error.explain().hint(format!(

@@ -3,7 +3,7 @@
 use certus_pki::renewal::overdue_at;
 use certus_pki::{CertId, Certificate, Grant, LeafPlan, Reason, Role, UnixTime};
 
-use super::{ChangeSet, block, withdraw};
+use super::{ChangeSet, block, hand_over, withdraw};
 use crate::command::{Issued, JoinRequest, RenewRequest, Reply};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{self, Abort, Join, NewJoin, NewRenewal, Renewal, window_is_over};
@@ -26,7 +26,10 @@ pub(super) fn admit(
     let record = check_against_plan(change_set, &join.plan, planned_at, der, IssueReason::Joined)?;
     let replaced =
         join.replaces.as_ref().map_or(Ok(0), |former| revoke_replaced(change_set, former, join.grant))?;
-    let NewJoin { plan, token, origin, grant, ends, .. } = join;
+    let NewJoin { plan, token, origin, grant, ends, replaces } = join;
+    if replaces.is_some() || ends.is_some() {
+        hand_over::record(change_set, &plan.identity, None, &token)?;
+    }
     ends.into_iter().for_each(|ended| block::end(change_set, ended, &token.by));
     let node = NodeRecord {
         identity: plan.identity,

@@ -73,7 +73,8 @@ pub(super) fn final_for(change_set: &ChangeSet<'_>, id: &SpiffeId) -> Result<Opt
     Ok(read::block(change_set.view, &BlockTarget::Id(id.clone()))?.filter(|_| !has_token))
 }
 
-fn names(token: &AnyToken, id: &SpiffeId) -> bool {
+/// Returns true if `token` is a join token for `id`.
+pub(super) fn names(token: &AnyToken, id: &SpiffeId) -> bool {
     matches!(token, AnyToken::Node(token) if token.names(id))
 }
 

@@ -16,20 +16,22 @@ use crate::limits::{
 use crate::read::{self, AnyToken, Credential, journal};
 use crate::record::{
     AdmissionRule, Allowance, Block, BlockTarget, CertRecord, IssuerEnd, JournalEntry, JournalHead,
-    JournalRow, NodeRecord, NodeState, Remainder, RuleRecord, ServiceAccount, Withdrawal, WorkloadRule,
+    JournalRow, LostId, NodeRecord, NodeState, Remainder, RuleRecord, ServiceAccount, Withdrawal,
+    WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
     META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_ISSUER_END, META_JOURNAL_HEAD,
-    META_LIFE_CYCLE, META_POLICY, META_ROLE_IN_SUBJECT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT,
-    META_SERVICE_TOKEN, META_SUSPENSION, META_TERMS, META_TOKEN_OPTIONS, META_UNRECORDED_DISTRUSTED,
-    META_WORKLOAD_RULE, decode, get, key,
+    META_LIFE_CYCLE, META_LOST_ID, META_POLICY, META_ROLE_IN_SUBJECT, META_ROOT_ROTATION,
+    META_SERVICE_ACCOUNT, META_SERVICE_TOKEN, META_SUSPENSION, META_TERMS, META_TOKEN_OPTIONS,
+    META_UNRECORDED_DISTRUSTED, META_WORKLOAD_RULE, decode, get, key,
 };
 
 /// The rows that together hold the rights of one subject.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Rights {
     Block(Vec<u8>),
+    Id(Vec<u8>),
     Grant(Vec<u8>),
     AdmissionRule(Vec<u8>),
     WorkloadRule(Vec<u8>),
@@ -59,6 +61,7 @@ impl Rights {
                 row.get(META_SUSPENSION.len()..row.len().checked_sub(1 + size_of::<u64>())?)?,
             ),
             Table::Meta if has(META_BLOCK) => Some(Rights::Block(row.to_vec())),
+            Table::Meta if has(META_LOST_ID) => Some(Rights::Id(row.to_vec())),
             Table::Meta if has(META_ADMISSION_RULE) => Some(Rights::AdmissionRule(row.to_vec())),
             Table::Meta if has(META_WORKLOAD_RULE) => Some(Rights::WorkloadRule(row.to_vec())),
             Table::Meta if has(META_SERVICE_ACCOUNT) => Some(Rights::Account(row.to_vec())),
@@ -79,6 +82,11 @@ impl Rights {
         Ok(match self {
             Rights::Block(row) => get::<Block>(view, Table::Meta, row)?
                 .map(|block| Withdrawal::Block { target: block.target.clone(), block: Some(block) }),
+            Rights::Id(row) => get(view, Table::Meta, row)?.map(|LostId { node, subject }| Withdrawal::Id {
+                node,
+                subject,
+                is_lost: true,
+            }),
             Rights::Grant(row) => get::<NodeRecord>(view, Table::Nodes, row)?
                 .map(|record| Withdrawal::Grant { node: record.identity, grant: record.grant }),
             Rights::AdmissionRule(row) => {
@@ -189,6 +197,7 @@ fn remainder(
 fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
     match before {
         Withdrawal::Block { target, .. } => Some(Withdrawal::Block { target, block: None }),
+        Withdrawal::Id { node, subject, .. } => Some(Withdrawal::Id { node, subject, is_lost: false }),
         Withdrawal::AdmissionRule { name, .. } => Some(Withdrawal::AdmissionRule { name, left: None }),
         Withdrawal::WorkloadRule { workload, nodes, .. } => {
             Some(Withdrawal::WorkloadRule { workload, nodes, left: None })
@@ -260,6 +269,7 @@ pub(super) fn withdrawals(
                 let counts = matches!(
                     new,
                     Withdrawal::Block { .. }
+                        | Withdrawal::Id { .. }
                         | Withdrawal::Token { is_revoked: true, .. }
                         | Withdrawal::RootEnded { .. }
                         | Withdrawal::Issuer { .. }

@@ -21,6 +21,7 @@ persist_enum!(Withdrawal, "withdrawal" {
     12 = Issuer { issuer };
     13 = Revocations { slot, revocations };
     14 = Report { slot, report };
+    15 = Id { node, subject, is_lost };
 });
 
 persist_enum!(CertOrigin, "origin of a certificate" {

@@ -6,8 +6,9 @@ use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist
 use crate::command::{BeginGeneration, LifeCycleCommand, RuleRequest};
 use crate::record::{
     Addresses, Admission, Block, BlockTarget, Cause, ChainRoot, Compromise, Incident, IssuerCert, IssuerEnd,
-    LifeCycleEvent, LifeCycleState, OpenTask, Origin, RootPlace, RootSignature, RootSignatures, RuleRecord,
-    Selection, Since, Suspendable, Suspension, Task, Terms, TimeCorrection, TokenSubject, UsedToken, Webhook,
+    LifeCycleEvent, LifeCycleState, LostId, OpenTask, Origin, RootPlace, RootSignature, RootSignatures,
+    RuleRecord, Selection, Since, Suspendable, Suspension, Task, Terms, TimeCorrection, TokenSubject,
+    UsedToken, Webhook,
 };
 
 persist_enum!(LifeCycleCommand, "command of the life cycle" {
@@ -85,6 +86,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     42 = RulesConfirmed { unchanged_since };
     43 = AdmittedByRule { node, rule, subject, serial, is_renewal };
     44 = HandOverAllowed { token, subject };
+    45 = HandedOver { node, subject };
     50 = RootSigned { root, signer, serial };
     51 = RootSignatureRemoved;
     52 = RootPlaced { place };
@@ -157,6 +159,7 @@ persist_struct! {
     TokenSubject { issuer, sub }
     Admission { rule, subject, is_released }
     UsedToken { cert }
+    LostId { node, subject }
     RootSignature { root, path, not_after, room, limits_names }
     RootSignatures { all, removed }
     RootPlace { root, uri }
@@ -216,4 +219,5 @@ documents! {
     TimeCorrection = 0x6a;
     OpenTask = 0x6b;
     TokenSubject = 0x6c;
+    LostId = 0x6d;
 }

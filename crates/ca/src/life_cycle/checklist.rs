@@ -339,7 +339,7 @@ impl List<'_> {
             ),
             Task::Operators(ids) => step(
                 &format!(
-                    "the other operators were revoked ({}). Each real one runs `certus login URL --force --id NEW-ID` with the URL of `certus cluster status`, and you approve it: certus approve CODE --grant GRANT",
+                    "the other operators were revoked ({}). Each real one runs `certus login URL --force --id NEW-ID` with the URL of `certus cluster status`, and you approve it: certus approve CODE --grant GRANT. Those with --sso or --oidc only log in again, once their rule is confirmed",
                     named(ids)
                 ),
                 "",

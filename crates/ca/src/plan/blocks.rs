@@ -80,6 +80,9 @@ impl Consent<'_> {
         if let Some(named) = read::handed_over_to(self.view, &token.token)? {
             return Ok(named == self.admission.subject);
         }
+        if read::has_lost_id(self.view, node, &self.admission.subject)? {
+            return Ok(false);
+        }
         match read::last_admission(self.view, node)? {
             Some((_, last)) => Ok(last.subject == self.admission.subject),
             None => self.follows_older_pod(node),
@@ -96,7 +99,7 @@ impl Consent<'_> {
 
 /// Returns true if a person has created `token` to replace `node`. Managers create those of pods by themselves, and an
 /// approval answers a request of the blocked party.
-pub(super) fn ends_block(view: &dyn View, token: &TokenRecord, node: &SpiffeId) -> Result<bool, StoreError> {
+pub(crate) fn ends_block(view: &dyn View, token: &TokenRecord, node: &SpiffeId) -> Result<bool, StoreError> {
     let is_for_pod = token.by.role == Role::Manager && token.role == Role::Worker;
     Ok(token.replace && token.names(node) && !is_for_pod && read::origin(view, &token.token)?.is_none())
 }

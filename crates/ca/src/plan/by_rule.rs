@@ -29,6 +29,8 @@ pub(crate) struct NewByRule {
     pub(crate) grant: Grant,
     pub(crate) admission: Admission,
     pub(crate) former: Former,
+    /// The token by which the node gets an id that it could not take otherwise.
+    pub(crate) token: Option<TokenRecord>,
     /// The blocks that end, each with the operator's consent.
     pub(crate) ends: Vec<(Block, TokenRecord)>,
     /// The same without the feature `withdrawals`: the person's other ids.
@@ -40,8 +42,8 @@ pub(crate) enum Former {
     None,
     /// It gets another certificate, and keeps those that it has.
     Continues(NodeRecord),
-    /// Its certificates are revoked. The token, if any, is the operator's consent.
-    Replaced(NodeRecord, Option<Box<TokenRecord>>),
+    /// Its certificates are revoked.
+    Replaced(NodeRecord),
 }
 
 /// Plans the certificate of a node that joins or renews by a rule at `at`.
@@ -126,10 +128,17 @@ pub(crate) fn by_rule(
     }
     let has_blocks = read::uses(view, Feature::Withdrawals)?;
     let released = if is_login && !has_blocks { other_blocks(consent, request)? } else { Vec::new() };
-    let former = match holder {
-        None => Former::None,
+    let (former, mut token) = match holder {
+        None => (Former::None, None),
         Some(holder) => former(consent, holder, known.as_ref(), request, grant)?,
     };
+    let ends_own = ends.iter().any(|(_, token)| token.names(node));
+    if token.is_none()
+        && (ends_own || read::has_lost_id(view, node, subject)?)
+        && read::uses(view, Feature::HandOver)?
+    {
+        token = Some(consent.to_replace(node)?.ok_or_else(|| RuleRefusal::OfAnother { node: node.clone() })?);
+    }
     if let Former::Continues(holder) = &former
         && holder.window_count >= CERTS_PER_NODE_MAX
         && !window_is_over(holder, cluster, at)
@@ -140,7 +149,7 @@ pub(crate) fn by_rule(
     super::check_approved(view, cluster)?;
     let plan =
         cluster.plan(node.clone(), request.public_key.clone(), request.names.clone(), &terms, planned_at);
-    Ok(ByRule::New(Box::new(NewByRule { plan, grant, admission, former, ends, released })))
+    Ok(ByRule::New(Box::new(NewByRule { plan, grant, admission, former, token, ends, released })))
 }
 
 /// Returns the grant and the terms of the request's rule, if that is still the one that matched.
@@ -202,14 +211,14 @@ fn issued_for(
     Ok(read::cert(view, &id)?.filter(is_it))
 }
 
-/// Decides what becomes of `holder`. `known` is its origin, if that has the request's subject.
+/// Decides what becomes of `holder`, and by which token. `known` is its origin, if that has the request's subject.
 fn former(
     consent: Consent<'_>,
     holder: NodeRecord,
     known: Option<&Admission>,
     request: &RuleRequest,
     grant: Grant,
-) -> Result<Former, Abort> {
+) -> Result<(Former, Option<TokenRecord>), Abort> {
     let Consent { view, admission, .. } = consent;
     let node = holder.identity.clone();
     let refusal = match (holder.state, known) {
@@ -219,12 +228,12 @@ fn former(
                 Role::Client => known.rule == admission.rule && holder.grant >= grant,
                 _ => request.from.is_some(),
             };
-            return Ok(if continues { Former::Continues(holder) } else { Former::Replaced(holder, None) });
+            return Ok((if continues { Former::Continues(holder) } else { Former::Replaced(holder) }, None));
         }
         (NodeState::Revoked { .. }, _)
             if known.is_some_and(|known| known.is_released) || read::is_forgotten(view, &node)? =>
         {
-            return Ok(Former::Replaced(holder, None));
+            return Ok((Former::Replaced(holder), None));
         }
         // The id of a released node stays with its subject until its certificate has expired.
         (NodeState::Revoked { .. }, _) if read::uses(view, Feature::Withdrawals)? => {
@@ -232,13 +241,13 @@ fn former(
         }
         (NodeState::Revoked { at: since, .. }, _) => RuleRefusal::Blocked { node: node.clone(), since },
         (NodeState::Active, None) if consent.follows_older_pod(&node)? => {
-            return Ok(Former::Replaced(holder, None));
+            return Ok((Former::Replaced(holder), None));
         }
         (NodeState::Active, None) => RuleRefusal::OfAnother { node: node.clone() },
     };
     let token = consent.to_replace(&node)?.ok_or(refusal)?;
     super::grants::check_replaced(view, &holder, grant, &token.by)?;
-    Ok(Former::Replaced(holder, Some(Box::new(token))))
+    Ok((Former::Replaced(holder), Some(token)))
 }
 
 /// Refuses a person who is blocked under another id: an id may change with a claim, such as `email`. Jobs and machines

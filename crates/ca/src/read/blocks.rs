@@ -109,6 +109,11 @@ pub fn may_have_blocked_address(view: &dyn View, subject: &TokenSubject) -> Resu
     Ok(is_open)
 }
 
+/// Returns true if the id `node` has passed from `subject` to another party.
+pub fn has_lost_id(view: &dyn View, node: &SpiffeId, subject: &TokenSubject) -> Result<bool, StoreError> {
+    Ok(view.get(Table::Meta, &key::lost_id(node, subject))?.is_some())
+}
+
 /// Returns the e-mail addresses that the tokens of `subject` have had, the newest first.
 pub fn addresses(view: &dyn View, subject: &TokenSubject) -> Result<Vec<String>, StoreError> {
     Ok(get::<Addresses>(view, Table::Meta, &key::addresses(subject))?

@@ -178,6 +178,13 @@ pub struct RuleRecord {
     pub suspended_at: Option<UnixTime>,
 }
 
+/// An id that has passed from a subject to another party.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct LostId {
+    pub(crate) node: SpiffeId,
+    pub(crate) subject: TokenSubject,
+}
+
 /// The subject of a token. Its issuer and `sub` together never mean another one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenSubject {

@@ -7,7 +7,7 @@ use certus_pki::{
     UnixTime,
 };
 
-use super::{AccountId, Admission, Block, BlockTarget, IpRange, Terms, TokenRecord};
+use super::{AccountId, Admission, Block, BlockTarget, IpRange, Terms, TokenRecord, TokenSubject};
 
 /// The most that one subject may do after a command. A restored cluster lowers its own record to this, and never raises
 /// it. So a later entry that gives a right back only cancels the earlier one.
@@ -25,6 +25,15 @@ pub enum Withdrawal {
     Keys {
         /// The node.
         node: SpiffeId,
+    },
+    /// The subject of a rule has lost an id to another party, or has got it back.
+    Id {
+        /// The id.
+        node: SpiffeId,
+        /// The subject.
+        subject: TokenSubject,
+        /// False if it has got the id back.
+        is_lost: bool,
     },
     /// An operator's grant was changed.
     Grant {
@@ -124,6 +133,7 @@ impl Withdrawal {
                 BlockTarget::Address(address) => format!("block address {address}"),
             },
             Withdrawal::Keys { node } => format!("keys {node}"),
+            Withdrawal::Id { node, subject, .. } => format!("id {node} {}\0{}", subject.issuer, subject.sub),
             Withdrawal::Grant { node, .. } => format!("grant {node}"),
             Withdrawal::AdmissionRule { name, .. } => format!("admission rule {name}"),
             Withdrawal::WorkloadRule { workload, nodes, .. } => format!("workload {workload} {nodes}"),
@@ -159,6 +169,16 @@ impl fmt::Display for Withdrawal {
             Withdrawal::Block { target, block: None } => write!(f, "the block of {target} was ended"),
             Withdrawal::Keys { node } => {
                 write!(f, "the keys of {}/{} were revoked or replaced", node.role, node.id)
+            }
+            Withdrawal::Id { node, subject, is_lost } => {
+                let change = if *is_lost { "taken from" } else { "given back to" };
+                write!(
+                    f,
+                    "the id {}/{} was {change} the subject {}",
+                    node.role,
+                    node.id,
+                    certus_pki::escape::line(&subject.sub)
+                )
             }
             Withdrawal::Grant { node, grant } => write!(f, "the grant of {} was changed to {grant}", node.id),
             Withdrawal::AdmissionRule { name, left } => {

@@ -406,6 +406,13 @@ pub enum LifeCycleEvent {
         /// The subject.
         subject: TokenSubject,
     },
+    /// A subject has taken an id by such a token. The record names the token's creator.
+    HandedOver {
+        /// The id.
+        node: SpiffeId,
+        /// The subject.
+        subject: TokenSubject,
+    },
     /// The token of a subject had new e-mail addresses.
     AddressesRecorded {
         /// The subject.

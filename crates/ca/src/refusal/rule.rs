@@ -48,7 +48,7 @@ pub enum RuleRefusal {
         since: UnixTime,
     },
     /// The id is that of a node with another origin.
-    #[error("the id {} belongs to a node that this token's subject has not admitted", .node.id)]
+    #[error("the id {} belongs to another subject, or to a node with a join token", .node.id)]
     OfAnother {
         /// The node.
         node: SpiffeId,
@@ -147,8 +147,7 @@ impl RuleRefusal {
     /// Returns the next step for a subject whose claims give the id of another node.
     pub fn hand_over_hint(node: &SpiffeId, issuer: &str, sub: &str) -> String {
         format!(
-            "if both need an identity, an admin puts {{sub}} into the --id of the rule. If this one replaces the other, {} runs: \
-             certus token create --role {} --id {} --replace --issuer {} --subject {}",
+            "if it is to take over that id, {} runs: certus token create --role {} --id {} --replace --issuer {} --subject {}",
             who(node),
             node.role,
             node.id,

@@ -115,10 +115,10 @@ pub(crate) struct Create {
     /// Let a node join with an id that exists or is blocked; that join revokes the former key, and ends the block
     #[arg(long, requires = "id")]
     pub(crate) replace: bool,
-    /// With --replace: a node whose JWT has this claim `sub` may take the id by its rule, without this token
-    #[arg(long, value_name = "TEXT", requires_all = ["replace", "issuer"], conflicts_with = "service", allow_hyphen_values = true)]
+    /// With --replace: only a node whose JWT has exactly this claim `sub` may take the id, by its rule. No secret is printed
+    #[arg(long, value_name = "TEXT", requires_all = ["replace", "issuer"], conflicts_with_all = ["service", "san", "grant", "leaf_lifetime", "forget_after"], allow_hyphen_values = true)]
     pub(crate) subject: Option<String>,
-    /// With --subject: its issuer, as in `certus admit list`
+    /// With --subject: its issuer, as in `certus admit list`; for pods, `kubernetes`
     #[arg(long, value_name = "URL", requires = "subject", conflicts_with = "service")]
     pub(crate) issuer: Option<String>,
     #[command(flatten)]

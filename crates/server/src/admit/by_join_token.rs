@@ -57,6 +57,9 @@ pub(crate) async fn join_by_token(
     let refusal =
         state.read(|view| match certus_ca::blocks_on(view, node, Some((&subject, false)))?.first() {
             Some(block) => Ok(Some(block.refusal())),
+            None if certus_ca::has_lost_id(view, node, &subject)? => {
+                Ok(Some(RuleRefusal::OfAnother { node: node.clone() }.into()))
+            }
             None => Ok(certus_ca::journal::last_restore(view)?
                 .filter(|restore| restore.is_pending)
                 .map(|restore| RuleRefusal::AwaitsApproval { since: restore.at }.into())),

@@ -6,12 +6,12 @@ use certus_pki::{CertId, Grant, NodeId, Reason, Role, Sha256, SpiffeId, TokenId,
 
 use super::{allowance, rules};
 use crate::decide::incident::{self, Confirmation};
-use crate::decide::{ChangeSet, block, checklist, manager, withdraw, withdrawal_rows};
+use crate::decide::{ChangeSet, block, checklist, hand_over, manager, withdraw, withdrawal_rows};
 use crate::plan::{Abort, existing_account, require_grant};
 use crate::read::{self, Credential, each_change};
 use crate::record::{
     AccountId, Allowance, Block, BlockTarget, Compromise, Event, LifeCycleEvent, NodeRecord, NodeState,
-    ServiceEvent, ServiceHolder, Suspendable,
+    ServiceEvent, ServiceHolder, Suspendable, TokenSubject,
 };
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
@@ -132,6 +132,8 @@ struct Traces {
     confirmed_admission: bool,
     /// The blocks of clients, subjects and addresses that one of them has ended last.
     ended_blocks: Vec<Block>,
+    /// The ids that one of them has handed over last, each with its new subject.
+    handed_over: BTreeMap<SpiffeId, TokenSubject>,
 }
 
 impl Traces {
@@ -142,6 +144,10 @@ impl Traces {
         operator: Option<&SpiffeId>,
         roles: &[Role],
     ) -> Result<(), Abort> {
+        // Their rules would admit them again.
+        for (node, subject) in self.handed_over.iter().filter(|(node, _)| roles.contains(&node.role)) {
+            hand_over::take_id(change_set, node, subject);
+        }
         let mut others = Vec::new();
         for role in roles {
             others.extend(read::active_of_role(change_set.view, *role)?);
@@ -265,6 +271,13 @@ impl Traces {
                     let own = (with_workers && is_theirs && is_worker).then(|| block.clone());
                     block::note_end(&mut traces.ended_blocks, block, is_theirs);
                     traces.ended_blocks.extend(own);
+                }
+                Event::LifeCycle(LifeCycleEvent::HandedOver { node, subject }) => {
+                    traces.handed_over.remove(&node);
+                    if is_theirs && node != *reporter {
+                        traces.handed_over.insert(node.clone(), subject);
+                        traces.admitted(node, operator, reporter);
+                    }
                 }
                 _ if !is_theirs => {}
                 Event::LifeCycle(LifeCycleEvent::IncidentsConfirmed { kind, .. }) => match kind {

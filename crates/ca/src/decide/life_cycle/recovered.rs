@@ -9,7 +9,9 @@ use super::misuse::{admitted_by, ids_of, undo_changes};
 use super::{kept, restored, rules, terms};
 use crate::command::Settings;
 use crate::decide::service::workloads;
-use crate::decide::{ChangeSet, adopt, block, checklist, incident, journal, root_rotation, withdraw};
+use crate::decide::{
+    ChangeSet, adopt, block, checklist, hand_over, incident, journal, root_rotation, withdraw,
+};
 use crate::plan::Abort;
 use crate::read::{self, AnyToken, Credential, Permit};
 use crate::record::meta::ClusterConstants;
@@ -42,7 +44,16 @@ pub(super) fn withdrawal(
     let lost_at = later.next().map_or(entry.at, |restore| restore.at);
     let mut needs_admin = false;
     match &entry.withdrawal {
-        Withdrawal::Block { block: None, .. } | Withdrawal::Report { .. } => {}
+        Withdrawal::Block { block: None, .. }
+        | Withdrawal::Id { is_lost: false, .. }
+        | Withdrawal::Report { .. } => {}
+        Withdrawal::Id { node, subject, is_lost: true } => {
+            hand_over::take_id(change_set, node, subject);
+            // The subject may have joined again since the restore.
+            let holds_it = read::admission(view, node)?.is_some_and(|own| own.subject == *subject);
+            let until = if holds_it { change_set.at.plus(Lifetime::from_secs(1)) } else { entry.at };
+            end_keys(change_set, node, until, lost_at)?;
+        }
         Withdrawal::Block { block: Some(block), .. } => {
             if matches!(&block.target, BlockTarget::Id(id) if id.role == Role::Manager && block.reason == Reason::KeyCompromise)
             {
@@ -94,7 +105,10 @@ pub(super) fn withdrawal(
     // An outdated worker may have returned an entry that this one cancels. Only an admin can give that right back.
     let approved = read::journal::last_restore(view)?.map_or(0, |restore| restore.approved_revision);
     let cancelled = read::journal::row(view, &entry.withdrawal.subject(), entry.epoch.generation)?;
-    let gives_back = matches!(entry.withdrawal, Withdrawal::Block { .. } | Withdrawal::Grant { .. });
+    let gives_back = matches!(
+        entry.withdrawal,
+        Withdrawal::Block { .. } | Withdrawal::Id { .. } | Withdrawal::Grant { .. }
+    );
     needs_admin |=
         cancelled.is_some_and(|row| row.returned_by.is_some() && (gives_back || row.position > approved));
     let returned_by = (needs_admin || !change_set.rows().is_empty()).then(|| reporter.clone());

@@ -7,7 +7,7 @@ use certus_pki::{Feature, Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
 
 use crate::command::{Reply, RuleRequest};
 use crate::decide::incident::{self, Confirmation};
-use crate::decide::{ChangeSet, admit, block, withdraw};
+use crate::decide::{ChangeSet, admit, block, hand_over, withdraw};
 use crate::limits::{ADMISSION_RULES_MAX, TOKEN_REMEMBERED};
 use crate::plan::{self, Abort, ByRule, Former, NewByRule, require_grant, window_is_over};
 use crate::read::{self, Credential};
@@ -145,7 +145,7 @@ pub(super) fn admit(
     change_set.require_manager(by)?;
     let at = change_set.at;
     let checks_subject = read::uses(change_set.view, Feature::HandOver)?;
-    let NewByRule { plan, grant, admission, former, ends, released } =
+    let NewByRule { plan, grant, admission, former, token, ends, released } =
         match plan::by_rule(change_set.view, &change_set.cluster, at, planned_at, request, checks_subject)? {
             ByRule::New(new) => *new,
             ByRule::Existing(record) => return Ok(Reply::Admitted(admit::existing(*record))),
@@ -178,12 +178,13 @@ pub(super) fn admit(
                 (node.window_from, node.window_count) = (former.window_from, former.window_count + 1);
             }
         }
-        Former::Replaced(former, consent) => {
+        Former::Replaced(former) => {
             admit::revoke_replaced(change_set, &former, grant)?;
-            if let Some(token) = consent {
-                change_set.put_token(&TokenRecord { used: token.used + 1, ..*token });
-            }
         }
+    }
+    if let Some(token) = token {
+        hand_over::record(change_set, &node.identity, Some(&request.subject), &token)?;
+        change_set.put_token(&TokenRecord { used: token.used + 1, ..token });
     }
     for (ended, consent) in ends {
         match ended.target == BlockTarget::Id(node.identity.clone()) {

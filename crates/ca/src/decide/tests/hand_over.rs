@@ -2,8 +2,9 @@
 
 use certus_pki::{Feature, Grant, Reason, Role, SpiffeId};
 
-use super::rules::{admit, is_live, is_on_record, join, pass, request, sign, world, world_with};
-use crate::tests::{World, manager, operator, worker};
+use super::journal::{approve, give_back, lose, remove, run};
+use super::rules::{admit, is_live, is_on_record, join, pass, request, rule, set, sign, world, world_with};
+use crate::tests::{World, key, manager, operator, worker};
 use crate::{BlockTarget, Command, CreateToken, LifeCycleCommand, RuleRequest, Target, read};
 
 fn replacing(world: &World, number: u8, node: &SpiffeId) -> CreateToken {
@@ -20,7 +21,7 @@ fn gets(world: &mut World, rule: &str, sub: &str, node: &SpiffeId) -> bool {
 }
 
 fn hand_over(world: &mut World, rule: &str, sub: &str, node: &SpiffeId) {
-    let (create, subject) = (replacing(world, 3, node), request(world, rule, sub).subject);
+    let (create, subject) = (replacing(world, sub.as_bytes()[0], node), request(world, rule, sub).subject);
     world.apply(&LifeCycleCommand::HandOver { create, subject }.into()).unwrap();
 }
 
@@ -96,4 +97,81 @@ fn i2_the_log_checks_the_subject_only_with_the_feature_and_a_plan_always() {
             LifeCycleCommand::AdmitByRule { request, planned_at: world.now, der, by: manager("m1") };
         assert_eq!(world.apply(&command.into()).is_err(), has_feature);
     }
+}
+
+#[test]
+fn i10_a_subject_gets_a_lost_id_back_neither_by_a_restore_nor_by_an_expiry() {
+    for (rule, by_secret, is_late) in [
+        ("vms", false, false),
+        ("vms", true, false),
+        ("vms", false, true),
+        ("staff", false, false),
+        ("staff", false, true),
+    ] {
+        let mut world = world();
+        let mut former = join(&mut world, rule, "a").unwrap();
+        let (node, backup) = (former.node.clone(), world.store.clone());
+        if by_secret {
+            world.create(replacing(&world, 2, &node)).unwrap();
+            world.join(2, "a", &key()).unwrap();
+        } else {
+            hand_over(&mut world, rule, "b", &node);
+            assert!(gets(&mut world, rule, "b", &node));
+        }
+        let kept = lose(&mut world, &backup);
+        approve(&mut world);
+        if is_late {
+            former = join(&mut world, rule, "a").unwrap();
+        }
+        give_back(&mut world, &kept);
+        assert!(!is_live(&world, former.cert));
+        world.create(replacing(&world, 4, &node)).unwrap();
+        assert!(!gets(&mut world, rule, "a", &node));
+        pass(&mut world, 2);
+        assert!(!gets(&mut world, rule, "a", &node));
+        hand_over(&mut world, rule, "a", &node);
+        assert!(gets(&mut world, rule, "a", &node) && gets(&mut world, rule, "a", &node));
+    }
+}
+
+#[test]
+fn a_hand_over_has_no_secret_and_closes_the_tokens_for_that_id_and_by_it() {
+    let mut world = world();
+    let ann = join(&mut world, "staff", "ann").unwrap().node;
+    world.create(CreateToken { by: ann.clone(), ..world.token(1) }).unwrap();
+    hand_over(&mut world, "staff", "b", &ann);
+    hand_over(&mut world, "staff", "c", &ann);
+    assert!(gets(&mut world, "staff", "b", &ann));
+    assert!(read::open_tokens(&world.store, world.now).unwrap().is_empty());
+    hand_over(&mut world, "vms", "d", &worker("vm"));
+    assert!(world.join(b'd', "vm", &key()).is_err());
+}
+
+#[test]
+fn i10_a_removed_person_stays_out_when_a_namesake_gets_her_id() {
+    let mut world = world();
+    set(
+        &mut world,
+        crate::AdmissionRule {
+            login: Some(crate::Login::default()),
+            ..rule("staff", Role::Client, Grant::Read)
+        },
+    );
+    let ann = join(&mut world, "staff", "ann").unwrap().node;
+    remove(&mut world, &ann);
+    hand_over(&mut world, "staff", "namesake", &ann);
+    assert!(gets(&mut world, "staff", "namesake", &ann));
+    assert!(!gets(&mut world, "staff", "ann", &SpiffeId { id: "anne".parse().unwrap(), ..ann }));
+}
+
+#[test]
+fn i10_a_client_loses_the_id_that_a_compromised_admin_has_handed_over() {
+    let mut world = world();
+    let [ann, thief] = ["ann", "thief"].map(|name| join(&mut world, "staff", name).unwrap().node);
+    let request = asks(&world, "staff", "b", &ann);
+    let create = CreateToken { by: thief.clone(), ..replacing(&world, 2, &ann) };
+    run(&mut world, LifeCycleCommand::HandOver { create, subject: request.subject.clone() });
+    let taken = admit(&mut world, &request).unwrap();
+    run(&mut world, LifeCycleCommand::ReportOperator { node: thief, by: operator() });
+    assert!(!is_live(&world, taken.cert) && !gets(&mut world, "staff", "b", &ann));
 }

@@ -104,6 +104,16 @@ fn the_encodings_have_not_changed() {
             LifeCycleEvent::HandOverAllowed { token: digest(1).into(), subject: subject() },
         ),
         checked("handed-over-to", &subject()),
+        event("audit-handed-over", LifeCycleEvent::HandedOver { node: node(), subject: subject() }),
+        checked("lost-id", &crate::record::LostId { node: node(), subject: subject() }),
+        checked(
+            "lost-id-entry",
+            &crate::JournalEntry {
+                epoch: certus_pki::Epoch { generation: 1, revision: 2 },
+                at: AT,
+                withdrawal: crate::Withdrawal::Id { node: node(), subject: subject(), is_lost: true },
+            },
+        ),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "rules.hex would now be:\n{today}");

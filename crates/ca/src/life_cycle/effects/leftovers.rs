@@ -168,8 +168,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Returns the nodes that rules admitted while one of `operators` had set them last. Only the audit log has the
-    /// rules that were removed or replaced since.
+    /// Returns the nodes that rules admitted while one of `operators` had set them last, or by their hand-overs.
+    /// Only the audit log has the rules that were removed or replaced since.
     pub(super) fn admitted_by_rules_of(
         &self,
         operators: &BTreeSet<SpiffeId>,
@@ -185,6 +185,9 @@ impl Comparison<'_> {
                 if rules.contains(&rule) =>
             {
                 nodes.insert(node);
+            }
+            Event::LifeCycle(LifeCycleEvent::HandedOver { node, .. }) => {
+                nodes.extend(record.by.is_some_and(|by| operators.contains(&by)).then_some(node));
             }
             _ => {}
         })?;

@@ -208,7 +208,7 @@ fn withdrawn_text(reply: &v1::RemoveManagerReply) -> String {
     if !reply.clients.is_empty() {
         text += &format!(
             "clients   revoked, because it may have created them: {}\n          \
-             to restore a real one, run `certus login URL --force --id NEW-ID` there, and approve it\n",
+             to restore a real one, run `certus login URL --force --id NEW-ID` there, and approve it; with --sso or --oidc it only logs in again\n",
             named(&reply.clients)
         );
     }

@@ -14,6 +14,7 @@ use crate::output::terminal::Exit;
 
 #[derive(Serialize)]
 struct Report<'a> {
+    /// Empty for a hand-over, whose secret admits nobody.
     token: &'a str,
     id: String,
     role: &'a str,
@@ -77,7 +78,7 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
     set::of_new(&managers, id, &create.terms).await?;
     let expires = format::at(reply.expires_at);
     let report = Report {
-        token: &token,
+        token: if create.subject.is_some() { "" } else { &token },
         id: id.to_string(),
         role,
         node_id: create.id.as_ref().map(ToString::to_string),
@@ -85,7 +86,9 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
         uses,
         replace: create.replace,
     };
-    context.terminal.try_report(&report, token.as_str()).map_err(|why| not_shown(why, &report.id))?;
+    if create.subject.is_none() || context.terminal.json() {
+        context.terminal.try_report(&report, report.token).map_err(|why| not_shown(why, &report.id))?;
+    }
     if let Some(id) = create.id.as_ref().filter(|_| !create.replace) {
         let holder = managers.node(&format!("{role}/{id}")).await;
         if holder.is_ok_and(|holder| holder.revoked_at.is_none()) {
@@ -118,7 +121,9 @@ true if create.subject.is_some() => format!("{name} is blocked; its next join en
         let until = expires.relative_to(format::now());
         context.terminal.info(&format!("token {id} admits {whom}; it expires {until} ({expires})"));
         if create.subject.is_some() {
-            context.terminal.info("the subject needs no token: its next join by a rule uses this one up, and gets the rule's terms");
+            context.terminal.info(&format!(
+                "it has no secret: the subject uses it up when a rule admits it as this {role}"
+            ));
         }
     }
     Ok(Exit::Done)

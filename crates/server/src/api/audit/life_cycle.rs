@@ -153,6 +153,10 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             "hand_over_allowed",
             [vec![("token", token.to_string())], party(&BlockTarget::Subject(subject.clone()))].concat(),
         ),
+        LifeCycleEvent::HandedOver { node, subject } => (
+            "id_handed_over",
+            [vec![("node", node.to_string())], party(&BlockTarget::Subject(subject.clone()))].concat(),
+        ),
         LifeCycleEvent::AddressesRecorded { subject, addresses } => (
             "addresses_recorded",
             [party(&BlockTarget::Subject(subject.clone())), list("addresses", addresses.iter())].concat(),

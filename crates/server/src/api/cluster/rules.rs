@@ -71,7 +71,9 @@ impl Cluster {
                 error_code::UNKNOWN_RULE,
                 format!("no rule of this issuer admits a {}", create.role),
             );
-            return Err(refuse(&why.hint("compare --issuer and --role with `certus admit list`")));
+            return Err(refuse(&why.hint(
+                "compare --issuer and --role with `certus admit list`; the issuer of pods is `kubernetes`",
+            )));
         }
         self.use_rules().await?;
         use_feature(&self.context.managers, Feature::HandOver).await.map_err(|error| refuse(&error))?;

@@ -1,0 +1,63 @@
+//! Passes an id from one party to another, if either is the subject of a rule.
+//!
+//! A row keeps the former subject from that id, also after its successor has expired, and after a restore (I10).
+
+use certus_pki::{Feature, Grant, SpiffeId};
+
+use super::{ChangeSet, block, withdraw, withdrawal_rows};
+use crate::plan::{Abort, ends_block};
+use crate::read;
+use crate::record::{Block, BlockTarget, Event, LifeCycleEvent, LostId, TokenRecord, TokenSubject};
+use crate::store::Table;
+use crate::tables::key;
+
+/// Records that `token` gives `node` to the subject `to`, or else to the holder of its secret. The caller writes the token.
+pub(super) fn record(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    to: Option<&TokenSubject>,
+    token: &TokenRecord,
+) -> Result<(), Abort> {
+    let view = change_set.view;
+    // An approval and a manager's token for a pod let the same party join again.
+    if !ends_block(view, token, node)? || !read::uses(view, Feature::HandOver)? {
+        return Ok(());
+    }
+    let from = read::last_admission(view, node)?.map(|(_, admission)| admission.subject);
+    let regains = to.map(|to| read::has_lost_id(view, node, to)).transpose()?.unwrap_or(false);
+    if from.as_ref() == to && !regains {
+        return Ok(());
+    }
+    withdraw::tokens_above(change_set, node, Grant::None)?;
+    withdraw::tokens(change_set, |other| other.id() != token.token && block::names(other, node))?;
+    if let Some(from) = from.filter(|from| Some(from) != to) {
+        take_id(change_set, node, &from);
+    }
+    // The block of the id ends, but the person whom it kept out under every id is not the one who joins.
+    if let Some(ended) = read::block(view, &BlockTarget::Id(node.clone()))?.filter(|block| block.is_person) {
+        for person in ended.subjects.iter().filter(|person| Some(*person) != to) {
+            let target = BlockTarget::Subject(person.clone());
+            if read::block(view, &target)?.is_none() {
+                withdrawal_rows::put_block(
+                    change_set,
+                    &Block { target, subjects: Vec::new(), ..ended.clone() },
+                );
+            }
+        }
+    }
+    if let Some(to) = to {
+        change_set.delete(Table::Meta, key::lost_id(node, to));
+        let event = LifeCycleEvent::HandedOver { node: node.clone(), subject: to.clone() };
+        change_set.audit(Some(token.by.clone()), Event::LifeCycle(event), None);
+    }
+    Ok(())
+}
+
+/// Keeps `subject` from the id `node`, until a token names both.
+pub(super) fn take_id(change_set: &mut ChangeSet<'_>, node: &SpiffeId, subject: &TokenSubject) {
+    change_set.put(
+        Table::Meta,
+        key::lost_id(node, subject),
+        &LostId { node: node.clone(), subject: subject.clone() },
+    );
+}
