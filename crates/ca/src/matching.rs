@@ -81,10 +81,10 @@ pub fn match_rule(
         differences
             .extend((!token.audience.contains(&rule.audience)).then(|| differs("aud", &rule.audience)));
     }
-    // Another client may add this one to its audience (OpenID Connect Core 3.1.3.7).
+
     if rule.login.is_some()
         && token.audience.contains(&rule.audience)
-        && claims.values("azp").iter().any(|client| *client != rule.audience)
+        && is_of_other_client(claims, &rule.audience)
     {
         differences.push(differs("azp", &rule.audience));
     }
@@ -122,6 +122,13 @@ pub fn match_rule(
         Ok(id) if differences.is_empty() => Ok(Granted { id, is_shared: rule.is_shared(), names }),
         _ => Err(differences),
     }
+}
+
+/// Another client may add `client` to its audience (OpenID Connect Core 3.1.3.7).
+fn is_of_other_client(claims: &TokenClaims, client: &str) -> bool {
+    let party = claims.values("azp");
+    let named = if party.is_empty() { &claims.registered.audience } else { &party };
+    named.iter().any(|own| own != client)
 }
 
 fn is_email(claim: &str) -> bool {

@@ -149,7 +149,7 @@ fn request_of(
     let subject = candidate.rule.issuer.subject(&claims.registered.subject);
     // A person can leave out the scope `email`.
     if candidate.rule.login.is_some()
-        && certus_ca::addresses_in(claims).is_empty()
+        && judgement.lacks_address()
         && state
             .read(|view| certus_ca::may_have_blocked_address(view, &subject))
             .map_err(|error| error.explain())?
@@ -208,7 +208,7 @@ fn explain(context: &ManagerContext, error: &StateError, request: &RuleRequest) 
             error.explain().hint(hand_over)
         }
         StateError::Refused(Refusal::Rule(RuleRefusal::OfAnother { .. })) => {
-            error.explain().hint(format!("a rule with {{sub}} in its --id gives each subject its own id. But {hand_over}"))
+            error.explain().hint(format!("a rule with its own prefix and {{sub}} in --id gives each subject its own id. But {hand_over}"))
         }
         StateError::Refused(Refusal::Rule(RuleRefusal::Blocked { node, .. })) if node == own && has_other_subject() => {
             error.explain().hint(format!("another subject had it; {hand_over}"))

@@ -24,13 +24,23 @@ fn no_token(message: impl Into<String>) -> Diagnostic {
     Diagnostic::new(error_code::NO_OIDC_TOKEN, message)
 }
 
-async fn within<T>(
+/// Sends a manager's request to a provider, and repeats it once after a failure that may pass. Both share `limit`.
+async fn within<T, F: Future<Output = Result<T, Diagnostic>>>(
     limit: Duration,
-    request: impl Future<Output = Result<T, Diagnostic>>,
+    request: impl Fn() -> F,
 ) -> Result<T, Diagnostic> {
+    const PAUSE: Duration = Duration::from_millis(500);
+    let attempts = async {
+        match request().await {
+            Err(why) if why.code == error_code::UNREACHABLE => {}
+            result => return result,
+        }
+        tokio::time::sleep(PAUSE).await;
+        request().await
+    };
     let timed_out =
         |_| Diagnostic::new(error_code::UNREACHABLE, format!("no answer within {} s", limit.as_secs()));
-    tokio::time::timeout(limit, request).await.map_err(timed_out)?
+    tokio::time::timeout(limit, attempts).await.map_err(timed_out)?
 }
 
 /// Encodes parameters for a query or a form.

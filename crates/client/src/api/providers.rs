@@ -6,15 +6,18 @@ use certus_pki::token::Pin;
 use certus_pki::{ClusterName, Diagnostic, error_code};
 use certus_tls::Clock;
 use certus_wire::v1;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::dial::connect_manager;
 use super::error::ApiError;
 use super::failover::DIAL_MAX;
 use super::join::{JoinError, JoinFirstError, connect_bootstrap, failed, not_connected, timed_out};
 
-/// No further manager is asked after this time, and one may take as long: a code may expire after a minute.
-const REDEEM_TIMEOUT: Duration = Duration::from_secs(15);
+/// No further manager is asked after this time: a code may expire after a minute.
+const REDEEM_WITHIN: Duration = Duration::from_secs(15);
+const REDEEM_PAUSE: Duration = Duration::from_millis(500);
+/// Longer than a manager waits for the provider.
+const REDEEM_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Asks the first manager below the pinned root that answers. The providers are read only if `wants_providers` is set.
 ///
@@ -65,15 +68,25 @@ pub async fn redeem_code(
     clock: &Clock,
 ) -> Option<v1::RedeemCodeReply> {
     let begin = Instant::now();
-    for address in addresses {
-        let connect = async {
-            connect_bootstrap(connect_manager(address).await.ok()?, address, pin, clock()).await.ok()
-        };
-        if begin.elapsed() < REDEEM_TIMEOUT
-            && let Ok(Some((mut client, _))) = timeout(DIAL_MAX, connect).await
-            && let Ok(Ok(reply)) = timeout(REDEEM_TIMEOUT, client.redeem_code(request.clone())).await
-        {
-            return Some(reply.into_inner());
+    let mut has_answered = false;
+    // A manager may be restarting, and a load balancer may choose another one the next time.
+    while !has_answered && begin.elapsed() < REDEEM_WITHIN {
+        for address in addresses {
+            let connect = async {
+                connect_bootstrap(connect_manager(address).await.ok()?, address, pin, clock()).await.ok()
+            };
+            if begin.elapsed() < REDEEM_WITHIN
+                && let Ok(Some((mut client, _))) = timeout(DIAL_MAX, connect).await
+                && let Ok(reply) = timeout(REDEEM_TIMEOUT, client.redeem_code(request.clone())).await
+            {
+                match reply {
+                    Ok(reply) => return Some(reply.into_inner()),
+                    Err(_) => has_answered = true,
+                }
+            }
+        }
+        if !has_answered {
+            sleep(REDEEM_PAUSE).await;
         }
     }
     None

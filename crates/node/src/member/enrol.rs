@@ -214,6 +214,20 @@ fn verify_stored(stored: &Stored, now: UnixTime) -> Result<(), Rejection> {
 /// How long a start waits for the managers' answer.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Calls a manager with the stored credentials. `None` if there is no result in time.
+async fn ask_managers(
+    dir: &IdentityDir,
+    stored: &Stored,
+    options: &NodeOptions,
+    managers: &[String],
+) -> Option<Result<(), ApiError>> {
+    let publisher = stored.publisher(options.clock.clone()).ok()?;
+    let api = Api::of_node(managers.to_vec(), &learned(dir), publisher.credentials(), Metrics::new());
+    // Any node may make this call, and it changes nothing.
+    let call = api.cluster(async |mut cluster| cluster.list_managers(v1::ListManagersRequest {}).await);
+    Some(tokio::time::timeout(CHECK_TIMEOUT, call).await.ok()?.map(drop))
+}
+
 /// Asks the managers whether they refuse credentials that are valid by local checks. Called only if there is
 /// a token to replace them. If a manager accepts them, or none answers, the stored credentials stay in use.
 async fn refused_by_managers(
@@ -227,20 +241,15 @@ async fn refused_by_managers(
         let message = "a manager refused to renew this node's certificate";
         return Some(Diagnostic::new(error_code::RENEWAL_BARRED, message).hint(readmission_hint(node)));
     }
-    let publisher = stored.publisher(options.clock.clone()).ok()?;
-    let api = Api::of_node(managers.to_vec(), &learned(dir), publisher.credentials(), Metrics::new());
-    // Any node may make this call, and it changes nothing.
-    let call = api.cluster(async |mut cluster| cluster.list_managers(v1::ListManagersRequest {}).await);
-    let answer = tokio::time::timeout(CHECK_TIMEOUT, call).await;
-    match &answer {
-        Ok(Ok(_)) => {
+    match &ask_managers(dir, stored, options, managers).await {
+        Some(Ok(())) => {
             tracing::info!(%node, "token not used: the managers accept the stored certificate");
             None
         }
-        Ok(Err(error)) if refusal(error, node).is_some() => refusal(error, node),
+        Some(Err(error)) if refusal(error, node).is_some() => refusal(error, node),
         // The token may pin the root that the stored bundle lacks.
-        Ok(Err(error)) if has_other_root(error) => Some(error.explain()),
-        Ok(Err(_)) | Err(_) => {
+        Some(Err(error)) if has_other_root(error) => Some(error.explain()),
+        Some(Err(_)) | None => {
             tracing::warn!(%node,
                 "token not used: the stored certificate is valid, and no manager answered whether it is \
                  accepted");

@@ -58,7 +58,10 @@ impl TokenClaims {
         if *more.get("sub")? != self.registered.subject {
             return None;
         }
+        // Only the token says which client it is for.
+        more.remove("azp");
         let own = self.all.as_object_mut()?;
+        own.retain(|_, value| !value.is_null());
         // `email_verified` is about the address in the same document.
         match own.get("email") {
             None if more.contains_key("email") => drop(own.remove("email_verified")),

@@ -14,7 +14,7 @@ use super::within;
 
 /// A manager that cannot reach the provider gives up early: a code may expire after a minute.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
-const TOKEN_TIMEOUT: Duration = Duration::from_secs(10);
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// An authorization code or a device code. No `Debug` (I7).
 #[derive(Clone)]
@@ -66,8 +66,8 @@ impl OauthError {
 /// # Errors
 /// The provider gives no OAuth response.
 pub async fn redeem(client: ProviderClient, code: &Code) -> Result<TokenResponse, Diagnostic> {
-    let provider = within(DISCOVERY_TIMEOUT, Provider::discover(client)).await?;
-    within(TOKEN_TIMEOUT, post(&provider, code)).await
+    let provider = within(DISCOVERY_TIMEOUT, || Provider::discover(client.clone())).await?;
+    within(TOKEN_TIMEOUT, || post(&provider, code)).await
 }
 
 async fn post(provider: &Provider, code: &Code) -> Result<TokenResponse, Diagnostic> {

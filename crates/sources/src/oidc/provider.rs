@@ -256,7 +256,8 @@ impl Provider {
             ("expired_token" | "server_error" | "temporarily_unavailable", _) => {
                 "run the command again".to_owned()
             }
-            ("invalid_client", _) => format!(
+            ("invalid_grant", _) => "the code has expired or was used, perhaps because the provider was slow: run the command again".to_owned(),
+("invalid_client", _) => format!(
                 "an admin checks that the client {client} exists, is public and may use this flow. Google needs --public-client-secret in the rule"
             ),
             ("", _) => format!("an admin checks that the client {client} may have the scope `openid`"),

@@ -42,17 +42,15 @@ pub async fn with_userinfo(
             "not asked: no manager has got this access token from the provider",
         ));
     }
-    let ask = async {
-        let provider = Provider::discover(client).await?;
+    let ask = || async {
+        let provider = Provider::discover(client.clone()).await?;
         let request = Request::get(provider.endpoint("userinfo_endpoint")?)
             .header(AUTHORIZATION, format!("Bearer {access_token}"))
             .header(ACCEPT, "application/json");
-        provider.send(request.body(Bytes::new()).map_err(|error| broken(&error))?).await
+        let answer = provider.send(request.body(Bytes::new()).map_err(|error| broken(&error))?).await?;
+        if answer.status().is_success() { Ok(answer) } else { Err(unexpected(answer.status())) }
     };
     let answer = within(TIMEOUT, ask).await?;
-    if !answer.status().is_success() {
-        return Err(unexpected(answer.status()));
-    }
     claims
         .clone()
         .with_userinfo(answer.body())

@@ -120,4 +120,6 @@ fn a_rule_for_people_refuses_the_id_token_of_another_client() {
     let refused = of("wiki");
     assert!(refused.code == 1 && refused.stderr.contains("azp=wiki"), "{}", refused.stderr);
     of("certus").ok();
+    let unnamed = issuer.token(&json!({ "aud": ["wiki", "certus"] }));
+    assert_eq!(log_in(&world, &login_url(&world), "none", &unnamed).code, 1);
 }

@@ -247,7 +247,10 @@ fn userinfo_counts_only_with_an_access_token_of_the_same_login() {
 #[test]
 fn her_machine_redeems_the_code_if_the_provider_keeps_the_managers_out() {
     let Some(company) = Company::with("gitlab") else { return };
-    for (status, flow) in [("503", ""), ("403", ""), ("403", "--no-browser")] {
+    company.rule("--scope email --claim groups=acme/ops");
+    company.world.write("once.status", "503");
+    company.log_in("ann", &company.sso).expect("the manager tries again");
+    for (status, flow) in [("302", ""), ("403", ""), ("403", "--no-browser")] {
         let log_in = |rule| {
             company.rule(rule);
             company.world.write("once.status", status);
@@ -257,4 +260,27 @@ fn her_machine_redeems_the_code_if_the_provider_keeps_the_managers_out() {
         let refusal = log_in("--scope email --claim groups=acme/ops").unwrap_err();
         assert!(refusal.contains("not asked") && refusal.contains("log in again"), "{refusal}");
     }
+}
+
+#[test]
+fn i10_a_block_finds_the_address_at_userinfo_beside_another_in_the_id_token() {
+    let Some(company) = Company::with("directory") else { return };
+    company.rule("--claim roles=ops --id {sub}");
+    let outage = company.world.write("userinfo.status", "503");
+    assert!(company.log_in("ann", &company.sso).unwrap_err().contains("status 503"));
+    std::fs::remove_file(outage).unwrap();
+    company.world.line("block add ann@example.org").ok();
+    assert!(company.log_in("ann", &company.sso).unwrap_err().contains("is blocked"));
+    company.log_in("bob", &company.sso).unwrap();
+}
+
+#[test]
+fn a_login_outlasts_a_restart_of_the_manager() {
+    let Some(company) = Company::with("thin") else { return };
+    company.rule("--claim groups=ops");
+    let (login, link) = company.begin("ann", &company.sso);
+    assert_eq!(company._manager.end(), 0);
+    company.world.run_with(node(&company.world, &["visit", &link, "ann"]), "").ok();
+    let _manager = company.world.daemon(&["manager", "start", "--data-dir", "m1"]);
+    outcome(login).unwrap();
 }

@@ -15,6 +15,7 @@ const USUAL = { path: "", redirect: "http://127.0.0.1/callback", token: [...EMAI
 const exact = `http://localhost:${process.env.REDIRECT_PORT}/callback`;
 const PROVIDERS = {
   thin: { token: ["roles"] },
+  directory: { token: ["roles", "upn"] },
   okta: { redirect: exact, token: ["email"] },
   auth0: { path: "/", redirect: exact, token: [...EMAIL, "https://example.org/roles"], listed: [], pending: 403 },
   entra: { redirect: "http://localhost", token: ["email", "oid", "roles"], never: ["email_verified", "groups"], listed: [], graph: "graph.example.org" },
@@ -30,7 +31,8 @@ if (action === "serve") {
     // At the wiki, everybody is in the group ops.
     const roles = client === "wiki" ? ["ops"] : JSON.parse(readFileSync("groups.json"))[sub];
     const all = {
-      email: `${sub}@example.org`, email_verified: true, oid: `oid-${sub}`, roles, "https://example.org/roles": roles,
+      email: `${sub}@example.org`, email_verified: true, oid: `oid-${sub}`, upn: name === "directory" ? `${sub}@corp.example.org` : undefined,
+      roles, "https://example.org/roles": roles,
       groups: roles.map((role) => (as.prefix ?? "") + role), hd: roles.includes("ops") ? "example.org" : "dev.example.org",
     };
     const isSent = ([claim]) => (use === "id_token" ? as.token.includes(claim) : !as.never.includes(claim));
@@ -47,7 +49,7 @@ if (action === "serve") {
       grant_types: ["authorization_code", "urn:ietf:params:oauth:grant-type:device_code"],
     })),
     scopes: ["openid", "profile", ...as.listed],
-    claims: { openid: ["sub", "oid", "roles", "https://example.org/roles", "groups", "hd"], email: EMAIL },
+    claims: { openid: ["sub", "oid", "upn", "roles", "https://example.org/roles", "groups", "hd"], email: EMAIL },
     conformIdTokenClaims: false,
     pkce: { required: () => true },
     routes: { authorization: "/oauth/authorize", device_authorization: "/oauth/authorize_device" },

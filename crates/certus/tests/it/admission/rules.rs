@@ -274,3 +274,17 @@ fn the_line_in_a_refusal_hands_an_id_over_to_that_subject_only() {
     assert_ne!(world.line("--home first node list").code, 0);
     assert!(world.line("cluster audit --json").ok().stdout.contains("hand_over_allowed"));
 }
+
+#[test]
+fn a_worker_that_was_revoked_while_it_was_off_joins_at_its_first_start() {
+    let (world, issuer) = (World::new(), Issuer::start());
+    let _manager = world.manager();
+    for _ in 0..2 {
+        issuer.rule(&world, "machines", &[]);
+        world.write_secret("vm.jwt", &issuer.token(&json!({})));
+        let vm = worker(&world, "vm");
+        vm.wait_for_log("watching the managers");
+        assert_eq!(vm.end(), 0);
+        world.line("admit remove machines --revoke --yes").ok();
+    }
+}

@@ -10,7 +10,7 @@ use certus_sources::oidc::OidcSource;
 use certus_tls::Clock;
 use certus_wire::v1;
 
-use super::{Applicant, EnrolError, JoinMethod, store};
+use super::{Applicant, EnrolError, JoinMethod, ask_managers, store};
 
 /// A node that joins by a rule.
 pub struct RuleJoin<'a> {
@@ -36,7 +36,9 @@ impl RuleJoin<'_> {
     /// # Errors
     /// No manager answers.
     pub async fn providers(&self) -> Result<Vec<v1::Provider>, EnrolError> {
-        Ok(greet(self.managers, self.pin, true, self.clock).await.map_err(failed)?.1)
+        let attempt =
+            || async { Ok(greet(self.managers, self.pin, true, self.clock).await.map_err(failed)?.1) };
+        until_answered(self.timeout, attempt, may_pass).await
     }
 
     /// Joins with a token from `source`. Each attempt gets a new one. Returns the manager's address too.
@@ -50,7 +52,7 @@ impl RuleJoin<'_> {
             let token = source.token(&cluster).await.map_err(EnrolError::ByRule)?;
             self.attempt(&token, ByRule { name: source.rule.as_deref(), ..ByRule::default() }).await
         };
-        until_answered(self.timeout, attempt, EnrolError::is_passing).await
+        until_answered(self.timeout, attempt, may_pass).await
     }
 
     /// Joins with this token.
@@ -58,7 +60,7 @@ impl RuleJoin<'_> {
     /// # Errors
     /// No manager admits it.
     pub async fn with_token(&self, token: &str, rule: ByRule<'_>) -> Result<(String, Joined), EnrolError> {
-        until_answered(self.timeout, || self.attempt(token, rule), EnrolError::is_passing).await
+        until_answered(self.timeout, || self.attempt(token, rule), may_pass).await
     }
 
     async fn attempt(&self, token: &str, rule: ByRule<'_>) -> Result<(String, Joined), EnrolError> {
@@ -69,6 +71,11 @@ impl RuleJoin<'_> {
             JoinParameters { pin, secret: token.as_bytes(), role, id, key, clock, rule: Some(rule) };
         join_first(managers, &parameters).await.map_err(failed)
     }
+}
+
+/// Behind a load balancer, the next connection may reach a manager that does not hang.
+fn may_pass(error: &EnrolError) -> bool {
+    error.is_passing() || error.explain().code == error_code::HANDSHAKE_TIMEOUT
 }
 
 /// Replaces the hint for a wrong pin, which is about join tokens.
@@ -118,7 +125,7 @@ enum Step {
     Keep,
     /// Joins, and waits for managers that do not answer.
     Join,
-    /// Tries to join once, and else starts with its expired certificate: the pin may be older than its roots.
+    /// Tries to join once, and else starts with its stored certificate: the pin may be older than its roots.
     TryOnce,
 }
 
@@ -141,7 +148,17 @@ pub(super) async fn join(
     let Applicant { dir, options, managers, timeout } = applicant;
     let files = dir.identity(options.role, &id);
     let stored = files.look().map_err(EnrolError::File)?.filter(|stored| !stored.removed);
-    let step = step(stored.map(|stored| stored.leaf.not_after), pin.is_some(), (options.clock)());
+    let mut step = step(stored.map(|stored| stored.leaf.not_after), pin.is_some(), (options.clock)());
+    // It may have been revoked while it was off, and let back since.
+    if step == Step::Keep
+        && pin.is_some()
+        && matches!(dir.token_source(), Ok(Some(_)))
+        && let Ok(Some(stored)) = files.load()
+        && let Some(Err(error)) = ask_managers(&files, &stored, options, managers).await
+        && error.says_revoked()
+    {
+        step = Step::TryOnce;
+    }
     if step == Step::Keep {
         if !is_pod && matches!(dir.token_source(), Ok(None)) {
             tracing::warn!(
@@ -164,7 +181,7 @@ pub(super) async fn join(
             if step == Step::Join || why.code == error_code::REVOKED {
                 return Err(if is_pod { for_pod(error) } else { error });
             }
-            tracing::warn!(code = %why.code, %why, "cannot join now; starting with the expired certificate, and trying again");
+            tracing::warn!(code = %why.code, %why, "cannot join now; starting with the stored certificate, and trying again");
             return Ok(id);
         }
     };

@@ -157,6 +157,12 @@ impl Judgement {
             .any(|verdict| verdict.matched.is_ok() && review::is_required_by(&verdict.candidate.rule))
     }
 
+    /// Returns true if the login has no address, or if UserInfo has failed to give its `email`.
+    pub(crate) fn lacks_address(&self) -> bool {
+        certus_ca::addresses_in(&self.claims).is_empty()
+            || self.userinfo_fault.is_some() && self.claims.values("email").is_empty()
+    }
+
     /// Returns the rule that admits the token, and what it gives.
     pub(crate) fn choose(&self, wish: &Wish<'_>) -> Result<(&Candidate, &Granted), Diagnostic> {
         let chosen = certus_ca::choose(&self.verdicts, wish).map_err(|why| self.refusal(why, wish))?;
@@ -172,16 +178,9 @@ impl Judgement {
         })
     }
 
-    /// Asks the UserInfo endpoint if the ID token lacks a claim of a rule, or an address by which blocks find the person.
+    /// Asks the UserInfo endpoint for the claims of rules, and for the addresses by which blocks find the person.
     async fn add_userinfo(&mut self, admission: &Admission, proof: Proof<'_>, now: UnixTime) {
-        let lacks_claim = |verdict: &Verdict| {
-            verdict.matched.as_ref().is_err_and(|all| all.iter().any(|one| one.actual.is_empty()))
-        };
-        let lacks_address = certus_ca::addresses_in(&self.claims).is_empty();
-        let asking = self
-            .logins()
-            .filter(|one| lacks_address || lacks_claim(one))
-            .find_map(|one| client_of(&one.candidate.rule));
+        let asking = self.logins().find_map(|one| client_of(&one.candidate.rule));
         let Some(client) = asking else { return };
         let is_redeemed = admission.has_redeemed(&client, proof);
         match with_userinfo(client.clone(), &self.claims, proof.access_token, is_redeemed).await {

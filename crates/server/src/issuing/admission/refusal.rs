@@ -15,7 +15,8 @@ const FIRST_VALUE_CHARS_SHOWN: usize = 800;
 /// The claims that differ in each token of a subject, and tell an admin nothing.
 const UNTOLD: [&str; 9] = ["exp", "iat", "nbf", "jti", "nonce", "at_hash", "c_hash", "auth_time", "sid"];
 
-const ASK_AGAIN: &str = "log in again. An admin checks that the provider's token and UserInfo endpoints answer the managers; their logs have the reason";
+const INCOMPLETE: &str = "the managers have not got all your claims from the provider";
+const ASK_AGAIN: &str = "log in again. If that fails too, an admin checks that the provider's token and UserInfo endpoints answer the managers, and that UserInfo is not signed";
 
 impl Judgement {
     pub(super) fn refusal(&self, why: NoRule, wish: &Wish<'_>) -> Diagnostic {
@@ -51,20 +52,14 @@ impl Judgement {
     pub(super) fn during_outage(&self, wish: &Wish<'_>) -> Option<Diagnostic> {
         self.userinfo_fault.as_ref().filter(|fault| fault.code == error_code::UNREACHABLE)?;
         let mut others = self.logins().filter_map(|verdict| verdict.matched.as_ref().err());
-        let hint = if certus_ca::addresses_in(&self.claims).is_empty() {
+        let hint = if self.lacks_address() {
             ASK_AGAIN.to_owned()
         } else if wish.rule.is_none() && others.any(|all| all.iter().all(|one| one.actual.is_empty())) {
             format!("{ASK_AGAIN}. A rule that needs no claim from there works with --rule NAME")
         } else {
             return None;
         };
-        Some(
-            self.with_userinfo_fault(Diagnostic::new(
-                error_code::NO_RULE_ADMITS,
-                "the provider does not give all your claims now",
-            ))
-            .hint(hint),
-        )
+        Some(self.with_userinfo_fault(Diagnostic::new(error_code::NO_RULE_ADMITS, INCOMPLETE)).hint(hint))
     }
 
     /// Refuses a person whom the blocks of addresses cannot be compared with.
@@ -143,7 +138,10 @@ impl Judgement {
             _ if has_too_many && missing.contains(&"groups") => {
                 "you are in too many groups for a token. An admin lets the provider send only the groups that are assigned to the application"
             }
-            _ if self.userinfo_fault.is_some() => ASK_AGAIN,
+            _ if self.userinfo_fault.is_some() => {
+                why.message = INCOMPLETE.to_owned();
+                ASK_AGAIN
+            }
             (["email_verified"], _) => {
                 "the provider does not say that your address is verified. An admin lets it send email_verified, or uses another claim than email in the rule: --id '{sub}'"
             }
