@@ -217,6 +217,12 @@ pub(crate) fn recordable(
         _ => read::admission(view, &node)?,
     };
     let subject = admission.map(|admission| admission.subject);
+    if let Some(Receipt { origin: CertOrigin::Rule(own), .. }) =
+        read::journal::recorded_receipt(view, &node, &found.cert)?
+        && read::has_lost_id(view, &node, &own.subject)?
+    {
+        return Err(RuleRefusal::OfAnother { node }.into());
+    }
     for block in read::blocks_on(view, &node, subject.as_ref().map(|subject| (subject, false)))? {
         // A later certificate shows that the block of its id has ended after the backup.
         if block.at >= issued_at || block.target != BlockTarget::Id(node.clone()) {
@@ -247,7 +253,10 @@ pub(crate) fn recordable(
             .iter()
             .all(|own| own.how == IssueReason::Renewed || !is_later(&own.der))
         && read::revocation(view, &record.newest)?.is_none_or(|ended| ended.reason == Reason::Superseded);
-    if let Some(newest) = newest.filter(|newest| is_later(&newest.der) && !is_renewal) {
+    // A subject that had lost the id may have joined again before the journal came back.
+    let holder = read::admission(view, &node)?;
+    let has_lost_it = holder.map_or(Ok(false), |holder| read::has_lost_id(view, &node, &holder.subject))?;
+    if let Some(newest) = newest.filter(|newest| is_later(&newest.der) && !is_renewal && !has_lost_it) {
         return Err(Refusal::IdInUse { node, since: newest.issued_at, key: newest.key_hash }.into());
     }
     Ok((found, node, Some(record)))

@@ -1,6 +1,7 @@
 //! Reads the journal of withdrawals, the restores, and the receipts of workers. Decision 0034 has the reasons.
 
 mod hold;
+mod origins;
 mod reports;
 
 use certus_pki::defaults::{BACKDATE, MANUAL_LIFETIME_MAX};
@@ -12,6 +13,8 @@ pub use self::hold::{
 };
 pub(crate) use self::reports::is_unconfirmed_revocation;
 pub use self::reports::{RecordedReport, listed_by_report, new_report, reports};
+pub(crate) use origins::withdrawn_origin;
+
 use super::{admission, cert, epoch, node, restored_copy, revocation, service_cert, terms, token};
 use crate::record::{
     AccountId, BlockTarget, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow,

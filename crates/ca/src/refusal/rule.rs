@@ -48,7 +48,7 @@ pub enum RuleRefusal {
         since: UnixTime,
     },
     /// The id is that of a node with another origin.
-    #[error("the id {} belongs to another subject, or to a node with a join token", .node.id)]
+    #[error("the id {} was given to another subject, or to a node with a join token", .node.id)]
     OfAnother {
         /// The node.
         node: SpiffeId,

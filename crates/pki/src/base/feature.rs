@@ -65,7 +65,8 @@ pub enum Feature {
     /// An admission rule can have several values for a claim, redirect URIs, and many nodes for one subject. A block of an
     /// address revokes the logins whose address is unknown.
     RuleOptions,
-    /// A token that replaces an id can name a subject. No other new subject can use it by a rule.
+    /// A token that replaces an id can name a subject. No other new subject can use it by a rule. The former
+    /// subject stays out of that id, and a receipt ends with its subject or its rule.
     HandOver,
 }
 

@@ -148,6 +148,15 @@ pub(super) fn record_witness(
 ) -> Result<(), Abort> {
     change_set.require_manager(by)?;
     let (view, at) = (change_set.view, change_set.at);
+    // A worker's newest own receipt says by which right it has all of them.
+    let mut withdrawn = std::collections::BTreeMap::new();
+    if read::uses(view, Feature::HandOver)? {
+        let mut own: Vec<&Receipt> = receipts.iter().filter(|receipt| receipt.origin.is_own()).collect();
+        own.sort_by_key(|receipt| receipt.issued_at);
+        for receipt in own {
+            withdrawn.insert(&receipt.node, read::journal::withdrawn_origin(view, receipt)?);
+        }
+    }
     for receipt in receipts {
         if !read::journal::lacks_receipt(view, receipt, at)? {
             continue;
@@ -159,8 +168,14 @@ pub(super) fn record_witness(
             NodeState::Revoked { at, reason } => Some((at, reason)),
             NodeState::Active => None,
         });
-        match blocked.into_iter().chain(revoked).find(|(since, _)| issued_at < *since) {
-            Some((_, reason)) => change_set.put_revocation(Revocation { cert, at, reason, not_after }),
+        match blocked
+            .into_iter()
+            .chain(revoked)
+            .find(|(since, _)| issued_at < *since)
+            .map(|(_, reason)| reason)
+            .or(withdrawn.get(&node).copied().flatten())
+        {
+            Some(reason) => change_set.put_revocation(Revocation { cert, at, reason, not_after }),
             None => change_set.put(Table::Meta, key::receipt(&node, &cert), receipt),
         }
     }

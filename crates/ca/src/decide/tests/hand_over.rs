@@ -7,6 +7,15 @@ use super::rules::{admit, is_live, is_on_record, join, pass, request, rule, set,
 use crate::tests::{World, key, manager, operator, worker};
 use crate::{BlockTarget, Command, CreateToken, LifeCycleCommand, RuleRequest, Target, read};
 
+/// Its certificates outlast a restore, which takes an hour.
+fn world_for_restore() -> World {
+    let mut world = world();
+    for rule in [rule("vms", Role::Worker, Grant::None), rule("staff", Role::Client, Grant::Admin)] {
+        set(&mut world, crate::AdmissionRule { lifetime: Some(certus_pki::Lifetime::from_hours(2)), ..rule });
+    }
+    world
+}
+
 fn replacing(world: &World, number: u8, node: &SpiffeId) -> CreateToken {
     let grant = if node.role == Role::Client { Grant::Admin } else { Grant::None };
     CreateToken { role: node.role, id: Some(node.id.clone()), replace: true, grant, ..world.token(number) }
@@ -108,7 +117,7 @@ fn i10_a_subject_gets_a_lost_id_back_neither_by_a_restore_nor_by_an_expiry() {
         ("staff", false, false),
         ("staff", false, true),
     ] {
-        let mut world = world();
+        let mut world = world_for_restore();
         let mut former = join(&mut world, rule, "a").unwrap();
         let (node, backup) = (former.node.clone(), world.store.clone());
         if by_secret {
@@ -123,11 +132,12 @@ fn i10_a_subject_gets_a_lost_id_back_neither_by_a_restore_nor_by_an_expiry() {
         if is_late {
             former = join(&mut world, rule, "a").unwrap();
         }
+        assert!(is_live(&world, former.cert));
         give_back(&mut world, &kept);
         assert!(!is_live(&world, former.cert));
         world.create(replacing(&world, 4, &node)).unwrap();
         assert!(!gets(&mut world, rule, "a", &node));
-        pass(&mut world, 2);
+        pass(&mut world, 3);
         assert!(!gets(&mut world, rule, "a", &node));
         hand_over(&mut world, rule, "a", &node);
         assert!(gets(&mut world, rule, "a", &node) && gets(&mut world, rule, "a", &node));
@@ -174,4 +184,34 @@ fn i10_a_client_loses_the_id_that_a_compromised_admin_has_handed_over() {
     let taken = admit(&mut world, &request).unwrap();
     run(&mut world, LifeCycleCommand::ReportOperator { node: thief, by: operator() });
     assert!(!is_live(&world, taken.cert) && !gets(&mut world, "staff", "b", &ann));
+}
+
+#[test]
+fn i10_a_lost_certificate_is_revoked_when_it_returns_after_its_subject_or_rule_was_withdrawn() {
+    for (event, is_revoked) in [("block", true), ("revoke", true), ("remove", false)] {
+        let mut world = world_for_restore();
+        let backup = world.store.clone();
+        let crate::Issued { node, cert, .. } = join(&mut world, "vms", "a").unwrap();
+        let admission = read::admission(&world.store, &node).unwrap().unwrap();
+        let crate::CertRecord { issued_at, not_after, .. } =
+            read::cert(&world.store, &cert).unwrap().unwrap();
+        lose(&mut world, &backup);
+        approve(&mut world);
+        if event == "block" {
+            block(&mut world, BlockTarget::Subject(admission.subject.clone()));
+        } else {
+            run(
+                &mut world,
+                LifeCycleCommand::RemoveRule {
+                    name: "vms".parse().unwrap(),
+                    revoke: event == "revoke",
+                    by: operator(),
+                },
+            );
+        }
+        let origin = crate::CertOrigin::Rule(admission);
+        let receipts = vec![crate::Receipt { node, cert, issued_at, not_after, origin, generation: 0 }];
+        run(&mut world, LifeCycleCommand::RecordWitness { witness: None, receipts, by: manager("m1") });
+        assert_eq!(read::revocation(&world.store, &cert).unwrap().is_some(), is_revoked, "{event}");
+    }
 }

@@ -8,11 +8,11 @@ use super::{Comparison, Suspects};
 use crate::life_cycle::report::{Outcome, Subject};
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};
 use crate::record::{
-    AdmissionRule, CertRecord, Event, LifeCycleEvent, NodeRecord, NodeState, ServiceAccount, ServiceCert,
-    ServiceHolder,
+    AdmissionRule, Block, BlockTarget, CertRecord, Event, LifeCycleEvent, NodeRecord, NodeState,
+    ServiceAccount, ServiceCert, ServiceHolder,
 };
 use crate::store::{StoreError, Table};
-use crate::tables::{META_SERVICE_ACCOUNT, META_SERVICE_CERT};
+use crate::tables::{META_BLOCK, META_SERVICE_ACCOUNT, META_SERVICE_CERT};
 
 impl Comparison<'_> {
     /// Reports the open tokens with which revoked workers or ended accounts were admitted. Their machines may
@@ -131,7 +131,7 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Reports the revoked nodes and ended accounts that may have valid certificates from between a backup and its restore.
+    /// Reports the revoked nodes, blocked subjects and ended accounts that may have valid certificates from between a backup and its restore.
     pub(super) fn lost_certificates_of_revoked(&mut self) -> Result<(), StoreError> {
         let longest = read::cluster(self.before)?.map(|cluster| cluster.longest_lifetime());
         let Some((restore, longest)) = read::journal::restores(self.before)?.pop().zip(longest) else {
@@ -159,6 +159,11 @@ impl Comparison<'_> {
         for account in self.written::<ServiceAccount>(Table::Meta, META_SERVICE_ACCOUNT)? {
             if account.deactivated_at.is_some() && account.created_at < restore.at {
                 holders.push((HolderKind::Service, account.id.to_string()));
+            }
+        }
+        for block in self.written::<Block>(Table::Meta, META_BLOCK)? {
+            if let BlockTarget::Subject(_) = block.target {
+                holders.push((HolderKind::Worker, block.target.to_string()));
             }
         }
         for (kind, name) in holders {
