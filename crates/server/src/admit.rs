@@ -147,11 +147,12 @@ fn request_of(
         return Err(Diagnostic::new(error_code::TOKEN_EXPIRED, message).hint("use a new token"));
     }
     let subject = candidate.rule.issuer.subject(&claims.registered.subject);
-    // A person can leave out the scope `email`.
+    // A person can leave out the scope `email`, or her access token.
+    let shown = if judgement.lacks_address() { Vec::new() } else { certus_ca::addresses_in(claims) };
     if candidate.rule.login.is_some()
-        && judgement.lacks_address()
+        && (shown.is_empty() || claims.values("email").is_empty())
         && state
-            .read(|view| certus_ca::may_have_blocked_address(view, &subject))
+            .read(|view| certus_ca::may_have_blocked_address(view, &subject, &shown))
             .map_err(|error| error.explain())?
     {
         return Err(judgement.without_address());

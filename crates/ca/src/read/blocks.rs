@@ -95,15 +95,20 @@ pub(crate) fn blocks_on_subject(
     Ok(found)
 }
 
-/// Returns true if no address of `subject` is known, and a blocked address has no known subject at its issuer.
-pub fn may_have_blocked_address(view: &dyn View, subject: &TokenSubject) -> Result<bool, StoreError> {
-    if !addresses(view, subject)?.is_empty() {
-        return Ok(false);
-    }
+/// Returns true if a blocked address may be the `email` that a login lacks: no subject of its issuer has had that address, and
+/// this one has none in its domain. `shown` are the login's other addresses.
+pub fn may_have_blocked_address(
+    view: &dyn View,
+    subject: &TokenSubject,
+    shown: &[String],
+) -> Result<bool, StoreError> {
+    let recorded = addresses(view, subject)?;
+    let domains: Vec<_> = recorded.iter().chain(shown).map(|own| own.rsplit('@').next()).collect();
     let mut is_open = false;
     walk_meta(view, &key::block(&BlockTarget::address("")), &[], |(_, value)| {
         let block: Block = decode(Table::Meta, &value)?;
-        is_open = block.subjects.iter().all(|known| known.issuer != subject.issuer);
+        is_open = block.subjects.iter().all(|known| known.issuer != subject.issuer)
+            && matches!(&block.target, BlockTarget::Address(address) if !domains.contains(&address.rsplit('@').next()));
         Ok(!is_open)
     })?;
     Ok(is_open)
@@ -288,7 +293,11 @@ pub(crate) fn covered_nodes(view: &dyn View, block: &Block) -> Result<Vec<NodeRe
     }
     if !subjects.is_empty() {
         for (node, admission) in admitted(view)? {
-            if subjects.contains(&admission.subject) && !covered.contains(&node) {
+            // After a restore, the record of an id can name the subject that has lost it. Its successor must stay.
+            if subjects.contains(&admission.subject)
+                && !covered.contains(&node)
+                && !has_lost_id(view, &node.identity, &admission.subject)?
+            {
                 covered.push(node);
             }
         }

@@ -88,13 +88,17 @@ fn credential(name: &NodeId) -> Credential {
     Credential::Admission(AdmissionRule::id_of(name))
 }
 
-/// Returns the active nodes that the rule `name` has admitted.
+/// Returns the active nodes that the rule `name` has admitted, except those whose ids have passed on.
 pub(super) fn nodes_of(change_set: &ChangeSet<'_>, name: &NodeId) -> Result<Vec<NodeRecord>, Abort> {
-    let admitted = read::admitted(change_set.view)?.into_iter();
-    Ok(admitted
-        .filter(|(_, admission)| admission.rule.as_ref() == Some(name))
-        .map(|(node, _)| node)
-        .collect())
+    let mut nodes = Vec::new();
+    for (node, admission) in read::admitted(change_set.view)? {
+        if admission.rule.as_ref() == Some(name)
+            && !read::has_lost_id(change_set.view, &node.identity, &admission.subject)?
+        {
+            nodes.push(node);
+        }
+    }
+    Ok(nodes)
 }
 
 pub(super) fn remove(

@@ -215,3 +215,21 @@ fn i10_a_lost_certificate_is_revoked_when_it_returns_after_its_subject_or_rule_w
         assert_eq!(read::revocation(&world.store, &cert).unwrap().is_some(), is_revoked, "{event}");
     }
 }
+
+#[test]
+fn after_a_restore_the_withdrawal_of_a_former_subject_spares_the_id_of_its_successor() {
+    let mut world = world_for_restore();
+    let node = join(&mut world, "vms", "a").unwrap().node;
+    let (backup, subject) = (world.store.clone(), request(&world, "vms", "a").subject);
+    world.create(replacing(&world, 2, &node)).unwrap();
+    world.join(2, "a", &key()).unwrap();
+    let kept = lose(&mut world, &backup);
+    give_back(&mut world, &kept);
+    approve(&mut world);
+    block(&mut world, BlockTarget::Subject(subject));
+    run(
+        &mut world,
+        LifeCycleCommand::RemoveRule { name: "vms".parse().unwrap(), revoke: true, by: operator() },
+    );
+    assert_eq!(read::node(&world.store, &node).unwrap().unwrap().state, crate::NodeState::Active);
+}

@@ -422,7 +422,7 @@ fn a_login_without_an_address_ends_when_a_blocked_one_is_shown() {
     let mut world = world();
     let [ann, bob] = ["ann", "bob"].map(|name| join(&mut world, "staff", name).unwrap().cert);
     let is_doubtful = |world: &World| {
-        read::may_have_blocked_address(&world.store, &request(world, "staff", "bob").subject).unwrap()
+        read::may_have_blocked_address(&world.store, &request(world, "staff", "bob").subject, &[]).unwrap()
     };
     assert!(!is_doubtful(&world));
     run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();

@@ -270,6 +270,10 @@ fn i10_a_block_finds_the_address_at_userinfo_beside_another_in_the_id_token() {
     assert!(company.log_in("ann", &company.sso).unwrap_err().contains("status 503"));
     std::fs::remove_file(outage).unwrap();
     company.world.line("block add ann@example.org").ok();
+    let (login, link) = company.begin("ann", &company.sso);
+    assert!(
+        company.finish("ann", (login, link.replace("+email", ""))).unwrap_err().contains("no e-mail address")
+    );
     assert!(company.log_in("ann", &company.sso).unwrap_err().contains("is blocked"));
     company.log_in("bob", &company.sso).unwrap();
 }

@@ -76,7 +76,10 @@ impl Cluster {
             )));
         }
         self.use_rules().await?;
-        use_feature(&self.context.managers, Feature::HandOver).await.map_err(|error| refuse(&error))?;
+        // Without the journal, a restore would give the id back.
+        for feature in [Feature::HandOver, Feature::Withdrawals, Feature::Journal] {
+            use_feature(&self.context.managers, feature).await.map_err(|error| refuse(&error))?;
+        }
         Ok(LifeCycleCommand::HandOver { create, subject: TokenSubject { issuer, sub } }.into())
     }
 

@@ -68,7 +68,7 @@ impl Judgement {
             error_code::NO_RULE_ADMITS,
             "this login has no e-mail address, and the cluster blocks people by theirs",
         );
-        self.with_userinfo_fault(why).hint("an admin lets the provider put `email` into the ID token, or replaces the addresses in `certus block list` by subjects")
+        self.with_userinfo_fault(why).hint("use a current certus. Otherwise, an admin lets the provider put `email` into the ID token, or replaces the addresses in `certus block list` by subjects")
     }
 
     fn with_userinfo_fault(&self, why: Diagnostic) -> Diagnostic {
