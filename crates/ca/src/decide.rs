@@ -10,7 +10,6 @@ mod change_set;
 mod checklist;
 mod feature;
 mod genesis;
-mod hand_over;
 mod incident;
 mod journal;
 mod life_cycle;

@@ -3,7 +3,8 @@
 use certus_pki::renewal::overdue_at;
 use certus_pki::{CertId, Certificate, Grant, LeafPlan, Reason, Role, UnixTime};
 
-use super::{ChangeSet, block, hand_over, withdraw};
+use super::block::hand_over;
+use super::{ChangeSet, block, withdraw};
 use crate::command::{Issued, JoinRequest, RenewRequest, Reply};
 use crate::limits::PLAN_TOLERANCE;
 use crate::plan::{self, Abort, Join, NewJoin, NewRenewal, Renewal, window_is_over};

@@ -1,5 +1,7 @@
 //! Sets and ends blocks. A revocation of a node sets one, and a replacement ends it.
 
+pub(super) mod hand_over;
+
 use certus_pki::{CertId, Feature, Grant, Reason, Role, SpiffeId};
 
 use super::{ChangeSet, withdraw};
@@ -74,7 +76,7 @@ pub(super) fn final_for(change_set: &ChangeSet<'_>, id: &SpiffeId) -> Result<Opt
 }
 
 /// Returns true if `token` is a join token for `id`.
-pub(super) fn names(token: &AnyToken, id: &SpiffeId) -> bool {
+fn names(token: &AnyToken, id: &SpiffeId) -> bool {
     matches!(token, AnyToken::Node(token) if token.names(id))
 }
 

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use certus_pki::{CertId, Grant, NodeId, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
 
 use super::{allowance, rules};
+use crate::decide::block::hand_over;
 use crate::decide::incident::{self, Confirmation};
-use crate::decide::{ChangeSet, block, checklist, hand_over, manager, withdraw, withdrawal_rows};
+use crate::decide::{ChangeSet, block, checklist, manager, withdraw, withdrawal_rows};
 use crate::plan::{Abort, existing_account, require_grant};
 use crate::read::{self, Credential, each_change};
 use crate::record::{

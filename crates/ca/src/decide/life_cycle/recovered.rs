@@ -8,10 +8,9 @@ use super::allowance::narrow;
 use super::misuse::{admitted_by, ids_of, undo_changes};
 use super::{kept, restored, rules, terms};
 use crate::command::Settings;
+use crate::decide::block::hand_over;
 use crate::decide::service::workloads;
-use crate::decide::{
-    ChangeSet, adopt, block, checklist, hand_over, incident, journal, root_rotation, withdraw,
-};
+use crate::decide::{ChangeSet, adopt, block, checklist, incident, journal, root_rotation, withdraw};
 use crate::plan::Abort;
 use crate::read::{self, AnyToken, Credential, Permit};
 use crate::record::meta::ClusterConstants;

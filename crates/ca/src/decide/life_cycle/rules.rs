@@ -6,8 +6,9 @@ use certus_pki::defaults::LEAF_LIFETIME_MIN;
 use certus_pki::{Feature, Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
 
 use crate::command::{Reply, RuleRequest};
+use crate::decide::block::hand_over;
 use crate::decide::incident::{self, Confirmation};
-use crate::decide::{ChangeSet, admit, block, hand_over, withdraw};
+use crate::decide::{ChangeSet, admit, block, withdraw};
 use crate::limits::{ADMISSION_RULES_MAX, TOKEN_REMEMBERED};
 use crate::plan::{self, Abort, ByRule, Former, NewByRule, require_grant, window_is_over};
 use crate::read::{self, Credential};

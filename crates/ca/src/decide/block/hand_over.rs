@@ -4,7 +4,7 @@
 
 use certus_pki::{Feature, Grant, SpiffeId};
 
-use super::{ChangeSet, block, withdraw, withdrawal_rows};
+use crate::decide::{ChangeSet, block, withdraw, withdrawal_rows};
 use crate::plan::{Abort, ends_block};
 use crate::read;
 use crate::record::{Block, BlockTarget, Event, LifeCycleEvent, LostId, TokenRecord, TokenSubject};
@@ -12,7 +12,7 @@ use crate::store::Table;
 use crate::tables::key;
 
 /// Records that `token` gives `node` to the subject `to`, or else to the holder of its secret. The caller writes the token.
-pub(super) fn record(
+pub(in crate::decide) fn record(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
     to: Option<&TokenSubject>,
@@ -54,7 +54,7 @@ pub(super) fn record(
 }
 
 /// Keeps `subject` from the id `node`, until a token names both.
-pub(super) fn take_id(change_set: &mut ChangeSet<'_>, node: &SpiffeId, subject: &TokenSubject) {
+pub(in crate::decide) fn take_id(change_set: &mut ChangeSet<'_>, node: &SpiffeId, subject: &TokenSubject) {
     change_set.put(
         Table::Meta,
         key::lost_id(node, subject),
