@@ -18,8 +18,8 @@ pub fn readmission_hint(node: &SpiffeId) -> String {
              data directory"
         ),
         Role::Client => format!(
-            "after a login by a rule, `certus login` repeats it. Otherwise: certus login, and an operator approves it (after a revocation: certus login --force, with a new \
-             --id); or certus cluster operators create --id {id}, on a manager's machine"
+            "certus login, and an operator approves it (after a revocation: certus login --force, with a new \
+             --id); or certus cluster operators create --id {id}, on a manager's machine. With single sign-on: certus login --sso"
         ),
     }
 }
