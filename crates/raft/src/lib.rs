@@ -253,8 +253,8 @@ impl<M: Machine> Replica<M> {
             proposer::leads(&now).map_err(|error| self.with_known_leader(error))?;
             inner.clocks.check(inner.clocks.now(), now.id, now.membership_config.membership())?;
         }
-        match inner.raft.get_read_log_id().await {
-            Ok((read, _)) => Ok(read.map_or(0, |id| id.index)),
+        match self.confirm_leadership().await {
+            Ok(index) => Ok(index),
             Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(forward))) => {
                 Err(ProposeError::NotLeading { leader: forward.leader_id.filter(|id| *id != inner.member) })
             }
@@ -262,6 +262,21 @@ impl<M: Machine> Replica<M> {
                 Err(ProposeError::NotLeading { leader: None })
             }
             Err(RaftError::Fatal(fatal)) => Err(proposer::ended(&fatal, &inner.failures)),
+        }
+    }
+
+    /// openraft waits only one heartbeat for the majority, which followers miss while their disks are busy.
+    async fn confirm_leadership(
+        &self,
+    ) -> Result<u64, RaftError<MemberId, CheckIsLeaderError<MemberId, Member>>> {
+        let mut rounds = 1..limits::READ_INDEX_ROUNDS;
+        loop {
+            let began = tokio::time::Instant::now();
+            match self.inner.raft.get_read_log_id().await {
+                Err(RaftError::APIError(CheckIsLeaderError::QuorumNotEnough(_)))
+                    if began.elapsed() >= limits::HEARTBEAT && rounds.next().is_some() => {}
+                result => return result.map(|(read, _)| read.map_or(0, |id| id.index)),
+            }
         }
     }
 

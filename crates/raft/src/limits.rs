@@ -64,6 +64,9 @@ pub const LINK_BYTES_A_SECOND: usize = 50_000;
 /// A leader's heartbeat interval. openraft checks its own clock every one and a half intervals.
 pub const HEARTBEAT: Duration = Duration::from_millis(300);
 
+/// How many heartbeats a leader waits for the majority that confirms a read: as long as its lease.
+pub const READ_INDEX_ROUNDS: u32 = 4;
+
 /// The shortest time that a manager waits after the leader's lease has expired before it becomes a candidate.
 /// Also how long a candidate waits for a vote: the voter writes it to disk first.
 pub const ELECTION_MIN: Duration = Duration::from_millis(600);

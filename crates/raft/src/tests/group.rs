@@ -498,3 +498,16 @@ async fn a_restarted_leader_returns_no_stale_read_index() {
     };
     assert!(index >= committed.index, "{index} is before {}", committed.index);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_read_outlasts_followers_that_are_slow_for_a_moment() {
+    let group = Group::of_three().await;
+    group.level().await;
+    let leader = group.leader().await;
+    group.bus.0.lock().delays.insert(leader.status().member, 2 * limits::HEARTBEAT);
+    let recover = async {
+        sleep(limits::HEARTBEAT / 2).await;
+        group.bus.0.lock().delays.clear();
+    };
+    tokio::join!(leader.read_index(), recover).0.unwrap();
+}
