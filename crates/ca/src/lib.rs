@@ -39,11 +39,12 @@ pub use life_cycle::{
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use matching::{
-    Candidate, Difference, Granted, NoRule, Reach, Verdict, Wish, check_reach, check_rule, choose, match_rule,
+    Candidate, Difference, Granted, NoRule, Reach, USER_NAME_CLAIMS, Verdict, Wish, address_claims_in,
+    addresses_in, check_reach, check_rule, choose, is_address, match_rule, missing_address_claims,
 };
 pub use plan::{
-    ServiceDecision, addresses_in, check_chain, distrust_unknown, is_address, open_service_account,
-    plan_by_rule, plan_join, plan_renew, plan_service, plan_token, service_lifetime, unconfirmed,
+    ServiceDecision, check_chain, distrust_unknown, open_service_account, plan_by_rule, plan_join,
+    plan_renew, plan_service, plan_token, service_lifetime, unconfirmed,
 };
 pub use read::company::{
     Company, CompanyState, NameLimits, company, current_roots, name_limits, names_outside,
@@ -73,9 +74,10 @@ pub use read::{
     service_successor, service_token, service_tokens, token_names, token_options,
 };
 pub use read::{
-    addresses, begins_withdrawals, block, blocks, blocks_on, clients_with_address, dependents_end,
-    has_lost_id, has_lost_right, has_mixed_suspensions, is_blocked_by_record, last_cert_of,
-    may_have_blocked_address,
+    address_claims, addresses, begins_withdrawals, block, blocks, blocks_on, clients_with_address,
+    dependents_end, has_lost_id, has_lost_right, has_mixed_suspensions, has_shown_all_addresses,
+    has_unmatched_address_block, is_blocked_by_record, is_stolen, last_cert_of,
+    may_be_new_account_of_blocked,
 };
 pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
 pub use read::{bare_id_certs, ends_urls, node_subject};

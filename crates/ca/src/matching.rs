@@ -1,5 +1,6 @@
 //! Compares the claims of a token with a rule, and derives a node's id and names from them.
 
+mod addresses;
 mod check;
 mod choice;
 mod reach;
@@ -11,6 +12,8 @@ use certus_pki::jwt::TokenClaims;
 use certus_pki::{Lifetime, NodeId, San, Sha256, UnixTime};
 
 use crate::record::{AdmissionRule, Condition};
+pub(crate) use addresses::ADDRESS_CLAIMS;
+pub use addresses::{USER_NAME_CLAIMS, address_claims_in, addresses_in, is_address, missing_address_claims};
 pub use check::check_rule;
 pub use choice::{Candidate, NoRule, Verdict, Wish, choose};
 pub use reach::{Reach, check_reach};

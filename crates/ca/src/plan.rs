@@ -23,7 +23,7 @@ use crate::store::{StoreError, Table, View};
 use crate::tables::{get, get_required, key};
 
 pub(crate) use blocks::ends_block;
-pub use blocks::{addresses_in, is_address};
+
 pub use by_rule::plan_by_rule;
 pub(crate) use by_rule::{ByRule, Former, NewByRule, by_rule};
 pub use grants::plan_token;

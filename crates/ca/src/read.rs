@@ -28,13 +28,14 @@ pub use adopted::{
     adopted_ca, adopted_cert, adopted_certs, adopted_issuer, adopted_issuers, find_adopted_certs,
     untrusted_adopted_issuers,
 };
-pub use blocks::{
-    addresses, block, blocks, blocks_on, clients_with_address, has_lost_id, is_blocked_by_record,
-    last_cert_of, may_have_blocked_address,
+pub use blocks::by_address::{
+    address_claims, addresses, clients_with_address, has_shown_all_addresses, has_unmatched_address_block,
+    may_be_new_account_of_blocked,
 };
+pub(crate) use blocks::by_address::{logins_at, logins_without_address, subjects_with};
+pub use blocks::{block, blocks, blocks_on, has_lost_id, is_blocked_by_record, is_stolen, last_cert_of};
 pub(crate) use blocks::{
-    blocks_on_siblings, blocks_on_subject, covered_nodes, implied_blocks, last_admission,
-    logins_without_address, new_block,
+    blocks_on_siblings, blocks_on_subject, covered_nodes, implied_blocks, last_admission, new_block,
 };
 pub use checklist::ends_urls;
 pub(crate) use checklist::open_tasks;

@@ -342,6 +342,18 @@ pub(crate) mod key {
         [META_ADDRESSES, subject(of).as_bytes()].concat()
     }
 
+    pub(crate) fn all_addresses_shown(by: &TokenSubject) -> Vec<u8> {
+        [&all_addresses_shown_at(&by.issuer)[..], subject(by).as_bytes()].concat()
+    }
+
+    pub(crate) fn all_addresses_shown_at(issuer: &str) -> Vec<u8> {
+        [&b"all addresses shown/"[..], Sha256::of(issuer.as_bytes()).as_bytes()].concat()
+    }
+
+    pub(crate) fn address_claim(issuer: &str, claim: &str) -> Vec<u8> {
+        [&b"address claim/"[..], Sha256::of(issuer.as_bytes()).as_bytes(), claim.as_bytes()].concat()
+    }
+
     pub(crate) fn lost_id(id: &SpiffeId, by: &TokenSubject) -> Vec<u8> {
         [META_LOST_ID, subject(by).as_bytes(), &node(id)].concat()
     }

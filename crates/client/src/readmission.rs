@@ -9,8 +9,8 @@ pub fn readmission_hint(node: &SpiffeId) -> String {
     match node.role {
         Role::Worker => {
             format!(
-                "certus token create --id {id} --replace, then start this node again with --token-file FILE (or its --oidc). \
-                 It keeps only the names that the token has by --san"
+                "certus token create --id {id} --replace, then start this node again with --token-file FILE. \
+                 It keeps only the names that the token has by --san. With --oidc it needs no token, but `certus block list` must not have it"
             )
         }
         Role::Manager => format!(

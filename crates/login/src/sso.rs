@@ -42,7 +42,12 @@ async fn redeem(join: &RuleJoin<'_>, client: &ProviderClient, code: Code) -> Opt
     let reply = redeem_code(join.managers, join.pin, request, join.clock).await?;
     Some(match reply.id_token.is_empty() {
         true => Err(OauthError { code: reply.error, description: reply.error_description }),
-        false => Ok(Tokens { id: reply.id_token.into(), access: reply.access_token.into(), tag: reply.tag }),
+        false => Ok(Tokens {
+            id: reply.id_token.into(),
+            access: reply.access_token.into(),
+            tag: reply.tag,
+            scope: String::new(),
+        }),
     })
 }
 

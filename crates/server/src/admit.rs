@@ -2,12 +2,10 @@
 //!
 //! Nothing reaches the log before the token's signature is verified (I6).
 
+mod addresses;
 pub(crate) mod by_join_token;
 
-use certus_ca::{
-    BlockTarget, IssueDecision, LifeCycleCommand, NodeState, Refusal, RuleIssuer, RuleRefusal, RuleRequest,
-    TokenSubject, Wish,
-};
+use certus_ca::{IssueDecision, NodeState, Refusal, RuleIssuer, RuleRefusal, RuleRequest, Wish};
 use certus_pki::{
     CertId, Diagnostic, Explain, Feature, KeyType, NodeId, PrivateKey, PublicKey, Role, Signer, SpiffeId,
     UnixTime, error_code,
@@ -17,6 +15,7 @@ use crate::context::ManagerContext;
 use crate::issuing::admission::{Judgement, Proof};
 use crate::life_cycle::{forget_for_successor, is_due_to_be_forgotten};
 use crate::state::replicated_state::StateError;
+use addresses::Shown;
 use by_join_token::{has_join_token, join_by_token};
 
 /// `certus login --sso` puts this into the claim `nonce`, followed by the hash of its new key.
@@ -64,9 +63,8 @@ pub(crate) async fn admit(
     {
         return Ok((node.clone(), join_by_token(context, &judgement, &node, request.public_key).await?));
     }
-    record_addresses(context, &request.subject, certus_ca::addresses_in(&judgement.claims))
-        .await
-        .map_err(|error| error.explain())?;
+    let shown = Shown::of(context, &judgement, &wish, &request.subject).await?;
+    shown.record().await.map_err(|error| error.explain())?;
     let mut planned = plan(context, &request).await;
     if matches!(
         &planned,
@@ -76,6 +74,7 @@ pub(crate) async fn admit(
         planned = plan(context, &request).await;
     }
     let (planned_at, plan) = planned.map_err(|error| explain(context, &error, &request))?;
+    shown.check()?;
     if role == Role::Worker && renews.is_none() && matches!(plan, IssueDecision::New(_)) {
         require_gone(context, &node).await?;
     }
@@ -93,12 +92,10 @@ pub(crate) async fn test(
     let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
     let request = request_of(context, judgement, wish, Some(&context.identity.id), key.public_key().clone())?;
     let node = &request.node;
+    let shown = Shown::of(context, judgement, wish, &request.subject).await?;
     // A join records the addresses first, so that its plan finds their blocks.
-    for address in certus_ca::addresses_in(&judgement.claims) {
-        let block = context.state.read(|view| certus_ca::block(view, &BlockTarget::address(&address)));
-        if let Some(block) = block.map_err(|error| error.explain())? {
-            return Err(block.refusal().explain());
-        }
+    if let Some(block) = shown.block().map_err(|error| error.explain())? {
+        return Err(block.refusal().explain());
     }
     let is_used = match plan(context, &request).await {
         Ok(_) => has_joined_by_token(context, judgement)?,
@@ -110,6 +107,7 @@ pub(crate) async fn test(
         }
         Err(error) => return Err(explain(context, &error, &request)),
     };
+    shown.check()?;
     let gone = if node.role == Role::Worker { require_gone(context, node).await } else { Ok(()) };
     match gone {
         Err(_) if judgement.pod.is_some() => Ok(Tested::OnlyRenews),
@@ -147,16 +145,6 @@ fn request_of(
         return Err(Diagnostic::new(error_code::TOKEN_EXPIRED, message).hint("use a new token"));
     }
     let subject = candidate.rule.issuer.subject(&claims.registered.subject);
-    // A person can leave out the scope `email`, or her access token.
-    let shown = if judgement.lacks_address() { Vec::new() } else { certus_ca::addresses_in(claims) };
-    if candidate.rule.login.is_some()
-        && (shown.is_empty() || claims.values("email").is_empty())
-        && state
-            .read(|view| certus_ca::may_have_blocked_address(view, &subject, &shown))
-            .map_err(|error| error.explain())?
-    {
-        return Err(judgement.without_address());
-    }
     let id = match wish.id.or(name) {
         Some(name) => granted.id_for(name, &public_key.hash()),
         // It could not keep its id when it joins again.
@@ -197,7 +185,13 @@ async fn plan(
 
 fn explain(context: &ManagerContext, error: &StateError, request: &RuleRequest) -> Diagnostic {
     let RuleRequest { node: own, subject, .. } = request;
-    let hand_over = RuleRefusal::hand_over_hint(own, &subject.issuer, &subject.sub);
+    let mut hand_over = RuleRefusal::hand_over_hint(own, &subject.issuer, &subject.sub);
+    if context.state.read(|view| certus_ca::has_lost_id(view, own, subject)).unwrap_or(false) {
+        hand_over = format!(
+            "this subject has lost the id, perhaps after a theft: see `certus cluster audit --node {}` first; {hand_over}",
+            own.id
+        );
+    }
     let has_other_subject = || {
         context
             .state
@@ -223,25 +217,6 @@ fn explain(context: &ManagerContext, error: &StateError, request: &RuleRequest) 
         }
         _ => error.explain(),
     }
-}
-
-/// Records the e-mail addresses of a subject if one is new, so that a block of an address finds the subject.
-async fn record_addresses(
-    context: &ManagerContext,
-    subject: &TokenSubject,
-    addresses: Vec<String>,
-) -> Result<(), StateError> {
-    let state = &context.state;
-    let known = state.read(|view| certus_ca::addresses(view, subject))?;
-    if addresses.iter().all(|address| known.contains(address)) || !state.uses(Feature::Withdrawals)? {
-        return Ok(());
-    }
-    let command = LifeCycleCommand::RecordAddresses {
-        subject: subject.clone(),
-        addresses,
-        by: context.identity.clone(),
-    };
-    state.propose(&command.into()).await.map(drop)
 }
 
 /// Refuses to replace a worker that is connected: a stolen token must not take the place of its machine or pod.

@@ -295,6 +295,17 @@ pub enum LifeCycleCommand {
         /// The requesting identity.
         by: SpiffeId,
     },
+    /// Records what a person's login says about her addresses, before a rule admits it.
+    RecordLogin {
+        /// The token's subject.
+        subject: TokenSubject,
+        /// False if she may have withheld an address.
+        shows_all_addresses: bool,
+        /// The claims that have an address.
+        address_claims: Vec<String>,
+        /// A manager.
+        by: SpiffeId,
+    },
     /// Records the e-mail addresses in a verified token, before a rule admits it.
     RecordAddresses {
         /// The token's subject.
@@ -415,6 +426,7 @@ impl LifeCycleCommand {
             LifeCycleCommand::SetTimeBack { .. } => Some(Feature::TimeCorrection),
             LifeCycleCommand::EndStep { .. } => Some(Feature::Checklist),
             LifeCycleCommand::HandOver { .. } => Some(Feature::HandOver),
+            LifeCycleCommand::RecordLogin { .. } => Some(Feature::StrictBlocks),
             _ => Some(Feature::LifeCycle),
         }
     }
@@ -456,6 +468,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::Block { by, .. }
             | LifeCycleCommand::Unblock { by, .. }
             | LifeCycleCommand::RecordAddresses { by, .. }
+            | LifeCycleCommand::RecordLogin { by, .. }
             | LifeCycleCommand::ConfirmIncidents { by, .. }
             | LifeCycleCommand::RecoverWithdrawal { by, .. }
             | LifeCycleCommand::RecordWitness { by, .. }

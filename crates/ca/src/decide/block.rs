@@ -1,14 +1,16 @@
 //! Sets and ends blocks. A revocation of a node sets one, and a replacement ends it.
 
+pub(super) mod addresses;
 pub(super) mod hand_over;
 
 use certus_pki::{CertId, Feature, Grant, Reason, Role, SpiffeId};
 
 use super::{ChangeSet, withdraw};
-use crate::limits::{ADDRESSES_MAX, BLOCK_TEXT_BYTES_MAX};
+
+use crate::limits::BLOCK_TEXT_BYTES_MAX;
 use crate::plan::{Abort, check_not_last, require_grant};
 use crate::read::{self, AnyToken};
-use crate::record::{Addresses, Block, BlockTarget, Event, LifeCycleEvent, NodeState, TokenSubject};
+use crate::record::{Block, BlockTarget, Event, LifeCycleEvent, NodeState, TokenSubject};
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::Table;
 use crate::tables::key;
@@ -49,16 +51,16 @@ pub(super) fn set(
             let reason = if reason == Reason::KeyCompromise { reason } else { known.reason };
             Block { by: known.by, at: known.at, reason, message: known.message, ..new }
         }
-        None => Block { message: message.to_owned(), ..new },
+        None => {
+            let is_stolen = matches!(target, BlockTarget::Id(id) if read::is_stolen(view, id)? && read::uses(view, Feature::StrictBlocks)?);
+            Block {
+                message: message.to_owned(),
+                reason: if is_stolen { Reason::KeyCompromise } else { reason },
+                ..new
+            }
+        }
     };
-    let certs = enforce(change_set, &block)?;
-    if let BlockTarget::Address(address) = target {
-        // Their next login shows their addresses.
-        let mut unknown = read::logins_without_address(view, address, &block.subjects, change_set.at)?;
-        unknown.retain(|node| node.identity != *by && !change_set.revoked_nodes.contains(&node.identity));
-        withdraw::nodes_without_blame(change_set, &unknown)?;
-    }
-    Ok(certs)
+    enforce(change_set, &block)
 }
 
 /// Writes a block. Revokes the nodes that it covers, and closes the tokens that would end it.
@@ -66,7 +68,31 @@ pub(super) fn enforce(change_set: &mut ChangeSet<'_>, block: &Block) -> Result<V
     if let BlockTarget::Id(id) = &block.target {
         withdraw::tokens(change_set, |token| names(token, id))?;
     }
-    withdraw::blocked(change_set, block)
+    let certs = withdraw::blocked(change_set, block)?;
+    if let BlockTarget::Address(address) = &block.target {
+        // Their next login shows their addresses.
+        let mut unknown =
+            read::logins_without_address(change_set.view, address, &block.subjects, change_set.at)?;
+        unknown.retain(|node| {
+            Some(&node.identity) != change_set.by.as_ref()
+                && !change_set.revoked_nodes.contains(&node.identity)
+        });
+        withdraw::nodes_without_blame(change_set, &unknown)?;
+    }
+    Ok(certs)
+}
+
+/// Returns true if `reason` reports a compromise that the block `known` lacks, for an id that a rule has given.
+pub(super) fn adds_compromise(
+    change_set: &ChangeSet<'_>,
+    known: &Block,
+    reason: Reason,
+) -> Result<bool, Abort> {
+    let BlockTarget::Id(id) = &known.target else { return Ok(false) };
+    Ok(reason == Reason::KeyCompromise
+        && known.reason != reason
+        && read::uses(change_set.view, Feature::StrictBlocks)?
+        && read::last_admission(change_set.view, id)?.is_some())
 }
 
 /// Returns the block of an id, unless an open token would end it.
@@ -137,40 +163,6 @@ pub(super) fn set_again<'a>(
             && covered.iter().all(|one| Some(&one.identity) != change_set.by.as_ref())
         {
             enforce(change_set, &again)?;
-        }
-    }
-    Ok(())
-}
-
-/// Records the addresses in a verified token. Former ones stay, so that a new address does not evade a block.
-pub(super) fn record_addresses(
-    change_set: &mut ChangeSet<'_>,
-    subject: &TokenSubject,
-    addresses: &[String],
-    by: &SpiffeId,
-) -> Result<(), Abort> {
-    change_set.require_manager(by)?;
-    addresses.iter().try_for_each(|address| check_text("address", address))?;
-    let mut all: Vec<String> = Vec::new();
-    for address in
-        addresses.iter().take(ADDRESSES_MAX).cloned().chain(read::addresses(change_set.view, subject)?)
-    {
-        let is_blocked =
-            || read::block(change_set.view, &BlockTarget::address(&address)).map(|one| one.is_some());
-        if !all.contains(&address) && (all.len() < ADDRESSES_MAX || is_blocked()?) {
-            all.push(address);
-        }
-    }
-    change_set.put(Table::Meta, key::addresses(subject), &Addresses { subject: subject.clone(), all });
-    if !read::uses(change_set.view, Feature::RuleOptions)? {
-        return Ok(());
-    }
-    // The subject may have logged in while its address was unknown.
-    for address in addresses.iter().take(ADDRESSES_MAX) {
-        if let Some(block) = read::block(change_set.view, &BlockTarget::address(address))? {
-            let covered =
-                read::covered_nodes(change_set.view, &Block { subjects: vec![subject.clone()], ..block })?;
-            return withdraw::nodes_without_blame(change_set, &covered);
         }
     }
     Ok(())

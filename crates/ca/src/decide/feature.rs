@@ -5,7 +5,7 @@
 
 use certus_pki::{Feature, SpiffeId};
 
-use super::{ChangeSet, incident, journal, withdraw, withdrawal_rows};
+use super::{ChangeSet, block, incident, journal, withdraw, withdrawal_rows};
 use crate::command::Reply;
 use crate::limits::LISTED_AFTER_EXPIRY;
 use crate::plan::Abort;
@@ -51,6 +51,9 @@ pub(super) fn enable(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<()
             .iter()
             .for_each(|one| withdrawal_rows::put_block(change_set, one));
         return incident::begin(change_set);
+    }
+    if feature == Feature::StrictBlocks.name() {
+        block::hand_over::take_stolen_ids(change_set)?;
     }
     if feature == Feature::Journal.name() {
         journal::begin(change_set);

@@ -124,7 +124,17 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
             return Ok(Reply::Done { revision: change_set.next_epoch().revision });
         }
         LifeCycleCommand::RecordAddresses { subject, addresses, .. } => {
-            block::record_addresses(change_set, subject, addresses, by)?
+            block::addresses::record_addresses(change_set, subject, addresses, by)?
+        }
+        LifeCycleCommand::RecordLogin { subject, shows_all_addresses, address_claims, .. } => {
+            // The join that follows has the audit record.
+            return block::addresses::record_login(
+                change_set,
+                subject,
+                *shows_all_addresses,
+                address_claims,
+                by,
+            );
         }
         LifeCycleCommand::AdmitByRule { request, planned_at, der, .. } => {
             return rules::admit(change_set, request, *planned_at, der, by);
@@ -173,6 +183,9 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::Unblock { target, .. } => LifeCycleEvent::UnblockRequested { target },
         Command::RecordAddresses { subject, addresses, .. } => {
             LifeCycleEvent::AddressesRecorded { subject, addresses }
+        }
+        Command::RecordLogin { subject, .. } => {
+            LifeCycleEvent::AddressesRecorded { subject, addresses: Vec::new() }
         }
         Command::ConfirmIncidents { kind, incidents, unchanged_since, .. } => {
             LifeCycleEvent::IncidentsConfirmed { kind, incidents, unchanged_since }

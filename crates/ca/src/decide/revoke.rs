@@ -69,7 +69,9 @@ fn block_inactive(
 ) -> Result<Reply, Abort> {
     // A restore may have lost the end of that block, and the certificates since.
     let has_unrecorded = !read::journal::receipts(change_set.view, Some(node), change_set.at)?.is_empty();
-    if let Some(known) = block::final_for(change_set, node)?.filter(|_| !has_unrecorded) {
+    if let Some(known) = block::final_for(change_set, node)?.filter(|_| !has_unrecorded)
+        && !block::adds_compromise(change_set, &known, reason)?
+    {
         return Err(Refusal::AlreadyRevoked {
             what: node.to_string(),
             since: known.at,

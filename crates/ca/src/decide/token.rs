@@ -19,6 +19,7 @@ pub(super) fn create(change_set: &mut ChangeSet<'_>, create: &CreateToken) -> Re
         require_grant(change_set.view, &create.by, read::grant_to_admit(create.role))?;
     }
     check_bounds(create)?;
+    block::hand_over::check_replaceable(change_set, create)?;
     if create.role != Role::Manager {
         check_company_names(change_set.view, change_set.at, &create.sans)?;
     }

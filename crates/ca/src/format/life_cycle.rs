@@ -48,6 +48,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     81 = Unblock { target, by };
     82 = RecordAddresses { subject, addresses, by };
     83 = ConfirmIncidents { kind, incidents, unchanged_since, by };
+    84 = RecordLogin { subject, shows_all_addresses, address_claims, by };
     90 = RecoverWithdrawal { entry, reporter, salt, by };
     91 = RecordWitness { witness, receipts, by };
     92 = ApproveRestore { by };

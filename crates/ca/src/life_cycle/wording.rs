@@ -199,9 +199,9 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
         ),
         (Subject::AdoptedCa, Outcome::Closed) => ("no longer trusted", Some(WITHOUT_ADOPTED)),
         (Subject::Block, Outcome::Listed) => (
-            "other people are logged out too, because their address is unknown; they return with a login that shows one",
+            "other people are logged out too, and log in again: their logins have not shown all addresses, and may have the blocked one",
             Some(
-                "if their provider sends none, replace this block: certus block add --issuer URL --subject SUB",
+                "if they are refused because their accounts have no `email`: block the person by her id or `sub` at the provider, and remove this block",
             ),
         ),
         (Subject::Block, Outcome::Closed) => (

@@ -1,33 +1,12 @@
 //! Refuses blocked parties, unless an operator has consented with a token that replaces their id.
 
-use certus_pki::jwt::TokenClaims;
-use certus_pki::{Role, SpiffeId, UnixTime, escape};
+use certus_pki::{Role, SpiffeId, UnixTime};
 
 use super::Abort;
-use crate::limits::BLOCK_TEXT_BYTES_MAX;
+
 use crate::read::{self, AnyToken, HolderKind, Permit};
 use crate::record::{Admission, Block, BlockTarget, TokenRecord};
 use crate::store::{StoreError, View};
-
-/// The claims in which issuers put the address that a person logs in with.
-const ADDRESS_CLAIMS: [&str; 3] = ["email", "preferred_username", "upn"];
-
-/// Returns the e-mail addresses in a token, in lower case. An unverified one counts too: it can only keep its user out.
-pub fn addresses_in(claims: &TokenClaims) -> Vec<String> {
-    let values = ADDRESS_CLAIMS.into_iter().filter_map(|claim| claims.values(claim).into_iter().next());
-    let mut all: Vec<String> =
-        values.map(|value| value.to_lowercase()).filter(|value| is_address(value)).collect();
-    all.sort_unstable();
-    all.dedup();
-    all
-}
-
-/// Returns true if `text` can be the address of a block.
-pub fn is_address(text: &str) -> bool {
-    text.len() <= BLOCK_TEXT_BYTES_MAX
-        && !text.contains(|c: char| c.is_whitespace() || escape::is_unprintable(c))
-        && text.rsplit_once('@').is_some_and(|(name, domain)| !name.is_empty() && !domain.is_empty())
-}
 
 /// Finds the open join tokens that a join by a rule may use up, although it does not have their secrets.
 #[derive(Clone, Copy)]
@@ -75,12 +54,12 @@ impl Consent<'_> {
         Ok(None)
     }
 
-    /// A token is for the subject that it names, or else for the one that had the id last.
+    /// A token is for the subject that it names, or else for the one that had the id last, unless a thief may have its JWTs.
     fn is_for_subject(self, token: &TokenRecord, node: &SpiffeId) -> Result<bool, StoreError> {
         if let Some(named) = read::handed_over_to(self.view, &token.token)? {
             return Ok(named == self.admission.subject);
         }
-        if read::has_lost_id(self.view, node, &self.admission.subject)? {
+        if read::has_lost_id(self.view, node, &self.admission.subject)? || read::is_stolen(self.view, node)? {
             return Ok(false);
         }
         match read::last_admission(self.view, node)? {

@@ -1,22 +1,24 @@
 //! Reads the blocks, and finds those that keep a party out.
 
-use std::collections::{BTreeMap, BTreeSet};
+pub(super) mod by_address;
+
+use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-use certus_pki::{CertId, Feature, NodeId, Reason, Role, SpiffeId, UnixTime};
+use certus_pki::{CertId, Feature, Reason, Role, SpiffeId, UnixTime};
 
+use self::by_address::{addresses, subjects_with};
 use super::page::{Cursor, Page, page_of_meta};
 use super::{
-    Holder, HolderKind, admission, admission_rule, admitted, cert, each_change, is_forgotten, live_certs,
-    node, uses,
+    Holder, HolderKind, admission, admission_rule, admitted, cert, each_change, is_forgotten, node, uses,
 };
 use crate::limits::{CHUNK, PAGE_MAX};
-use crate::matching::{id_for_address, shared};
+use crate::matching::shared;
 use crate::record::{
-    Addresses, Admission, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
+    Admission, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
 };
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_ADDRESSES, META_BLOCK, decode, get, key, walk, walk_meta};
+use crate::tables::{META_BLOCK, decode, get, key, walk, walk_meta};
 
 /// Returns the block for exactly this target.
 pub fn block(view: &dyn View, target: &BlockTarget) -> Result<Option<Block>, StoreError> {
@@ -95,34 +97,30 @@ pub(crate) fn blocks_on_subject(
     Ok(found)
 }
 
-/// Returns true if a blocked address may be the `email` that a login lacks: no subject of its issuer has had that address, and
-/// this one has none in its domain. `shown` are the login's other addresses.
-pub fn may_have_blocked_address(
-    view: &dyn View,
-    subject: &TokenSubject,
-    shown: &[String],
-) -> Result<bool, StoreError> {
-    let recorded = addresses(view, subject)?;
-    let domains: Vec<_> = recorded.iter().chain(shown).map(|own| own.rsplit('@').next()).collect();
-    let mut is_open = false;
-    walk_meta(view, &key::block(&BlockTarget::address("")), &[], |(_, value)| {
-        let block: Block = decode(Table::Meta, &value)?;
-        is_open = block.subjects.iter().all(|known| known.issuer != subject.issuer)
-            && matches!(&block.target, BlockTarget::Address(address) if !domains.contains(&address.rsplit('@').next()));
-        Ok(!is_open)
-    })?;
-    Ok(is_open)
+/// Returns true if `id` is blocked because it was compromised.
+pub fn is_stolen(view: &dyn View, id: &SpiffeId) -> Result<bool, StoreError> {
+    let blocked = match node(view, id)?.map(|record| record.state) {
+        Some(NodeState::Revoked { at, reason }) if !uses(view, Feature::Withdrawals)? => Some((at, reason)),
+        _ => block(view, &BlockTarget::Id(id.clone()))?.map(|block| (block.at, block.reason)),
+    };
+    let Some((since, reason)) = blocked else { return Ok(false) };
+    let mut is_stolen = reason == Reason::KeyCompromise;
+    // Earlier versions kept the first reason when a removed operator was reported.
+    if !is_stolen && id.role == Role::Client {
+        each_change(view, |record| match record.event {
+            Event::LifeCycle(LifeCycleEvent::CompromiseReported { node }) if node == *id => {
+                is_stolen = since <= record.at
+            }
+            Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, .. }) if node == *id => is_stolen = false,
+            _ => {}
+        })?;
+    }
+    Ok(is_stolen)
 }
 
 /// Returns true if the id `node` has passed from `subject` to another party.
 pub fn has_lost_id(view: &dyn View, node: &SpiffeId, subject: &TokenSubject) -> Result<bool, StoreError> {
     Ok(view.get(Table::Meta, &key::lost_id(node, subject))?.is_some())
-}
-
-/// Returns the e-mail addresses that the tokens of `subject` have had, the newest first.
-pub fn addresses(view: &dyn View, subject: &TokenSubject) -> Result<Vec<String>, StoreError> {
-    Ok(get::<Addresses>(view, Table::Meta, &key::addresses(subject))?
-        .map_or_else(Vec::new, |known| known.all))
 }
 
 /// Returns the block that a command for `target` sets, with the subjects that are known to be the same party.
@@ -146,93 +144,6 @@ pub(crate) fn new_block(
         BlockTarget::Address(address) => (subjects_with(view, address)?, true),
     };
     Ok(Block { target, by, at, reason, message: String::new(), subjects, is_person })
-}
-
-/// Returns the subjects whose tokens have had `address`.
-fn subjects_with(view: &dyn View, address: &str) -> Result<Vec<TokenSubject>, StoreError> {
-    let mut subjects = Vec::new();
-    walk_meta(view, META_ADDRESSES, &[], |(_, value)| {
-        let known: Addresses = decode(Table::Meta, &value)?;
-        subjects.extend(known.all.iter().any(|own| own == address).then_some(known.subject));
-        Ok(true)
-    })?;
-    // Earlier versions recorded no addresses, but most ids of people are made from one.
-    let mut ids = BTreeMap::new();
-    each_change(view, |record| match record.event {
-        Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => {
-            drop(ids.insert(rule.name, rule.id.and_then(|pattern| id_for_address(&pattern, address))))
-        }
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), subject, .. })
-            if ids.get(&rule).is_some_and(|id| id.as_ref() == Some(&node.id))
-                && !subjects.contains(&subject) =>
-        {
-            subjects.push(subject)
-        }
-        _ => {}
-    })?;
-    Ok(subjects)
-}
-
-/// Returns the people whose address is unknown, and may be `address`. `known` are the subjects that have had it.
-pub(crate) fn logins_without_address(
-    view: &dyn View,
-    address: &str,
-    known: &[TokenSubject],
-    now: UnixTime,
-) -> Result<Vec<NodeRecord>, StoreError> {
-    let (mut earlier, mut is_recorded) = (BTreeSet::new(), false);
-    each_change(view, |record| match record.event {
-        Event::FeatureUsed { feature } => is_recorded |= feature == Feature::Withdrawals.name(),
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, .. }) if node.role == Role::Client => {
-            if is_recorded {
-                earlier.remove(&node)
-            } else {
-                earlier.insert(node)
-            };
-        }
-        _ => {}
-    })?;
-    // Only the hash at the end of an id depends on the case of its address.
-    let readable = |id: &NodeId| id.as_str().split('_').next().map(str::to_lowercase);
-    let mut found = Vec::new();
-    // A provider may leave the address to its UserInfo endpoint, which may have failed.
-    let has_userinfo = uses(view, Feature::RuleOptions)?;
-    for (node, admission) in
-        admitted(view)?.into_iter().filter(|(node, _)| node.identity.role == Role::Client)
-    {
-        let is_unfound = has_userinfo && known.iter().all(|one| one.issuer != admission.subject.issuer);
-        if !(is_unfound || is_recorded && earlier.contains(&node.identity)) {
-            continue;
-        }
-        let rule = admission.rule.as_ref().map(|name| admission_rule(view, name)).transpose()?.flatten();
-        let may_be_hers = match rule.and_then(|record| id_for_address(&record.rule.id?, address)) {
-            Some(id) => readable(&id) == readable(&node.identity.id),
-            None => is_for_people(view, &admission)?,
-        };
-        if may_be_hers
-            && addresses(view, &admission.subject)?.is_empty()
-            && !live_certs(view, &node.identity, now)?.is_empty()
-        {
-            found.push(node);
-        }
-    }
-    Ok(found)
-}
-
-/// Returns the clients that rules have admitted for the subjects with `address`, also those that are deleted.
-pub fn clients_with_address(view: &dyn View, address: &str) -> Result<Vec<SpiffeId>, StoreError> {
-    let subjects = subjects_with(view, &address.to_lowercase())?;
-    let mut last = BTreeMap::new();
-    each_change(view, |record| match record.event {
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, subject, .. })
-            if node.role == Role::Client =>
-        {
-            last.insert(node, subjects.contains(&subject));
-        }
-        Event::Joined { node, .. } => drop(last.remove(&node)),
-        _ => {}
-    })?;
-    Ok(last.into_iter().filter_map(|(node, is_hers)| is_hers.then_some(node)).collect())
 }
 
 /// Returns true if the rule of `admission` is for people, or was so before its removal.

@@ -183,6 +183,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
             LifeCycleCommand::Block { .. }
             | LifeCycleCommand::Unblock { .. }
             | LifeCycleCommand::RecordAddresses { .. }
+            | LifeCycleCommand::RecordLogin { .. }
             | LifeCycleCommand::ConfirmIncidents { .. } => {
                 Place::Absent("the property of withdrawals has it")
             }

@@ -62,12 +62,14 @@ pub enum Feature {
     TimeCorrection,
     /// The log records the steps that an incident or a root rotation leaves to operators.
     Checklist,
-    /// An admission rule can have several values for a claim, redirect URIs, and many nodes for one subject. A block of an
-    /// address revokes the logins whose address is unknown.
+    /// An admission rule can have several values for a claim, redirect URIs, and many nodes for one subject.
     RuleOptions,
     /// A token that replaces an id can name a subject. No other new subject can use it by a rule. The former
     /// subject stays out of that id, and a receipt ends with its subject or its rule.
     HandOver,
+    /// Managers record whether a login has shown all its addresses, and a block of an address ends the others. A block
+    /// keeps the reason `keyCompromise`, whenever that is reported.
+    StrictBlocks,
 }
 
 impl Feature {
@@ -99,6 +101,7 @@ impl Feature {
         Feature::Checklist,
         Feature::RuleOptions,
         Feature::HandOver,
+        Feature::StrictBlocks,
     ];
 
     /// Returns the name.
@@ -130,6 +133,7 @@ impl Feature {
             Feature::Checklist => "checklist",
             Feature::RuleOptions => "rule-options",
             Feature::HandOver => "hand-over",
+            Feature::StrictBlocks => "strict-blocks",
         }
     }
 }

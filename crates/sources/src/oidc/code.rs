@@ -35,6 +35,8 @@ pub struct Tokens {
     pub access: Zeroizing<String>,
     /// The tag of the manager that has redeemed the code; otherwise empty.
     pub tag: Vec<u8>,
+    /// The granted scopes; empty if they are not known.
+    pub scope: String,
 }
 
 /// An error response (RFC 6749 4.1.2.1 and 5.2). A missing field is empty.
@@ -85,7 +87,12 @@ async fn post(provider: &Provider, code: &Code) -> Result<TokenResponse, Diagnos
     let token = |name: &str| answer[name].as_str().map(|token| Zeroizing::new(token.to_owned()));
     let access = token("access_token").filter(|_| provider.has_more_claims()).unwrap_or_default();
     Ok(token("id_token")
-        .map(|id| Tokens { id, access, tag: Vec::new() })
+        .map(|id| Tokens {
+            id,
+            access,
+            tag: Vec::new(),
+            scope: answer["scope"].as_str().unwrap_or_default().to_owned(),
+        })
         .ok_or_else(|| OauthError::of(&answer)))
 }
 

@@ -145,6 +145,14 @@ fn active(change_set: &ChangeSet<'_>, node: &SpiffeId) -> Result<Option<NodeReco
 fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -> Result<(), Abort> {
     let view = change_set.view;
     let mut block = block.clone();
+    // Her first login may have come between the restore and this entry.
+    if let BlockTarget::Address(address) = &block.target
+        && read::uses(view, certus_pki::Feature::StrictBlocks)?
+    {
+        let mut found = read::subjects_with(view, address)?;
+        found.retain(|subject| !block.subjects.contains(subject));
+        block.subjects.extend(found);
+    }
     let known = read::block(view, &block.target)?;
     let subjects =
         block.subjects.iter().chain(known.iter().flat_map(|known| &known.subjects)).cloned().collect();
@@ -156,8 +164,11 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
     )?;
     if let Some(known) = known {
         block.subjects.retain(|subject| !known.subjects.contains(subject));
-        if block.subjects.is_empty() {
+        if block.subjects.is_empty() && !block::adds_compromise(change_set, &known, block.reason)? {
             return Ok(());
+        }
+        if block::adds_compromise(change_set, &block, known.reason)? {
+            block.reason = known.reason;
         }
         block.subjects.extend(known.subjects);
         block.is_person |= known.is_person;

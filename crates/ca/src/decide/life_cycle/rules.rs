@@ -155,6 +155,7 @@ pub(super) fn admit(
             ByRule::New(new) => *new,
             ByRule::Existing(record) => return Ok(Reply::Admitted(admit::existing(*record))),
         };
+    block::addresses::check_login(change_set, request)?;
     let how = if request.from.is_some() { IssueReason::Renewed } else { IssueReason::Joined };
     let record = admit::check_against_plan(change_set, &plan, planned_at, der, how)?;
     let mut node = NodeRecord {

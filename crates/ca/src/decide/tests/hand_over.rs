@@ -233,3 +233,72 @@ fn after_a_restore_the_withdrawal_of_a_former_subject_spares_the_id_of_its_succe
     );
     assert_eq!(read::node(&world.store, &node).unwrap().unwrap().state, crate::NodeState::Active);
 }
+
+#[test]
+fn i10_a_stolen_node_does_not_use_the_token_of_its_replacement() {
+    for rule in ["vms", "pods", "staff"] {
+        for story in ["stolen", "removed before", "explained later", "restored", "deleted"] {
+            let mut world = world_for_restore();
+            let node = &join(&mut world, rule, "a").unwrap().node;
+            let revoke = |world: &mut World, reason| {
+                world
+                    .apply(&Command::Revoke { target: Target::Node(node.clone()), reason, by: operator() })
+                    .unwrap();
+            };
+            match story {
+                "removed before" | "restored" => revoke(&mut world, Reason::CessationOfOperation),
+                "deleted" => pass(&mut world, 3),
+                _ => {}
+            }
+            let backup = world.store.clone();
+            revoke(&mut world, Reason::KeyCompromise);
+            if story == "restored" {
+                let kept = lose(&mut world, &backup);
+                give_back(&mut world, &kept);
+                approve(&mut world);
+            } else if story == "explained later" {
+                let (target, reason) = (BlockTarget::Id(node.clone()), Reason::PrivilegeWithdrawn);
+                run(
+                    &mut world,
+                    LifeCycleCommand::Block { target, reason, message: "ticket".into(), by: operator() },
+                );
+            }
+            world.create(replacing(&world, 2, node)).unwrap();
+            assert!(!gets(&mut world, rule, "a", node), "{rule}, {story}");
+            hand_over(&mut world, rule, "a", node);
+            assert!(gets(&mut world, rule, "a", node), "{rule}, {story}");
+        }
+    }
+}
+
+#[test]
+fn i10_a_subject_that_was_stolen_and_replaced_before_an_upgrade_loses_its_id() {
+    let later = [Feature::HandOver, Feature::StrictBlocks];
+    let mut world = world_with(|feature| !later.contains(feature));
+    let [a, b] = ["a", "b"].map(|name| join(&mut world, "vms", name).unwrap().node);
+    for node in [&a, &b] {
+        world.revoke(Target::Node(node.clone())).unwrap();
+    }
+    world.create(replacing(&world, 2, &a)).unwrap();
+    world.join(2, "a", &key()).unwrap();
+    later.into_iter().for_each(|feature| super::rules::use_feature(&mut world, feature));
+    let has_lost = |node: &SpiffeId| {
+        read::has_lost_id(&world.store, node, &request(&world, "vms", node.id.as_str()).subject).unwrap()
+    };
+    assert!(has_lost(&a) && !has_lost(&b));
+}
+
+#[test]
+fn i10_no_token_replaces_a_stolen_machine_of_a_scale_set() {
+    let mut world = world();
+    set(
+        &mut world,
+        crate::AdmissionRule { id: Some("web_*".into()), ..rule("set", Role::Worker, Grant::None) },
+    );
+    let node = worker("web_host-0123abcd");
+    assert!(gets(&mut world, "set", "a", &node));
+    world.create(replacing(&world, 2, &node)).unwrap();
+    world.revoke(Target::Node(node.clone())).unwrap();
+    assert!(world.join(2, node.id.as_str(), &key()).is_err());
+    assert!(matches!(world.create(replacing(&world, 4, &node)), Err(crate::Refusal::NotPermitted { .. })));
+}

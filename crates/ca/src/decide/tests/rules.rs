@@ -223,13 +223,14 @@ fn a_client_renews_only_with_a_valid_certificate_of_its_own() {
 }
 
 #[test]
-fn a_revocation_blocks_an_id_until_a_join_consumes_a_replace_token() {
+fn a_removal_blocks_an_id_until_a_join_consumes_a_replace_token() {
     for ((number, rule), has_blocks) in
         [(1, "vms"), (2, "pods"), (3, "staff")].into_iter().flat_map(|one| [(one, true), (one, false)])
     {
         let mut world = world_with(|feature| has_blocks || *feature != Feature::Withdrawals);
         let node = join(&mut world, rule, rule).unwrap().node;
-        world.revoke(Target::Node(node.clone())).unwrap();
+        let reason = certus_pki::Reason::CessationOfOperation;
+        world.apply(&Command::Revoke { target: Target::Node(node.clone()), reason, by: operator() }).unwrap();
         assert!(is_blocked(join(&mut world, rule, rule)));
         let create =
             CreateToken { role: node.role, id: Some(id(rule)), replace: true, ..world.token(number) };

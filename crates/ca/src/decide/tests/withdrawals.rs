@@ -49,6 +49,12 @@ fn shows_address(world: &mut World, name: &str, address: &str) {
     run(world, LifeCycleCommand::RecordAddresses { subject, addresses, by: manager("m1") }).unwrap();
 }
 
+fn record_login(world: &mut World, name: &str, shows_all_addresses: bool, has_address_as_name: bool) {
+    let (subject, by) = (request(world, "staff", name).subject, manager("m1"));
+    let address_claims = Vec::from_iter(has_address_as_name.then(|| "upn".to_owned()));
+    run(world, LifeCycleCommand::RecordLogin { subject, shows_all_addresses, address_claims, by }).unwrap();
+}
+
 fn open_rules(world: &World) -> Vec<String> {
     let rules = read::admission_rules(&world.store).unwrap().into_iter();
     rules.filter(|record| record.suspended_at.is_none()).map(|record| record.rule.name.to_string()).collect()
@@ -192,6 +198,7 @@ fn an_address_logs_out_the_earlier_logins_that_may_have_it() {
     let unknown = join(&mut world, "staff", "4711").unwrap().cert;
     use_feature(&mut world, Feature::Withdrawals);
     shows_address(&mut world, "4712", "dan@example.org");
+    record_login(&mut world, "4712", true, false);
     let [later, withheld] = ["4712", "4713"].map(|name| join(&mut world, "staff", name).unwrap().cert);
     let effects = run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
     assert_eq!(names(&effects, Subject::Block, Outcome::Listed), [ANN]);
@@ -199,7 +206,11 @@ fn an_address_logs_out_the_earlier_logins_that_may_have_it() {
         [capitals, other, unknown, later, withheld].map(|cert| is_live(&world, cert)),
         [false, true, false, true, false]
     );
+    join(&mut world, "staff", "4711").unwrap_err();
+    record_login(&mut world, "4711", true, false);
     join(&mut world, "staff", "4711").unwrap();
+    run(&mut world, block(BlockTarget::address("user-name@example.org"), operator())).unwrap();
+    assert!(!is_live(&world, other) && is_live(&world, later));
 }
 
 #[test]
@@ -422,7 +433,8 @@ fn a_login_without_an_address_ends_when_a_blocked_one_is_shown() {
     let mut world = world();
     let [ann, bob] = ["ann", "bob"].map(|name| join(&mut world, "staff", name).unwrap().cert);
     let is_doubtful = |world: &World| {
-        read::may_have_blocked_address(&world.store, &request(world, "staff", "bob").subject, &[]).unwrap()
+        read::has_unmatched_address_block(&world.store, &request(world, "staff", "bob").subject.issuer)
+            .unwrap()
     };
     assert!(!is_doubtful(&world));
     run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
@@ -430,4 +442,63 @@ fn a_login_without_an_address_ends_when_a_blocked_one_is_shown() {
     shows_address(&mut world, "ann", ANN);
     shows_address(&mut world, "bob", "bob@example.org");
     assert!(!is_live(&world, ann) && is_live(&world, bob) && !is_doubtful(&world));
+}
+
+#[test]
+fn i10_a_block_ends_and_refuses_the_logins_that_may_withhold_its_address() {
+    use super::journal::{approve, give_back, lose};
+    for (returns_late, shown) in [(false, "a4711@example.org"), (true, "a4711@example.org"), (true, ANN)] {
+        let mut world = world();
+        set(
+            &mut world,
+            AdmissionRule {
+                login: Some(crate::Login::default()),
+                ..rule("staff", Role::Client, Grant::Read)
+            },
+        );
+        let backup = world.store.clone();
+        let kept = returns_late.then(|| {
+            run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
+            let kept = lose(&mut world, &backup);
+            approve(&mut world);
+            kept
+        });
+        let log_in = |world: &mut World, name, address, shows_all_addresses| {
+            shows_address(world, name, address);
+            record_login(world, name, shows_all_addresses, true);
+            join(world, "staff", name).unwrap().cert
+        };
+        let bob = log_in(&mut world, "bob", "bob@example.org", true);
+        log_in(&mut world, "ann", "former@example.org", true);
+        let ann = log_in(&mut world, "ann", shown, shown == ANN);
+        match kept {
+            Some(kept) => assert!(give_back(&mut world, &kept) > 0),
+            None => drop(run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap()),
+        }
+        assert!(
+            !is_live(&world, ann) && join(&mut world, "staff", "ann").is_err(),
+            "{returns_late}, {shown}"
+        );
+        assert!(is_live(&world, bob) && join(&mut world, "staff", "bob").is_ok());
+    }
+}
+
+#[test]
+fn the_first_address_as_a_user_name_puts_earlier_logins_in_doubt() {
+    let mut world = world();
+    set(
+        &mut world,
+        AdmissionRule { login: Some(crate::Login::default()), ..rule("staff", Role::Client, Grant::Read) },
+    );
+    record_login(&mut world, "ann", true, false);
+    let ann = join(&mut world, "staff", "ann").unwrap().cert;
+    run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
+    assert!(is_live(&world, ann));
+    for (name, has_address_as_name) in [("bob", false), ("bob", true), ("sam", true)] {
+        record_login(&mut world, name, true, has_address_as_name);
+    }
+    let has_shown_all =
+        |name| read::has_shown_all_addresses(&world.store, &request(&world, "staff", name).subject).unwrap();
+    assert_eq!(["ann", "bob", "sam"].map(has_shown_all), [false, true, true]);
+    assert!(!is_live(&world, ann));
 }

@@ -53,6 +53,15 @@ fn the_encodings_have_not_changed() {
             "addresses",
             LifeCycleCommand::RecordAddresses { subject: subject(), addresses: texts(), by: operator() },
         ),
+        command(
+            "login",
+            LifeCycleCommand::RecordLogin {
+                subject: subject(),
+                shows_all_addresses: true,
+                address_claims: texts(),
+                by: operator(),
+            },
+        ),
         command("confirm-accounts", confirm(Suspendable::Accounts)),
         command("confirm-workloads", confirm(Suspendable::WorkloadRules)),
         event("blocked", LifeCycleEvent::Blocked { target: id(), reason, message: message() }),

@@ -137,7 +137,15 @@ impl Cluster {
     /// Records the address in a party's token, as a manager does before it plans.
     pub(super) fn show_token(&mut self, n: usize) {
         let (subject, addresses, by) = (subject(n), vec![address(n)], self.world.keeper());
-        self.apply(LifeCycleCommand::RecordAddresses { subject, addresses, by }).unwrap();
+        self.apply(LifeCycleCommand::RecordAddresses { subject: subject.clone(), addresses, by: by.clone() })
+            .unwrap();
+        self.apply(LifeCycleCommand::RecordLogin {
+            subject,
+            shows_all_addresses: true,
+            address_claims: vec!["email".into()],
+            by,
+        })
+        .unwrap();
     }
 
     /// Goes through a door, if it is open. What the party gets opens further doors.

@@ -2,7 +2,7 @@
 
 use certus_client::operator::ManagerClient;
 use certus_client::view::blocks::{target_text, why_text};
-use certus_pki::{Diagnostic, Serial, error_code};
+use certus_pki::{Diagnostic, Reason, Serial, error_code};
 use certus_server::EffectReport;
 use certus_wire::v1::{self, block_target, event_request, preview_request};
 use serde::Serialize;
@@ -153,9 +153,9 @@ pub(crate) async fn note_unknown(
         },
         Some(block_target::Kind::Address(address)) if !is_dry_run => match managers.blocks().await {
             Ok(blocks) if blocks.iter().any(|block| is_unused(block, address)) => {
-                "no login with this address is on record; the block holds when one comes, and people whose provider sends \
-                 no address are kept out. Check its spelling. An operator who joined with a token or an approval has no \
-                 address: remove her by her id"
+                "no login with this address is on record; the block holds when one comes. Until then, logins that lack an \
+                 address are refused, also those of other people. Check its spelling. An operator who joined with a token or \
+                 an approval has no address: remove her by her id"
             }
             _ => return false,
         },
@@ -187,11 +187,20 @@ async fn remove(
 ) -> Result<Exit, Diagnostic> {
     let target = party.to_wire();
     let kind = event_request::Kind::Unblock(target.clone());
+    let name = target_text(Some(&target));
+    let is_stolen = |block: &v1::Block| {
+        let own = target_text(block.target.as_ref());
+        (own == name || own.ends_with(&format!("/{name}")))
+            && block.reason == u32::from(Reason::KeyCompromise.number())
+    };
+    if managers.blocks().await.is_ok_and(|all| all.iter().any(is_stolen)) {
+        context.terminal.note(&format!("{name} was blocked as compromised; without the block, a thief can join who still has a token or JWT for it"));
+    }
     if is_dry_run {
         return dry_run(context, managers, kind).await;
     }
     let reply = managers.carry_out(kind).await?;
-    let report = Unblocked { unblocked: target_text(Some(&target)), effects: effects::of(&reply.effects) };
+    let report = Unblocked { unblocked: name, effects: effects::of(&reply.effects) };
     context
         .terminal
         .report(&report, || format!("unblocked {}{}", report.unblocked, effects::lines(&report.effects)));

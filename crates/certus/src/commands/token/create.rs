@@ -1,7 +1,7 @@
 //! `certus token create`: creates a token; standard output has nothing else.
 
 use certus_client::view::blocks::target_text;
-use certus_pki::{Diagnostic, JoinToken, defaults, error_code};
+use certus_pki::{Diagnostic, JoinToken, Reason, defaults, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 use zeroize::Zeroizing;
@@ -99,18 +99,9 @@ pub(crate) async fn run(context: &Context, create: Create) -> Result<Exit, Diagn
     }
     if let Some(name) = create.id.as_ref().map(|id| format!("{role}/{id}"))
         && let Ok(blocks) = managers.blocks().await
-        && blocks.iter().any(|block| target_text(block.target.as_ref()) == name)
+        && let Some(block) = blocks.iter().find(|block| target_text(block.target.as_ref()) == name)
     {
-        context.terminal.note(&match create.replace {
-true if create.subject.is_some() => format!("{name} is blocked; its next join ends that"),
-            true => format!(
-                "{name} is blocked; its next join ends that. If a rule has admitted it, the same subject needs no token for that join; \
-                 to keep it out: certus block add --issuer URL --subject TEXT"
-            ),
-            false => {
-                format!("{name} is blocked, so this token admits nobody until: certus block remove {name}")
-            }
-        });
+        context.terminal.note(&block_note(&create, &name, block));
     }
     if !context.terminal.json() {
         let whom = match (&create.id, uses) {
@@ -127,6 +118,30 @@ true if create.subject.is_some() => format!("{name} is blocked; its next join en
         }
     }
     Ok(Exit::Done)
+}
+
+/// Says who can end the `block` of the node `name` with the new token.
+fn block_note(create: &Create, name: &str, block: &v1::Block) -> String {
+    let is_stolen = block.reason == u32::from(Reason::KeyCompromise.number());
+    match (create.subject.is_some(), is_stolen) {
+        _ if !create.replace => {
+            format!("{name} is blocked, so this token admits nobody until: certus block remove {name}")
+        }
+        _ if create.role == TokenRole::Manager => format!("{name} is blocked; its next join ends that"),
+        (true, false) => format!("{name} is blocked; the next join of this subject ends that"),
+        (true, true) => format!(
+            "{name} is blocked as compromised; the next join of this subject ends that. If the thief can have its JWTs, \
+             revoke this token now"
+        ),
+        (false, true) => format!(
+            "{name} is blocked as compromised; only a join with this token ends that. For a replacement that joins by a rule, \
+             add its --issuer and --subject"
+        ),
+        (false, false) => format!(
+            "{name} is blocked; its next join ends that. If a rule has admitted it, it may now return by that rule, without the token; \
+             to keep it out: certus block add --issuer URL --subject TEXT"
+        ),
+    }
 }
 
 /// Returns the error for a token whose secret could not be printed.

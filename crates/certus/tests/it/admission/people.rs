@@ -41,7 +41,7 @@ impl Company {
         let world = World::new();
         world.write(
             "groups.json",
-            r#"{"ann": ["dev", "ops"], "bob": ["ops"], "sam": ["sre"], "eve": ["dev"]}"#,
+            r#"{"ann": ["dev", "ops"], "bob": ["ops"], "max": ["ops"], "ann2": ["ops"], "sam": ["sre"], "eve": ["dev"]}"#,
         );
         let [own_port, redirect_port] = [port(), port()].map(|port| port.to_string());
         let mut serve = node(&world, &["serve", &own_port, provider]);
@@ -214,7 +214,12 @@ fn userinfo_counts_only_with_an_access_token_of_the_same_login() {
             let without_rule = v1::RedeemCodeRequest { client_id: "other".into(), ..request.clone() };
             assert!(redeem_code(managers, pin, without_rule, clock).await.is_none());
             let reply = redeem_code(managers, pin, request, clock).await.unwrap();
-            Some(Ok(Tokens { id: reply.id_token.into(), access: reply.access_token.into(), tag: reply.tag }))
+            Some(Ok(Tokens {
+                id: reply.id_token.into(),
+                access: reply.access_token.into(),
+                tag: reply.tag,
+                scope: String::new(),
+            }))
         };
         login.tokens(manager).await.unwrap()
     };
@@ -270,6 +275,10 @@ fn i10_a_block_finds_the_address_at_userinfo_beside_another_in_the_id_token() {
     assert!(company.log_in("ann", &company.sso).unwrap_err().contains("status 503"));
     std::fs::remove_file(outage).unwrap();
     company.world.line("block add ann@example.org").ok();
+    let (login, link) = company.begin("bob", &company.sso);
+    assert!(
+        company.finish("bob", (login, link.replace("+profile", ""))).unwrap_err().contains("no user name")
+    );
     let (login, link) = company.begin("ann", &company.sso);
     assert!(
         company.finish("ann", (login, link.replace("+email", ""))).unwrap_err().contains("no e-mail address")
@@ -287,4 +296,35 @@ fn a_login_outlasts_a_restart_of_the_manager() {
     company.world.run_with(node(&company.world, &["visit", &link, "ann"]), "").ok();
     let _manager = company.world.daemon(&["manager", "start", "--data-dir", "m1"]);
     outcome(login).unwrap();
+}
+
+#[test]
+fn i10_a_person_gains_nothing_by_showing_only_her_other_address() {
+    for (scope, blocked) in [("+email", "ann@example.org"), ("+profile", "u-ann@example.org")] {
+        let Some(company) = Company::with("directory") else { return };
+        let Company { world, sso, .. } = &company;
+        company.rule("--claim roles=ops --id {sub}");
+        let without_scope = |name| {
+            let (login, link) = company.begin(name, sso);
+            company.finish(name, (login, link.replace(scope, "")))
+        };
+        // Max has a user name, and no mailbox.
+        let others = ["bob", "max"];
+        others.iter().for_each(|name| drop(company.log_in(name, sso).unwrap()));
+        without_scope("ann").unwrap();
+        world.line(&format!("block add {blocked}")).ok();
+        assert!(world.line("--home ann node list").stderr.contains("revoked"));
+        assert!(without_scope("ann").unwrap_err().contains("blocks people by their addresses"));
+        without_scope("bob").unwrap_err();
+        world.line("block add eve@example.org").ok();
+        world.line("block remove eve@example.org").ok();
+        for name in others {
+            world.line(&format!("--home {name} node list")).ok();
+            company.log_in(name, sso).unwrap();
+        }
+        assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
+        assert!(without_scope("ann").unwrap_err().contains("is blocked"));
+        assert!(without_scope("ann2").unwrap_err().contains("blocks people by"), "her new account");
+        without_scope("bob").expect("the block has found its person");
+    }
 }

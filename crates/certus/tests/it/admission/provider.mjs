@@ -31,7 +31,8 @@ if (action === "serve") {
     // At the wiki, everybody is in the group ops.
     const roles = client === "wiki" ? ["ops"] : JSON.parse(readFileSync("groups.json"))[sub];
     const all = {
-      email: `${sub}@example.org`, email_verified: true, oid: `oid-${sub}`, upn: name === "directory" ? `${sub}@corp.example.org` : undefined,
+      email: name === "directory" && sub === "max" ? undefined : `${sub}@example.org`,
+      email_verified: true, oid: `oid-${sub}`, upn: name === "directory" ? `u-${sub}@example.org` : undefined,
       roles, "https://example.org/roles": roles,
       groups: roles.map((role) => (as.prefix ?? "") + role), hd: roles.includes("ops") ? "example.org" : "dev.example.org",
     };
@@ -49,7 +50,7 @@ if (action === "serve") {
       grant_types: ["authorization_code", "urn:ietf:params:oauth:grant-type:device_code"],
     })),
     scopes: ["openid", "profile", ...as.listed],
-    claims: { openid: ["sub", "oid", "upn", "roles", "https://example.org/roles", "groups", "hd"], email: EMAIL },
+    claims: { openid: ["sub", "oid", "roles", "https://example.org/roles", "groups", "hd"], email: EMAIL, profile: ["upn"] },
     conformIdTokenClaims: false,
     pkce: { required: () => true },
     routes: { authorization: "/oauth/authorize", device_authorization: "/oauth/authorize_device" },

@@ -5,7 +5,7 @@ use certus_ca::{
     AnyToken, Block, BlockTarget, Command, LifeCycleCommand, ServiceCommand, Target, TokenSubject,
 };
 use certus_pki::escape::shorten;
-use certus_pki::{Diagnostic, Feature, NodeId, Role, SpiffeId, UnixTime, error_code};
+use certus_pki::{Diagnostic, Feature, NodeId, Reason, Role, SpiffeId, UnixTime, error_code};
 use certus_wire::v1::{self, block_target::Kind};
 use tonic::Status;
 
@@ -15,7 +15,8 @@ use crate::api::{refuse, resolve_name};
 use crate::state::features::{adoption_of, use_feature};
 
 /// The features that blocks and incidents need, in the order of their use.
-const FEATURES: [Feature; 3] = [Feature::LifeCycle, Feature::Withdrawals, Feature::Journal];
+pub(super) const FEATURES: [Feature; 5] =
+    [Feature::LifeCycle, Feature::Withdrawals, Feature::Journal, Feature::HandOver, Feature::StrictBlocks];
 
 impl Cluster {
     pub(super) fn blocks(&self, request: &v1::ListRequest) -> Result<v1::BlockList, Status> {
@@ -106,7 +107,12 @@ fn needs_feature(view: &dyn View, command: &Command, now: UnixTime) -> Result<bo
                     // A report ends the release by itself.
                     let is_blocked =
                         command.feature().is_some() || certus_ca::is_blocked_by_record(view, &record, now)?;
-                    Ok(!is_blocked || has_token(view, node, now)?)
+                    // Only a block can record that a removed node was stolen.
+                    let is_theft = matches!(command, Command::Revoke { reason: Reason::KeyCompromise, .. });
+                    let is_news = is_theft
+                        && certus_ca::admission(view, node)?.is_some()
+                        && !certus_ca::is_stolen(view, node)?;
+                    Ok(!is_blocked || is_news || has_token(view, node, now)?)
                 }
             }
         }

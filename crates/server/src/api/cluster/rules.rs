@@ -49,7 +49,9 @@ impl Cluster {
         if rule.claims.iter().any(|one| one.claim == certus_wire::REVIEW_CLAIM)
             || rule.feature() == Feature::RuleOptions
         {
-            use_feature(&context.managers, Feature::Withdrawals).await.map_err(|error| refuse(&error))?;
+            for feature in super::blocks::FEATURES {
+                use_feature(&context.managers, feature).await.map_err(|error| refuse(&error))?;
+            }
         }
         use_feature(&context.managers, rule.feature()).await.map_err(|error| refuse(&error))?;
         let name = rule.name.clone();
@@ -77,7 +79,7 @@ impl Cluster {
         }
         self.use_rules().await?;
         // Without the journal, a restore would give the id back.
-        for feature in [Feature::HandOver, Feature::Withdrawals, Feature::Journal] {
+        for feature in [Feature::HandOver, Feature::Withdrawals, Feature::Journal, Feature::StrictBlocks] {
             use_feature(&self.context.managers, feature).await.map_err(|error| refuse(&error))?;
         }
         Ok(LifeCycleCommand::HandOver { create, subject: TokenSubject { issuer, sub } }.into())

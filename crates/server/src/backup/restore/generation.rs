@@ -57,9 +57,14 @@ pub(super) async fn begin(
     // Read the other managers first: `BeginGeneration` removes them.
     let other_managers = other_managers(state, by)?;
     let had_journal = state.uses(Feature::Journal).map_err(state_error)?;
-    for feature in
-        [Feature::LifeCycle, Feature::Withdrawals, Feature::Journal, Feature::Checklist, Feature::HandOver]
-    {
+    for feature in [
+        Feature::LifeCycle,
+        Feature::Withdrawals,
+        Feature::Journal,
+        Feature::Checklist,
+        Feature::HandOver,
+        Feature::StrictBlocks,
+    ] {
         use_feature_alone(state, feature, by).await.map_err(BackupError::StateError)?;
     }
     let restore =

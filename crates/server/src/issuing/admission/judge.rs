@@ -9,7 +9,7 @@ use certus_pki::{Diagnostic, Explain, Lifetime, UnixTime};
 use certus_sources::oidc::with_userinfo;
 use certus_wire::REVIEW_CLAIM;
 
-use super::redeem::client_of;
+use super::redeem::{Scopes, client_of};
 use super::service_accounts::is_of_pod;
 use super::{Admission, review};
 
@@ -39,6 +39,8 @@ pub(crate) struct Judgement {
     pub(super) pod_fault: Option<Diagnostic>,
     /// Why the UserInfo endpoint gave no claims.
     pub(super) userinfo_fault: Option<Diagnostic>,
+    /// True if UserInfo has answered for all scopes with addresses: a claim that is missing was not withheld.
+    pub(crate) has_all_claims: bool,
 }
 
 impl Admission {
@@ -67,8 +69,14 @@ impl Admission {
         }
         let claims = TokenClaims::read(token).map_err(|why| why.explain())?;
         let now = self.state.now();
-        let mut judgement =
-            Judgement { claims, pod: None, verdicts: Vec::new(), pod_fault: None, userinfo_fault: None };
+        let mut judgement = Judgement {
+            claims,
+            pod: None,
+            verdicts: Vec::new(),
+            pod_fault: None,
+            userinfo_fault: None,
+            has_all_claims: false,
+        };
         let claims = &judgement.claims;
         let mut faults = HashMap::new();
         for candidate in candidates
@@ -158,7 +166,7 @@ impl Judgement {
     }
 
     /// Returns true if the login has no address, or if UserInfo has failed to give its `email`.
-    pub(crate) fn lacks_address(&self) -> bool {
+    pub(super) fn lacks_address(&self) -> bool {
         certus_ca::addresses_in(&self.claims).is_empty()
             || self.userinfo_fault.is_some() && self.claims.values("email").is_empty()
     }
@@ -182,9 +190,9 @@ impl Judgement {
     async fn add_userinfo(&mut self, admission: &Admission, proof: Proof<'_>, now: UnixTime) {
         let asking = self.logins().find_map(|one| client_of(&one.candidate.rule));
         let Some(client) = asking else { return };
-        let is_redeemed = admission.has_redeemed(&client, proof);
-        match with_userinfo(client.clone(), &self.claims, proof.access_token, is_redeemed).await {
-            Ok(claims) => self.claims = claims,
+        let scopes = admission.redeemed_with(&client, proof);
+        match with_userinfo(client.clone(), &self.claims, proof.access_token, scopes.is_some()).await {
+            Ok(claims) => (self.claims, self.has_all_claims) = (claims, scopes == Some(Scopes::AllAddresses)),
             Err(why) => self.userinfo_fault = Some(why),
         }
         for Verdict { candidate: Candidate { rule, .. }, matched, .. } in &mut self.verdicts {

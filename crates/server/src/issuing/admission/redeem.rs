@@ -19,6 +19,21 @@ pub(super) const AT_ONCE: usize = 64;
 /// A code counts as this many calls in the rate limit of its network: providers throttle a manager's address.
 const COST: usize = 5;
 
+/// The scopes that a manager saw granted. Each has its own tag.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scopes {
+    /// `email` and `profile`: UserInfo then has all her addresses.
+    AllAddresses,
+    Fewer,
+}
+
+impl Scopes {
+    fn of(granted: &str) -> Scopes {
+        let has = |scope| granted.split(' ').any(|own| own == scope);
+        if has("email") && has("profile") { Scopes::AllAddresses } else { Scopes::Fewer }
+    }
+}
+
 impl Admission {
     /// Returns the provider's response; `None` if no rule lets the managers call that provider. `log` gets its refusal.
     pub(crate) async fn redeem(
@@ -53,7 +68,9 @@ impl Admission {
         }
         Ok(Some(match response {
             Ok(tokens) => v1::RedeemCodeReply {
-                tag: self.tag(&client, &tokens.id, &tokens.access).unwrap_or_default(),
+                tag: self
+                    .tag(&client, &tokens.id, &tokens.access, Scopes::of(&tokens.scope))
+                    .unwrap_or_default(),
                 id_token: tokens.id.to_string(),
                 access_token: tokens.access.to_string(),
                 ..Default::default()
@@ -66,24 +83,36 @@ impl Admission {
         }))
     }
 
-    /// Returns true if a manager has got both tokens in one response to `client`.
-    pub(super) fn has_redeemed(&self, client: &ProviderClient, proof: Proof<'_>) -> bool {
-        self.tag(client, proof.token, proof.access_token)
-            .is_some_and(|own| verify_slices_are_equal(&own, proof.tag).is_ok())
+    /// Returns the scopes of both tokens, if a manager has got them in one response to `client`.
+    pub(super) fn redeemed_with(&self, client: &ProviderClient, proof: Proof<'_>) -> Option<Scopes> {
+        [Scopes::AllAddresses, Scopes::Fewer].into_iter().find(|scopes| {
+            self.tag(client, proof.token, proof.access_token, *scopes)
+                .is_some_and(|own| verify_slices_are_equal(&own, proof.tag).is_ok())
+        })
     }
 
     /// A manager that was reported as compromised lacks the newest salt.
-    fn tag(&self, client: &ProviderClient, id_token: &str, access_token: &str) -> Option<Vec<u8>> {
+    fn tag(
+        &self,
+        client: &ProviderClient,
+        id_token: &str,
+        access_token: &str,
+        scopes: Scopes,
+    ) -> Option<Vec<u8>> {
         let cluster = self.state.read(|view| certus_ca::cluster(view)).ok()??;
         let hashes = [client.issuer.as_str(), &client.id, id_token, access_token]
             .map(|text| *Sha256::of(text.as_bytes()).as_bytes());
         let key = self.dir.cluster_key().ok()?;
-        Some(key.derived_secret("certus login tokens", &hashes.concat(), cluster.salts()).ok()?.to_vec())
+        let label = match scopes {
+            Scopes::AllAddresses => "certus complete login tokens",
+            Scopes::Fewer => "certus login tokens",
+        };
+        Some(key.derived_secret(label, &hashes.concat(), cluster.salts()).ok()?.to_vec())
     }
 }
 
 /// Returns the client of a rule for people, unless the rule has fixed keys: managers then never call its issuer.
-pub(super) fn client_of(rule: &AdmissionRule) -> Option<ProviderClient> {
+pub(crate) fn client_of(rule: &AdmissionRule) -> Option<ProviderClient> {
     let login = rule.login.as_ref().filter(|_| rule.keys.is_none())?;
     Some(ProviderClient {
         issuer: rule.issuer.as_str().to_owned(),

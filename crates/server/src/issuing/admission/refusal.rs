@@ -63,12 +63,14 @@ impl Judgement {
     }
 
     /// Refuses a person whom the blocks of addresses cannot be compared with.
-    pub(crate) fn without_address(&self) -> Diagnostic {
-        let why = Diagnostic::new(
-            error_code::NO_RULE_ADMITS,
-            "this login has no e-mail address, and the cluster blocks people by theirs",
-        );
-        self.with_userinfo_fault(why).hint("use a current certus. Otherwise, an admin lets the provider put `email` into the ID token, or replaces the addresses in `certus block list` by subjects")
+    pub(crate) fn without_address(&self, missing: &[String]) -> Diagnostic {
+        let what = if missing.iter().any(|claim| claim == "email") { "e-mail address" } else { "user name" };
+        let message = format!("this login has no {what}, and the cluster blocks people by their addresses");
+        let why = Diagnostic::new(error_code::NO_RULE_ADMITS, message).fact("missing", missing.join(", "));
+        self.with_userinfo_fault(why).hint(
+        "log in again, with a current certus and all scopes. If that fails too, an admin lets the provider put the missing claim \
+         into your ID token, or replaces the addresses in `certus block list` by ids or subjects",
+    )
     }
 
     fn with_userinfo_fault(&self, why: Diagnostic) -> Diagnostic {
