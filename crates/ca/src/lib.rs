@@ -75,7 +75,7 @@ pub use read::{
 };
 pub use read::{
     address_claims, addresses, begins_withdrawals, block, blocks, blocks_on, clients_with_address,
-    dependents_end, has_lost_id, has_lost_right, has_mixed_suspensions, has_shown_all_addresses,
+    completeness, dependents_end, has_lost_id, has_lost_right, has_mixed_suspensions,
     has_unmatched_address_block, is_blocked_by_record, is_stolen, last_cert_of,
     may_be_new_account_of_blocked,
 };
@@ -95,7 +95,7 @@ pub use record::{
     Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore, Withdrawal,
     Witness,
 };
-pub use record::{Block, BlockTarget, Cause, Incident, Suspendable};
+pub use record::{Block, BlockTarget, Cause, Completeness, Incident, Suspendable};
 pub use record::{
     Compromise, LifeCycleEvent, LifeCycleState, RootPlace, RootSignature, RuleId, Selection, Terms, Webhook,
     WorkloadRule,

@@ -29,13 +29,14 @@ pub use adopted::{
     untrusted_adopted_issuers,
 };
 pub use blocks::by_address::{
-    address_claims, addresses, clients_with_address, has_shown_all_addresses, has_unmatched_address_block,
+    address_claims, addresses, clients_with_address, completeness, has_unmatched_address_block,
     may_be_new_account_of_blocked,
 };
-pub(crate) use blocks::by_address::{logins_at, logins_without_address, subjects_with};
+pub(crate) use blocks::by_address::{logins_without_address, subjects_with, unproven_logins_at};
 pub use blocks::{block, blocks, blocks_on, has_lost_id, is_blocked_by_record, is_stolen, last_cert_of};
 pub(crate) use blocks::{
     blocks_on_siblings, blocks_on_subject, covered_nodes, implied_blocks, last_admission, new_block,
+    replaced_after_theft,
 };
 pub use checklist::ends_urls;
 pub(crate) use checklist::open_tasks;

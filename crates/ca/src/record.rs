@@ -44,7 +44,7 @@ pub use service::{
 };
 pub use token_options::{IpRange, TokenName, TokenNameError, TokenOptions};
 pub(crate) use withdrawal::{Addresses, Suspension};
-pub use withdrawal::{Block, BlockTarget, Incident, Suspendable};
+pub use withdrawal::{Block, BlockTarget, Completeness, Incident, Suspendable};
 pub(crate) use workload::DayCount;
 pub use workload::{RuleId, WorkloadRule};
 

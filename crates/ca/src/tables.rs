@@ -342,12 +342,12 @@ pub(crate) mod key {
         [META_ADDRESSES, subject(of).as_bytes()].concat()
     }
 
-    pub(crate) fn all_addresses_shown(by: &TokenSubject) -> Vec<u8> {
-        [&all_addresses_shown_at(&by.issuer)[..], subject(by).as_bytes()].concat()
+    pub(crate) fn last_login(by: &TokenSubject) -> Vec<u8> {
+        [&last_logins_at(&by.issuer)[..], subject(by).as_bytes()].concat()
     }
 
-    pub(crate) fn all_addresses_shown_at(issuer: &str) -> Vec<u8> {
-        [&b"all addresses shown/"[..], Sha256::of(issuer.as_bytes()).as_bytes()].concat()
+    pub(crate) fn last_logins_at(issuer: &str) -> Vec<u8> {
+        [&b"last login/"[..], Sha256::of(issuer.as_bytes()).as_bytes()].concat()
     }
 
     pub(crate) fn address_claim(issuer: &str, claim: &str) -> Vec<u8> {

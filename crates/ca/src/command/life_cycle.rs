@@ -7,8 +7,8 @@ use certus_pki::{
 
 use super::{Command, CreateToken, Settings};
 use crate::record::{
-    AccountId, AdmissionRule, BlockTarget, IpRange, JournalEntry, Receipt, RootPlace, RootSignature,
-    Selection, Suspendable, Terms, TokenSubject, Witness,
+    AccountId, AdmissionRule, BlockTarget, Completeness, IpRange, JournalEntry, Receipt, RootPlace,
+    RootSignature, Selection, Suspendable, Terms, TokenSubject, Witness,
 };
 
 /// An event in the life of a cluster.
@@ -299,8 +299,8 @@ pub enum LifeCycleCommand {
     RecordLogin {
         /// The token's subject.
         subject: TokenSubject,
-        /// False if she may have withheld an address.
-        shows_all_addresses: bool,
+        /// Whether it has shown them all.
+        completeness: Completeness,
         /// The claims that have an address.
         address_claims: Vec<String>,
         /// A manager.

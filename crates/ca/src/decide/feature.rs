@@ -53,7 +53,9 @@ pub(super) fn enable(change_set: &mut ChangeSet<'_>, feature: &str) -> Result<()
         return incident::begin(change_set);
     }
     if feature == Feature::StrictBlocks.name() {
-        block::hand_over::take_stolen_ids(change_set)?;
+        for (node, thief) in read::replaced_after_theft(change_set.view)? {
+            block::hand_over::take_id(change_set, &node, &thief);
+        }
     }
     if feature == Feature::Journal.name() {
         journal::begin(change_set);

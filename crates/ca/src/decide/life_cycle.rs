@@ -126,15 +126,9 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::RecordAddresses { subject, addresses, .. } => {
             block::addresses::record_addresses(change_set, subject, addresses, by)?
         }
-        LifeCycleCommand::RecordLogin { subject, shows_all_addresses, address_claims, .. } => {
+        LifeCycleCommand::RecordLogin { subject, completeness, address_claims, .. } => {
             // The join that follows has the audit record.
-            return block::addresses::record_login(
-                change_set,
-                subject,
-                *shows_all_addresses,
-                address_claims,
-                by,
-            );
+            return block::addresses::record_login(change_set, subject, *completeness, address_claims, by);
         }
         LifeCycleCommand::AdmitByRule { request, planned_at, der, .. } => {
             return rules::admit(change_set, request, *planned_at, der, by);

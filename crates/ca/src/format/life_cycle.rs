@@ -5,10 +5,10 @@ use certus_pki::{IssuerRef, KeyType};
 use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::command::{BeginGeneration, LifeCycleCommand, RuleRequest};
 use crate::record::{
-    Addresses, Admission, Block, BlockTarget, Cause, ChainRoot, Compromise, Incident, IssuerCert, IssuerEnd,
-    LifeCycleEvent, LifeCycleState, LostId, OpenTask, Origin, RootPlace, RootSignature, RootSignatures,
-    RuleRecord, Selection, Since, Suspendable, Suspension, Task, Terms, TimeCorrection, TokenSubject,
-    UsedToken, Webhook,
+    Addresses, Admission, Block, BlockTarget, Cause, ChainRoot, Completeness, Compromise, Incident,
+    IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, LostId, OpenTask, Origin, RootPlace,
+    RootSignature, RootSignatures, RuleRecord, Selection, Since, Suspendable, Suspension, Task, Terms,
+    TimeCorrection, TokenSubject, UsedToken, Webhook,
 };
 
 persist_enum!(LifeCycleCommand, "command of the life cycle" {
@@ -48,7 +48,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     81 = Unblock { target, by };
     82 = RecordAddresses { subject, addresses, by };
     83 = ConfirmIncidents { kind, incidents, unchanged_since, by };
-    84 = RecordLogin { subject, shows_all_addresses, address_claims, by };
+    84 = RecordLogin { subject, completeness, address_claims, by };
     90 = RecoverWithdrawal { entry, reporter, salt, by };
     91 = RecordWitness { witness, receipts, by };
     92 = ApproveRestore { by };
@@ -143,6 +143,7 @@ persist_enum!(Task, "task" {
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });
 persist_enum!(BlockTarget, "target of a block" { 1 = Id(node); 2 = Subject(subject); 3 = Address(address); });
+persist_enum!(Completeness, "completeness of a login" { 1 = Partial; 2 = Inferred; 3 = Proven; });
 persist_enum!(Suspendable, "kind of credentials" { 1 = Accounts; 2 = WorkloadRules; 3 = AdmissionRules; });
 
 persist_struct! {
@@ -221,4 +222,5 @@ documents! {
     OpenTask = 0x6b;
     TokenSubject = 0x6c;
     LostId = 0x6d;
+    Completeness = 0x6e;
 }

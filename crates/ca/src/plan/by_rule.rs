@@ -127,6 +127,15 @@ pub(crate) fn by_rule(
         return Err(block.refusal().into());
     }
     let has_blocks = read::uses(view, Feature::Withdrawals)?;
+    // `strict-blocks` comes into use with the blocks, and writes a row for each of these ids.
+    if !has_blocks
+        && checks_subject
+        && holder.is_none()
+        && read::last_cert_of(view, node)?.is_some()
+        && read::replaced_after_theft(view)?.contains(&(node.clone(), subject.clone()))
+    {
+        return Err(RuleRefusal::OfAnother { node: node.clone() }.into());
+    }
     let released = if is_login && !has_blocks { other_blocks(consent, request)? } else { Vec::new() };
     let (former, mut token) = match holder {
         None => (Former::None, None),

@@ -2,7 +2,7 @@
 
 pub(super) mod by_address;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use certus_pki::{CertId, Feature, Reason, Role, SpiffeId, UnixTime};
@@ -116,6 +116,30 @@ pub fn is_stolen(view: &dyn View, id: &SpiffeId) -> Result<bool, StoreError> {
         })?;
     }
     Ok(is_stolen)
+}
+
+/// Returns the ids that were revoked as compromised and then replaced, with their former subjects. Earlier versions have
+/// recorded that only in the audit log.
+pub(crate) fn replaced_after_theft(view: &dyn View) -> Result<Vec<(SpiffeId, TokenSubject)>, StoreError> {
+    let mut stolen = BTreeSet::new();
+    let report_of = |event: Event| match event {
+        Event::NodeRevoked { node, reason: Reason::KeyCompromise }
+        | Event::LifeCycle(LifeCycleEvent::CompromiseReported { node }) => Some(node),
+        _ => None,
+    };
+    each_change(view, |record| stolen.extend(report_of(record.event)))?;
+    let (mut holders, mut thieves) = (BTreeMap::new(), Vec::new());
+    each_change(view, |record| match record.event {
+        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, subject, .. }) if stolen.contains(&node) => {
+            thieves.retain(|(id, thief)| (id, thief) != (&node, &subject));
+            holders.insert(node, subject);
+        }
+        Event::Joined { node, .. } => drop(holders.remove(&node)),
+        event => thieves
+            .extend(report_of(event).and_then(|node| holders.get(&node).cloned().map(|thief| (node, thief)))),
+    })?;
+    thieves.retain(|(node, thief)| holders.get(node) != Some(thief));
+    Ok(thieves)
 }
 
 /// Returns true if the id `node` has passed from `subject` to another party.

@@ -98,3 +98,14 @@ pub enum Suspendable {
     /// Admission rules.
     AdmissionRules,
 }
+
+/// Whether a person's login has shown all her addresses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Completeness {
+    /// She may have withheld one.
+    Partial,
+    /// It has each claim that her provider is known to send.
+    Inferred,
+    /// UserInfo has answered a manager for all scopes with addresses.
+    Proven,
+}

@@ -1,6 +1,8 @@
 //! Records the e-mail addresses of a subject, so that blocks find it. Refuses a person who may withhold a blocked one.
 
-use certus_ca::{AdmissionRule, Block, BlockTarget, LifeCycleCommand, TokenSubject, USER_NAME_CLAIMS, Wish};
+use certus_ca::{
+    AdmissionRule, Block, BlockTarget, Completeness, LifeCycleCommand, TokenSubject, USER_NAME_CLAIMS, Wish,
+};
 use certus_pki::jwt::TokenClaims;
 use certus_pki::{Diagnostic, Explain, Feature};
 use certus_sources::oidc::Provider;
@@ -78,20 +80,21 @@ impl<'a> Shown<'a> {
         if self.is_refused && self.block()?.is_none() {
             return Ok(());
         }
-        let (shows_all_addresses, address_claims) =
-            (missing.is_empty(), certus_ca::address_claims_in(&self.judgement.claims));
+        let completeness = match (missing.is_empty(), self.judgement.has_all_claims) {
+            (false, _) => Completeness::Partial,
+            (true, false) => Completeness::Inferred,
+            (true, true) => Completeness::Proven,
+        };
+        let address_claims = certus_ca::address_claims_in(&self.judgement.claims);
         let is_news = state.read(|view| {
             let sent = certus_ca::address_claims(view, &subject.issuer)?;
-            Ok(certus_ca::has_shown_all_addresses(view, subject)? != shows_all_addresses
+            Ok(certus_ca::completeness(view, subject)? != completeness
                 || address_claims.iter().any(|claim| !sent.contains(claim)))
         })?;
         if is_news && state.uses(Feature::StrictBlocks)? {
             let (subject, by) = (self.subject.clone(), identity.clone());
             state
-                .propose(
-                    &LifeCycleCommand::RecordLogin { subject, shows_all_addresses, address_claims, by }
-                        .into(),
-                )
+                .propose(&LifeCycleCommand::RecordLogin { subject, completeness, address_claims, by }.into())
                 .await?;
         }
         Ok(())

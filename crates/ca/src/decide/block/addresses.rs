@@ -1,6 +1,6 @@
 //! Records the e-mail addresses of subjects, by which blocks find them.
 
-use certus_pki::{Feature, Role, SpiffeId};
+use certus_pki::{Feature, Reason, Role, SpiffeId};
 
 use super::check_text;
 use crate::command::{Reply, RuleRequest};
@@ -9,10 +9,10 @@ use crate::limits::ADDRESSES_MAX;
 use crate::matching::{ADDRESS_CLAIMS, USER_NAME_CLAIMS};
 use crate::plan::Abort;
 use crate::read;
-use crate::record::{Addresses, Block, BlockTarget, Event, LifeCycleEvent, TokenSubject};
+use crate::record::{Addresses, Block, BlockTarget, Completeness, Event, TokenSubject};
 use crate::refusal::RuleRefusal;
 use crate::store::Table;
-use crate::tables::{key, walk_meta};
+use crate::tables::{decode, key, walk_meta};
 
 /// Records the addresses in a verified token. Former ones stay, so that a new address does not evade a block.
 pub(in crate::decide) fn record_addresses(
@@ -52,16 +52,13 @@ pub(in crate::decide) fn record_addresses(
 pub(in crate::decide) fn record_login(
     change_set: &mut ChangeSet<'_>,
     subject: &TokenSubject,
-    shows_all_addresses: bool,
+    completeness: Completeness,
     claims: &[String],
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
-    let (view, issuer, own) = (change_set.view, &subject.issuer, key::all_addresses_shown(subject));
-    match shows_all_addresses {
-        true => change_set.mark(Table::Meta, own.clone()),
-        false => change_set.delete(Table::Meta, own.clone()),
-    }
+    let (view, issuer, own) = (change_set.view, &subject.issuer, key::last_login(subject));
+    change_set.put(Table::Meta, own.clone(), &completeness);
     let sent = read::address_claims(view, issuer)?;
     let is_new =
         |claim: &&str| claims.iter().any(|own| own == claim) && sent.iter().all(|known| known != claim);
@@ -70,19 +67,22 @@ pub(in crate::decide) fn record_login(
     }
     // Earlier logins did not need this claim.
     if USER_NAME_CLAIMS.iter().any(is_new) {
-        walk_meta(view, &key::all_addresses_shown_at(issuer), &[], |(row, _)| {
-            if row != own {
+        walk_meta(view, &key::last_logins_at(issuer), &[], |(row, value)| {
+            if row != own && decode::<Completeness>(Table::Meta, &value)? != Completeness::Proven {
                 change_set.delete(Table::Meta, row);
             }
             Ok(true)
         })?;
         if read::has_unmatched_address_block(view, issuer)? {
-            withdraw::nodes_without_blame(change_set, &read::logins_at(view, issuer, change_set.at)?)?;
-            let event = LifeCycleEvent::AddressesRecorded {
-                subject: subject.clone(),
-                addresses: read::addresses(view, subject)?,
-            };
-            change_set.audit(Some(by.clone()), Event::LifeCycle(event), None);
+            let people = read::unproven_logins_at(view, issuer, change_set.at)?;
+            withdraw::nodes_without_blame(change_set, &people)?;
+            for person in people {
+                change_set.audit(
+                    Some(by.clone()),
+                    Event::NodeRevoked { node: person.identity, reason: Reason::PrivilegeWithdrawn },
+                    None,
+                );
+            }
         }
     }
     Ok(Reply::Done { revision: change_set.next_epoch().revision })
@@ -94,7 +94,7 @@ pub(in crate::decide) fn check_login(change_set: &ChangeSet<'_>, request: &RuleR
     if let (Role::Client, Some((rule, _))) = (request.node.role, &request.rule)
         && read::admission_rule(view, rule)?.is_some_and(|record| record.rule.login.is_some())
         && read::uses(view, Feature::StrictBlocks)?
-        && !read::has_shown_all_addresses(view, &request.subject)?
+        && read::completeness(view, &request.subject)? == Completeness::Partial
         && read::has_unmatched_address_block(view, &request.subject.issuer)?
     {
         return Err(RuleRefusal::Outdated.into());

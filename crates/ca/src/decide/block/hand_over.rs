@@ -2,9 +2,7 @@
 //!
 //! A row keeps the former subject from that id, also after its successor has expired, and after a restore (I10).
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use certus_pki::{Feature, Grant, Reason, SpiffeId};
+use certus_pki::{Feature, Grant, SpiffeId};
 
 use crate::command::CreateToken;
 use crate::decide::{ChangeSet, block, withdraw, withdrawal_rows};
@@ -67,31 +65,6 @@ pub(in crate::decide) fn take_id(change_set: &mut ChangeSet<'_>, node: &SpiffeId
     );
 }
 
-/// Takes from their subjects the ids that were revoked as compromised, and replaced under an earlier version.
-pub(in crate::decide) fn take_stolen_ids(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let (view, mut stolen) = (change_set.view, BTreeSet::new());
-    let report_of = |event: Event| match event {
-        Event::NodeRevoked { node, reason: Reason::KeyCompromise }
-        | Event::LifeCycle(LifeCycleEvent::CompromiseReported { node }) => Some(node),
-        _ => None,
-    };
-    read::each_change(view, |record| stolen.extend(report_of(record.event)))?;
-    let (mut holders, mut thieves) = (BTreeMap::new(), Vec::new());
-    read::each_change(view, |record| match record.event {
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, subject, .. }) if stolen.contains(&node) => {
-            thieves.retain(|(id, thief)| (id, thief) != (&node, &subject));
-            holders.insert(node, subject);
-        }
-        Event::Joined { node, .. } => drop(holders.remove(&node)),
-        event => thieves
-            .extend(report_of(event).and_then(|node| holders.get(&node).cloned().map(|thief| (node, thief)))),
-    })?;
-    for (node, thief) in thieves.iter().filter(|(node, thief)| holders.get(node) != Some(thief)) {
-        take_id(change_set, node, thief);
-    }
-    Ok(())
-}
-
 /// Refuses a token that replaces a stolen machine of a scale set. Only its block keeps the thief from a new id.
 pub(in crate::decide) fn check_replaceable(
     change_set: &ChangeSet<'_>,
@@ -106,12 +79,12 @@ pub(in crate::decide) fn check_replaceable(
         && read::is_stolen(view, &node)?
         && read::last_admission(view, &node)?.is_some()
     {
-        let why = format!(
-            "a replacement would open the scale set to the thief of {0}. Delete that machine, wait until its last JWT has expired, \
-             and run `certus block remove {1}/{0}`; or give the new machine another id",
-            node.id, node.role
+        let allowed = format!(
+            "another id; or no token, and `certus block remove {}/{}` when the thief's last JWT has expired",
+            node.role, node.id
         );
-        return Err(Refusal::NotPermitted { by: create.by.clone(), why }.into());
+        let actual = "that of a stolen machine, whose block keeps the thief out of its scale set";
+        return Err(Refusal::out_of_bounds("id of the token", allowed, actual).into());
     }
     Ok(())
 }

@@ -273,14 +273,21 @@ fn i10_a_stolen_node_does_not_use_the_token_of_its_replacement() {
 
 #[test]
 fn i10_a_subject_that_was_stolen_and_replaced_before_an_upgrade_loses_its_id() {
-    let later = [Feature::HandOver, Feature::StrictBlocks];
+    let later = [Feature::Withdrawals, Feature::HandOver, Feature::StrictBlocks];
     let mut world = world_with(|feature| !later.contains(feature));
+    let successor = asks(&world, "vms", "c", &worker("a"));
+    let der = sign(&world, &successor).unwrap();
     let [a, b] = ["a", "b"].map(|name| join(&mut world, "vms", name).unwrap().node);
     for node in [&a, &b] {
         world.revoke(Target::Node(node.clone())).unwrap();
     }
     world.create(replacing(&world, 2, &a)).unwrap();
-    world.join(2, "a", &key()).unwrap();
+    // As an earlier version, whose plans let any subject use that token.
+    let command =
+        LifeCycleCommand::AdmitByRule { request: successor, planned_at: world.now, der, by: manager("m1") };
+    world.apply(&command.into()).unwrap();
+    pass(&mut world, 2);
+    assert!(!is_on_record(&world, &a) && !gets(&mut world, "vms", "a", &a));
     later.into_iter().for_each(|feature| super::rules::use_feature(&mut world, feature));
     let has_lost = |node: &SpiffeId| {
         read::has_lost_id(&world.store, node, &request(&world, "vms", node.id.as_str()).subject).unwrap()
@@ -300,5 +307,5 @@ fn i10_no_token_replaces_a_stolen_machine_of_a_scale_set() {
     world.create(replacing(&world, 2, &node)).unwrap();
     world.revoke(Target::Node(node.clone())).unwrap();
     assert!(world.join(2, node.id.as_str(), &key()).is_err());
-    assert!(matches!(world.create(replacing(&world, 4, &node)), Err(crate::Refusal::NotPermitted { .. })));
+    assert!(matches!(world.create(replacing(&world, 4, &node)), Err(crate::Refusal::OutOfBounds { .. })));
 }

@@ -6,6 +6,7 @@ use certus_pki::{Feature, Grant, Lifetime, Reason, Role, SpiffeId, UnixTime};
 use super::rules::{
     admit, is_blocked, is_live, join, pass, request, rule, set, use_feature, world, world_with,
 };
+use crate::Completeness::{self, Inferred, Partial, Proven};
 use crate::tests::{World, id, identity, key, manager, operator, worker};
 use crate::{
     AdmissionRule, BlockTarget, Command, CreateToken, Effects, LifeCycleCommand, Outcome, Refusal,
@@ -49,10 +50,10 @@ fn shows_address(world: &mut World, name: &str, address: &str) {
     run(world, LifeCycleCommand::RecordAddresses { subject, addresses, by: manager("m1") }).unwrap();
 }
 
-fn record_login(world: &mut World, name: &str, shows_all_addresses: bool, has_address_as_name: bool) {
+fn record_login(world: &mut World, name: &str, completeness: Completeness, has_address_as_name: bool) {
     let (subject, by) = (request(world, "staff", name).subject, manager("m1"));
     let address_claims = Vec::from_iter(has_address_as_name.then(|| "upn".to_owned()));
-    run(world, LifeCycleCommand::RecordLogin { subject, shows_all_addresses, address_claims, by }).unwrap();
+    run(world, LifeCycleCommand::RecordLogin { subject, completeness, address_claims, by }).unwrap();
 }
 
 fn open_rules(world: &World) -> Vec<String> {
@@ -198,7 +199,7 @@ fn an_address_logs_out_the_earlier_logins_that_may_have_it() {
     let unknown = join(&mut world, "staff", "4711").unwrap().cert;
     use_feature(&mut world, Feature::Withdrawals);
     shows_address(&mut world, "4712", "dan@example.org");
-    record_login(&mut world, "4712", true, false);
+    record_login(&mut world, "4712", Inferred, false);
     let [later, withheld] = ["4712", "4713"].map(|name| join(&mut world, "staff", name).unwrap().cert);
     let effects = run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
     assert_eq!(names(&effects, Subject::Block, Outcome::Listed), [ANN]);
@@ -207,7 +208,7 @@ fn an_address_logs_out_the_earlier_logins_that_may_have_it() {
         [false, true, false, true, false]
     );
     join(&mut world, "staff", "4711").unwrap_err();
-    record_login(&mut world, "4711", true, false);
+    record_login(&mut world, "4711", Inferred, false);
     join(&mut world, "staff", "4711").unwrap();
     run(&mut world, block(BlockTarget::address("user-name@example.org"), operator())).unwrap();
     assert!(!is_live(&world, other) && is_live(&world, later));
@@ -463,14 +464,14 @@ fn i10_a_block_ends_and_refuses_the_logins_that_may_withhold_its_address() {
             approve(&mut world);
             kept
         });
-        let log_in = |world: &mut World, name, address, shows_all_addresses| {
+        let log_in = |world: &mut World, name, address, completeness| {
             shows_address(world, name, address);
-            record_login(world, name, shows_all_addresses, true);
+            record_login(world, name, completeness, true);
             join(world, "staff", name).unwrap().cert
         };
-        let bob = log_in(&mut world, "bob", "bob@example.org", true);
-        log_in(&mut world, "ann", "former@example.org", true);
-        let ann = log_in(&mut world, "ann", shown, shown == ANN);
+        let bob = log_in(&mut world, "bob", "bob@example.org", Inferred);
+        log_in(&mut world, "ann", "former@example.org", Inferred);
+        let ann = log_in(&mut world, "ann", shown, if shown == ANN { Inferred } else { Partial });
         match kept {
             Some(kept) => assert!(give_back(&mut world, &kept) > 0),
             None => drop(run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap()),
@@ -490,15 +491,33 @@ fn the_first_address_as_a_user_name_puts_earlier_logins_in_doubt() {
         &mut world,
         AdmissionRule { login: Some(crate::Login::default()), ..rule("staff", Role::Client, Grant::Read) },
     );
-    record_login(&mut world, "ann", true, false);
+    record_login(&mut world, "ann", Inferred, false);
+    record_login(&mut world, "max", Proven, false);
+    let max = join(&mut world, "staff", "max").unwrap().cert;
     let ann = join(&mut world, "staff", "ann").unwrap().cert;
     run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
     assert!(is_live(&world, ann));
     for (name, has_address_as_name) in [("bob", false), ("bob", true), ("sam", true)] {
-        record_login(&mut world, name, true, has_address_as_name);
+        record_login(&mut world, name, Inferred, has_address_as_name);
     }
-    let has_shown_all =
-        |name| read::has_shown_all_addresses(&world.store, &request(&world, "staff", name).subject).unwrap();
-    assert_eq!(["ann", "bob", "sam"].map(has_shown_all), [false, true, true]);
-    assert!(!is_live(&world, ann));
+    let completeness =
+        |name| read::completeness(&world.store, &request(&world, "staff", name).subject).unwrap();
+    assert_eq!(["ann", "bob", "sam", "max"].map(completeness), [Partial, Inferred, Inferred, Proven]);
+    assert!(!is_live(&world, ann) && is_live(&world, max));
+}
+
+#[test]
+fn i10_a_block_closes_the_tokens_of_an_expired_login_that_may_have_its_address() {
+    let mut world = world();
+    set(
+        &mut world,
+        AdmissionRule { login: Some(crate::Login::default()), ..rule("staff", Role::Client, Grant::Admin) },
+    );
+    let by = join(&mut world, "staff", "ann").unwrap().node;
+    world.create(CreateToken { by, ttl: Lifetime::from_hours(24), ..world.token(1) }).unwrap();
+    pass(&mut world, 13);
+    let open = |world: &World| read::open_tokens(&world.store, world.now).unwrap().len();
+    assert_eq!(open(&world), 1);
+    run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
+    assert_eq!(open(&world), 0);
 }

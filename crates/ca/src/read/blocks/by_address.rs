@@ -6,8 +6,10 @@ use certus_pki::{Feature, NodeId, Role, SpiffeId, UnixTime};
 
 use super::is_for_people;
 use crate::matching::{ADDRESS_CLAIMS, id_for_address};
-use crate::read::{admission_rule, admitted, each_change, live_certs, uses};
-use crate::record::{Addresses, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, TokenSubject};
+use crate::read::{admission_rule, admitted, each_change, live_certs, open_tokens, uses};
+use crate::record::{
+    Addresses, Block, BlockTarget, Completeness, Event, LifeCycleEvent, NodeRecord, TokenSubject,
+};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_ADDRESSES, decode, get, key, walk_meta};
 
@@ -61,13 +63,18 @@ pub fn address_claims(view: &dyn View, issuer: &str) -> Result<Vec<String>, Stor
     Ok(sent)
 }
 
-/// Returns the people of `issuer` who are logged in.
-pub(crate) fn logins_at(view: &dyn View, issuer: &str, now: UnixTime) -> Result<Vec<NodeRecord>, StoreError> {
+/// Returns the people of `issuer` who have access, and whose last login may have lacked a claim.
+pub(crate) fn unproven_logins_at(
+    view: &dyn View,
+    issuer: &str,
+    now: UnixTime,
+) -> Result<Vec<NodeRecord>, StoreError> {
     let mut found = Vec::new();
     for (node, admission) in admitted(view)? {
         if admission.subject.issuer == issuer
             && is_for_people(view, &admission)?
-            && !live_certs(view, &node.identity, now)?.is_empty()
+            && completeness(view, &admission.subject)? != Completeness::Proven
+            && has_access(view, &node.identity, now)?
         {
             found.push(node);
         }
@@ -75,9 +82,15 @@ pub(crate) fn logins_at(view: &dyn View, issuer: &str, now: UnixTime) -> Result<
     Ok(found)
 }
 
-/// Returns true if the last login of `subject` has withheld no address.
-pub fn has_shown_all_addresses(view: &dyn View, subject: &TokenSubject) -> Result<bool, StoreError> {
-    Ok(view.get(Table::Meta, &key::all_addresses_shown(subject))?.is_some())
+/// Returns whether the last login of `subject` has shown all its addresses.
+pub fn completeness(view: &dyn View, subject: &TokenSubject) -> Result<Completeness, StoreError> {
+    Ok(get(view, Table::Meta, &key::last_login(subject))?.unwrap_or(Completeness::Partial))
+}
+
+/// The join tokens of a person outlast her login.
+fn has_access(view: &dyn View, person: &SpiffeId, now: UnixTime) -> Result<bool, StoreError> {
+    Ok(!live_certs(view, person, now)?.is_empty()
+        || open_tokens(view, now)?.iter().any(|token| token.by() == person))
 }
 
 /// Returns the subjects whose tokens have had `address`.
@@ -135,12 +148,12 @@ pub(crate) fn logins_without_address(
         let has_none = addresses(view, subject)?.is_empty();
         let may_withhold = is_strict
             && known.iter().all(|one| one.issuer != subject.issuer)
-            && !has_shown_all_addresses(view, subject)?;
+            && completeness(view, subject)? == Completeness::Partial;
         if !(may_withhold || has_none && is_recorded && earlier.contains(&node.identity)) {
             continue;
         }
         let rule = admission.rule.as_ref().map(|name| admission_rule(view, name)).transpose()?.flatten();
-        if live_certs(view, &node.identity, now)?.is_empty() {
+        if !has_access(view, &node.identity, now)? {
             continue;
         }
         match rule.and_then(|record| id_for_address(&record.rule.id?, address)).filter(|_| has_none) {

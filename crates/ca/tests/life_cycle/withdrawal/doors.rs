@@ -141,7 +141,7 @@ impl Cluster {
             .unwrap();
         self.apply(LifeCycleCommand::RecordLogin {
             subject,
-            shows_all_addresses: true,
+            completeness: certus_ca::Completeness::Proven,
             address_claims: vec!["email".into()],
             by,
         })

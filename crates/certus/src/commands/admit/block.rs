@@ -153,9 +153,10 @@ pub(crate) async fn note_unknown(
         },
         Some(block_target::Kind::Address(address)) if !is_dry_run => match managers.blocks().await {
             Ok(blocks) if blocks.iter().any(|block| is_unused(block, address)) => {
-                "no login with this address is on record; the block holds when one comes. Until then, logins that lack an \
-                 address are refused, also those of other people. Check its spelling. An operator who joined with a token or \
-                 an approval has no address: remove her by her id"
+                "no login with this address is on record; the block holds when one comes. Check its spelling, and that it is her \
+                 `email` at the provider: a login need not show an alias or a user name. Until then, logins that lack an address \
+                 are refused, also those of other people. An operator who joined with a token or an approval has no address: \
+                 remove her by her id"
             }
             _ => return false,
         },
