@@ -83,6 +83,13 @@ pub fn lacks(view: &dyn View, entry: &JournalEntry) -> Result<bool, StoreError> 
             .is_none_or(|known| known.entry.epoch < entry.epoch))
 }
 
+/// Puts first the ids that workers have lost: a block of the former subject would otherwise revoke its successor.
+pub fn sort_for_recovery(entries: &mut [JournalEntry]) {
+    entries.sort_by_key(
+        |entry| !matches!(&entry.withdrawal, Withdrawal::Id { node, .. } if node.role == Role::Worker),
+    );
+}
+
 /// Returns the last epoch on record of each generation, for a node that has come as far as `reached`.
 pub fn ends_on_record(view: &dyn View, reached: Epoch) -> Result<Vec<Epoch>, StoreError> {
     let current = match restored_copy(view, reached)? {

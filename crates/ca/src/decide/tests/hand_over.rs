@@ -309,3 +309,19 @@ fn i10_no_token_replaces_a_stolen_machine_of_a_scale_set() {
     assert!(world.join(2, node.id.as_str(), &key()).is_err());
     assert!(matches!(world.create(replacing(&world, 4, &node)), Err(crate::Refusal::OutOfBounds { .. })));
 }
+
+#[test]
+fn a_returned_block_of_a_stolen_subject_spares_the_id_of_its_successor() {
+    let mut world = world_for_restore();
+    let crate::Issued { node, cert, .. } = join(&mut world, "vms", "a").unwrap();
+    let (backup, subject) = (world.store.clone(), request(&world, "vms", "a").subject);
+    block(&mut world, BlockTarget::Subject(subject));
+    hand_over(&mut world, "vms", "b", &node);
+    assert!(gets(&mut world, "vms", "b", &node));
+    let mut kept = lose(&mut world, &backup);
+    read::journal::sort_for_recovery(&mut kept);
+    give_back(&mut world, &kept);
+    approve(&mut world);
+    assert_eq!(read::node(&world.store, &node).unwrap().unwrap().state, crate::NodeState::Active);
+    assert!(!is_live(&world, cert) && !gets(&mut world, "vms", "a", &node));
+}

@@ -137,8 +137,9 @@ pub(in crate::api) async fn take_back_from_refused(
 async fn recover(
     context: &ManagerContext,
     node: &SpiffeId,
-    entries: Vec<JournalEntry>,
+    mut entries: Vec<JournalEntry>,
 ) -> Result<(), Diagnostic> {
+    journal::sort_for_recovery(&mut entries);
     for entry in entries {
         // All nodes return the same entries at once.
         let _one_at_a_time = context.recovering.lock().await;
