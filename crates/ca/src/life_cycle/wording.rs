@@ -199,7 +199,7 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
         ),
         (Subject::AdoptedCa, Outcome::Closed) => ("no longer trusted", Some(WITHOUT_ADOPTED)),
         (Subject::Block, Outcome::Listed) => (
-            "other people are logged out too, and log in again: their logins have not shown all addresses, and may have the blocked one",
+            "logins that have not shown all their addresses end too, and other people log in again; each may have had this address",
             Some(
                 "if they are refused because their accounts have no `email`: block the person by her id or `sub` at the provider, and remove this block",
             ),

@@ -105,9 +105,23 @@ async fn remove_person(
             .await;
     }
     let reply = managers.carry_out(event).await?;
-    report_removal(context, "blocked", address, &reply.effects);
-    // Nobody was removed, although the operator expects that.
-    let is_unknown = reply.certs.is_empty() && note_unknown(context, managers, &target, false).await;
+    if compromised {
+        report_compromise(context, managers, "blocked", address, &reply.effects).await;
+    } else {
+        report_removal(context, "blocked", address, &reply.effects);
+    }
+    // Nobody was removed, although the operator expects that. A logout in doubt withdraws nothing that a thief has made.
+    let blocks_id = |effect: &v1::Effect| {
+        effect.subject == "block" && effect.names.iter().any(|name| name.starts_with("client/"))
+    };
+    let is_found = if compromised { reply.effects.iter().any(blocks_id) } else { !reply.certs.is_empty() };
+    let is_unknown = !is_found && note_unknown(context, managers, &target, false).await;
+    if is_unknown && compromised {
+        context.terminal.note(
+            "this command has not withdrawn what the thief has made. Find her id above or in `certus cluster audit`, and run: \
+             certus cluster operators remove ID --compromised",
+    );
+    }
     Ok(if is_unknown { Exit::Problems } else { Exit::Done })
 }
 
@@ -135,6 +149,21 @@ struct Reported<'a> {
     #[serde(flatten)]
     changed: &'a Changed,
     steps: Vec<steps::StepData>,
+}
+
+async fn report_compromise(
+    context: &Context,
+    managers: &ManagerClient,
+    word: &str,
+    node: String,
+    effects: &[v1::Effect],
+) {
+    let checklist = steps::fetch(managers).await;
+    let changed = Changed { node, grant: None, effects: effects::of(effects) };
+    let report = Reported { changed: &changed, steps: steps::data(&checklist.steps) };
+    context.terminal.report(&report, || {
+        format!("{word}   {}{}", changed.node, steps::after(&changed.effects, &checklist))
+    });
 }
 
 fn report_removal(context: &Context, word: &str, node: String, effects: &[v1::Effect]) {
@@ -179,11 +208,7 @@ async fn remove(
     };
     let node = node.unwrap_or(name);
     if compromised {
-        let checklist = steps::fetch(managers).await;
-        let changed = Changed { node, grant: None, effects: effects::of(&effects) };
-        let report = Reported { changed: &changed, steps: steps::data(&checklist.steps) };
-        let text = || format!("removed   {}{}", changed.node, steps::after(&changed.effects, &checklist));
-        context.terminal.report(&report, text);
+        report_compromise(context, managers, "removed", node, &effects).await;
     } else {
         report_removal(context, "removed", node, &effects);
     }

@@ -328,3 +328,17 @@ fn i10_a_person_gains_nothing_by_showing_only_her_other_address() {
         without_scope("bob").expect("the block has found its person");
     }
 }
+
+#[test]
+fn a_compromise_by_an_address_that_nobody_has_shown_asks_for_the_id() {
+    let Some(company) = Company::with("thin") else { return };
+    company.rule("--claim roles=ops --id {sub} --grant admin");
+    company.log_in("bob", &company.sso).unwrap();
+    let (login, link) = company.begin("ann", &company.sso);
+    company.finish("ann", (login, link.replace("+email", ""))).unwrap();
+    let report = |name| company.world.line(&format!("cluster operators remove {name} --compromised"));
+    report("bob@example.org").ok();
+    let unknown = report("ann@example.org");
+    assert!(unknown.code != 0 && unknown.stderr.contains("remove ID --compromised"), "{}", unknown.stderr);
+    report("ann").ok();
+}
