@@ -36,7 +36,7 @@ fn runs() -> &'static Runs {
     })
 }
 
-/// 20 seeds, or the one in the environment variable.
+/// 50 seeds, or the one in the environment variable.
 fn seeds() -> Vec<u64> {
     let named = sim::seeds();
     if named.len() == 1 { named } else { (1..=SEEDS).collect() }
@@ -148,7 +148,7 @@ fn a_seed_always_gives_the_same_group_run() {
 }
 
 /// Enough to have every kind of fault several times. `.ci/nightly simulation` runs 1,000.
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 50;
 
 #[test]
 fn nodes_accept_each_other_while_the_root_of_a_group_is_replaced() {
