@@ -86,6 +86,8 @@ fn programs_with_an_old_or_the_new_root_accept_a_node_throughout() {
     save_roots(&world, "both.pem", &["first.pem"], "undone.pem");
     let status = world.run(&["cluster", "status"]).ok().stdout;
     assert!(status.contains("rotation") && status.contains("1 of 1 connected nodes"), "{status}");
+    let pin = &status.split_once("certus://").unwrap().1.split_once('#').unwrap().1[..4];
+    assert!(status.lines().any(|line| line.contains(pin) && line.contains("prod root 2")), "{status}");
     has(3);
     accept(&["first.pem", "undone.pem"]);
     // A token from before names the former root.
