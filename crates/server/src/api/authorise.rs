@@ -186,7 +186,7 @@ pub fn decide(call: &str, caller: Option<&CallerRights>) -> Result<(), Diagnosti
             let hint = match caller.identity.role {
                 Role::Client => {
                     format!(
-                        "ask an admin: certus cluster operators grant {} {needed}. If no admin is left: certus cluster operators create, on a manager's machine",
+                        "ask an admin: certus cluster operators grant {} {needed}; after a login by a rule, the rule gives the grant. If no admin is left: certus cluster operators create, on a manager's machine",
                         caller.identity.id
                     )
                 }

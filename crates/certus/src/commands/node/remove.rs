@@ -77,7 +77,8 @@ pub(crate) async fn run(context: &Context, remove: RemoveNode) -> Result<Exit, D
         enforcement: enforcement.as_ref().map(EnforcementData::of),
     };
     context.terminal.report(&report, || {
-        let mut text = report_text(&identity, report.serials.len() as u64, epoch.revision);
+        let is_by_rule = detail.node.as_ref().is_some_and(|node| node.rule.is_some());
+        let mut text = report_text(&identity, is_by_rule, report.serials.len() as u64, epoch.revision);
         if let Some(enforcement) = &enforcement {
             text.push('\n');
             text.push_str(&enforced(enforcement, format::now()));
@@ -126,8 +127,8 @@ async fn deleted_node(
                 .hint("use ROLE/ID"))
         }
         (None, Some(node)) => Err(unknown.hint(format!(
-            "certus node list; to keep out an id that has never joined: certus block add {}/{}",
-            node.role, node.id
+            "certus node list; to keep out an id that is not on record: certus block add worker/{0} for a machine, or client/{0} for a job or a person",
+            node.id
         ))),
         (None, _) => Err(unknown),
     }
@@ -204,7 +205,7 @@ fn confirm(terminal: Terminal, id: &str, detail: &v1::NodeDetail) -> Result<(), 
     }
 }
 
-fn report_text(identity: &str, certs: u64, revision: u64) -> String {
+fn report_text(identity: &str, is_by_rule: bool, certs: u64, revision: u64) -> String {
     let node = format::short_node(identity);
     let pad = 10usize.saturating_sub(node.chars().count()).max(2);
     let live = match certs {
@@ -216,7 +217,13 @@ fn report_text(identity: &str, certs: u64, revision: u64) -> String {
         ),
     };
     let certs = count(certs, "certificate");
-    let back = identity.parse::<SpiffeId>().map(|node| certus_client::readmission::readmission_hint(&node));
+    let back = identity.parse::<SpiffeId>().map(|node| match is_by_rule {
+        true => format!(
+            "certus block remove {}/{}; it then joins with a fresh JWT if a rule admits it, and so can a thief",
+            node.role, node.id
+        ),
+        false => certus_client::readmission::readmission_hint(&node),
+    });
     format!(
         "removed   {node}   {certs} revoked   revision {revision}\n{live}back      {}",
         back.unwrap_or_default()
@@ -229,16 +236,18 @@ mod tests {
 
     #[test]
     fn the_consequences_are_explained() {
-        let text = report_text("spiffe://prod/worker/web-2", 2, 118);
+        let text = report_text("spiffe://prod/worker/web-2", false, 2, 118);
         assert!(
             text.starts_with("removed   web-2   2 certificates revoked   revision 118\nnodes     reject")
         );
         assert!(text.contains("\nweb-2     stops when it receives this"), "{text}");
         assert!(text.contains("back      certus token create --id web-2 --replace, then start"), "{text}");
         assert!(
-            report_text("spiffe://prod/client/ann", 1, 7)
+            report_text("spiffe://prod/client/ann", false, 1, 7)
                 .contains("certus cluster operators create --id ann")
         );
+        let by_rule = report_text("spiffe://prod/worker/vm-7", true, 1, 7);
+        assert!(by_rule.contains("back      certus block remove worker/vm-7;"), "{by_rule}");
     }
 
     #[test]
