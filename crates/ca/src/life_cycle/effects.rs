@@ -116,7 +116,7 @@ impl Comparison<'_> {
             self.nodes_with_revoked_names()?;
         }
         self.programs_of_revoked()?;
-        self.lost_certificates_of_revoked()?;
+        self.lost_certificates_of_revoked(commands)?;
         self.blocks(&suspects)?;
         self.changes_of_intruder(&suspects)?;
         if concerns_accounts {

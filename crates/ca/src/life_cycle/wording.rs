@@ -124,9 +124,9 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
             Some("if such a node must stay out: certus cert revoke ROLE/ID"),
         ),
         (Outcome::Unrecorded, _) => (
-            "a restore has lost their certificates from after the backup, and those of their programs. Any that they have not shown since is not on record, and stays valid",
+            "a restore has lost any certificates that they and their programs got after the backup. A worker's are revoked when it returns; others are valid for their lifetime, at the latest",
             Some(
-                "if you have such a certificate: certus cert revoke FILE. All of them end with the root: certus cluster root rotate, then --finish",
+                "if you have such a certificate: certus cert revoke FILE. If you cannot wait for its expiry, distrust its issuer, which a new root does not: certus manager remove ID --compromised, for each manager from before the restore, also a lost one. The restored one needs a successor first",
             ),
         ),
         (Outcome::GrantChanged, _) => ("have another grant", None),

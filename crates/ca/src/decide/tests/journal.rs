@@ -219,6 +219,14 @@ fn without_a_receipt_a_short_certificate_is_not_recorded_and_a_revocation_says_w
         effects.effects.iter().any(|effect| effect.outcome == Outcome::Unrecorded && effect.names == ["web"]),
         "{effects:?}"
     );
+    for command in [
+        block(BlockTarget::Id(worker("vm"))),
+        block(BlockTarget::address("ann@example.org")),
+        LifeCycleCommand::RemoveRule { name: crate::tests::id("vms"), revoke: true, by: operator() },
+    ] {
+        let effects = crate::preview(&world.store, world.now, &[command.into()]).unwrap().unwrap();
+        assert!(effects.effects.iter().any(|effect| effect.outcome == Outcome::Unrecorded), "{effects:?}");
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use certus_pki::{Role, SpiffeId};
 
 use super::{Comparison, Suspects};
+use crate::command::{Command, LifeCycleCommand};
 use crate::life_cycle::report::{Outcome, Subject};
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};
 use crate::record::{
@@ -131,8 +132,8 @@ impl Comparison<'_> {
         Ok(())
     }
 
-    /// Reports the revoked nodes, blocked subjects and ended accounts that may have valid certificates from between a backup and its restore.
-    pub(super) fn lost_certificates_of_revoked(&mut self) -> Result<(), StoreError> {
+    /// Reports the withdrawn parties that may have valid certificates from between a backup and its restore.
+    pub(super) fn lost_certificates_of_revoked(&mut self, commands: &[Command]) -> Result<(), StoreError> {
         let longest = read::cluster(self.before)?.map(|cluster| cluster.longest_lifetime());
         let Some((restore, longest)) = read::journal::restores(self.before)?.pop().zip(longest) else {
             return Ok(());
@@ -162,8 +163,32 @@ impl Comparison<'_> {
             }
         }
         for block in self.written::<Block>(Table::Meta, META_BLOCK)? {
-            if let BlockTarget::Subject(_) = block.target {
-                holders.push((HolderKind::Worker, block.target.to_string()));
+            let kind = match &block.target {
+                BlockTarget::Subject(_) => HolderKind::Worker,
+                BlockTarget::Address(_) if read::block(self.before, &block.target)?.is_some() => continue,
+                BlockTarget::Address(_) => HolderKind::Operator,
+                BlockTarget::Id(id) => {
+                    // The first loop has decided on those with a record.
+                    let was = read::node(self.before, id)?;
+                    if id.role == Role::Manager
+                        || was
+                            .is_some_and(|was| was.state == NodeState::Active || restore.at < was.admitted_at)
+                    {
+                        continue;
+                    }
+                    if id.role == Role::Client { HolderKind::Operator } else { HolderKind::Worker }
+                }
+            };
+            holders.push((kind, block.target.to_string()));
+        }
+        for command in commands {
+            if let Command::LifeCycle(LifeCycleCommand::RemoveRule { name, revoke: true, .. }) = command {
+                let is_client =
+                    read::admission_rule(self.before, name)?.is_some_and(|one| one.rule.role == Role::Client);
+                holders.push((
+                    if is_client { HolderKind::Operator } else { HolderKind::Worker },
+                    format!("by the rule {name}"),
+                ));
             }
         }
         for (kind, name) in holders {
