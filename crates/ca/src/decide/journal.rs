@@ -94,7 +94,7 @@ impl Rights {
                 let left = remainder(
                     view,
                     Credential::Admission(AdmissionRule::id_of(&rule.name)),
-                    Some(content_of(&rule)),
+                    Some(rule.content()),
                 )?;
                 Some(Withdrawal::AdmissionRule { name: rule.name, left: Some(left) })
             }
@@ -162,13 +162,6 @@ impl Rights {
             Rights::Root => read::signing_root(view)?.map(|root| Withdrawal::Root { signing: root.key_hash }),
         })
     }
-}
-
-/// Returns the hash by which an entry recognises an admission rule.
-pub(super) fn content_of(rule: &AdmissionRule) -> Sha256 {
-    let mut out = crate::format::Writer::default();
-    crate::format::Persist::write(rule, &mut out);
-    Sha256::of(&out.into_bytes())
 }
 
 pub(super) fn allowance(view: &dyn View, token: AnyToken) -> Result<Allowance, StoreError> {

@@ -51,3 +51,12 @@ documents! {
     Receipt = 0x68;
     Restore = 0x69;
 }
+
+impl crate::record::AdmissionRule {
+    /// Returns the hash by which an entry of the journal recognises this text.
+    pub fn content(&self) -> certus_pki::Sha256 {
+        let mut out = super::Writer::default();
+        super::Persist::write(self, &mut out);
+        certus_pki::Sha256::of(&out.into_bytes())
+    }
+}

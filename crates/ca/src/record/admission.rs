@@ -111,6 +111,12 @@ pub struct Login {
 }
 
 impl AdmissionRule {
+    /// Returns true if both rules give the same grant for the same tokens.
+    pub(crate) fn admits_like(&self, other: &AdmissionRule) -> bool {
+        (&self.issuer, &self.roots, &self.keys, &self.audience, &self.claims, self.grant)
+            == (&other.issuer, &other.roots, &other.keys, &other.audience, &other.claims, other.grant)
+    }
+
     /// The end of the pattern of ids if many nodes share a subject. Each node has its own text in the place of `*`.
     pub const SHARED: &str = "_*";
 

@@ -238,8 +238,12 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
         Withdrawal::Block { target, block: None } if certus_ca::block(view, target)?.is_some() => {
             Some("a worker that knew less has set it again; if that is wrong: certus block list, then certus block remove".to_owned())
         }
-        Withdrawal::AdmissionRule { name, .. } if certus_ca::admission_rule(view, name)?.is_some_and(|own| own.suspended_at.is_none()) => {
-            Some(format!("it was set again since the restore, and admits; if that is wrong: certus admit remove {name} --revoke"))
+        Withdrawal::AdmissionRule { name, left } if certus_ca::admission_rule(view, name)?.is_some_and(|own| own.suspended_at.is_none()) => {
+            let content = certus_ca::admission_rule(view, name)?.map(|own| own.rule.content());
+            Some(match left.as_ref().is_some_and(|left| left.content == content && left.incidents.is_empty()) {
+                true => "it has that text again. Nodes that the former one has admitted since the restore are revoked: start them again".to_owned(),
+                false => format!("it was set again since the restore, not as it was left, and may admit what was withdrawn; if so: certus admit remove {name} --revoke"),
+            })
         }
         Withdrawal::WorkloadRule { workload, nodes, .. } if certus_ca::workload_rules(view, Some(workload))?.iter().any(|own| own.nodes == *nodes && own.suspended_at.is_none()) => {
             Some(format!("it was allowed again since the restore; if that is wrong: certus workload forbid {workload}"))

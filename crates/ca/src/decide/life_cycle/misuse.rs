@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use certus_pki::{Grant, NodeId, Role, SpiffeId, UnixTime};
+use certus_pki::{Grant, NodeId, Role, Sha256, SpiffeId, UnixTime};
 
 use super::{compromise, restored};
 use crate::decide::ChangeSet;
 use crate::plan::Abort;
 use crate::read;
-use crate::record::{Block, BlockTarget, Event, LifeCycleEvent};
+use crate::record::{AdmissionRule, Block, BlockTarget, Event, LifeCycleEvent};
 use crate::store::{StoreError, View};
 
 /// Withdraws the rights that these nodes have delegated since `period` began, if they have acted in it with more than the grant that was
@@ -117,20 +117,27 @@ pub(super) fn ids_of(view: &dyn View, block: &Block) -> Result<BTreeSet<SpiffeId
     Ok(ids)
 }
 
-/// Returns the nodes that the rule `name` has admitted since `since`, until it got another text, and true if it has got one.
+/// Returns the nodes that the rule `name` has admitted since `since`, until it got another text; its text until then;
+/// and true if it has got another.
 ///
-/// The same text again only confirms its admins, and cancels no lost withdrawal.
+/// The same text again only confirms its admins, and cancels no lost withdrawal. Nor does an edit that admits the same tokens
+/// as a withdrawn text, unless it gives `last`, the content that the rule had last before the restore.
 pub(super) fn admitted_by(
     view: &dyn View,
     name: &NodeId,
+    last: Option<Sha256>,
     since: UnixTime,
-) -> Result<(BTreeSet<SpiffeId>, bool), StoreError> {
-    let (mut ids, mut text, mut is_rewritten) = (BTreeSet::new(), None, false);
+) -> Result<(BTreeSet<SpiffeId>, Option<AdmissionRule>, bool), StoreError> {
+    let (mut ids, mut text, mut is_rewritten) = (BTreeSet::new(), None::<AdmissionRule>, false);
     read::each_change(view, |record| match record.event {
         _ if is_rewritten => {}
         Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) if rule.name == *name => {
-            is_rewritten = since < record.at && text.as_ref() != Some(&rule);
-            text = Some(rule);
+            let is_withdrawn = |own: &AdmissionRule| Some(own.content()) != last;
+            let keeps = |own: &AdmissionRule| {
+                *own == rule || own.admits_like(&rule) && is_withdrawn(own) && is_withdrawn(&rule)
+            };
+            is_rewritten = since < record.at && !text.as_ref().is_some_and(keeps);
+            text = if is_rewritten { text.take() } else { Some(rule) };
         }
         Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), .. })
             if rule == *name && since <= record.at =>
@@ -139,7 +146,7 @@ pub(super) fn admitted_by(
         }
         _ => {}
     })?;
-    Ok((ids, is_rewritten))
+    Ok((ids, text, is_rewritten))
 }
 
 /// Ends the alarm about a manager that has joined by a misused right.

@@ -269,9 +269,10 @@ fn admission_rule(
     lost_at: UnixTime,
 ) -> Result<bool, Abort> {
     let view = change_set.view;
-    let (admitted, is_rewritten) = admitted_by(view, name, lost_at)?;
+    let (admitted, restored, is_rewritten) =
+        admitted_by(view, name, left.and_then(|left| left.content), lost_at)?;
     let record = read::admission_rule(view, name)?;
-    let content = record.as_ref().map(|record| journal::content_of(&record.rule));
+    let content = record.as_ref().map(|record| record.rule.content());
     let same = left.filter(|left| left.content == content);
     let unchanged = same.filter(|_| !is_rewritten);
     if unchanged.is_none_or(|left| !left.incidents.is_empty()) {
@@ -281,6 +282,11 @@ fn admission_rule(
         }
     }
     if record.is_none() || is_rewritten {
+        // Until then, the text of the backup has admitted nodes.
+        let content = restored.as_ref().map(AdmissionRule::content);
+        if left.is_none_or(|left| left.content != content || !left.incidents.is_empty()) {
+            end_admitted_since(change_set, name, lost_at, |node| admitted.contains(node))?;
+        }
         return Ok(record.is_some() && same.is_none_or(|left| !left.incidents.is_empty()));
     }
     match unchanged {
@@ -294,15 +300,27 @@ fn admission_rule(
             }
         }
     }
+    end_admitted_since(change_set, name, lost_at, |_| true).map(|()| false)
+}
+
+/// Revokes the chosen nodes that have got a certificate by the rule `name` since `lost_at`.
+fn end_admitted_since(
+    change_set: &mut ChangeSet<'_>,
+    name: &NodeId,
+    lost_at: UnixTime,
+    is_chosen: impl Fn(&SpiffeId) -> bool,
+) -> Result<(), Abort> {
     let mut since = Vec::new();
     for node in rules::nodes_of(change_set, name)? {
-        if read::cert(view, &node.newest)?.is_some_and(|newest| read::journal::signed_at(&newest) >= lost_at)
+        let newest = read::cert(change_set.view, &node.newest)?;
+        if is_chosen(&node.identity)
+            && newest.is_some_and(|newest| read::journal::signed_at(&newest) >= lost_at)
         {
             since.push(node);
         }
     }
     since.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
-    withdraw::nodes_without_blame(change_set, &since).map(|()| false)
+    withdraw::nodes_without_blame(change_set, &since)
 }
 
 /// Returns true if an operator has allowed it again since the restore, without knowing of this withdrawal.
