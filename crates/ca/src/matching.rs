@@ -12,8 +12,7 @@ use certus_pki::jwt::TokenClaims;
 use certus_pki::{Lifetime, NodeId, San, Sha256, UnixTime};
 
 use crate::record::{AdmissionRule, Condition};
-pub(crate) use addresses::ADDRESS_CLAIMS;
-pub use addresses::{USER_NAME_CLAIMS, address_claims_in, addresses_in, is_address, missing_address_claims};
+pub use addresses::{addresses_by_claim, addresses_in, is_address, kinds_of_addresses, kinds_shown};
 pub use check::check_rule;
 pub use choice::{Candidate, NoRule, Verdict, Wish, choose};
 pub use reach::{Reach, check_reach};

@@ -43,8 +43,8 @@ pub use service::{
     ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
 };
 pub use token_options::{IpRange, TokenName, TokenNameError, TokenOptions};
+pub use withdrawal::{AddressKinds, Block, BlockTarget, Incident, Suspendable};
 pub(crate) use withdrawal::{Addresses, Suspension};
-pub use withdrawal::{Block, BlockTarget, Completeness, Incident, Suspendable};
 pub(crate) use workload::DayCount;
 pub use workload::{RuleId, WorkloadRule};
 

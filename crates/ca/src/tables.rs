@@ -93,6 +93,8 @@ pub(crate) const META_USED_TOKEN: &[u8] = b"used token/";
 pub(crate) const META_BLOCK: &[u8] = b"block/";
 /// Followed by the hash of a subject whose tokens have had e-mail addresses.
 pub(crate) const META_ADDRESSES: &[u8] = b"addresses/";
+/// Followed by a subject: the kinds of addresses that her last login has shown.
+pub(crate) const META_LAST_LOGIN: &[u8] = b"last login/";
 /// The ids that subjects have lost to another party.
 pub(crate) const META_LOST_ID: &[u8] = b"lost id/";
 /// Followed by the number of an incident.
@@ -343,15 +345,15 @@ pub(crate) mod key {
     }
 
     pub(crate) fn last_login(by: &TokenSubject) -> Vec<u8> {
-        [&last_logins_at(&by.issuer)[..], subject(by).as_bytes()].concat()
+        [META_LAST_LOGIN, subject(by).as_bytes()].concat()
     }
 
-    pub(crate) fn last_logins_at(issuer: &str) -> Vec<u8> {
-        [&b"last login/"[..], Sha256::of(issuer.as_bytes()).as_bytes()].concat()
+    pub(crate) fn ever_withheld(by: &TokenSubject) -> Vec<u8> {
+        [&b"ever withheld/"[..], subject(by).as_bytes()].concat()
     }
 
-    pub(crate) fn address_claim(issuer: &str, claim: &str) -> Vec<u8> {
-        [&b"address claim/"[..], Sha256::of(issuer.as_bytes()).as_bytes(), claim.as_bytes()].concat()
+    pub(crate) fn address_kinds(address: &str) -> Vec<u8> {
+        [&b"address kinds/"[..], Sha256::of(address.as_bytes()).as_bytes()].concat()
     }
 
     pub(crate) fn lost_id(id: &SpiffeId, by: &TokenSubject) -> Vec<u8> {

@@ -63,7 +63,7 @@ pub(crate) async fn admit(
     {
         return Ok((node.clone(), join_by_token(context, &judgement, &node, request.public_key).await?));
     }
-    let shown = Shown::of(context, &judgement, &wish, &request.subject).await?;
+    let shown = Shown::of(context, &judgement, &wish, &request.subject)?;
     shown.record().await.map_err(|error| error.explain())?;
     let mut planned = plan(context, &request).await;
     if matches!(
@@ -92,7 +92,7 @@ pub(crate) async fn test(
     let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
     let request = request_of(context, judgement, wish, Some(&context.identity.id), key.public_key().clone())?;
     let node = &request.node;
-    let shown = Shown::of(context, judgement, wish, &request.subject).await?;
+    let shown = Shown::of(context, judgement, wish, &request.subject)?;
     // A join records the addresses first, so that its plan finds their blocks.
     if let Some(block) = shown.block().map_err(|error| error.explain())? {
         return Err(block.refusal().explain());

@@ -3295,6 +3295,9 @@ pub struct SetBlock {
     pub reason: u32,
     #[prost(string, tag = "3")]
     pub message: ::prost::alloc::string::String,
+    /// For an address, what each login must show: `email`, `user-name` or `both`. Empty for the default.
+    #[prost(string, tag = "4")]
+    pub address_kind: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Block {
@@ -3312,6 +3315,12 @@ pub struct Block {
     /// The last e-mail address of each subject that it covers.
     #[prost(string, repeated, tag = "6")]
     pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True for an address that no token has had.
+    #[prost(bool, tag = "7")]
+    pub unmatched: bool,
+    /// For an address, as in SetBlock.
+    #[prost(string, tag = "8")]
+    pub address_kind: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BlockList {

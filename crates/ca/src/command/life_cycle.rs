@@ -7,7 +7,7 @@ use certus_pki::{
 
 use super::{Command, CreateToken, Settings};
 use crate::record::{
-    AccountId, AdmissionRule, BlockTarget, Completeness, IpRange, JournalEntry, Receipt, RootPlace,
+    AccountId, AddressKinds, AdmissionRule, BlockTarget, IpRange, JournalEntry, Receipt, RootPlace,
     RootSignature, Selection, Suspendable, Terms, TokenSubject, Witness,
 };
 
@@ -288,6 +288,19 @@ pub enum LifeCycleCommand {
         /// The requesting identity.
         by: SpiffeId,
     },
+    /// Blocks an address like `Block`, as the kinds that the operator names.
+    BlockAddress {
+        /// The address.
+        address: String,
+        /// What each login must show.
+        required: AddressKinds,
+        /// The reason.
+        reason: Reason,
+        /// The operator's explanation; may be empty.
+        message: String,
+        /// The requesting identity.
+        by: SpiffeId,
+    },
     /// Ends a block.
     Unblock {
         /// The party.
@@ -299,10 +312,10 @@ pub enum LifeCycleCommand {
     RecordLogin {
         /// The token's subject.
         subject: TokenSubject,
-        /// Whether it has shown them all.
-        completeness: Completeness,
-        /// The claims that have an address.
-        address_claims: Vec<String>,
+        /// The kinds that it has not withheld.
+        shown: AddressKinds,
+        /// Its addresses, as [`crate::addresses_by_claim`] returns them.
+        by_claim: Vec<String>,
         /// A manager.
         by: SpiffeId,
     },
@@ -426,7 +439,9 @@ impl LifeCycleCommand {
             LifeCycleCommand::SetTimeBack { .. } => Some(Feature::TimeCorrection),
             LifeCycleCommand::EndStep { .. } => Some(Feature::Checklist),
             LifeCycleCommand::HandOver { .. } => Some(Feature::HandOver),
-            LifeCycleCommand::RecordLogin { .. } => Some(Feature::StrictBlocks),
+            LifeCycleCommand::RecordLogin { .. } | LifeCycleCommand::BlockAddress { .. } => {
+                Some(Feature::StrictBlocks)
+            }
             _ => Some(Feature::LifeCycle),
         }
     }
@@ -466,6 +481,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::HoldRoot { by, .. }
             | LifeCycleCommand::RecordFollowers { by, .. }
             | LifeCycleCommand::Block { by, .. }
+            | LifeCycleCommand::BlockAddress { by, .. }
             | LifeCycleCommand::Unblock { by, .. }
             | LifeCycleCommand::RecordAddresses { by, .. }
             | LifeCycleCommand::RecordLogin { by, .. }

@@ -10,15 +10,17 @@ use super::{ChangeSet, withdraw};
 use crate::limits::BLOCK_TEXT_BYTES_MAX;
 use crate::plan::{Abort, check_not_last, require_grant};
 use crate::read::{self, AnyToken};
-use crate::record::{Block, BlockTarget, Event, LifeCycleEvent, NodeState, TokenSubject};
+use crate::record::{AddressKinds, Block, BlockTarget, Event, LifeCycleEvent, NodeState, TokenSubject};
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::Table;
 use crate::tables::key;
 
-/// Blocks a party in any state at an operator's request, and returns the revoked certificates.
+/// Blocks a party in any state at an operator's request, and returns the revoked certificates. `required` replaces
+/// the default for an address.
 pub(super) fn set(
     change_set: &mut ChangeSet<'_>,
     target: &BlockTarget,
+    required: Option<AddressKinds>,
     reason: Reason,
     message: &str,
     by: &SpiffeId,
@@ -45,8 +47,14 @@ pub(super) fn set(
         };
         return Err(Refusal::out_of_bounds("party of the block", allowed, &node.identity).into());
     }
+    let (known, required) = (read::block(view, target)?, addresses::required_by(change_set, &new, required)?);
+    let new = Block { required, ..new };
+    // The report of a stolen admin sets the blocks again that he has ended, and so those that he has narrowed.
+    if let Some(block) = known.clone().filter(|known| !required.covers(known.required)) {
+        change_set.audit(Some(by.clone()), Event::LifeCycle(LifeCycleEvent::BlockEnded { block }), None);
+    }
     // A repeated command keeps the first explanation, unless it has one of its own.
-    let block = match read::block(view, target)?.filter(|_| message.is_empty()) {
+    let block = match known.filter(|_| message.is_empty()) {
         Some(known) => {
             let reason = if reason == Reason::KeyCompromise { reason } else { known.reason };
             Block { by: known.by, at: known.at, reason, message: known.message, ..new }
@@ -69,16 +77,12 @@ pub(super) fn enforce(change_set: &mut ChangeSet<'_>, block: &Block) -> Result<V
         withdraw::tokens(change_set, |token| names(token, id))?;
     }
     let certs = withdraw::blocked(change_set, block)?;
-    if let BlockTarget::Address(address) = &block.target {
-        // Their next login shows their addresses.
-        let mut unknown =
-            read::logins_without_address(change_set.view, address, &block.subjects, change_set.at)?;
-        unknown.retain(|node| {
-            Some(&node.identity) != change_set.by.as_ref()
-                && !change_set.revoked_nodes.contains(&node.identity)
-        });
-        withdraw::nodes_without_blame(change_set, &unknown)?;
-    }
+    // Their next login shows their addresses.
+    let mut unknown = read::logins_without_address(change_set.view, block, change_set.at)?;
+    unknown.retain(|node| {
+        Some(&node.identity) != change_set.by.as_ref() && !change_set.revoked_nodes.contains(&node.identity)
+    });
+    withdraw::nodes_without_blame(change_set, &unknown)?;
     Ok(certs)
 }
 
@@ -146,6 +150,10 @@ pub(super) fn end(change_set: &mut ChangeSet<'_>, block: Block, by: &SpiffeId) {
 /// Notes the end of a block in the audit log. `ended` has those of people whose last end is suspect. Machines get new
 /// keys as a matter of routine, so their blocks are only listed.
 pub(super) fn note_end(ended: &mut Vec<Block>, block: Block, is_suspect: bool) {
+    // A block that was narrowed before its end comes back whole.
+    let earlier = ended.iter().find(|earlier| earlier.target == block.target);
+    let block =
+        Block { required: earlier.map_or(block.required, |one| one.required.with(block.required)), ..block };
     ended.retain(|earlier| earlier.target != block.target);
     let is_machine = matches!(&block.target, BlockTarget::Id(id) if id.role != Role::Client);
     ended.extend((is_suspect && !is_machine).then_some(block));
@@ -156,11 +164,12 @@ pub(super) fn set_again<'a>(
     change_set: &mut ChangeSet<'_>,
     ended: impl Iterator<Item = &'a Block>,
 ) -> Result<(), Abort> {
-    for Block { target, by, at, reason, message, .. } in ended.cloned() {
-        let again = Block { message, ..read::new_block(change_set.view, target, by, at, reason)? };
+    for Block { target, by, at, reason, message, required, .. } in ended.cloned() {
+        let known = read::block(change_set.view, &target)?.map(|known| known.required);
+        let required = known.map_or(required, |known| known.with(required));
+        let again = Block { message, required, ..read::new_block(change_set.view, target, by, at, reason)? };
         let covered = read::covered_nodes(change_set.view, &again)?;
-        if read::block(change_set.view, &again.target)?.is_none()
-            && covered.iter().all(|one| Some(&one.identity) != change_set.by.as_ref())
+        if known != Some(required) && covered.iter().all(|one| Some(&one.identity) != change_set.by.as_ref())
         {
             enforce(change_set, &again)?;
         }
@@ -186,15 +195,21 @@ pub(super) fn check_target(change_set: &ChangeSet<'_>, target: &BlockTarget) -> 
         BlockTarget::Subject(TokenSubject { issuer, sub }) => {
             check_text("issuer", issuer).and_then(|()| check_text("subject", sub))
         }
-        // A pattern or a link would look like a block, and match nobody.
+        // A pattern, a link or a role would look like a block, and match nobody.
         BlockTarget::Address(address)
-            if crate::is_address(address) && !address.contains(['*', ':', '<', ',']) =>
+            if crate::is_address(address)
+                && !address.contains(['*', ':', '<', ','])
+                && !address.starts_with("client/") =>
         {
             Ok(())
         }
         BlockTarget::Address(address) => {
             let shown = certus_pki::escape::shorten(address, 80);
-            Err(Refusal::out_of_bounds("e-mail address", "one NAME@DOMAIN, without a pattern", shown))
+            Err(Refusal::out_of_bounds(
+                "e-mail address",
+                "one NAME@DOMAIN, without a pattern or a role",
+                shown,
+            ))
         }
     }
 }

@@ -21,7 +21,7 @@ use super::{ChangeSet, block, checklist, restore, root_rotation, service, token,
 use crate::command::{CreateToken, LifeCycleCommand, Reply};
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, Holder, IssuerState, IssuerView};
-use crate::record::{Event, LifeCycleEvent, NodeState, Origin, Since, Suspendable};
+use crate::record::{BlockTarget, Event, LifeCycleEvent, NodeState, Origin, Since, Suspendable};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_LAST_BACKUP, META_ROOT_PLACE, key};
@@ -117,7 +117,10 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
             confirm(change_set, *kind, incidents, *unchanged_since, by)?
         }
         LifeCycleCommand::Block { target, reason, message, .. } => {
-            block::set(change_set, target, *reason, message, by)?;
+            block::set(change_set, target, None, *reason, message, by)?;
+        }
+        LifeCycleCommand::BlockAddress { address, required, reason, message, .. } => {
+            block::set(change_set, &BlockTarget::address(address), Some(*required), *reason, message, by)?;
         }
         LifeCycleCommand::Unblock { target, .. } => {
             block::remove(change_set, target, by)?;
@@ -126,9 +129,9 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::RecordAddresses { subject, addresses, .. } => {
             block::addresses::record_addresses(change_set, subject, addresses, by)?
         }
-        LifeCycleCommand::RecordLogin { subject, completeness, address_claims, .. } => {
+        LifeCycleCommand::RecordLogin { subject, shown, by_claim, .. } => {
             // The join that follows has the audit record.
-            return block::addresses::record_login(change_set, subject, *completeness, address_claims, by);
+            return block::addresses::record_login(change_set, subject, *shown, by_claim, by);
         }
         LifeCycleCommand::AdmitByRule { request, planned_at, der, .. } => {
             return rules::admit(change_set, request, *planned_at, der, by);
@@ -174,6 +177,9 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::ConfirmRules { unchanged_since, .. } => LifeCycleEvent::RulesConfirmed { unchanged_since },
         Command::AdmitByRule { request, .. } => rules::admission_event(&request, None),
         Command::Block { target, reason, message, .. } => LifeCycleEvent::Blocked { target, reason, message },
+        Command::BlockAddress { address, reason, message, .. } => {
+            LifeCycleEvent::Blocked { target: BlockTarget::address(&address), reason, message }
+        }
         Command::Unblock { target, .. } => LifeCycleEvent::UnblockRequested { target },
         Command::RecordAddresses { subject, addresses, .. } => {
             LifeCycleEvent::AddressesRecorded { subject, addresses }

@@ -84,7 +84,7 @@ fn block_inactive(
     {
         return Err(why.into());
     }
-    let certs = block::set(change_set, &BlockTarget::Id(node.clone()), reason, "", by)?;
+    let certs = block::set(change_set, &BlockTarget::Id(node.clone()), None, reason, "", by)?;
     change_set.audit(Some(by.clone()), Event::NodeRevoked { node: node.clone(), reason }, None);
     Ok(Reply::Revoked { node: node.clone(), certs, revision: change_set.next_epoch().revision })
 }

@@ -5,7 +5,7 @@ use certus_pki::{IssuerRef, KeyType};
 use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::command::{BeginGeneration, LifeCycleCommand, RuleRequest};
 use crate::record::{
-    Addresses, Admission, Block, BlockTarget, Cause, ChainRoot, Completeness, Compromise, Incident,
+    AddressKinds, Addresses, Admission, Block, BlockTarget, Cause, ChainRoot, Compromise, Incident,
     IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, LostId, OpenTask, Origin, RootPlace,
     RootSignature, RootSignatures, RuleRecord, Selection, Since, Suspendable, Suspension, Task, Terms,
     TimeCorrection, TokenSubject, UsedToken, Webhook,
@@ -48,7 +48,8 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     81 = Unblock { target, by };
     82 = RecordAddresses { subject, addresses, by };
     83 = ConfirmIncidents { kind, incidents, unchanged_since, by };
-    84 = RecordLogin { subject, completeness, address_claims, by };
+    84 = RecordLogin { subject, shown, by_claim, by };
+    85 = BlockAddress { address, required, reason, message, by };
     90 = RecoverWithdrawal { entry, reporter, salt, by };
     91 = RecordWitness { witness, receipts, by };
     92 = ApproveRestore { by };
@@ -143,7 +144,7 @@ persist_enum!(Task, "task" {
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });
 persist_enum!(BlockTarget, "target of a block" { 1 = Id(node); 2 = Subject(subject); 3 = Address(address); });
-persist_enum!(Completeness, "completeness of a login" { 1 = Partial; 2 = Inferred; 3 = Proven; });
+persist_enum!(AddressKinds, "kinds of addresses" { 1 = Neither; 2 = Email; 3 = Both; 4 = UserName; });
 persist_enum!(Suspendable, "kind of credentials" { 1 = Accounts; 2 = WorkloadRules; 3 = AdmissionRules; });
 
 persist_struct! {
@@ -166,7 +167,6 @@ persist_struct! {
     RootSignatures { all, removed }
     RootPlace { root, uri }
     RuleRequest { rule, subject, token, token_expires_at, node, names, public_key, from }
-    Block { target, by, at, reason, message, subjects, is_person }
     Addresses { subject, all }
     Incident { number, name, at, audit }
     Suspension { incident, confirmed }
@@ -222,5 +222,36 @@ documents! {
     OpenTask = 0x6b;
     TokenSubject = 0x6c;
     LostId = 0x6d;
-    Completeness = 0x6e;
+    AddressKinds = 0x6e;
+}
+
+/// The last byte has both `is_person` and `required`: only the block of an address requires anything, and it is always for a person.
+impl Persist for Block {
+    fn write(&self, out: &mut Writer) {
+        self.target.write(out);
+        self.by.write(out);
+        self.at.write(out);
+        self.reason.write(out);
+        self.message.write(out);
+        self.subjects.write(out);
+        out.byte(match self.required {
+            AddressKinds::Neither | AddressKinds::Both => self.is_person.into(),
+            AddressKinds::Email => 2,
+            AddressKinds::UserName => 4,
+        });
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let (target, by, at) = (Persist::read(from)?, Persist::read(from)?, Persist::read(from)?);
+        let (reason, message, subjects) = (Persist::read(from)?, Persist::read(from)?, Persist::read(from)?);
+        let what = "party of a block";
+        let (is_person, required) = match (from.byte(what)?, &target) {
+            (1, BlockTarget::Address(_)) => (true, AddressKinds::Both),
+            (2, BlockTarget::Address(_)) => (true, AddressKinds::Email),
+            (4, BlockTarget::Address(_)) => (true, AddressKinds::UserName),
+            (tag @ (0 | 1), _) => (tag == 1, AddressKinds::Neither),
+            (actual, _) => return Err(Malformed::UnknownTag { what, actual }),
+        };
+        Ok(Block { target, by, at, reason, message, subjects, is_person, required })
+    }
 }

@@ -199,9 +199,9 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
         ),
         (Subject::AdoptedCa, Outcome::Closed) => ("no longer trusted", Some(WITHOUT_ADOPTED)),
         (Subject::Block, Outcome::Listed) => (
-            "logins that have not shown all their addresses end too, and other people log in again; each may have had this address",
+            "these logins lack a claim that could have the blocked address. They end, except that of the admin who blocks, and new ones need that claim",
             Some(
-                "if they are refused because their accounts have no `email`: block the person by her id or `sub` at the provider, and remove this block",
+                "these people log in again. If their provider has no user names, repeat the block with --as email. If they have no `email`, replace the block: by one of the person's id, or of a user name with an @ and --as user-name",
             ),
         ),
         (Subject::Block, Outcome::Closed) => (
@@ -219,7 +219,9 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
         }
         (Subject::Block, Outcome::StillBlocked) => (
             "others still keep the same party out",
-            Some("check these blocks (certus block list), and end them too: certus block remove NAME"),
+            Some(
+                "if that party is to come back, check these blocks (certus block list) and end them too: certus block remove NAME",
+            ),
         ),
         (Subject::Block, _) => (
             "the intruder may have ended them",

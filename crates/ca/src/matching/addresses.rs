@@ -4,11 +4,12 @@ use certus_pki::escape;
 use certus_pki::jwt::TokenClaims;
 
 use crate::limits::BLOCK_TEXT_BYTES_MAX;
+use crate::record::AddressKinds;
 
 /// The claims for a user name, which is an address at many providers. They come with the scope `profile`.
-pub const USER_NAME_CLAIMS: [&str; 2] = ["preferred_username", "upn"];
+const USER_NAME_CLAIMS: [&str; 2] = ["preferred_username", "upn"];
 /// The claims in which issuers put an address.
-pub(crate) const ADDRESS_CLAIMS: [&str; 3] = ["email", USER_NAME_CLAIMS[0], USER_NAME_CLAIMS[1]];
+const ADDRESS_CLAIMS: [&str; 3] = ["email", USER_NAME_CLAIMS[0], USER_NAME_CLAIMS[1]];
 
 /// Returns the e-mail addresses in a token, in lower case. An unverified one counts too: it can only keep its user out.
 pub fn addresses_in(claims: &TokenClaims) -> Vec<String> {
@@ -25,24 +26,26 @@ pub fn is_address(text: &str) -> bool {
         && text.rsplit_once('@').is_some_and(|(name, domain)| !name.is_empty() && !domain.is_empty())
 }
 
-/// Returns the claims that have an address. A `upn` that repeats `preferred_username` adds nothing, and guests lack it.
-pub fn address_claims_in(claims: &TokenClaims) -> Vec<String> {
-    let [name, upn] = USER_NAME_CLAIMS.map(|claim| address(claims, claim));
-    let counts = |claim: &&str| address(claims, claim).is_some() && (*claim != "upn" || name != upn);
-    ADDRESS_CLAIMS.into_iter().filter(counts).map(str::to_owned).collect()
+/// Returns the address in `email`, `preferred_username` and `upn`, each empty if there is none.
+pub fn addresses_by_claim(claims: &TokenClaims) -> Vec<String> {
+    ADDRESS_CLAIMS.map(|claim| address(claims, claim).unwrap_or_default()).into()
 }
 
-/// Returns the claims that a person may have withheld, by leaving out a scope or her access token. Her provider has `sent`
-/// addresses in some claims, and has `listed` some in its discovery document.
-pub fn missing_address_claims(claims: &TokenClaims, sent: &[String], listed: &[String]) -> Vec<String> {
-    let lacks = |claim: &str| claims.values(claim).iter().all(String::is_empty);
-    // Providers list more than they send, so one user name is enough.
-    let listed = if USER_NAME_CLAIMS.into_iter().all(lacks) { listed } else { &[] };
-    let is_missing = |claim: &&str| match *claim {
-        "email" => address(claims, claim).is_none(),
-        name => lacks(name) && sent.iter().chain(listed).any(|known| known == name),
-    };
-    ADDRESS_CLAIMS.into_iter().filter(is_missing).map(str::to_owned).collect()
+/// Returns each address of [`addresses_by_claim`] with the kinds of its claims.
+pub fn kinds_of_addresses(by_claim: &[String]) -> Vec<(&str, AddressKinds)> {
+    let Some((email, names)) = by_claim.split_first() else { return Vec::new() };
+    let addresses = by_claim.iter().take(ADDRESS_CLAIMS.len()).filter(|own| is_address(own));
+    addresses.map(|own| (own.as_str(), AddressKinds::of(own == email, names.contains(own)))).collect()
+}
+
+/// Returns the kinds that a person has not withheld, by leaving out a scope or her access token. `has_all_claims` says
+/// that UserInfo has answered for both scopes; that proves nothing of a provider that sends no address at all.
+pub fn kinds_shown(claims: &TokenClaims, has_all_claims: bool) -> AddressKinds {
+    if has_all_claims && !addresses_in(claims).is_empty() {
+        return AddressKinds::Both;
+    }
+    let has_name = |claim| claims.values(claim).iter().any(|name| !name.is_empty());
+    AddressKinds::of(address(claims, "email").is_some(), USER_NAME_CLAIMS.into_iter().any(has_name))
 }
 
 fn address(claims: &TokenClaims, claim: &str) -> Option<String> {

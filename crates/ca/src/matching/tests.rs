@@ -175,25 +175,21 @@ fn a_malformed_rule_is_refused() {
 }
 
 #[test]
-fn a_login_needs_email_and_the_user_names_of_its_provider() {
-    let (email, upn) = (r#""email":"ann@example.org""#, r#""upn":"a1@example.org""#);
-    let with_name = &*format!(r#"{email},"preferred_username":"ann""#);
-    let words = |text: &str| Vec::from_iter(text.split_whitespace().map(str::to_owned));
-    for (more, sent, listed, missing) in [
-        (email, "email", "sub email", ""),
-        (email, "upn", "", "upn"),
-        (email, "", "preferred_username", "preferred_username"),
-        (with_name, "preferred_username", "upn", ""),
-        (with_name, "upn", "", "upn"),
-        (upn, "upn", "", "email"),
-        (r#""email":"""#, "", "", "email"),
+fn a_login_shows_the_kinds_that_it_has_or_that_userinfo_has_denied() {
+    use crate::AddressKinds::{Both, Email, Neither, UserName};
+    // The claims, and their kinds without and with a response of UserInfo for both scopes.
+    for (more, alone, proven) in [
+        (r#""email":"ann@example.org""#, Email, Both),
+        (r#""email":"ann@example.org","upn":"""#, Email, Both),
+        (r#""email":"ann@example.org","preferred_username":"ann""#, Both, Both),
+        (r#""upn":"a1@example.org""#, UserName, Both),
+        (r#""email":"ann","preferred_username":"ann""#, UserName, UserName),
+        (r#""email":"""#, Neither, Neither),
     ] {
         assert_eq!(
-            missing_address_claims(&claims(more), &words(sent), &words(listed)),
-            words(missing),
+            [false, true].map(|has_all| kinds_shown(&claims(more), has_all)),
+            [alone, proven],
             "{more}"
         );
     }
-    let twice = claims(&format!(r#"{upn},"preferred_username":"A1@example.org""#));
-    assert_eq!(address_claims_in(&twice), ["preferred_username"]);
 }

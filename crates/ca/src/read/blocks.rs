@@ -15,7 +15,7 @@ use super::{
 use crate::limits::{CHUNK, PAGE_MAX};
 use crate::matching::shared;
 use crate::record::{
-    Admission, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
+    AddressKinds, Admission, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_BLOCK, decode, get, key, walk, walk_meta};
@@ -167,7 +167,9 @@ pub(crate) fn new_block(
         BlockTarget::Subject(_) => (Vec::new(), true),
         BlockTarget::Address(address) => (subjects_with(view, address)?, true),
     };
-    Ok(Block { target, by, at, reason, message: String::new(), subjects, is_person })
+    let is_address = matches!(target, BlockTarget::Address(_));
+    let required = AddressKinds::of(is_address, is_address);
+    Ok(Block { target, by, at, reason, message: String::new(), subjects, is_person, required })
 }
 
 /// Returns true if the rule of `admission` is for people, or was so before its removal.

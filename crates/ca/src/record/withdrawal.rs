@@ -52,6 +52,8 @@ pub struct Block {
     /// True if these subjects are people, whom no rule admits then. Jobs may share a subject, so for other subjects
     /// only the rules for people are closed.
     pub is_person: bool,
+    /// For an address, what each login must show while the block holds. Otherwise `Neither`.
+    pub required: AddressKinds,
 }
 
 /// The e-mail addresses that the tokens of a subject have had, the newest first.
@@ -99,13 +101,55 @@ pub enum Suspendable {
     AdmissionRules,
 }
 
-/// Whether a person's login has shown all her addresses.
+/// The kinds of claims that can have a person's address. They come with different scopes, and she chooses her scopes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Completeness {
-    /// She may have withheld one.
-    Partial,
-    /// It has each claim that her provider is known to send.
-    Inferred,
-    /// UserInfo has answered a manager for all scopes with addresses.
-    Proven,
+pub enum AddressKinds {
+    /// No kind.
+    Neither,
+    /// The claim `email`.
+    Email,
+    /// `preferred_username` or `upn`.
+    UserName,
+    /// Both kinds.
+    Both,
+}
+
+impl AddressKinds {
+    /// Returns the kinds that are true.
+    pub fn of(email: bool, user_name: bool) -> AddressKinds {
+        match (email, user_name) {
+            (false, false) => AddressKinds::Neither,
+            (true, false) => AddressKinds::Email,
+            (false, true) => AddressKinds::UserName,
+            (true, true) => AddressKinds::Both,
+        }
+    }
+
+    /// Returns the union.
+    #[must_use]
+    pub fn with(self, other: AddressKinds) -> AddressKinds {
+        AddressKinds::of(self.has_email() || other.has_email(), self.has_user_name() || other.has_user_name())
+    }
+
+    /// Returns the kinds that `other` lacks.
+    #[must_use]
+    pub fn without(self, other: AddressKinds) -> AddressKinds {
+        AddressKinds::of(
+            self.has_email() && !other.has_email(),
+            self.has_user_name() && !other.has_user_name(),
+        )
+    }
+
+    /// Returns true if this has all kinds of `other`.
+    pub fn covers(self, other: AddressKinds) -> bool {
+        self.with(other) == self
+    }
+
+    fn has_email(self) -> bool {
+        matches!(self, AddressKinds::Email | AddressKinds::Both)
+    }
+
+    fn has_user_name(self) -> bool {
+        matches!(self, AddressKinds::UserName | AddressKinds::Both)
+    }
 }

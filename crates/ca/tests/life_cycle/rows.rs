@@ -181,6 +181,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
                 Place::Absent("it is `SetTerms` with IP ranges, and has tests of its own")
             }
             LifeCycleCommand::Block { .. }
+            | LifeCycleCommand::BlockAddress { .. }
             | LifeCycleCommand::Unblock { .. }
             | LifeCycleCommand::RecordAddresses { .. }
             | LifeCycleCommand::RecordLogin { .. }

@@ -16,7 +16,6 @@ use certus_sources::oidc::Issuer;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-pub(crate) use self::redeem::client_of;
 use crate::keys::ManagerDir;
 use crate::state::replicated_state::{ReplicatedState, StateError};
 use crate::throttle::rate_limit::RateLimit;

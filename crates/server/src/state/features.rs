@@ -20,6 +20,11 @@ pub(crate) fn log_features() -> impl Iterator<Item = Feature> {
     Feature::KNOWN.iter().copied().filter(|feature| *feature != Feature::Holders)
 }
 
+/// The features that blocks, incidents and hand-overs need, in the order of their use. Without the journal, a restore
+/// would undo them.
+pub(crate) const WITHDRAWAL_FEATURES: [Feature; 5] =
+    [Feature::LifeCycle, Feature::Withdrawals, Feature::Journal, Feature::HandOver, Feature::StrictBlocks];
+
 /// How often [`adopt_features`] asks the other managers. An upgrade can be undone for at least this long.
 pub(crate) const FEATURE_POLL_INTERVAL: Duration = Duration::from_secs(3600);
 

@@ -108,13 +108,6 @@ impl Provider {
         Ok(Provider { client, https, document })
     }
 
-    /// Returns the claims that the provider lists; `None` if it does not answer at once.
-    pub async fn listed_claims(client: ProviderClient) -> Option<Vec<String>> {
-        const TIMEOUT: Duration = Duration::from_secs(2);
-        let mut provider = super::within(TIMEOUT, || Provider::discover(client.clone())).await.ok()?;
-        Some(serde_json::from_value(provider.document["claims_supported"].take()).unwrap_or_default())
-    }
-
     /// Begins a login in a browser on this machine. The token will have `nonce`.
     ///
     /// # Errors

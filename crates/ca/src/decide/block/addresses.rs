@@ -1,18 +1,18 @@
 //! Records the e-mail addresses of subjects, by which blocks find them.
 
-use certus_pki::{Feature, Reason, Role, SpiffeId};
+use certus_pki::{Feature, Role, SpiffeId};
 
 use super::check_text;
 use crate::command::{Reply, RuleRequest};
 use crate::decide::{ChangeSet, withdraw};
 use crate::limits::ADDRESSES_MAX;
-use crate::matching::{ADDRESS_CLAIMS, USER_NAME_CLAIMS};
+use crate::matching::kinds_of_addresses;
 use crate::plan::Abort;
 use crate::read;
-use crate::record::{Addresses, Block, BlockTarget, Completeness, Event, TokenSubject};
-use crate::refusal::RuleRefusal;
+use crate::record::{AddressKinds, Addresses, Block, BlockTarget, TokenSubject};
+use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::Table;
-use crate::tables::{decode, key, walk_meta};
+use crate::tables::key;
 
 /// Records the addresses in a verified token. Former ones stay, so that a new address does not evade a block.
 pub(in crate::decide) fn record_addresses(
@@ -48,42 +48,23 @@ pub(in crate::decide) fn record_addresses(
     Ok(())
 }
 
-/// Records whether a login has shown all its addresses, and in which `claims`.
+/// Records what a login has shown, and in which claims its addresses are.
 pub(in crate::decide) fn record_login(
     change_set: &mut ChangeSet<'_>,
     subject: &TokenSubject,
-    completeness: Completeness,
-    claims: &[String],
+    shown: AddressKinds,
+    by_claim: &[String],
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
-    let (view, issuer, own) = (change_set.view, &subject.issuer, key::last_login(subject));
-    change_set.put(Table::Meta, own.clone(), &completeness);
-    let sent = read::address_claims(view, issuer)?;
-    let is_new =
-        |claim: &&str| claims.iter().any(|own| own == claim) && sent.iter().all(|known| known != claim);
-    for claim in ADDRESS_CLAIMS.into_iter().filter(is_new) {
-        change_set.mark(Table::Meta, key::address_claim(issuer, claim));
+    change_set.put(Table::Meta, key::last_login(subject), &shown);
+    if shown != AddressKinds::Both {
+        let all = read::ever_withheld(change_set.view, subject)?.with(AddressKinds::Both.without(shown));
+        change_set.put(Table::Meta, key::ever_withheld(subject), &all);
     }
-    // Earlier logins did not need this claim.
-    if USER_NAME_CLAIMS.iter().any(is_new) {
-        walk_meta(view, &key::last_logins_at(issuer), &[], |(row, value)| {
-            if row != own && decode::<Completeness>(Table::Meta, &value)? != Completeness::Proven {
-                change_set.delete(Table::Meta, row);
-            }
-            Ok(true)
-        })?;
-        if read::has_unmatched_address_block(view, issuer)? {
-            let people = read::unproven_logins_at(view, issuer, change_set.at)?;
-            withdraw::nodes_without_blame(change_set, &people)?;
-            for person in people {
-                change_set.audit(
-                    Some(by.clone()),
-                    Event::NodeRevoked { node: person.identity, reason: Reason::PrivilegeWithdrawn },
-                    None,
-                );
-            }
-        }
+    for (address, kinds) in kinds_of_addresses(by_claim) {
+        let all = read::address_kinds(change_set.view, address)?.with(kinds);
+        change_set.put(Table::Meta, key::address_kinds(address), &all);
     }
     Ok(Reply::Done { revision: change_set.next_epoch().revision })
 }
@@ -94,10 +75,45 @@ pub(in crate::decide) fn check_login(change_set: &ChangeSet<'_>, request: &RuleR
     if let (Role::Client, Some((rule, _))) = (request.node.role, &request.rule)
         && read::admission_rule(view, rule)?.is_some_and(|record| record.rule.login.is_some())
         && read::uses(view, Feature::StrictBlocks)?
-        && read::completeness(view, &request.subject)? == Completeness::Partial
-        && read::has_unmatched_address_block(view, &request.subject.issuer)?
+        && let shown = read::last_shown(view, &request.subject)?.unwrap_or(AddressKinds::Neither)
+        && shown != AddressKinds::Both
+        && !shown.covers(read::required_kinds(view)?)
     {
         return Err(RuleRefusal::Outdated.into());
     }
     Ok(())
+}
+
+/// Returns what the block `new` requires of logins: the operator's choice, or what it has required so far, or the default.
+pub(super) fn required_by(
+    change_set: &ChangeSet<'_>,
+    new: &Block,
+    chosen: Option<AddressKinds>,
+) -> Result<AddressKinds, Abort> {
+    let BlockTarget::Address(address) = &new.target else { return Ok(AddressKinds::Neither) };
+    let (view, refuse) = (change_set.view, |allowed: String, actual| {
+        Refusal::out_of_bounds("kind of the address", allowed, actual)
+    });
+    let seen = read::address_kinds(view, address)?;
+    Ok(match (chosen, read::block(view, &new.target)?) {
+        (Some(AddressKinds::Neither), _) => Err(refuse("one or both".to_owned(), "none"))?,
+        (Some(chosen), _) if seen != AddressKinds::Neither && seen.without(chosen) == seen => {
+            let (own, other) =
+                if seen == AddressKinds::Email { ("email", "user name") } else { ("user-name", "`email`") };
+            let allowed = format!(
+                "--as {own} or --as both. Or block her id instead, or her {other} if that is an address"
+            );
+            Err(refuse(allowed, "logins have had this address only in the other claim"))?
+        }
+        (Some(chosen), _) => chosen,
+        (None, Some(known)) => known.required,
+        (None, None) => read::default_kinds(view, address, &new.subjects)?.ok_or_else(|| {
+            let allowed =
+                format!("certus block add {address} --as email, or --as user-name; check its spelling first");
+            refuse(
+                allowed,
+                "unknown: no login has had this address, and no login has both kinds. Nothing was blocked",
+            )
+        })?,
+    })
 }

@@ -224,7 +224,7 @@ impl Traces {
     ) -> Result<Traces, StoreError> {
         let with_workers = left.is_some_and(|left| left < Grant::Operate);
         let mut traces = Traces { nodes: BTreeSet::from([operator.clone()]), ..Traces::default() };
-        let (mut addresses, mut allowances) = (BTreeSet::new(), BTreeMap::new());
+        let (mut addresses, mut allowances, mut fault) = (BTreeSet::new(), BTreeMap::new(), Ok(()));
         each_change(view, |record| {
             let is_theirs = since <= record.at
                 && record.by.is_some_and(|by| by.role == Role::Client && traces.nodes.contains(&by));
@@ -256,6 +256,14 @@ impl Traces {
                             addresses.contains(&(subject.issuer.clone(), subject.sub.clone(), own.clone()))
                         }
                     });
+                    let mut ended = traces.ended_blocks.iter();
+                    let was_blocked = was_blocked
+                        || ended.any(|block| {
+                            read::may_have_address(view, &subject, block).unwrap_or_else(|error| {
+                                fault = Err(error);
+                                false
+                            })
+                        });
                     // The audit log does not say which rules a confirmation has brought back.
                     let is_by_theirs = traces.admission_rules.contains(&rule)
                         || (traces.confirmed_admission && node.role == Role::Client);
@@ -323,7 +331,7 @@ impl Traces {
                 _ => {}
             }
         })?;
-        Ok(traces)
+        fault.map(|()| traces)
     }
 }
 

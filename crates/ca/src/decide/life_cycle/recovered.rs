@@ -164,7 +164,11 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
     )?;
     if let Some(known) = known {
         block.subjects.retain(|subject| !known.subjects.contains(subject));
-        if block.subjects.is_empty() && !block::adds_compromise(change_set, &known, block.reason)? {
+        block.required = block.required.with(known.required);
+        if block.subjects.is_empty()
+            && block.required == known.required
+            && !block::adds_compromise(change_set, &known, block.reason)?
+        {
             return Ok(());
         }
         if block::adds_compromise(change_set, &block, known.reason)? {

@@ -3,6 +3,7 @@
 use certus_pki::Reason;
 
 use super::rotation::{audit, checked};
+use crate::AddressKinds;
 use crate::command::{Command, LifeCycleCommand};
 use crate::record::{
     Addresses, Block, BlockTarget, Event, Incident, LifeCycleEvent, Suspendable, Suspension, TokenSubject,
@@ -28,7 +29,9 @@ fn the_encodings_have_not_changed() {
         message: message(),
         subjects: vec![subject()],
         is_person: true,
+        required: AddressKinds::Neither,
     };
+    let of_address = |required| Block { target: address(), required, ..block.clone() };
     let incident = Incident { number: 1, name: "client/ann".into(), at: START, audit: 7 };
     let confirm = |kind| LifeCycleCommand::ConfirmIncidents {
         kind,
@@ -57,13 +60,27 @@ fn the_encodings_have_not_changed() {
             "login",
             LifeCycleCommand::RecordLogin {
                 subject: subject(),
-                completeness: crate::Completeness::Partial,
-                address_claims: texts(),
+                shown: AddressKinds::Neither,
+                by_claim: texts(),
                 by: operator(),
             },
         ),
-        checked("inferred-row", &crate::Completeness::Inferred),
-        checked("proven-row", &crate::Completeness::Proven),
+        checked("email-row", &AddressKinds::Email),
+        checked("both-row", &AddressKinds::Both),
+        checked("user-name-row", &AddressKinds::UserName),
+        checked("email-block-row", &of_address(AddressKinds::Email)),
+        checked("user-name-block-row", &of_address(AddressKinds::UserName)),
+        checked("both-block-row", &of_address(AddressKinds::Both)),
+        command(
+            "block-address",
+            LifeCycleCommand::BlockAddress {
+                address: "a@b".into(),
+                required: AddressKinds::Email,
+                reason,
+                message: message(),
+                by: operator(),
+            },
+        ),
         command("confirm-accounts", confirm(Suspendable::Accounts)),
         command("confirm-workloads", confirm(Suspendable::WorkloadRules)),
         event("blocked", LifeCycleEvent::Blocked { target: id(), reason, message: message() }),

@@ -91,17 +91,16 @@ impl Comparison<'_> {
         let implied = if is_upgrade { read::implied_blocks(self.before, self.now)? } else { Vec::new() };
         for (row, is) in self.after.written(Table::Meta, META_BLOCK) {
             let was = self.before.get(Table::Meta, row)?;
+            if let Some(is) = is {
+                for node in read::logins_without_address(self.before, &decode(Table::Meta, is)?, self.now)? {
+                    self.report.add(Subject::Block, Outcome::Listed, &node.identity.id, self.now);
+                }
+            }
             match (was, is) {
                 (None, Some(is)) => {
                     let block: Block = decode(Table::Meta, is)?;
                     if implied.iter().all(|one| one.target != block.target) {
                         self.report.add(Subject::Block, Outcome::Blocked, &block.target, block.at);
-                        if let BlockTarget::Address(address) = &block.target
-                            && !read::logins_without_address(self.before, address, &block.subjects, self.now)?
-                                .is_empty()
-                        {
-                            self.report.add(Subject::Block, Outcome::Listed, address, block.at);
-                        }
                         if let Some(ids) = self.shared_ids(&block)? {
                             self.report.add(Subject::Block, Outcome::Closed, ids, block.at);
                         }
@@ -118,7 +117,13 @@ impl Comparison<'_> {
                         self.same_party(&block)?.into_iter().map(|one| (one.target.to_string(), one.at)),
                     );
                 }
-                _ => {}
+                (Some(was), Some(is)) => {
+                    let (was, is): (Block, Block) = (decode(Table::Meta, &was)?, decode(Table::Meta, is)?);
+                    if was.required != is.required {
+                        self.report.add(Subject::Block, Outcome::Blocked, &is.target, is.at);
+                    }
+                }
+                (None, None) => {}
             }
         }
         remaining

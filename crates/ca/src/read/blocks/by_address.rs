@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_pki::{Feature, NodeId, Role, SpiffeId, UnixTime};
+use certus_pki::{NodeId, Role, SpiffeId, UnixTime};
 
 use super::is_for_people;
-use crate::matching::{ADDRESS_CLAIMS, id_for_address};
-use crate::read::{admission_rule, admitted, each_change, live_certs, open_tokens, uses};
+use crate::matching::id_for_address;
+use crate::read::{admission_rule, admission_rules, admitted, each_change, live_certs, open_tokens};
 use crate::record::{
-    Addresses, Block, BlockTarget, Completeness, Event, LifeCycleEvent, NodeRecord, TokenSubject,
+    AddressKinds, Addresses, Admission, Block, BlockTarget, Event, LifeCycleEvent, Login, NodeRecord,
+    TokenSubject,
 };
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_ADDRESSES, decode, get, key, walk_meta};
+use crate::tables::{META_ADDRESSES, META_LAST_LOGIN, decode, get, key, walk_meta};
 
 /// Returns the e-mail addresses that the tokens of `subject` have had, the newest first.
 pub fn addresses(view: &dyn View, subject: &TokenSubject) -> Result<Vec<String>, StoreError> {
@@ -19,72 +20,92 @@ pub fn addresses(view: &dyn View, subject: &TokenSubject) -> Result<Vec<String>,
         .map_or_else(Vec::new, |known| known.all))
 }
 
-/// Returns true if an address is blocked that no subject of `issuer` has had. Whoever withholds an address may have it.
-pub fn has_unmatched_address_block(view: &dyn View, issuer: &str) -> Result<bool, StoreError> {
-    let mut unmatched = BTreeSet::new();
-    walk_meta(view, &key::block(&BlockTarget::address("")), &[], |(_, value)| {
-        if let Block { target: BlockTarget::Address(address), subjects, .. } = decode(Table::Meta, &value)?
-            && subjects.iter().all(|known| known.issuer != issuer)
-        {
-            unmatched.insert(address);
-        }
-        Ok(true)
-    })?;
+/// Returns what the blocks of addresses require of each login.
+pub fn required_kinds(view: &dyn View) -> Result<AddressKinds, StoreError> {
+    Ok(address_blocks(view)?.iter().fold(AddressKinds::Neither, |all, block| all.with(block.required)))
+}
+
+/// Returns the blocked addresses that no token has had.
+pub fn unmatched_addresses(view: &dyn View) -> Result<BTreeSet<String>, StoreError> {
+    let unused = address_blocks(view)?.into_iter().filter(|block| block.subjects.is_empty());
+    let mut left = BTreeSet::from_iter(unused.map(|block| block.target.to_string()));
     // A blocked person may have tried to log in since.
     walk_meta(view, META_ADDRESSES, &[], |(_, value)| {
         let known: Addresses = decode(Table::Meta, &value)?;
-        unmatched.retain(|address| known.subject.issuer != issuer || !known.all.contains(address));
-        Ok(!unmatched.is_empty())
+        left.retain(|address| !known.all.contains(address));
+        Ok(!left.is_empty())
     })?;
-    Ok(!unmatched.is_empty())
+    Ok(left)
 }
 
-/// Returns true if an address is blocked, and no rule has ever admitted `subject`. An account can be created anew.
-pub fn may_be_new_account_of_blocked(view: &dyn View, subject: &TokenSubject) -> Result<bool, StoreError> {
-    let mut may_be = false;
-    walk_meta(view, &key::block(&BlockTarget::address("")), &[], |_| {
-        may_be = true;
-        Ok(false)
+fn address_blocks(view: &dyn View) -> Result<Vec<Block>, StoreError> {
+    let mut blocks = Vec::new();
+    walk_meta(view, &key::block(&BlockTarget::address("")), &[], |(_, value)| {
+        blocks.push(decode(Table::Meta, &value)?);
+        Ok(true)
     })?;
-    if may_be {
-        each_change(view, |record| {
-            may_be &= !matches!(record.event, Event::LifeCycle(LifeCycleEvent::AdmittedByRule { subject: own, .. }) if own == *subject);
-        })?;
-    }
-    Ok(may_be)
+    Ok(blocks)
 }
 
-/// Returns the claims in which logins at `issuer` have had addresses.
-pub fn address_claims(view: &dyn View, issuer: &str) -> Result<Vec<String>, StoreError> {
-    let mut sent = Vec::new();
-    for claim in ADDRESS_CLAIMS {
-        sent.extend(view.get(Table::Meta, &key::address_claim(issuer, claim))?.map(|_| claim.to_owned()));
-    }
-    Ok(sent)
-}
-
-/// Returns the people of `issuer` who have access, and whose last login may have lacked a claim.
-pub(crate) fn unproven_logins_at(
+/// Returns the kinds as which `address` is blocked unless the operator names them; `None` if only the operator can know.
+///
+/// A person chooses what her own logins show. So the default is both kinds, unless nobody's login has one of them.
+pub(crate) fn default_kinds(
     view: &dyn View,
-    issuer: &str,
-    now: UnixTime,
-) -> Result<Vec<NodeRecord>, StoreError> {
-    let mut found = Vec::new();
-    for (node, admission) in admitted(view)? {
-        if admission.subject.issuer == issuer
-            && is_for_people(view, &admission)?
-            && completeness(view, &admission.subject)? != Completeness::Proven
-            && has_access(view, &node.identity, now)?
-        {
-            found.push(node);
-        }
+    address: &str,
+    subjects: &[TokenSubject],
+) -> Result<Option<AddressKinds>, StoreError> {
+    let mut in_use = None;
+    walk_meta(view, META_LAST_LOGIN, &[], |(_, value)| {
+        in_use =
+            Some(decode::<AddressKinds>(Table::Meta, &value)?.with(in_use.unwrap_or(AddressKinds::Neither)));
+        Ok(in_use != Some(AddressKinds::Both))
+    })?;
+    // Earlier versions recorded no addresses. Their subjects are found by ids, which are made from `email`.
+    let mut is_by_id = false;
+    for subject in subjects {
+        is_by_id |= addresses(view, subject)?.is_empty();
     }
-    Ok(found)
+    for (node, admission) in admitted(view)? {
+        is_by_id |= is_earlier_login(view, &node.identity, &admission, address)?;
+    }
+    let own = address_kinds(view, address)?.with(AddressKinds::of(is_by_id, false));
+    if own != AddressKinds::Neither {
+        return Ok(Some(in_use.map_or(own, |in_use| in_use.with(own))));
+    }
+    let logins = Vec::from_iter(admission_rules(view)?.into_iter().filter_map(|record| record.rule.login));
+    let asks = |scope: &str| {
+        let by = |login: &Login| login.scopes.is_empty() || login.scopes.iter().any(|own| own == scope);
+        logins.is_empty() || logins.iter().any(by)
+    };
+    Ok(Some(in_use.unwrap_or(AddressKinds::of(asks("email"), asks("profile"))))
+        .filter(|kinds| *kinds == AddressKinds::Both))
 }
 
-/// Returns whether the last login of `subject` has shown all its addresses.
-pub fn completeness(view: &dyn View, subject: &TokenSubject) -> Result<Completeness, StoreError> {
-    Ok(get(view, Table::Meta, &key::last_login(subject))?.unwrap_or(Completeness::Partial))
+/// Returns the kinds of claims in which logins have had `address`.
+pub fn address_kinds(view: &dyn View, address: &str) -> Result<AddressKinds, StoreError> {
+    Ok(get(view, Table::Meta, &key::address_kinds(address))?.unwrap_or(AddressKinds::Neither))
+}
+
+/// Returns true if `block` is for an address that `subject` has shown, or may have withheld at any login.
+pub(crate) fn may_have_address(
+    view: &dyn View,
+    subject: &TokenSubject,
+    block: &Block,
+) -> Result<bool, StoreError> {
+    let BlockTarget::Address(address) = &block.target else { return Ok(false) };
+    let always_shown = AddressKinds::Both.without(ever_withheld(view, subject)?);
+    Ok(!always_shown.covers(block.required) || addresses(view, subject)?.contains(address))
+}
+
+/// Returns the kinds that any login of `subject` has lacked. She may have had another address there at that time.
+pub(crate) fn ever_withheld(view: &dyn View, subject: &TokenSubject) -> Result<AddressKinds, StoreError> {
+    Ok(get(view, Table::Meta, &key::ever_withheld(subject))?.unwrap_or(AddressKinds::Neither))
+}
+
+/// Returns what the last login of `subject` has shown; `None` if no login is on record.
+pub fn last_shown(view: &dyn View, subject: &TokenSubject) -> Result<Option<AddressKinds>, StoreError> {
+    get(view, Table::Meta, &key::last_login(subject))
 }
 
 /// The join tokens of a person outlast her login.
@@ -118,57 +139,50 @@ pub(crate) fn subjects_with(view: &dyn View, address: &str) -> Result<Vec<TokenS
     Ok(subjects)
 }
 
-/// Returns the people who may have `address` without having shown it. `known` are the subjects that have had it.
+/// Returns the people who may have the address of `block` without having shown it.
 pub(crate) fn logins_without_address(
     view: &dyn View,
-    address: &str,
-    known: &[TokenSubject],
+    block: &Block,
     now: UnixTime,
 ) -> Result<Vec<NodeRecord>, StoreError> {
-    let (mut earlier, mut is_recorded) = (BTreeSet::new(), false);
-    each_change(view, |record| match record.event {
-        Event::FeatureUsed { feature } => is_recorded |= feature == Feature::Withdrawals.name(),
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, .. }) if node.role == Role::Client => {
-            if is_recorded {
-                earlier.remove(&node)
-            } else {
-                earlier.insert(node)
-            };
-        }
-        _ => {}
-    })?;
-    // Only the hash at the end of an id depends on the case of its address.
-    let readable = |id: &NodeId| id.as_str().split('_').next().map(str::to_lowercase);
-    let (mut found, mut others, mut matched) = (Vec::new(), Vec::new(), BTreeSet::new());
-    let is_strict = uses(view, Feature::StrictBlocks)?;
-    for (node, admission) in
-        admitted(view)?.into_iter().filter(|(node, _)| node.identity.role == Role::Client)
-    {
-        let subject = &admission.subject;
-        let has_none = addresses(view, subject)?.is_empty();
-        let may_withhold = is_strict
-            && known.iter().all(|one| one.issuer != subject.issuer)
-            && completeness(view, subject)? == Completeness::Partial;
-        if !(may_withhold || has_none && is_recorded && earlier.contains(&node.identity)) {
+    let BlockTarget::Address(address) = &block.target else { return Ok(Vec::new()) };
+    let mut found = Vec::new();
+    for (node, admission) in admitted(view)? {
+        if node.identity.role != Role::Client || block.subjects.contains(&admission.subject) {
             continue;
         }
-        let rule = admission.rule.as_ref().map(|name| admission_rule(view, name)).transpose()?.flatten();
-        if !has_access(view, &node.identity, now)? {
-            continue;
-        }
-        match rule.and_then(|record| id_for_address(&record.rule.id?, address)).filter(|_| has_none) {
-            Some(id) if readable(&id) == readable(&node.identity.id) => {
-                matched.insert(admission.subject.issuer);
-                found.push(node);
-            }
-            _ if !is_for_people(view, &admission)? => {}
-            Some(_) => others.extend(may_withhold.then_some((node, admission.subject.issuer))),
-            None => found.push(node),
+        let shown = match last_shown(view, &admission.subject)? {
+            Some(shown) => shown,
+            // Earlier versions recorded no logins, but an id that is made from `email` shows that claim.
+            None => AddressKinds::of(id_with(view, &admission, address)?.is_some(), false),
+        };
+        let may_have_it = !shown.covers(block.required) && is_for_people(view, &admission)?
+            || is_earlier_login(view, &node.identity, &admission, address)?;
+        if may_have_it && has_access(view, &node.identity, now)? {
+            found.push(node);
         }
     }
-    // Their ids show another `email`, but `address` may be a user name.
-    found.extend(others.into_iter().filter(|(_, issuer)| !matched.contains(issuer)).map(|(node, _)| node));
     Ok(found)
+}
+
+/// Returns the id that the rule of `admission` makes from `address`, if it makes ids from `email`.
+fn id_with(view: &dyn View, admission: &Admission, address: &str) -> Result<Option<NodeId>, StoreError> {
+    let rule = admission.rule.as_ref().map(|name| admission_rule(view, name)).transpose()?.flatten();
+    Ok(rule.and_then(|record| id_for_address(&record.rule.id?, address)))
+}
+
+/// Returns true if `node` has logged in before addresses were recorded, with an id that looks like `address` in any case.
+fn is_earlier_login(
+    view: &dyn View,
+    node: &SpiffeId,
+    admission: &Admission,
+    address: &str,
+) -> Result<bool, StoreError> {
+    // Only the hash at the end of an id depends on the case of its address.
+    let readable = |id: &NodeId| id.as_str().split('_').next().map(str::to_lowercase);
+    Ok(node.role == Role::Client
+        && addresses(view, &admission.subject)?.is_empty()
+        && id_with(view, admission, address)?.is_some_and(|id| readable(&id) == readable(&node.id)))
 }
 
 /// Returns the clients that rules have admitted for the subjects with `address`, also those that are deleted.

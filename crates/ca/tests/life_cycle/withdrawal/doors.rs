@@ -141,8 +141,8 @@ impl Cluster {
             .unwrap();
         self.apply(LifeCycleCommand::RecordLogin {
             subject,
-            completeness: certus_ca::Completeness::Proven,
-            address_claims: vec!["email".into()],
+            shown: certus_ca::AddressKinds::Both,
+            by_claim: vec![address(n)],
             by,
         })
         .unwrap();

@@ -89,7 +89,7 @@ fn note_surprises(context: &Context, rule: &v1::AdmissionRule) {
             .note(&format!("the comma is a part of the value of {name}; --claim-any takes a list"));
     }
     if rule.for_people && !rule.keys.is_empty() {
-        context.terminal.note("with --keys, the ID token must have all claims. It needs `email` too, once any address is blocked");
+        context.terminal.note("with --keys, the ID token must have all claims. Once an address is blocked, it needs `email` and a user name too, unless the block has --as");
     }
 }
 

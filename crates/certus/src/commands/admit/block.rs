@@ -32,6 +32,10 @@ pub(crate) struct BlockData {
     message: Option<String>,
     /// The last e-mail address of each subject that the block covers.
     addresses: Vec<String>,
+    /// True for an address that no token has had.
+    unmatched: bool,
+    /// For an address, what each login must show.
+    address_kind: Option<String>,
 }
 
 impl BlockData {
@@ -55,6 +59,8 @@ impl BlockData {
             reason: format::reason(block.reason),
             message: Some(block.message.clone()).filter(|message| !message.is_empty()),
             addresses: block.addresses.clone(),
+            unmatched: block.unmatched,
+            address_kind: Some(block.address_kind.clone()).filter(|kind| !kind.is_empty()),
         }
     }
 }
@@ -101,6 +107,7 @@ async fn add(context: &Context, managers: &ManagerClient, args: &AddBlock) -> Re
         target: Some(target.clone()),
         reason: args.reason.number().into(),
         message: args.message.clone().unwrap_or_default(),
+        address_kind: args.address_kind.clone().unwrap_or_default(),
     });
     if args.dry_run {
         let exit = dry_run(context, managers, kind).await?;
@@ -129,7 +136,10 @@ async fn add(context: &Context, managers: &ManagerClient, args: &AddBlock) -> Re
         format!("blocked   {}   {revoked} revoked   revision {}{more}", report.blocked, epoch.revision)
     });
     note_lists(context, &report.lists_behind, &report.lists_final);
-    if reply.effects.iter().all(|effect| effect.subject == "block") {
+    let is_address = matches!(target.kind, Some(block_target::Kind::Address(_)));
+    if is_address
+        || reply.effects.iter().all(|effect| effect.subject == "block" || effect.outcome == "unrecorded")
+    {
         note_unknown(context, managers, &target, false).await;
     }
     let is_pending = enforcement.is_some_and(|enforcement| !enforcement.pending.is_empty());
@@ -151,15 +161,22 @@ pub(crate) async fn note_unknown(
             _ if is_dry_run => return false,
             _ => "no active node has this subject. It must equal the claim `sub`, without a pattern",
         },
-        Some(block_target::Kind::Address(address)) if !is_dry_run => match managers.blocks().await {
-            Ok(blocks) if blocks.iter().any(|block| is_unused(block, address)) => {
-                "no login with this address is on record; the block holds when one comes. Check its spelling, and that it is her \
-                 `email` at the provider: a login need not show an alias or a user name. Until then, logins that lack an address \
-                 are refused, also those of other people. An operator who joined with a token or an approval has no address: \
-                 remove her by her id"
+        Some(block_target::Kind::Address(address)) if !is_dry_run => {
+            let mut blocks = managers.blocks().await.unwrap_or_default().into_iter();
+            let Some(block) =
+                blocks.find(|block| target_text(block.target.as_ref()) == address.to_lowercase())
+            else {
+                return false;
+            };
+            if let Some(kind) = kind_text(&block) {
+                context.terminal.note(&format!("it is blocked as {kind}, and logins by a rule for people need these claims. `certus block add --as` chooses others"));
             }
-            _ => return false,
-        },
+            if !block.unmatched {
+                return false;
+            }
+            "no login with this address is on record; the block holds when one comes. Check its spelling, and that it is no \
+             alias; `certus block remove` ends a wrong block. An operator who joined with a token or an approval has no address: remove her by her id"
+        }
         Some(block_target::Kind::Node(name)) => match managers.node(name).await {
             Err(why) if why.code == error_code::UNKNOWN_NODE && name.contains("client/") => {
                 "no node on record has this id. Check its spelling and its case. If a restore has lost her login by a rule, block \
@@ -176,8 +193,14 @@ pub(crate) async fn note_unknown(
     true
 }
 
-fn is_unused(block: &v1::Block, address: &str) -> bool {
-    target_text(block.target.as_ref()) == address.to_lowercase() && block.addresses.is_empty()
+/// Says as what an address is blocked.
+fn kind_text(block: &v1::Block) -> Option<&'static str> {
+    match &*block.address_kind {
+        "email" => Some("an `email` only"),
+        "user-name" => Some("a user name only"),
+        "both" => Some("an `email` and as a user name"),
+        _ => None,
+    }
 }
 
 async fn remove(
@@ -215,8 +238,14 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<Exit, Diagn
         let party = target_text(block.target.as_ref());
         let others: Vec<&str> =
             block.addresses.iter().map(String::as_str).filter(|one| *one != party).collect();
+        let more = [
+            kind_text(block).map(|kind| format!("as {kind}")),
+            block.unmatched.then(|| "no login has had it".to_owned()),
+            (!others.is_empty()).then(|| format!("has logged in as {}", others.join(", "))),
+        ];
+        let more = Vec::from_iter(more.into_iter().flatten()).join("; ");
         vec![
-            if others.is_empty() { party.clone() } else { format!("{party} ({})", others.join(", ")) },
+            if more.is_empty() { party } else { format!("{party} ({more})") },
             format::short_node(&block.by),
             format::at(block.at).relative_to(now),
             why_text(block),

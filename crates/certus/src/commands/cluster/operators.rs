@@ -97,7 +97,7 @@ async fn remove_person(
         false => v1::event_request::Kind::Block(v1::SetBlock {
             target: Some(target.clone()),
             reason: Reason::PrivilegeWithdrawn.number().into(),
-            message: String::new(),
+            ..Default::default()
         }),
     };
     if dry_run {
@@ -111,14 +111,10 @@ async fn remove_person(
         report_removal(context, "blocked", address, &reply.effects);
     }
     // Nobody was removed, although the operator expects that. A logout in doubt withdraws nothing that a thief has made.
-    let blocks_id = |effect: &v1::Effect| {
-        effect.subject == "block" && effect.names.iter().any(|name| name.starts_with("client/"))
-    };
-    let is_found = if compromised { reply.effects.iter().any(blocks_id) } else { !reply.certs.is_empty() };
-    let is_unknown = !is_found && note_unknown(context, managers, &target, false).await;
+    let is_unknown = note_unknown(context, managers, &target, false).await;
     if is_unknown && compromised {
         context.terminal.note(
-            "this command has not withdrawn what the thief has made. Find her id above or in `certus cluster audit`, and run: \
+            "this command has not withdrawn what the thief has made. Find her id in `certus cluster audit`, and run: \
              certus cluster operators remove ID --compromised",
     );
     }

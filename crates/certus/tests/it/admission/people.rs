@@ -41,7 +41,7 @@ impl Company {
         let world = World::new();
         world.write(
             "groups.json",
-            r#"{"ann": ["dev", "ops"], "bob": ["ops"], "max": ["ops"], "ann2": ["ops"], "sam": ["sre"], "eve": ["dev"]}"#,
+            r#"{"ann": ["dev", "ops"], "bob": ["ops"], "max": ["ops"], "twin": ["ops"], "ann2": ["ops"], "sam": ["sre"], "eve": ["dev"]}"#,
         );
         let [own_port, redirect_port] = [port(), port()].map(|port| port.to_string());
         let mut serve = node(&world, &["serve", &own_port, provider]);
@@ -63,6 +63,14 @@ impl Company {
         self.world
             .line(&format!("admit add staff --replace --issuer {} --client-id certus {options}", self.issuer))
             .ok();
+    }
+
+    /// Saves the provider's keys, and returns the option for them.
+    fn keys(&self) -> String {
+        let keys =
+            self.world.run_with(node(&self.world, &["visit", &format!("{}/jwks", self.issuer), ""]), "");
+        self.world.write("keys.json", &keys.ok().stdout);
+        "--keys keys.json".to_owned()
     }
 
     /// Starts a login, and returns it with the address that it shows.
@@ -132,6 +140,9 @@ fn the_manuals_rule_for_each_provider_works_with_its_stand_in() {
         let (line, issuer) = rule_line(name);
         let line = line.replace("8250", &company.redirect_port).replace(" ID ", " certus ");
         company.world.line(&line.replace(issuer.trim_end_matches('/'), &company.issuer)).ok();
+        // Its logins are complete, so the block of a stranger stops nobody.
+        let kind = if name == "gitlab" { "--as email" } else { "" };
+        company.world.line(&format!("block add stranger@example.org {kind}")).ok();
         company.log_in("ann", &company.sso).expect(name);
         let device = company.begin("bob", &format!("{} --no-browser", company.sso));
         until("it has polled", || company.provider.out().contains("pending"), || device.0.log());
@@ -250,6 +261,30 @@ fn userinfo_counts_only_with_an_access_token_of_the_same_login() {
 }
 
 #[test]
+fn i6_a_manager_sends_few_and_short_codes_to_the_provider() {
+    let Some(company) = Company::with("thin") else { return };
+    let Company { world, issuer, .. } = &company;
+    company.rule("--claim groups=ops");
+    let managers = &[world.manager_address().to_string()];
+    let pin = login_url(world).split_once('#').unwrap().1.parse().unwrap();
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let is_sent = |bytes: usize| {
+        let request = v1::RedeemCodeRequest {
+            issuer: issuer.clone(),
+            client_id: "certus".into(),
+            code: "c".repeat(bytes),
+            ..Default::default()
+        };
+        runtime.block_on(redeem_code(managers, pin, request, &certus_node::system_clock())).is_some()
+    };
+    assert!(!is_sent(certus_pki::defaults::RULE_TOKEN_BYTES_MAX + 1));
+    let begin = std::time::Instant::now();
+    let sent = (0..120).filter(|_| is_sent(40)).count() as u64;
+    // A burst of 40, then four a second.
+    assert!((40..=40 + 4 * (begin.elapsed().as_secs() + 1)).contains(&sent), "{sent}");
+}
+
+#[test]
 fn her_machine_redeems_the_code_if_the_provider_keeps_the_managers_out() {
     let Some(company) = Company::with("gitlab") else { return };
     company.rule("--scope email --claim groups=acme/ops");
@@ -325,8 +360,94 @@ fn i10_a_person_gains_nothing_by_showing_only_her_other_address() {
         assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
         assert!(without_scope("ann").unwrap_err().contains("is blocked"));
         assert!(without_scope("ann2").unwrap_err().contains("blocks people by"), "her new account");
-        without_scope("bob").expect("the block has found its person");
+        without_scope("bob").expect_err("it could be a second account of hers");
     }
+}
+
+#[test]
+fn i10_a_second_account_with_a_blocked_address_gains_nothing_by_withholding_it() {
+    for (scope, blocked) in [("+email", "ann@example.org"), ("+profile", "u-ann@example.org")] {
+        let Some(company) = Company::with("directory") else { return };
+        let Company { world, sso, .. } = &company;
+        company.rule("--claim roles=ops --id {sub}");
+        let second = || {
+            let (login, link) = company.begin("twin", sso);
+            company.finish("twin", (login, link.replace(scope, "")))
+        };
+        ["ann", "bob", "max"].iter().for_each(|name| drop(company.log_in(name, sso).unwrap()));
+        second().unwrap();
+        let said = world.line(&format!("block add {blocked}")).ok();
+        assert!(said.stdout.contains("twin") && !said.stdout.contains("bob"), "{}", said.stdout);
+        assert!(world.line("--home twin node list").stderr.contains("revoked"));
+        assert!(second().unwrap_err().contains("blocks people by their addresses"));
+        assert!(company.log_in("twin", sso).unwrap_err().contains("is blocked"));
+        ["bob", "max"].iter().for_each(|name| drop(world.line(&format!("--home {name} node list")).ok()));
+    }
+}
+
+#[test]
+fn i10_a_user_name_is_blocked_before_anybody_has_shown_one() {
+    for has_keys in [false, true] {
+        let Some(company) = Company::with("unlisted") else { return };
+        let Company { world, sso, .. } = &company;
+        let keys = if has_keys { company.keys() } else { String::new() };
+        company.rule(&format!("--claim roles=ops {keys}"));
+        let without_profile = || {
+            let (login, link) = company.begin("ann", sso);
+            company.finish("ann", (login, link.replace("+profile", "")))
+        };
+        without_profile().unwrap();
+        assert!(world.line("block add u-ann@example.org").stderr.contains("--as user-name"));
+        world.line("block add u-ann@example.org --as user-name").ok();
+        assert!(world.line("block list").ok().stdout.contains("no login has had it"));
+        assert!(world.line("--home ann node list").stderr.contains("revoked"));
+        assert!(without_profile().unwrap_err().contains("no user name"));
+        company.log_in("bob", sso).unwrap();
+        assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
+        assert!(!world.line("block list").ok().stdout.contains("no login has had it"));
+    }
+}
+
+#[test]
+fn a_block_as_an_email_serves_a_provider_without_user_names() {
+    let Some(company) = Company::with("") else { return };
+    let Company { world, sso, .. } = &company;
+    company.rule(&format!("--claim groups=ops {}", company.keys()));
+    ["ann", "bob"].iter().for_each(|name| drop(company.log_in(name, sso).unwrap()));
+    assert!(world.line("block add ann@example.org").ok().stderr.contains("blocked as an `email` only"));
+    world.line("--home bob node list").ok();
+    company.log_in("bob", sso).unwrap();
+    // Either default would be wrong: this may be a user name, and nobody here could show one.
+    let unknown = world.line("cluster operators remove max@example.org");
+    assert!(unknown.code == 1 && unknown.stderr.contains("max@example.org --as email"), "{}", unknown.stderr);
+    world.line("--home bob node list").ok();
+    world.line("block add max@example.org --as both").ok();
+    assert!(company.log_in("bob", sso).unwrap_err().contains("with --as email"));
+    world.line("block add max@example.org --as email").ok();
+    company.log_in("bob", sso).unwrap();
+    assert!(company.log_in("max", sso).unwrap_err().contains("is blocked"));
+    for wrong in ["client/ann@example.org", "client/bob --as email"] {
+        assert_ne!(world.line(&format!("block add {wrong}")).code, 0);
+    }
+}
+
+#[test]
+fn a_block_as_a_user_name_serves_accounts_without_a_mailbox() {
+    let Some(company) = Company::with("entra") else { return };
+    let Company { world, sso, .. } = &company;
+    company.rule("--redirect-uri http://localhost --claim roles=ops --id {oid}");
+    ["ann", "max"].iter().for_each(|name| drop(company.log_in(name, sso).unwrap()));
+    assert!(world.line("block add u-ann@example.org").ok().stdout.contains("oid-max"));
+    assert!(company.log_in("max", sso).unwrap_err().contains("with --as user-name"));
+    assert!(world.line("block add ann@example.org --as user-name").stderr.contains("block her user name"));
+    world.line("block add u-ann@example.org --as user-name").ok();
+    company.log_in("max", sso).unwrap();
+    for name in ["ann", "twin"] {
+        assert!(company.log_in(name, sso).unwrap_err().contains("is blocked"));
+    }
+    // A colleague's logout is no success.
+    let typo = world.line("cluster operators remove anne@example.org");
+    assert!(typo.code == 3 && typo.stderr.contains("Check its spelling"), "{}", typo.stderr);
 }
 
 #[test]

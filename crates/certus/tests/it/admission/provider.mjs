@@ -16,12 +16,13 @@ const exact = `http://localhost:${process.env.REDIRECT_PORT}/callback`;
 const PROVIDERS = {
   thin: { token: ["roles"] },
   directory: { token: ["roles", "upn"] },
+  unlisted: { token: [...EMAIL, "roles", "upn"], hidesClaims: true },
   okta: { redirect: exact, token: ["email"] },
   auth0: { path: "/", redirect: exact, token: [...EMAIL, "https://example.org/roles"], listed: [], pending: 403 },
-  entra: { redirect: "http://localhost", token: ["email", "oid", "roles"], never: ["email_verified", "groups"], listed: [], graph: "graph.example.org" },
+  entra: { redirect: "http://localhost", token: ["email", "preferred_username", "oid", "roles"], never: ["email_verified", "groups"], listed: [], graph: "graph.example.org" },
   keycloak: { scopes: "openid email profile", prefix: "/", needsDevicePkce: true },
   gitlab: { token: EMAIL, scopes: "openid email", listed: [], prefix: "acme/", hidesDeviceEndpoint: true },
-  google: { token: [...EMAIL, "hd"], never: ["groups"], listed: [], secret: "SECRET", pending: 428, urlField: "verification_url" },
+  google: { token: [...EMAIL, "hd"], never: ["groups"], listed: [], secret: "SECRET", pending: 428, urlField: "verification_url", scopeUrl: "https://www.googleapis.com/auth/userinfo." },
 };
 
 if (action === "serve") {
@@ -30,9 +31,13 @@ if (action === "serve") {
   const claims = (sub, use, client) => {
     // At the wiki, everybody is in the group ops.
     const roles = client === "wiki" ? ["ops"] : JSON.parse(readFileSync("groups.json"))[sub];
+    // A second account with the addresses of ann.
+    const person = sub === "twin" ? "ann" : sub;
     const all = {
-      email: name === "directory" && sub === "max" ? undefined : `${sub}@example.org`,
-      email_verified: true, oid: `oid-${sub}`, upn: name === "directory" ? `u-${sub}@example.org` : undefined,
+      email: ["directory", "entra"].includes(name) && sub === "max" ? undefined : `${person}@example.org`,
+      email_verified: true, oid: `oid-${sub}`,
+      upn: as.token.includes("upn") ? `u-${person}@example.org` : undefined,
+      preferred_username: as.token.includes("preferred_username") ? `u-${person}@example.org` : undefined,
       roles, "https://example.org/roles": roles,
       groups: roles.map((role) => (as.prefix ?? "") + role), hd: roles.includes("ops") ? "example.org" : "dev.example.org",
     };
@@ -50,7 +55,7 @@ if (action === "serve") {
       grant_types: ["authorization_code", "urn:ietf:params:oauth:grant-type:device_code"],
     })),
     scopes: ["openid", "profile", ...as.listed],
-    claims: { openid: ["sub", "oid", "roles", "https://example.org/roles", "groups", "hd"], email: EMAIL, profile: ["upn"] },
+    claims: { openid: ["sub", "oid", "roles", "https://example.org/roles", "groups", "hd"], email: EMAIL, profile: ["upn", "preferred_username"] },
     conformIdTokenClaims: false,
     pkce: { required: () => true },
     routes: { authorization: "/oauth/authorize", device_authorization: "/oauth/authorize_device" },
@@ -67,6 +72,8 @@ if (action === "serve") {
     await next();
     const [route, form] = [ctx.oidc?.route, ctx.oidc?.body];
     if (route === "discovery") ctx.body.msgraph_host = as.graph;
+    if (route === "discovery" && as.hidesClaims) ctx.body.claims_supported = ["sub", "email"];
+    if (as.scopeUrl && ctx.body?.id_token) ctx.body.scope = ctx.body.scope.replace(/email|profile/g, `${as.scopeUrl}$&`);
     if (route === "discovery" && as.hidesDeviceEndpoint) {
       Object.assign(ctx.body, { device_authorization_endpoint: undefined, grant_types_supported: ["device_code"] });
     } else if (route === "device_authorization" && ctx.status === 200) {

@@ -2,7 +2,8 @@
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{
-    AnyToken, Block, BlockTarget, Command, LifeCycleCommand, ServiceCommand, Target, TokenSubject,
+    AddressKinds, AnyToken, Block, BlockTarget, Command, LifeCycleCommand, ServiceCommand, Target,
+    TokenSubject,
 };
 use certus_pki::escape::shorten;
 use certus_pki::{Diagnostic, Feature, NodeId, Reason, Role, SpiffeId, UnixTime, error_code};
@@ -12,11 +13,11 @@ use tonic::Status;
 use super::Cluster;
 use crate::api::page::{cursor, page_of};
 use crate::api::{refuse, resolve_name};
-use crate::state::features::{adoption_of, use_feature};
+use crate::state::features::{WITHDRAWAL_FEATURES, adoption_of, use_feature};
 
-/// The features that blocks and incidents need, in the order of their use.
-pub(super) const FEATURES: [Feature; 5] =
-    [Feature::LifeCycle, Feature::Withdrawals, Feature::Journal, Feature::HandOver, Feature::StrictBlocks];
+/// The values of `address_kind`.
+const KINDS: [(&str, AddressKinds); 3] =
+    [("email", AddressKinds::Email), ("user-name", AddressKinds::UserName), ("both", AddressKinds::Both)];
 
 impl Cluster {
     pub(super) fn blocks(&self, request: &v1::ListRequest) -> Result<v1::BlockList, Status> {
@@ -24,10 +25,45 @@ impl Cluster {
         let now = self.context.state.now();
         let read = self.context.state.scan(|view| {
             let page = certus_ca::blocks(view, after.as_ref(), limit, now)?;
-            let blocks = page.items.into_iter().map(|block| block_to_wire(view, block));
-            Ok(v1::BlockList { blocks: blocks.collect::<Result<_, _>>()?, next: cursor(page.next) })
+            let addresses = certus_ca::unmatched_addresses(view)?;
+            let blocks = page.items.into_iter().map(|block| {
+                let unmatched = matches!(&block.target, BlockTarget::Address(own) if addresses.contains(own));
+                Ok(v1::Block { unmatched, ..block_to_wire(view, block)? })
+            });
+            Ok(v1::BlockList { blocks: blocks.collect::<Result<_, StoreError>>()?, next: cursor(page.next) })
         });
         read.map_err(|error| refuse(&error))
+    }
+
+    /// Returns the command that sets a block.
+    pub(super) fn block_command(
+        &self,
+        block: &v1::SetBlock,
+        by: SpiffeId,
+    ) -> Result<LifeCycleCommand, Status> {
+        let is_address =
+            matches!(block.target.as_ref().and_then(|target| target.kind.as_ref()), Some(Kind::Address(_)));
+        let no_address = || {
+            let why = Diagnostic::new(
+                error_code::USAGE,
+                "only NAME@DOMAIN can be blocked as `email`, `user-name` or `both`",
+            );
+            refuse(&why.hint("block her id, without --as; `certus cluster operators` lists the ids"))
+        };
+        if !is_address && !block.address_kind.is_empty() {
+            return Err(no_address());
+        }
+        let reason = certus_wire::reason(block.reason).map_err(|error| refuse(&error))?;
+        let (target, message) = (self.block_target(block.target.as_ref())?, block.message.clone());
+        match (target, KINDS.into_iter().find(|(name, _)| *name == block.address_kind)) {
+            (target, _) if block.address_kind.is_empty() => {
+                Ok(LifeCycleCommand::Block { target, reason, message, by })
+            }
+            (BlockTarget::Address(address), Some((_, required))) => {
+                Ok(LifeCycleCommand::BlockAddress { address, required, reason, message, by })
+            }
+            _ => Err(no_address()),
+        }
     }
 
     /// Returns the party that a request names. A bare id must belong to one node or block, now or earlier.
@@ -84,11 +120,11 @@ impl Cluster {
         }
         if is_dry_run
             && let Some(adoption) =
-                adoption_of(managers, &FEATURES, None).await.map_err(|error| refuse(&error))?
+                adoption_of(managers, &WITHDRAWAL_FEATURES, None).await.map_err(|error| refuse(&error))?
         {
             return Ok(adoption);
         }
-        for feature in FEATURES {
+        for feature in WITHDRAWAL_FEATURES {
             use_feature(managers, feature).await.map_err(|error| refuse(&error))?;
         }
         Ok(Vec::new())
@@ -121,7 +157,7 @@ fn needs_feature(view: &dyn View, command: &Command, now: UnixTime) -> Result<bo
             LifeCycleCommand::ConfirmRules { .. }
             | LifeCycleCommand::Confirm { unchanged_since: Some(_), .. },
         ) => certus_ca::has_mixed_suspensions(view),
-        _ => Ok(command.feature() == Some(Feature::Withdrawals)),
+        _ => Ok(matches!(command.feature(), Some(Feature::Withdrawals | Feature::StrictBlocks))),
     }
 }
 
@@ -150,5 +186,11 @@ pub(in crate::api) fn block_to_wire(view: &dyn View, block: Block) -> Result<v1:
         reason: block.reason.number().into(),
         message: block.message,
         addresses,
+        unmatched: false,
+        address_kind: KINDS
+            .iter()
+            .find(|(_, own)| *own == block.required)
+            .map_or("", |(name, _)| name)
+            .to_owned(),
     })
 }

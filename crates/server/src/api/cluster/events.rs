@@ -256,12 +256,7 @@ impl Cluster {
                 revoke: remove.revoke,
                 by,
             },
-            Kind::Block(block) => LifeCycleCommand::Block {
-                target: self.block_target(block.target.as_ref())?,
-                reason: certus_wire::reason(block.reason).map_err(malformed)?,
-                message: block.message.clone(),
-                by,
-            },
+            Kind::Block(block) => self.block_command(block, by)?,
             Kind::Unblock(target) => {
                 LifeCycleCommand::Unblock { target: self.block_target(Some(target))?, by }
             }

@@ -20,7 +20,7 @@ use super::outstanding::names;
 use crate::admit::{self, Tested, optional_id};
 use crate::api::refuse;
 use crate::issuing::admission::Proof;
-use crate::state::features::use_feature;
+use crate::state::features::{WITHDRAWAL_FEATURES, use_feature};
 
 impl Cluster {
     pub(super) async fn add_rule(
@@ -49,7 +49,7 @@ impl Cluster {
         if rule.claims.iter().any(|one| one.claim == certus_wire::REVIEW_CLAIM)
             || rule.feature() == Feature::RuleOptions
         {
-            for feature in super::blocks::FEATURES {
+            for feature in WITHDRAWAL_FEATURES {
                 use_feature(&context.managers, feature).await.map_err(|error| refuse(&error))?;
             }
         }
@@ -78,8 +78,7 @@ impl Cluster {
             )));
         }
         self.use_rules().await?;
-        // Without the journal, a restore would give the id back.
-        for feature in [Feature::HandOver, Feature::Withdrawals, Feature::Journal, Feature::StrictBlocks] {
+        for feature in WITHDRAWAL_FEATURES {
             use_feature(&self.context.managers, feature).await.map_err(|error| refuse(&error))?;
         }
         Ok(LifeCycleCommand::HandOver { create, subject: TokenSubject { issuer, sub } }.into())

@@ -22,7 +22,7 @@ use crate::keys::sealing::SealingKey;
 use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::active_root;
 use crate::keys::{IssuingKey, KeysError, ManagerDir};
-use crate::state::features::use_feature_alone;
+use crate::state::features::{WITHDRAWAL_FEATURES, use_feature_alone};
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The result of beginning the new generation.
@@ -57,14 +57,7 @@ pub(super) async fn begin(
     // Read the other managers first: `BeginGeneration` removes them.
     let other_managers = other_managers(state, by)?;
     let had_journal = state.uses(Feature::Journal).map_err(state_error)?;
-    for feature in [
-        Feature::LifeCycle,
-        Feature::Withdrawals,
-        Feature::Journal,
-        Feature::Checklist,
-        Feature::HandOver,
-        Feature::StrictBlocks,
-    ] {
+    for feature in WITHDRAWAL_FEATURES.into_iter().chain([Feature::Checklist]) {
         use_feature_alone(state, feature, by).await.map_err(BackupError::StateError)?;
     }
     let restore =

@@ -18,6 +18,8 @@ use super::{Admission, Proof};
 pub(super) const AT_ONCE: usize = 64;
 /// A code counts as this many calls in the rate limit of its network: providers throttle a manager's address.
 const COST: usize = 5;
+/// Google puts this before `email` and `profile` in a token response.
+const GOOGLE_SCOPE: &str = "https://www.googleapis.com/auth/userinfo.";
 
 /// The scopes that a manager saw granted. Each has its own tag.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,7 +31,8 @@ pub(super) enum Scopes {
 
 impl Scopes {
     fn of(granted: &str) -> Scopes {
-        let has = |scope| granted.split(' ').any(|own| own == scope);
+        let has =
+            |scope| granted.split(' ').any(|own| own.strip_prefix(GOOGLE_SCOPE).unwrap_or(own) == scope);
         if has("email") && has("profile") { Scopes::AllAddresses } else { Scopes::Fewer }
     }
 }
@@ -112,7 +115,7 @@ impl Admission {
 }
 
 /// Returns the client of a rule for people, unless the rule has fixed keys: managers then never call its issuer.
-pub(crate) fn client_of(rule: &AdmissionRule) -> Option<ProviderClient> {
+pub(super) fn client_of(rule: &AdmissionRule) -> Option<ProviderClient> {
     let login = rule.login.as_ref().filter(|_| rule.keys.is_none())?;
     Some(ProviderClient {
         issuer: rule.issuer.as_str().to_owned(),

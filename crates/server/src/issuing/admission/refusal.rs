@@ -1,6 +1,6 @@
 //! Tells a caller why no rule admits its token. A refusal has the token's claims, and no rule's values.
 
-use certus_ca::{Difference, NoRule, Refusal, RuleRefusal, Wish};
+use certus_ca::{AddressKinds, Difference, NoRule, Refusal, RuleRefusal, Wish};
 use certus_pki::escape::shorten;
 use certus_pki::{Diagnostic, Explain, NodeId, Role, error_code};
 
@@ -63,14 +63,22 @@ impl Judgement {
     }
 
     /// Refuses a person whom the blocks of addresses cannot be compared with.
-    pub(crate) fn without_address(&self, missing: &[String]) -> Diagnostic {
-        let what = if missing.iter().any(|claim| claim == "email") { "e-mail address" } else { "user name" };
+    pub(crate) fn without_address(&self, withheld: AddressKinds) -> Diagnostic {
+        let (what, claim, scope, other) = match withheld {
+            AddressKinds::UserName => {
+                ("user name", "preferred_username or upn", "profile", "each person's `email` with --as email")
+            }
+            _ => ("e-mail address", "email", "email", "user names that have an @, with --as user-name"),
+        };
         let message = format!("this login has no {what}, and the cluster blocks people by their addresses");
-        let why = Diagnostic::new(error_code::NO_RULE_ADMITS, message).fact("missing", missing.join(", "));
-        self.with_userinfo_fault(why).hint(
-        "log in again, with a current certus and all scopes. If that fails too, an admin lets the provider put the missing claim \
-         into your ID token, or replaces the addresses in `certus block list` by ids or subjects",
-    )
+        let why = Diagnostic::new(error_code::NO_RULE_ADMITS, message).fact("missing", claim);
+        self.with_userinfo_fault(why).hint(match self.userinfo_fault {
+            Some(_) => ASK_AGAIN.to_owned(),
+            None => format!(
+                "log in again with a current certus. If that fails too, an admin checks that the rule asks for the scope `{scope}`. If you \
+                 have no {what} at the provider, the admin replaces the addresses in `certus block list`: by ids, or by {other}"
+            ),
+        })
     }
 
     fn with_userinfo_fault(&self, why: Diagnostic) -> Diagnostic {
