@@ -1,0 +1,212 @@
+//! Repeats the lost withdrawals of rules, accounts and tokens, and revokes what these have given since the restore.
+
+use certus_pki::{Grant, NodeId, SpiffeId, TokenId, UnixTime};
+
+use super::super::allowance::narrow;
+use super::super::misuse::{admitted_by, undo_changes};
+use super::super::rules;
+use super::{REASON, active};
+use crate::decide::service::workloads;
+use crate::decide::{ChangeSet, incident, journal, withdraw};
+use crate::plan::Abort;
+use crate::read::{self, AnyToken, Credential, Permit};
+use crate::record::{
+    AccountId, AdmissionRule, Allowance, Remainder, RuleId, ServiceAccount, ServiceCert, ServiceHolder,
+    ServiceToken, TokenName, TokenRecord,
+};
+use crate::store::Table;
+use crate::tables::key;
+
+/// Suspends a credential for each of its incidents that is not open on record. Returns false if there is none.
+fn suspend(
+    change_set: &mut ChangeSet<'_>,
+    credential: Credential,
+    left: &Remainder,
+    withdraw: impl Fn(&mut ChangeSet<'_>) -> Result<(), Abort>,
+) -> Result<bool, Abort> {
+    let open = read::open_incidents(change_set.view, credential)?;
+    let mut lost = incident::recover(change_set, &left.incidents)?;
+    lost.retain(|number| !open.contains(number));
+    for number in &lost {
+        change_set.incident = Some(*number);
+        withdraw(change_set)?;
+    }
+    Ok(!lost.is_empty())
+}
+
+/// A rule that was changed is removed: only an admin can say what it admits now. Returns true if one has done so since the restore,
+/// without knowing of this withdrawal.
+pub(super) fn admission_rule(
+    change_set: &mut ChangeSet<'_>,
+    name: &NodeId,
+    left: Option<&Remainder>,
+    lost_at: UnixTime,
+) -> Result<bool, Abort> {
+    let view = change_set.view;
+    let (admitted, restored, is_rewritten) =
+        admitted_by(view, name, left.and_then(|left| left.content), lost_at)?;
+    let record = read::admission_rule(view, name)?;
+    let content = record.as_ref().map(|record| record.rule.content());
+    let same = left.filter(|left| left.content == content);
+    let unchanged = same.filter(|_| !is_rewritten);
+    if unchanged.is_none_or(|left| !left.incidents.is_empty()) {
+        for operator in undo_changes(change_set, &admitted, Grant::None, lost_at..=change_set.at)? {
+            let record = active(change_set, &operator)?;
+            withdraw::nodes_without_blame(change_set, record.as_slice())?;
+        }
+    }
+    if record.is_none() || is_rewritten {
+        // Until then, the text of the backup has admitted nodes.
+        let content = restored.as_ref().map(AdmissionRule::content);
+        if left.is_none_or(|left| left.content != content || !left.incidents.is_empty()) {
+            end_admitted_since(change_set, name, lost_at, |node| admitted.contains(node))?;
+        }
+        return Ok(record.is_some() && same.is_none_or(|left| !left.incidents.is_empty()));
+    }
+    match unchanged {
+        None => rules::delete(change_set, name)?,
+        Some(left) => {
+            let withdraw = |change_set: &mut ChangeSet<'_>| {
+                withdraw::admission_rules(change_set, |other| other.rule.name == *name)
+            };
+            if !suspend(change_set, Credential::Admission(AdmissionRule::id_of(name)), left, withdraw)? {
+                return Ok(false);
+            }
+        }
+    }
+    end_admitted_since(change_set, name, lost_at, |_| true).map(|()| false)
+}
+
+/// Revokes the chosen nodes that have got a certificate by the rule `name` since `lost_at`.
+fn end_admitted_since(
+    change_set: &mut ChangeSet<'_>,
+    name: &NodeId,
+    lost_at: UnixTime,
+    is_chosen: impl Fn(&SpiffeId) -> bool,
+) -> Result<(), Abort> {
+    let mut since = Vec::new();
+    for node in rules::nodes_of(change_set, name)? {
+        let newest = read::cert(change_set.view, &node.newest)?;
+        if is_chosen(&node.identity)
+            && newest.is_some_and(|newest| read::journal::signed_at(&newest) >= lost_at)
+        {
+            since.push(node);
+        }
+    }
+    since.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
+    withdraw::nodes_without_blame(change_set, &since)
+}
+
+/// Returns true if an operator has allowed it again since the restore, without knowing of this withdrawal.
+pub(super) fn workload_rule(
+    change_set: &mut ChangeSet<'_>,
+    workload: &NodeId,
+    nodes: &str,
+    left: Option<&Remainder>,
+    lost_at: UnixTime,
+) -> Result<bool, Abort> {
+    let id = RuleId::of(workload, nodes);
+    let rules = read::workload_rules(change_set.view, Some(workload))?;
+    let Some(rule) = rules.into_iter().find(|rule| rule.id() == id) else { return Ok(false) };
+    if rule.allowed_at > lost_at {
+        return Ok(left.is_none_or(|left| !left.incidents.is_empty()));
+    }
+    let Some(left) = left else {
+        return workloads::remove(change_set, workload, &[rule.nodes]).map(|()| false);
+    };
+    if suspend(change_set, Credential::Rule(id), left, |change_set| {
+        withdraw::rules(change_set, |other| other.id() == id)
+    })? {
+        revoke_since(
+            change_set,
+            lost_at,
+            |cert| matches!(&cert.holder, ServiceHolder::Workload { node, workload: own } if own == workload && rule.matches(&node.id)),
+        )?;
+    }
+    Ok(false)
+}
+
+/// An account that has replaced its key is ended: only the former key is on record.
+pub(super) fn account(
+    change_set: &mut ChangeSet<'_>,
+    id: &AccountId,
+    left: Option<&Remainder>,
+    lost_at: UnixTime,
+) -> Result<(), Abort> {
+    let credential = Credential::Account(*id);
+    let is_ended = read::permits(change_set.view, credential, change_set.at)? == Permit::Ended;
+    let Some(record) = read::service_account(change_set.view, id)?.filter(|_| !is_ended) else {
+        return Ok(());
+    };
+    match left.filter(|left| left.content == Some(record.public_key.hash())) {
+        None => {
+            let ended = ServiceAccount { deactivated_at: Some(change_set.at), ..record };
+            change_set.put(Table::Meta, key::service_account(id), &ended);
+        }
+        Some(left) => {
+            if !suspend(change_set, credential, left, |change_set| {
+                withdraw::accounts(change_set, |other| other.id == *id)
+            })? {
+                return Ok(());
+            }
+        }
+    }
+    revoke_since(
+        change_set,
+        lost_at,
+        |cert| matches!(&cert.holder, ServiceHolder::Account { account, .. } if account == id),
+    )
+}
+
+pub(super) fn token(
+    change_set: &mut ChangeSet<'_>,
+    id: &TokenId,
+    is_revoked: bool,
+    gives: &Allowance,
+    lost_at: UnixTime,
+) -> Result<(), Abort> {
+    let Some(mut token) = AnyToken::read(change_set.view, id)? else { return Ok(()) };
+    let revoked_at = Some(change_set.at);
+    match &mut token {
+        AnyToken::Node(own) if is_revoked && own.revoked_at.is_none() => {
+            *own = TokenRecord { revoked_at, ..own.clone() };
+            change_set.put_token(own);
+        }
+        AnyToken::Service(own) if is_revoked && own.revoked_at.is_none() => {
+            *own = ServiceToken { revoked_at, ..own.clone() };
+            change_set.put_service_token(own);
+        }
+        AnyToken::Node(_) | AnyToken::Service(_) => {}
+    }
+    let is_for_services = matches!(token, AnyToken::Service(_));
+    let own = journal::allowance(change_set.view, token.clone())?;
+    let left = narrow(change_set, token, own, std::slice::from_ref(gives))?;
+    let permitted = TokenName::join(&left.names, &left.ranges);
+    if !is_for_services {
+        return Ok(());
+    }
+    revoke_since(change_set, lost_at, |cert| {
+        matches!(&cert.holder, ServiceHolder::Account { account, .. } if account.token == *id)
+            && (is_revoked || !cert.names.iter().all(|name| permitted.iter().any(|own| own.permits(name))))
+    })
+}
+
+/// Revokes the matching certificates of services that were issued after `since`.
+fn revoke_since(
+    change_set: &mut ChangeSet<'_>,
+    since: UnixTime,
+    matches: impl Fn(&ServiceCert) -> bool,
+) -> Result<(), Abort> {
+    // Nothing of this kind was issued before the approval.
+    if read::journal::last_restore(change_set.view)?
+        .is_some_and(|restore| restore.is_pending && restore.at == since)
+    {
+        return Ok(());
+    }
+    for cert in read::live_service_certs(change_set.view, change_set.at)? {
+        if cert.issued_at >= since && matches(&cert) {
+            withdraw::service_cert(change_set, cert, REASON);
+        }
+    }
+    Ok(())
+}
