@@ -145,7 +145,12 @@ fn a_block_as_a_user_name_serves_accounts_without_a_mailbox() {
     ["ann", "max"].iter().for_each(|name| drop(company.log_in(name, sso).unwrap()));
     assert!(world.line("block add u-ann@example.org").ok().stdout.contains("oid-max"));
     assert!(company.log_in("max", sso).unwrap_err().contains("with --as user-name"));
-    assert!(world.line("block add ann@example.org --as user-name").stderr.contains("block her user name"));
+    assert!(
+        world
+            .line("block add ann@example.org --as user-name")
+            .stderr
+            .contains("her user name if that is an address")
+    );
     world.line("block add u-ann@example.org --as user-name").ok();
     company.log_in("max", sso).unwrap();
     for name in ["ann", "twin"] {
