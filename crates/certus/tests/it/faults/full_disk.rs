@@ -46,12 +46,13 @@ fn a_manager_with_a_full_disk_reports_it_loses_nothing_and_continues() {
     let log = world.everything_said();
     assert!(log.contains("CT-4103") && log.contains("free or repair the disk"), "{log}");
 
-    // The disk is still full: an error, not a panic.
-    let again = world.run(&start);
-    if again.code != 0 {
-        assert!(again.stderr.contains("error CT-") && again.stderr.contains("  hint "), "{}", again.stderr);
-        assert!(!again.stderr.contains("panicked"), "{}", again.stderr);
-    }
+    // The disk is still full: an error, not a panic. It may also start, if its files have free pages.
+    let again = world.daemon(&start);
+    let has_failed = || again.log().split_once("error CT-").is_some_and(|(_, rest)| rest.contains("  hint "));
+    let runs = || ask(Path::new(&dir), "/ready").starts_with("HTTP/1.1");
+    until("it starts, or fails with a hint", || has_failed() || runs(), || again.log());
+    assert!(!again.log().contains("panicked"), "{}", again.log());
+    again.end_by(Signal::KILL);
     fs::remove_file(ballast).unwrap();
     let manager = world.daemon(&start);
     manager.ready(Path::new(&dir));
