@@ -75,6 +75,12 @@ pub(super) fn lead_to(
             if was["spec"]["clusterIP"] == "None" && entry["port"] != *port {
                 notes.push(format!("Service {name} is headless, so its callers must connect to port {port}"));
             }
+            if let Some(kind @ ("LoadBalancer" | "NodePort")) = was["spec"]["type"].as_str() {
+                notes.push(format!(
+                    "Service {name} is a {kind}, so callers from outside need mutual TLS at its port {} too",
+                    entry["port"]
+                ));
+            }
             if bare.iter().any(|metadata| selects(was, &metadata["labels"])) {
                 notes.push(format!(
                     "Service {name} also selects pods without a sidecar, which have no port {port}"
@@ -86,6 +92,7 @@ pub(super) fn lead_to(
     notes.extend(missing.map(|(port, targets)| {
         format!("{}: no Service with the same `namespace` in the input leads to port {}; give its Service `targetPort: {port}`", served.name, targets[0])
     }));
+    notes.dedup();
     notes
 }
 

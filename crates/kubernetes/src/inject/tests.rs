@@ -126,6 +126,7 @@ fn a_pod_that_may_not_work_gets_a_note() {
         (format!("{WEB}{canary}"), "without a sidecar"),
         (format!("{WEB}{policy}"), "now need port 8443"),
         (WEB.replace("{selector:", "{clusterIP: None, selector:"), "headless"),
+        (WEB.replace("{selector:", "{type: LoadBalancer, selector:"), "callers from outside need mutual TLS"),
         (WEB.replace("full=1", "a b"), "livenessProbe"),
         (WEB.replace("port: http}, period", "port: 8443}, period"), "now the sidecar's"),
         (WEB.replace("containerPort: 8080", "containerPort: 8080, hostPort: 80"), "hostPort"),
