@@ -2,6 +2,7 @@
 
 use certus_client::files::Stored;
 use certus_client::home::Home;
+use certus_client::operator::ManagerClient;
 use certus_login::{ReadToken, Request, RuleMethod};
 use certus_pki::{Diagnostic, error_code};
 use serde::Serialize;
@@ -47,7 +48,13 @@ pub(crate) async fn run(context: &Context, login: Login) -> Result<Exit, Diagnos
         id: login.id,
         force: login.force,
     };
-    report(context, session.home, session.log_in(&request).await?)
+    let address = session.log_in(&request).await?;
+    let home = session.home;
+    if let Ok(managers) = ManagerClient::under(home, std::slice::from_ref(&address), home.require_identity()?)
+    {
+        managers.connect_and_remember(home).await;
+    }
+    report(context, home, address)
 }
 
 fn report(context: &Context, home: &Home, address: String) -> Result<Exit, Diagnostic> {

@@ -15,6 +15,8 @@ use crate::home::{Home, KnownCluster};
 
 /// How long a finished command may take to save what it learned; its user waits for the prompt.
 const LEARN_WITHIN: Duration = Duration::from_millis(500);
+/// The same after a login, which must connect with its new certificate first.
+const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 
 impl ManagerClient {
     /// Fetches and saves the managers' addresses over the open connection, because the known managers may be
@@ -28,6 +30,13 @@ impl ManagerClient {
         let refusal = self.refuse_copy(home, listed.epoch).err();
         self.keep(home, listed, now).await;
         refusal
+    }
+
+    /// Saves the managers' addresses after a login, whose manager may be gone at the first command.
+    pub async fn connect_and_remember(&self, home: &Home) {
+        if let Ok(Ok(listed)) = tokio::time::timeout(CONNECT_WITHIN, self.list()).await {
+            self.keep(home, listed, system_clock()()).await;
+        }
     }
 
     /// Saves the trust bundle and the managers' addresses.

@@ -94,3 +94,15 @@ fn blanks_in_lists_and_empty_variables_are_accepted() {
     let said = world.run_with(command, "").failed(2, "CT-5101").stderr;
     assert!(said.contains("the address of a manager is missing"), "{said}");
 }
+
+#[test]
+fn a_login_saves_the_addresses_of_the_managers() {
+    let world = World::new();
+    let _manager = world.manager();
+    let address = world.manager_address();
+    world.write("token", &world.line("token create --role client --grant read --id ann").ok().stdout);
+    world.line(&format!("--home ann login certus://{address} --token-file token")).ok();
+    let known = fs::read_to_string(world.path("ann/clusters.json")).unwrap();
+    let known: serde_json::Value = serde_json::from_str(&known).unwrap();
+    assert_eq!(known["clusters"][0]["learned"][0], address.as_str());
+}
