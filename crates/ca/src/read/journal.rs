@@ -13,7 +13,7 @@ pub use self::hold::{
 };
 pub(crate) use self::reports::is_unconfirmed_revocation;
 pub use self::reports::{RecordedReport, listed_by_report, new_report, reports};
-pub(crate) use origins::withdrawn_origin;
+pub(crate) use origins::{is_by_revived_rule, withdrawn_origin};
 
 use super::{admission, cert, epoch, node, restored_copy, revocation, service_cert, terms, token};
 use crate::record::{
@@ -167,7 +167,15 @@ pub fn receipt_for(view: &dyn View, worker: &SpiffeId, id: &CertId) -> Result<Op
     let record = node(view, worker)?.filter(|record| record.newest == *id);
     let Some((record, cert)) = record.zip(cert(view, id)?) else { return Ok(None) };
     let origin = match (admission(view, worker)?, record.admitted_by) {
-        (Some(admission), _) => CertOrigin::Rule(admission),
+        (Some(admission), _) => {
+            // A certificate from before a restore was not given by a rule that this restore has revived.
+            let next = restores(view)?.into_iter().find(|restore| signed_at(&cert) < restore.at);
+            let generation = next.map_or(generation, |restore| restore.from.generation);
+            return Ok(Some(Receipt {
+                generation,
+                ..receipt(cert.issued_at, cert.not_after, CertOrigin::Rule(admission))
+            }));
+        }
         (None, Some(id)) => {
             let terms = terms(view, &id)?.unwrap_or_default();
             CertOrigin::Token {
@@ -241,18 +249,23 @@ pub fn is_origin_known(view: &dyn View, holder: &SpiffeId, id: &CertId) -> Resul
     Ok(revocation(view, &record.newest)?.is_none())
 }
 
-/// Returns true if a token has admitted the holder of `id` after the backup, and the receipt is from another restore or recovery
-/// that is lost too. An operator who was removed may have made that token.
+/// Returns true if a token or a rule has admitted the holder of `id` after the backup, and the receipt is from another restore or
+/// recovery that is lost too. An operator who was removed may have made that token, and that rule may have been withdrawn.
 pub fn is_from_lost_restore(view: &dyn View, holder: &SpiffeId, id: &CertId) -> Result<bool, StoreError> {
-    let Some(Receipt { origin: CertOrigin::Token { admitted_at, .. }, generation, .. }) =
-        recorded_receipt(view, holder, id)?
-    else {
+    let Some(Receipt { origin, generation, .. }) = recorded_receipt(view, holder, id)? else {
         return Ok(false);
+    };
+    let is_new = match origin {
+        CertOrigin::Token { admitted_at, .. } => {
+            node(view, holder)?.is_none_or(|record| record.admitted_at != admitted_at)
+        }
+        CertOrigin::Rule(admission) => admission.rule.is_some(),
+        CertOrigin::Program(_) | CertOrigin::Workload(_) => false,
     };
     let restores = restores(view)?;
     let is_on_record =
         restores.iter().any(|one| one.from.generation == generation || one.generation == generation);
-    Ok(!is_on_record && node(view, holder)?.is_none_or(|record| record.admitted_at != admitted_at))
+    Ok(is_new && !is_on_record)
 }
 
 /// Returns true if a worker has returned all that it has kept to the managers of `generation`.

@@ -1,5 +1,8 @@
 //! The rules that admit nodes by the tokens of OpenID Connect issuers and of Kubernetes, and what they have admitted.
 
+use std::collections::BTreeSet;
+
+use certus_pki::jwt::{JwtKey, JwtKeys};
 use certus_pki::{Feature, Grant, Lifetime, NodeId, Role, Sha256, SpiffeId, UnixTime, defaults};
 
 use super::ClusterState;
@@ -110,11 +113,23 @@ pub struct Login {
     pub redirects: Vec<String>,
 }
 
+impl Login {
+    /// Returns those of `scopes` whose claims OpenID Connect Core does not define. Each may have a user name.
+    pub fn custom_scopes(scopes: &[String]) -> impl Iterator<Item = &str> {
+        let all = scopes.iter().flat_map(|scope| scope.split_whitespace());
+        all.filter(|scope| !["openid", "offline_access", "email", "profile"].contains(scope))
+    }
+}
+
 impl AdmissionRule {
-    /// Returns true if both rules give the same grant for the same tokens.
-    pub(crate) fn admits_like(&self, other: &AdmissionRule) -> bool {
-        (&self.issuer, &self.roots, &self.keys, &self.audience, &self.claims, self.grant)
-            == (&other.issuer, &other.roots, &other.keys, &other.audience, &other.claims, other.grant)
+    /// Returns the custom scopes that a login by this rule asks for: those of all `rules` with its issuer and client id.
+    pub fn custom_scopes_among<'a>(
+        &self,
+        rules: impl IntoIterator<Item = &'a AdmissionRule>,
+    ) -> BTreeSet<&'a str> {
+        let of_client =
+            rules.into_iter().filter(|rule| rule.issuer == self.issuer && rule.audience == self.audience);
+        of_client.flat_map(|rule| &rule.login).flat_map(|login| Login::custom_scopes(&login.scopes)).collect()
     }
 
     /// The end of the pattern of ids if many nodes share a subject. Each node has its own text in the place of `*`.
@@ -155,7 +170,7 @@ impl AdmissionRule {
 
     /// Returns true if this rule plainly admits all that `other` does, and gives them no less.
     pub(crate) fn includes(&self, other: &AdmissionRule, cluster: &ClusterState) -> bool {
-        let AdmissionRule { claims, token_lifetime_max, grant, names, lifetime, .. } = other.clone();
+        let AdmissionRule { keys, claims, token_lifetime_max, grant, names, lifetime, .. } = other.clone();
         // Redirect URIs grant nothing.
         let redirects = other.login.iter().flat_map(|login| login.redirects.clone()).collect();
         let login = self.login.clone().map(|login| Login { redirects, ..login });
@@ -163,10 +178,29 @@ impl AdmissionRule {
             && names.iter().all(|name| self.names.contains(name))
             && self.token_lifetime_max >= token_lifetime_max
             && self.grant >= grant
+            && (self.keys == keys
+                || self.keys.as_ref().zip(keys.as_ref()).is_some_and(|(own, other)| has_keys(own, other)))
             && self.lifetime_in(cluster) >= other.lifetime_in(cluster)
             && *other
-                == AdmissionRule { login, claims, token_lifetime_max, grant, names, lifetime, ..self.clone() }
+                == AdmissionRule {
+                    keys,
+                    login,
+                    claims,
+                    token_lifetime_max,
+                    grant,
+                    names,
+                    lifetime,
+                    ..self.clone()
+                }
     }
+}
+
+/// Returns true if the key set `own` has every key of `other`, with the same ids and algorithm.
+fn has_keys(own: &str, other: &str) -> bool {
+    let (Ok(own), Ok(other)) = (JwtKeys::read(own, None), JwtKeys::read(other, None)) else { return false };
+    let described = |key: &JwtKey| (key.ids().to_vec(), JwtKeys::new(vec![key.clone()]).to_jwks());
+    let own = Vec::from_iter(own.keys().iter().map(described));
+    other.keys().iter().all(|key| own.contains(&described(key)))
 }
 
 /// A rule on record.

@@ -319,7 +319,7 @@ pub struct Receipt {
     pub not_after: UnixTime,
     /// The right by which it was issued.
     pub origin: CertOrigin,
-    /// The generation of the manager that made the receipt.
+    /// The generation of the manager that made the receipt; for a certificate by a rule, of the one that signed it.
     pub generation: u64,
 }
 

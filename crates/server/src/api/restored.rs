@@ -238,20 +238,15 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
         Withdrawal::Block { target, block: None } if certus_ca::block(view, target)?.is_some() => {
             Some("a worker that knew less has set it again; if that is wrong: certus block list, then certus block remove".to_owned())
         }
-        Withdrawal::AdmissionRule { name, left } if certus_ca::admission_rule(view, name)?.is_some_and(|own| own.suspended_at.is_none()) => {
-            let content = certus_ca::admission_rule(view, name)?.map(|own| own.rule.content());
-            Some(match left.as_ref().is_some_and(|left| left.content == content && left.incidents.is_empty()) {
-                true => "it has that text again. Nodes that the former one has admitted since the restore are revoked: start them again".to_owned(),
-                false => format!("it was set again since the restore, not as it was left, and may admit what was withdrawn; if so: certus admit remove {name} --revoke"),
-            })
-        }
+        Withdrawal::AdmissionRule { name, left } => Some(match certus_ca::admission_rule(view, name)? {
+            Some(own) if own.suspended_at.is_some() => "after a check: certus admit confirm --unchanged-since TIME".to_owned(),
+            Some(_) => "an admin has set it again since the restore; check it with certus admit list. Nodes that it had admitted between the restore and then are revoked: start them again".to_owned(),
+            None if left.is_none() => "it is removed again, also if it was set since the restore, and who has got a certificate by it since then is revoked. A copy under another name stays".to_owned(),
+            None => format!("its former version is removed, with any edit since the restore, and who has got a certificate by it since then is revoked (certus node list --all). A copy under another name stays. Add the current one, and start those nodes again: certus admit add {name} …"),
+        }),
         Withdrawal::WorkloadRule { workload, nodes, .. } if certus_ca::workload_rules(view, Some(workload))?.iter().any(|own| own.nodes == *nodes && own.suspended_at.is_none()) => {
             Some(format!("it was allowed again since the restore; if that is wrong: certus workload forbid {workload}"))
         }
-        Withdrawal::AdmissionRule { name, left: Some(left) } if left.incidents.is_empty() => {
-            Some(format!("its former version is removed, and who has got a certificate by it since the restore is revoked. Add the current one, and start those nodes again: certus admit add {name} …"))
-        }
-        Withdrawal::AdmissionRule { left: Some(_), .. } => Some("after a check: certus admit confirm --unchanged-since TIME".to_owned()),
         Withdrawal::WorkloadRule { left: Some(_), .. } => Some("after a check: certus workload confirm --unchanged-since TIME".to_owned()),
         Withdrawal::Account { left: Some(left), .. } if left.incidents.is_empty() => {
             Some("the account is ended; give its client a new token: certus token create --service".to_owned())

@@ -11,7 +11,7 @@ use super::{compromise, restored};
 use crate::decide::ChangeSet;
 use crate::plan::Abort;
 use crate::read;
-use crate::record::{AdmissionRule, Block, BlockTarget, Event, LifeCycleEvent};
+use crate::record::{Block, BlockTarget, Event, LifeCycleEvent};
 use crate::store::{StoreError, View};
 
 /// Withdraws the rights that these nodes have delegated since `period` began, if they have acted in it with more than the grant that was
@@ -117,36 +117,57 @@ pub(super) fn ids_of(view: &dyn View, block: &Block) -> Result<BTreeSet<SpiffeId
     Ok(ids)
 }
 
-/// Returns the nodes that the rule `name` has admitted since `since`, until it got another text; its text until then;
-/// and true if it has got another.
-///
-/// The same text again only confirms its admins, and cancels no lost withdrawal. Nor does an edit that admits the same tokens
-/// as a withdrawn text, unless it gives `last`, the content that the rule had last before the restore.
-pub(super) fn admitted_by(
+/// The history of an admission rule since a restore.
+#[derive(Default)]
+pub(super) struct RuleHistory {
+    /// True if the restore brought back the rule's last text of the lost time.
+    pub(super) was_current: bool,
+    /// True if the rule has had that text, then or since. Any other text, however edited, may keep what was withdrawn.
+    pub(super) has_caught_up: bool,
+    /// The nodes that it has admitted before that, except workers that have joined anew since.
+    pub(super) admitted_before: BTreeSet<SpiffeId>,
+    /// The nodes that it has admitted after that.
+    pub(super) admitted_after: BTreeSet<SpiffeId>,
+}
+
+/// Reads the history of the rule `name` since the restore at `since`. `last` is the hash of its last text of the lost time.
+pub(super) fn rule_history(
     view: &dyn View,
     name: &NodeId,
     last: Option<Sha256>,
     since: UnixTime,
-) -> Result<(BTreeSet<SpiffeId>, Option<AdmissionRule>, bool), StoreError> {
-    let (mut ids, mut text, mut is_rewritten) = (BTreeSet::new(), None::<AdmissionRule>, false);
+) -> Result<RuleHistory, StoreError> {
+    let mut history = RuleHistory::default();
     read::each_change(view, |record| match record.event {
-        _ if is_rewritten => {}
         Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) if rule.name == *name => {
-            let is_withdrawn = |own: &AdmissionRule| Some(own.content()) != last;
-            let keeps = |own: &AdmissionRule| {
-                *own == rule || own.admits_like(&rule) && is_withdrawn(own) && is_withdrawn(&rule)
-            };
-            is_rewritten = since < record.at && !text.as_ref().is_some_and(keeps);
-            text = if is_rewritten { text.take() } else { Some(rule) };
+            history.has_caught_up =
+                Some(rule.content()) == last || history.has_caught_up && since < record.at;
+            if record.at <= since {
+                history.was_current = history.has_caught_up;
+            }
         }
-        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), .. })
+        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), is_renewal, .. })
             if rule == *name && since <= record.at =>
         {
-            ids.insert(node);
+            // The join of a worker revokes its earlier certificates.
+            if node.role == Role::Worker && !is_renewal {
+                history.admitted_before.remove(&node);
+            }
+            let admitted = if history.has_caught_up {
+                &mut history.admitted_after
+            } else {
+                &mut history.admitted_before
+            };
+            admitted.insert(node);
+        }
+        Event::LifeCycle(LifeCycleEvent::RuleRemoved { name: removed, .. })
+            if removed == *name && record.at < since =>
+        {
+            history = RuleHistory::default();
         }
         _ => {}
     })?;
-    Ok((ids, text, is_rewritten))
+    Ok(history)
 }
 
 /// Ends the alarm about a manager that has joined by a misused right.

@@ -63,7 +63,7 @@ pub(super) fn withdrawal(
         Withdrawal::Keys { node } => end_keys(change_set, node, entry.at, lost_at)?,
         Withdrawal::Grant { node, grant } => lower_grant(change_set, node, *grant, lost_at)?,
         Withdrawal::AdmissionRule { name, left } => {
-            needs_admin = admission_rule(change_set, name, left.as_ref(), lost_at)?
+            needs_admin = admission_rule(change_set, entry, name, left.as_ref(), lost_at)?
         }
         Withdrawal::WorkloadRule { workload, nodes, left } => {
             needs_admin = workload_rule(change_set, workload, nodes, left.as_ref(), lost_at)?

@@ -168,13 +168,13 @@ fn i10_a_confirmation_cancels_no_withdrawal_and_one_by_a_removed_admin_is_only_u
     admit_admin(&mut world, 4, "bob", "pal");
     let before = world.store.clone();
 
-    for (grant, stays) in [(Grant::Admin, false), (Grant::Operate, true)] {
+    for grant in [Grant::Admin, Grant::Operate] {
         world.store = before.clone();
         set(&mut world, rule("staff", Role::Client, grant));
         give_back(&mut world, &kept);
         assert_eq!(held(&world), ["bob"]);
         assert_eq!(read::grant_of(&world.store, &identity(Role::Client, "pal")), Ok(Grant::None));
-        assert_eq!(read::admission_rule(&world.store, &staff).unwrap().is_some(), stays);
+        assert_eq!(read::admission_rule(&world.store, &staff), Ok(None));
         let is_shown = |row: &JournalRow| {
             row.returned_by.is_some()
                 && matches!(row.entry.withdrawal, Withdrawal::AdmissionRule { left: None, .. })

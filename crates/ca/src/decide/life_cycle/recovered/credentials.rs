@@ -3,7 +3,7 @@
 use certus_pki::{Grant, NodeId, SpiffeId, TokenId, UnixTime};
 
 use super::super::allowance::narrow;
-use super::super::misuse::{admitted_by, undo_changes};
+use super::super::misuse::{RuleHistory, rule_history, undo_changes};
 use super::super::rules;
 use super::{REASON, active};
 use crate::decide::service::workloads;
@@ -11,8 +11,8 @@ use crate::decide::{ChangeSet, incident, journal, withdraw};
 use crate::plan::Abort;
 use crate::read::{self, AnyToken, Credential, Permit};
 use crate::record::{
-    AccountId, AdmissionRule, Allowance, Remainder, RuleId, ServiceAccount, ServiceCert, ServiceHolder,
-    ServiceToken, TokenName, TokenRecord,
+    AccountId, AdmissionRule, Allowance, JournalEntry, Remainder, RuleId, ServiceAccount, ServiceCert,
+    ServiceHolder, ServiceToken, TokenName, TokenRecord,
 };
 use crate::store::Table;
 use crate::tables::key;
@@ -34,47 +34,42 @@ fn suspend(
     Ok(!lost.is_empty())
 }
 
-/// A rule that was changed is removed: only an admin can say what it admits now. Returns true if one has done so since the restore,
-/// without knowing of this withdrawal.
+/// Removes a rule that was changed or removed, unless an admin has repeated that change: the entry has only the hash of the text.
+/// Returns false if the restore had lost nothing of the rule.
 pub(super) fn admission_rule(
     change_set: &mut ChangeSet<'_>,
+    entry: &JournalEntry,
     name: &NodeId,
     left: Option<&Remainder>,
     lost_at: UnixTime,
 ) -> Result<bool, Abort> {
     let view = change_set.view;
-    let (admitted, restored, is_rewritten) =
-        admitted_by(view, name, left.and_then(|left| left.content), lost_at)?;
-    let record = read::admission_rule(view, name)?;
-    let content = record.as_ref().map(|record| record.rule.content());
-    let same = left.filter(|left| left.content == content);
-    let unchanged = same.filter(|_| !is_rewritten);
-    if unchanged.is_none_or(|left| !left.incidents.is_empty()) {
-        for operator in undo_changes(change_set, &admitted, Grant::None, lost_at..=change_set.at)? {
-            let record = active(change_set, &operator)?;
-            withdraw::nodes_without_blame(change_set, record.as_slice())?;
-        }
+    let RuleHistory { was_current, has_caught_up, admitted_before: mut suspects, admitted_after } =
+        rule_history(view, name, left.and_then(|left| left.content), lost_at)?;
+    if left.is_some_and(|left| !left.incidents.is_empty()) {
+        suspects.extend(admitted_after);
+    } else if was_current {
+        return Ok(false);
     }
-    if record.is_none() || is_rewritten {
-        // Until then, the text of the backup has admitted nodes.
-        let content = restored.as_ref().map(AdmissionRule::content);
-        if left.is_none_or(|left| left.content != content || !left.incidents.is_empty()) {
-            end_admitted_since(change_set, name, lost_at, |node| admitted.contains(node))?;
-        }
-        return Ok(record.is_some() && same.is_none_or(|left| !left.incidents.is_empty()));
+    for operator in undo_changes(change_set, &suspects, Grant::None, lost_at..=change_set.at)? {
+        let record = active(change_set, &operator)?;
+        withdraw::nodes_without_blame(change_set, record.as_slice())?;
     }
-    match unchanged {
-        None => rules::delete(change_set, name)?,
-        Some(left) => {
-            let withdraw = |change_set: &mut ChangeSet<'_>| {
-                withdraw::admission_rules(change_set, |other| other.rule.name == *name)
-            };
-            if !suspend(change_set, Credential::Admission(AdmissionRule::id_of(name)), left, withdraw)? {
-                return Ok(false);
+    if read::admission_rule(view, name)?.is_some() {
+        match left.filter(|_| has_caught_up) {
+            None => rules::delete(change_set, name)?,
+            Some(left) => {
+                suspend(change_set, Credential::Admission(AdmissionRule::id_of(name)), left, |change_set| {
+                    withdraw::admission_rules(change_set, |other| other.rule.name == *name)
+                })?;
             }
         }
     }
-    end_admitted_since(change_set, name, lost_at, |_| true).map(|()| false)
+    end_admitted_since(change_set, name, lost_at, |node| !has_caught_up || suspects.contains(node))?;
+    withdraw::unrecorded_workers(change_set, REASON, |receipt| {
+        read::journal::is_by_revived_rule(receipt, entry)
+    })?;
+    Ok(true)
 }
 
 /// Revokes the chosen nodes that have got a certificate by the rule `name` since `lost_at`.
