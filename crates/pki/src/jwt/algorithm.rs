@@ -1,6 +1,9 @@
 //! The signature algorithms of JWS (RFC 7518 §3, RFC 8037, RFC 9864), and the public keys that verify them.
 
-use aws_lc_rs::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, OnceLock};
+
+use aws_lc_rs::signature::{self, ParsedPublicKey, UnparsedPublicKey, VerificationAlgorithm};
 use const_oid::db::rfc5912;
 use der::Decode;
 use spki::SubjectPublicKeyInfoRef;
@@ -61,6 +64,8 @@ pub(super) struct VerifyingKey {
     pub(super) kind: KeyKind,
     /// The content of `subjectPublicKey`.
     pub(super) bytes: Vec<u8>,
+    /// The key for its default algorithm, from its first use on. It keeps the Montgomery context of an RSA key.
+    parsed: Arc<AssertUnwindSafe<OnceLock<Option<ParsedPublicKey>>>>,
 }
 
 impl VerifyingKey {
@@ -71,15 +76,20 @@ impl VerifyingKey {
             Ok((rfc5912::ID_EC_PUBLIC_KEY, Some(rfc5912::SECP_521_R_1))) => KeyKind::P521,
             _ => PublicKey::from_spki_der(der)?.key_type().into(),
         };
-        Ok(VerifyingKey { kind, bytes: info.subject_public_key.raw_bytes().to_vec() })
+        Ok(VerifyingKey { kind, bytes: info.subject_public_key.raw_bytes().to_vec(), parsed: Arc::default() })
     }
 
     /// Returns true if `algorithm` fits the kind of the key, and the signature verifies with it.
     pub(super) fn verifies(&self, algorithm: &str, signed: &str, signature: &[u8]) -> bool {
         let found = ALGORITHMS.iter().find(|(name, kind, _)| *name == algorithm && *kind == self.kind);
-        found.is_some_and(|(.., verifier)| {
-            UnparsedPublicKey::new(*verifier, &self.bytes).verify(signed.as_bytes(), signature).is_ok()
-        })
+        let Some((.., verifier)) = found else { return false };
+        if algorithm != self.kind.default_algorithm() {
+            return UnparsedPublicKey::new(*verifier, &self.bytes)
+                .verify(signed.as_bytes(), signature)
+                .is_ok();
+        }
+        let parsed = self.parsed.get_or_init(|| ParsedPublicKey::new(*verifier, &self.bytes).ok());
+        parsed.as_ref().is_some_and(|key| key.verify_sig(signed.as_bytes(), signature).is_ok())
     }
 }
 

@@ -8,10 +8,11 @@ mod refusal;
 mod review;
 pub(crate) mod service_accounts;
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
 use certus_ca::{AdmissionRule, Candidate};
+use certus_pki::jwt::{JwtKeyError, JwtKeys};
 use certus_sources::oidc::Issuer;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -27,6 +28,8 @@ pub(crate) struct Admission {
     state: Arc<ReplicatedState>,
     /// By the URL and the roots of each issuer.
     issuers: Mutex<HashMap<(String, Option<String>), Issuer>>,
+    /// The fixed keys of rules, by their text.
+    fixed_keys: Mutex<BTreeMap<String, Arc<JwtKeys>>>,
     pub(crate) pods: OnceLock<ServiceAccounts>,
     dir: ManagerDir,
     /// Bound the requests to token endpoints, for each network and for all.
@@ -39,6 +42,7 @@ impl Admission {
         Admission {
             state,
             issuers: Mutex::default(),
+            fixed_keys: Mutex::default(),
             pods: OnceLock::new(),
             dir,
             code_rate: RateLimit::new(),
@@ -62,7 +66,21 @@ impl Admission {
                 all.iter().any(|one| one.rule.issuer.as_str() == url && one.rule.roots == *roots)
             });
         }
+        let mut fixed_keys = self.fixed_keys.lock();
+        if fixed_keys.len() > all.len() {
+            fixed_keys.clear();
+        }
         Ok(all)
+    }
+
+    /// Returns the fixed keys of a rule, and parses each text once.
+    fn fixed_keys(&self, text: &str) -> Result<Arc<JwtKeys>, JwtKeyError> {
+        if let Some(known) = self.fixed_keys.lock().get(text) {
+            return Ok(known.clone());
+        }
+        let keys = Arc::new(JwtKeys::read(text, None)?);
+        self.fixed_keys.lock().insert(text.to_owned(), keys.clone());
+        Ok(keys)
     }
 
     /// Returns the issuer of a rule without fixed keys.

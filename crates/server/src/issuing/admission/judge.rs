@@ -151,7 +151,7 @@ impl Admission {
         match &rule.keys {
             None => self.issuer(rule).verify(verify).await,
             Some(keys) => {
-                verify(&JwtKeys::read(keys, None).map_err(|why| why.explain())?).map_err(|why| why.explain())
+                verify(&*self.fixed_keys(keys).map_err(|why| why.explain())?).map_err(|why| why.explain())
             }
         }
     }
