@@ -108,13 +108,19 @@ pub(crate) trait Document: Persist {
 
     /// Decodes a value; `bytes` must contain nothing else.
     fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (version, mut from) = version_of(bytes, Self::KIND)?;
-        if !(1..=Self::VERSION).contains(&version) {
-            return Err(Malformed::Version { kind: Self::KIND, expected: Self::VERSION, actual: version });
-        }
+        let mut from = Self::fields(bytes)?;
         let value = Self::read(&mut from)?;
         from.end()?;
         Ok(value)
+    }
+
+    /// Checks the kind and the version of an encoded value, and returns a reader of its fields.
+    fn fields(bytes: &[u8]) -> Result<Reader<'_>, Malformed> {
+        let (version, from) = version_of(bytes, Self::KIND)?;
+        if !(1..=Self::VERSION).contains(&version) {
+            return Err(Malformed::Version { kind: Self::KIND, expected: Self::VERSION, actual: version });
+        }
+        Ok(from)
     }
 }
 

@@ -79,7 +79,7 @@ pub use read::{
     last_cert_of, last_shown, required_kinds, unmatched_addresses,
 };
 pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
-pub use read::{bare_id_certs, ends_urls, node_subject};
+pub use read::{bare_id_certs, ends_urls, node_subject, uses};
 pub use record::{
     AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId,
     ServiceAccount, ServiceCert, ServiceEvent, ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,

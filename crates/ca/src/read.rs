@@ -178,8 +178,10 @@ pub fn recovery_window(view: &dyn View, role: Role) -> Result<Option<Lifetime>, 
 }
 
 /// Returns true if the log may contain entries that need `feature`.
-pub(crate) fn uses(view: &dyn View, feature: Feature) -> Result<bool, StoreError> {
-    Ok(features(view)?.iter().any(|name| name == feature.name()))
+pub fn uses(view: &dyn View, feature: Feature) -> Result<bool, StoreError> {
+    let Some(row) = view.get(Table::Meta, META_FEATURES)? else { return Ok(false) };
+    FeaturesInUse::has(&row, feature.name())
+        .map_err(|error| StoreError { table: Table::Meta, what: error.to_string() })
 }
 
 /// Returns the current trust bundle; `None` before the cluster is initialised. Revocations of expired

@@ -147,6 +147,18 @@ impl Document for FeaturesInUse {
     }
 }
 
+impl FeaturesInUse {
+    /// Returns true if an encoded row has `name`. It allocates nothing, because each command asks several times.
+    pub(crate) fn has(row: &[u8], name: &str) -> Result<bool, Malformed> {
+        let mut from = FeaturesInUse::fields(row)?;
+        let mut is_found = false;
+        for _ in 0..from.length("a list", crate::limits::ITEMS_MAX)? {
+            is_found |= from.bytes("text")? == name.as_bytes();
+        }
+        from.end().map(|()| is_found)
+    }
+}
+
 documents! {
     NodeRecord = 0x11;
     CertRecord = 0x12;

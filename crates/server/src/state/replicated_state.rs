@@ -144,8 +144,7 @@ impl ReplicatedState {
 
     /// Returns true if the log may contain commands that need `feature`.
     pub(crate) fn uses(&self, feature: Feature) -> Result<bool, StateError> {
-        let in_use = self.read(|view| certus_ca::features(view))?;
-        Ok(in_use.iter().any(|name| name == feature.name()))
+        self.read(|view| certus_ca::uses(view, feature))
     }
 
     /// Returns the public URL of the CRLs, for new certificates.
