@@ -40,7 +40,7 @@ pub use life_cycle::{
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use matching::{
     Candidate, Difference, Granted, NoRule, Reach, Verdict, Wish, addresses_by_claim, addresses_in,
-    check_reach, check_rule, choose, is_address, kinds_of_addresses, kinds_shown, match_rule,
+    check_reach, check_rule, choose, claims_of_addresses, claims_shown, is_address, match_rule,
 };
 pub use plan::{
     ServiceDecision, check_chain, distrust_unknown, open_service_account, plan_by_rule, plan_join,
@@ -74,9 +74,9 @@ pub use read::{
     service_successor, service_token, service_tokens, token_names, token_options,
 };
 pub use read::{
-    address_kinds, addresses, begins_withdrawals, block, blocks, blocks_on, clients_with_address,
+    addresses, begins_withdrawals, block, blocks, blocks_on, claims_with_address, clients_with_address,
     dependents_end, has_lost_id, has_lost_right, has_mixed_suspensions, is_blocked_by_record, is_stolen,
-    last_cert_of, last_shown, required_kinds, unmatched_addresses,
+    last_cert_of, last_shown, required_claims, rule_without_complete_logins, unmatched_addresses,
 };
 pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
 pub use read::{bare_id_certs, ends_urls, node_subject, uses};
@@ -84,7 +84,7 @@ pub use record::{
     AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId,
     ServiceAccount, ServiceCert, ServiceEvent, ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
 };
-pub use record::{AddressKinds, Block, BlockTarget, Cause, Incident, Suspendable};
+pub use record::{AddressClaims, Block, BlockTarget, Cause, Incident, Suspendable};
 pub use record::{Admission, AdmissionRule, Condition, Login, RuleIssuer, RuleRecord, TokenSubject};
 pub use record::{
     AdoptedCa, AdoptedCert, AdoptedIssuer, AuditRecord, CertRecord, ClusterState, DueNode, Event,

@@ -109,7 +109,7 @@ pub(crate) const ROOT_SIGNATURES_MAX: usize = 12;
 /// The longest message, subject or e-mail address of a block. A page of blocks must fit into one message.
 pub const BLOCK_TEXT_BYTES_MAX: usize = 512;
 
-/// The e-mail addresses on record for one subject, beside blocked ones. A token has three at most.
+/// The e-mail addresses on record for one subject, beside blocked ones.
 pub(crate) const ADDRESSES_MAX: usize = 16;
 
 /// The size of the journal of withdrawals, which every worker stores: about 3,000 entries. The oldest go first.

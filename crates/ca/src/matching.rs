@@ -12,7 +12,7 @@ use certus_pki::jwt::TokenClaims;
 use certus_pki::{Lifetime, NodeId, San, Sha256, UnixTime};
 
 use crate::record::{AdmissionRule, Condition};
-pub use addresses::{addresses_by_claim, addresses_in, is_address, kinds_of_addresses, kinds_shown};
+pub use addresses::{addresses_by_claim, addresses_in, claims_of_addresses, claims_shown, is_address};
 pub use check::check_rule;
 pub use choice::{Candidate, NoRule, Verdict, Wish, choose};
 pub use reach::{Reach, check_reach};

@@ -43,7 +43,7 @@ pub use service::{
     ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
 };
 pub use token_options::{IpRange, TokenName, TokenNameError, TokenOptions};
-pub use withdrawal::{AddressKinds, Block, BlockTarget, Incident, Suspendable};
+pub use withdrawal::{AddressClaims, Block, BlockTarget, Incident, Suspendable};
 pub(crate) use withdrawal::{Addresses, Suspension};
 pub(crate) use workload::DayCount;
 pub use workload::{RuleId, WorkloadRule};

@@ -94,7 +94,7 @@ pub(crate) const META_BLOCK: &[u8] = b"block/";
 /// Followed by the hash of a subject whose tokens have had e-mail addresses.
 pub(crate) const META_ADDRESSES: &[u8] = b"addresses/";
 /// Followed by a subject: the kinds of addresses that her last login has shown.
-pub(crate) const META_LAST_LOGIN: &[u8] = b"last login/";
+const META_LAST_LOGIN: &[u8] = b"last login/";
 /// The ids that subjects have lost to another party.
 pub(crate) const META_LOST_ID: &[u8] = b"lost id/";
 /// Followed by the number of an incident.
@@ -352,7 +352,7 @@ pub(crate) mod key {
         [&b"ever withheld/"[..], subject(by).as_bytes()].concat()
     }
 
-    pub(crate) fn address_kinds(address: &str) -> Vec<u8> {
+    pub(crate) fn claims_with_address(address: &str) -> Vec<u8> {
         [&b"address kinds/"[..], Sha256::of(address.as_bytes()).as_bytes()].concat()
     }
 

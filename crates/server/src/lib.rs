@@ -37,7 +37,7 @@ mod state;
 
 pub use acme::validation::danger;
 pub use backup::BackupError;
-pub use certus_ca::{AdmissionRule, AdoptedCert, Reach, TokenName};
+pub use certus_ca::{AdmissionRule, AdoptedCert, Login, Reach, TokenName};
 pub use effects::EffectReport;
 pub use error::StartError;
 pub use issuing::admission::service_accounts::{

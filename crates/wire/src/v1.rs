@@ -3295,9 +3295,9 @@ pub struct SetBlock {
     pub reason: u32,
     #[prost(string, tag = "3")]
     pub message: ::prost::alloc::string::String,
-    /// For an address, what each login must show: `email`, `user-name` or `both`. Empty for the default.
-    #[prost(string, tag = "4")]
-    pub address_kind: ::prost::alloc::string::String,
+    /// For an address, the claims that no login may withhold: `email`, `preferred_username`, `upn` or `all`. Empty for the default.
+    #[prost(string, repeated, tag = "4")]
+    pub claims: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Block {
@@ -3318,9 +3318,9 @@ pub struct Block {
     /// True for an address that no token has had.
     #[prost(bool, tag = "7")]
     pub unmatched: bool,
-    /// For an address, as in SetBlock.
-    #[prost(string, tag = "8")]
-    pub address_kind: ::prost::alloc::string::String,
+    /// For an address, the claims that no login may withhold.
+    #[prost(string, repeated, tag = "8")]
+    pub claims: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BlockList {

@@ -7,7 +7,7 @@ use certus_pki::{
 
 use super::{Command, CreateToken, Settings};
 use crate::record::{
-    AccountId, AddressKinds, AdmissionRule, BlockTarget, IpRange, JournalEntry, Receipt, RootPlace,
+    AccountId, AddressClaims, AdmissionRule, BlockTarget, IpRange, JournalEntry, Receipt, RootPlace,
     RootSignature, Selection, Suspendable, Terms, TokenSubject, Witness,
 };
 
@@ -288,12 +288,12 @@ pub enum LifeCycleCommand {
         /// The requesting identity.
         by: SpiffeId,
     },
-    /// Blocks an address like `Block`, as the kinds that the operator names.
+    /// Blocks an address like `Block`, in the claims that the operator names.
     BlockAddress {
         /// The address.
         address: String,
-        /// What each login must show.
-        required: AddressKinds,
+        /// The claims that no login may withhold.
+        required: AddressClaims,
         /// The reason.
         reason: Reason,
         /// The operator's explanation; may be empty.
@@ -312,8 +312,8 @@ pub enum LifeCycleCommand {
     RecordLogin {
         /// The token's subject.
         subject: TokenSubject,
-        /// The kinds that it has not withheld.
-        shown: AddressKinds,
+        /// The claims that it has not withheld.
+        shown: AddressClaims,
         /// Its addresses, as [`crate::addresses_by_claim`] returns them.
         by_claim: Vec<String>,
         /// A manager.

@@ -10,7 +10,7 @@ use super::{ChangeSet, withdraw};
 use crate::limits::BLOCK_TEXT_BYTES_MAX;
 use crate::plan::{Abort, check_not_last, require_grant};
 use crate::read::{self, AnyToken};
-use crate::record::{AddressKinds, Block, BlockTarget, Event, LifeCycleEvent, NodeState, TokenSubject};
+use crate::record::{AddressClaims, Block, BlockTarget, Event, LifeCycleEvent, NodeState, TokenSubject};
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::Table;
 use crate::tables::key;
@@ -20,7 +20,7 @@ use crate::tables::key;
 pub(super) fn set(
     change_set: &mut ChangeSet<'_>,
     target: &BlockTarget,
-    required: Option<AddressKinds>,
+    required: Option<AddressClaims>,
     reason: Reason,
     message: &str,
     by: &SpiffeId,

@@ -5,7 +5,7 @@ use certus_pki::{IssuerRef, KeyType};
 use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::command::{BeginGeneration, LifeCycleCommand, RuleRequest};
 use crate::record::{
-    AddressKinds, Addresses, Admission, Block, BlockTarget, Cause, ChainRoot, Compromise, Incident,
+    AddressClaims, Addresses, Admission, Block, BlockTarget, Cause, ChainRoot, Compromise, Incident,
     IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, LostId, OpenTask, Origin, RootPlace,
     RootSignature, RootSignatures, RuleRecord, Selection, Since, Suspendable, Suspension, Task, Terms,
     TimeCorrection, TokenSubject, UsedToken, Webhook,
@@ -144,7 +144,7 @@ persist_enum!(Task, "task" {
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });
 persist_enum!(BlockTarget, "target of a block" { 1 = Id(node); 2 = Subject(subject); 3 = Address(address); });
-persist_enum!(AddressKinds, "kinds of addresses" { 1 = Neither; 2 = Email; 3 = Both; 4 = UserName; });
+
 persist_enum!(Suspendable, "kind of credentials" { 1 = Accounts; 2 = WorkloadRules; 3 = AdmissionRules; });
 
 persist_struct! {
@@ -222,7 +222,33 @@ documents! {
     OpenTask = 0x6b;
     TokenSubject = 0x6c;
     LostId = 0x6d;
-    AddressKinds = 0x6e;
+    AddressClaims = 0x6e;
+}
+
+/// Each set of claims, in the order of its tag. The first tag is 1.
+const CLAIM_SETS: [AddressClaims; 8] = [
+    AddressClaims::NONE,
+    AddressClaims::EMAIL,
+    AddressClaims::ALL,
+    AddressClaims::USER_NAMES,
+    AddressClaims::PREFERRED_USERNAME,
+    AddressClaims::UPN,
+    AddressClaims::EMAIL.with(AddressClaims::PREFERRED_USERNAME),
+    AddressClaims::EMAIL.with(AddressClaims::UPN),
+];
+
+impl Persist for AddressClaims {
+    fn write(&self, out: &mut Writer) {
+        let (tag, _) = (1..).zip(CLAIM_SETS).find(|(_, set)| set == self).expect("each set has a tag");
+        out.byte(tag);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+        let what = "set of claims";
+        let actual = from.byte(what)?;
+        let found = (1..).zip(CLAIM_SETS).find(|(tag, _)| *tag == actual);
+        found.map(|(_, set)| set).ok_or(Malformed::UnknownTag { what, actual })
+    }
 }
 
 /// The last byte has both `is_person` and `required`: only the block of an address requires anything, and it is always for a person.
@@ -234,11 +260,10 @@ impl Persist for Block {
         self.reason.write(out);
         self.message.write(out);
         self.subjects.write(out);
-        out.byte(match self.required {
-            AddressKinds::Neither | AddressKinds::Both => self.is_person.into(),
-            AddressKinds::Email => 2,
-            AddressKinds::UserName => 4,
-        });
+        match self.required {
+            AddressClaims::NONE | AddressClaims::ALL => self.is_person.write(out),
+            some => some.write(out),
+        }
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
@@ -246,10 +271,9 @@ impl Persist for Block {
         let (reason, message, subjects) = (Persist::read(from)?, Persist::read(from)?, Persist::read(from)?);
         let what = "party of a block";
         let (is_person, required) = match (from.byte(what)?, &target) {
-            (1, BlockTarget::Address(_)) => (true, AddressKinds::Both),
-            (2, BlockTarget::Address(_)) => (true, AddressKinds::Email),
-            (4, BlockTarget::Address(_)) => (true, AddressKinds::UserName),
-            (tag @ (0 | 1), _) => (tag == 1, AddressKinds::Neither),
+            (1, BlockTarget::Address(_)) => (true, AddressClaims::ALL),
+            (tag @ (2 | 4..), BlockTarget::Address(_)) => (true, Persist::read(&mut Reader::new(&[tag]))?),
+            (tag @ (0 | 1), _) => (tag == 1, AddressClaims::NONE),
             (actual, _) => return Err(Malformed::UnknownTag { what, actual }),
         };
         Ok(Block { target, by, at, reason, message, subjects, is_person, required })

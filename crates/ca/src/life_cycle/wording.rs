@@ -201,7 +201,7 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
         (Subject::Block, Outcome::Listed) => (
             "these logins lack a claim that could have the blocked address. They end, except that of the admin who blocks, and new ones need that claim",
             Some(
-                "these people log in again. If their provider has no user names, repeat the block with --as email. If they have no `email`, replace the block: by one of the person's id, or of a user name with an @ and --as user-name",
+                "these people log in again. If they have no such claim, repeat the block with --as and only the claims that have the address, or replace it by a block of the person's id",
             ),
         ),
         (Subject::Block, Outcome::Closed) => (

@@ -4,16 +4,12 @@ use certus_pki::escape;
 use certus_pki::jwt::TokenClaims;
 
 use crate::limits::BLOCK_TEXT_BYTES_MAX;
-use crate::record::AddressKinds;
-
-/// The claims for a user name, which is an address at many providers. They come with the scope `profile`.
-const USER_NAME_CLAIMS: [&str; 2] = ["preferred_username", "upn"];
-/// The claims in which issuers put an address.
-const ADDRESS_CLAIMS: [&str; 3] = ["email", USER_NAME_CLAIMS[0], USER_NAME_CLAIMS[1]];
+use crate::record::AddressClaims;
 
 /// Returns the e-mail addresses in a token, in lower case. An unverified one counts too: it can only keep its user out.
 pub fn addresses_in(claims: &TokenClaims) -> Vec<String> {
-    let mut all = Vec::from_iter(ADDRESS_CLAIMS.into_iter().filter_map(|claim| address(claims, claim)));
+    let mut all =
+        Vec::from_iter(AddressClaims::NAMED.into_iter().flat_map(|(name, _)| addresses(claims, name)));
     all.sort_unstable();
     all.dedup();
     all
@@ -26,28 +22,41 @@ pub fn is_address(text: &str) -> bool {
         && text.rsplit_once('@').is_some_and(|(name, domain)| !name.is_empty() && !domain.is_empty())
 }
 
-/// Returns the address in `email`, `preferred_username` and `upn`, each empty if there is none.
+/// Returns the first address in each claim of [`AddressClaims::NAMED`], or an empty text.
 pub fn addresses_by_claim(claims: &TokenClaims) -> Vec<String> {
-    ADDRESS_CLAIMS.map(|claim| address(claims, claim).unwrap_or_default()).into()
+    AddressClaims::NAMED.map(|(name, _)| addresses(claims, name).next().unwrap_or_default()).into()
 }
 
-/// Returns each address of [`addresses_by_claim`] with the kinds of its claims.
-pub fn kinds_of_addresses(by_claim: &[String]) -> Vec<(&str, AddressKinds)> {
-    let Some((email, names)) = by_claim.split_first() else { return Vec::new() };
-    let addresses = by_claim.iter().take(ADDRESS_CLAIMS.len()).filter(|own| is_address(own));
-    addresses.map(|own| (own.as_str(), AddressKinds::of(own == email, names.contains(own)))).collect()
+/// Returns each address of [`addresses_by_claim`] with the claims that have it.
+pub fn claims_of_addresses(by_claim: &[String]) -> Vec<(&str, AddressClaims)> {
+    let pairs = || by_claim.iter().zip(AddressClaims::NAMED).filter(|(address, _)| is_address(address));
+    let claims_with =
+        |address| pairs().filter(|(own, _)| *own == address).map(|(_, (_, claim))| claim).collect();
+    pairs().map(|(address, _)| (address.as_str(), claims_with(address))).collect()
 }
 
-/// Returns the kinds that a person has not withheld, by leaving out a scope or her access token. `has_all_claims` says
-/// that UserInfo has answered for both scopes; that proves nothing of a provider that sends no address at all.
-pub fn kinds_shown(claims: &TokenClaims, has_all_claims: bool) -> AddressKinds {
+/// Returns the claims that a person has not withheld, by leaving out a scope or her access token. `has_all_claims` says
+/// that UserInfo has answered for all scopes; that proves nothing of a provider that sends no address at all.
+pub fn claims_shown(claims: &TokenClaims, has_all_claims: bool) -> AddressClaims {
     if has_all_claims && !addresses_in(claims).is_empty() {
-        return AddressKinds::Both;
+        return AddressClaims::ALL;
     }
-    let has_name = |claim| claims.values(claim).iter().any(|name| !name.is_empty());
-    AddressKinds::of(address(claims, "email").is_some(), USER_NAME_CLAIMS.into_iter().any(has_name))
+    let has = |name| claims.values(name).iter().any(|value| !value.is_empty());
+    let is_shown = |(name, claim): &(&'static str, AddressClaims)| match *claim {
+        AddressClaims::EMAIL => addresses(claims, name).next().is_some(),
+        _ => has(name),
+    };
+    let shown: AddressClaims =
+        AddressClaims::NAMED.into_iter().filter(is_shown).map(|(_, claim)| claim).collect();
+    // Entra ID puts all its user names into the ID token with the scope `profile`, and has none at UserInfo.
+    let is_entra = has("tid") && has("uti");
+    if is_entra && shown.overlaps(AddressClaims::USER_NAMES) {
+        shown.with(AddressClaims::USER_NAMES)
+    } else {
+        shown
+    }
 }
 
-fn address(claims: &TokenClaims, claim: &str) -> Option<String> {
-    Some(claims.values(claim).first()?.to_lowercase()).filter(|value| is_address(value))
+fn addresses(claims: &TokenClaims, name: &str) -> impl Iterator<Item = String> {
+    claims.values(name).into_iter().map(|value| value.to_lowercase()).filter(|value| is_address(value))
 }

@@ -175,21 +175,31 @@ fn a_malformed_rule_is_refused() {
 }
 
 #[test]
-fn a_login_shows_the_kinds_that_it_has_or_that_userinfo_has_denied() {
-    use crate::AddressKinds::{Both, Email, Neither, UserName};
-    // The claims, and their kinds without and with a response of UserInfo for both scopes.
+fn a_login_shows_the_claims_that_it_has_or_that_userinfo_has_denied() {
+    const ALL: &str = "email preferred_username upn";
+    // The claims, and those that are shown without and with a response of UserInfo for all scopes.
     for (more, alone, proven) in [
-        (r#""email":"ann@example.org""#, Email, Both),
-        (r#""email":"ann@example.org","upn":"""#, Email, Both),
-        (r#""email":"ann@example.org","preferred_username":"ann""#, Both, Both),
-        (r#""upn":"a1@example.org""#, UserName, Both),
-        (r#""email":"ann","preferred_username":"ann""#, UserName, UserName),
-        (r#""email":"""#, Neither, Neither),
+        (r#""email":"ann@example.org""#, "email", ALL),
+        (r#""email":"ann@example.org","upn":"""#, "email", ALL),
+        (r#""email":"ann@example.org","preferred_username":"ann""#, "email preferred_username", ALL),
+        (
+            r#""email":"ann@example.org","preferred_username":"ann","tid":"t""#,
+            "email preferred_username",
+            ALL,
+        ),
+        (r#""email":"ann@example.org","preferred_username":"ann","tid":"t","uti":"u""#, ALL, ALL),
+        (r#""email":"ann@example.org","tid":"t","uti":"u""#, "email", ALL),
+        (r#""upn":"a1@example.org""#, "upn", ALL),
+        (r#""email":"ann","preferred_username":"ann""#, "preferred_username", "preferred_username"),
+        (r#""email":"""#, "", ""),
     ] {
-        assert_eq!(
-            [false, true].map(|has_all| kinds_shown(&claims(more), has_all)),
-            [alone, proven],
-            "{more}"
-        );
+        let shown = [false, true].map(|has_all| claims_shown(&claims(more), has_all).names().join(" "));
+        assert_eq!(shown, [alone, proven], "{more}");
     }
+}
+
+#[test]
+fn each_value_of_a_claim_is_an_address() {
+    let claims = claims(r#""email":["b@example.org","A@example.org"],"upn":"b@example.org""#);
+    assert_eq!(addresses_in(&claims), ["a@example.org", "b@example.org"]);
 }

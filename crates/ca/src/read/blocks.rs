@@ -15,7 +15,7 @@ use super::{
 use crate::limits::{CHUNK, PAGE_MAX};
 use crate::matching::shared;
 use crate::record::{
-    AddressKinds, Admission, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
+    AddressClaims, Admission, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_BLOCK, decode, get, key, walk, walk_meta};
@@ -168,7 +168,7 @@ pub(crate) fn new_block(
         BlockTarget::Address(address) => (subjects_with(view, address)?, true),
     };
     let is_address = matches!(target, BlockTarget::Address(_));
-    let required = AddressKinds::of(is_address, is_address);
+    let required = if is_address { AddressClaims::ALL } else { AddressClaims::NONE };
     Ok(Block { target, by, at, reason, message: String::new(), subjects, is_person, required })
 }
 

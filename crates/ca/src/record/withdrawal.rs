@@ -52,8 +52,8 @@ pub struct Block {
     /// True if these subjects are people, whom no rule admits then. Jobs may share a subject, so for other subjects
     /// only the rules for people are closed.
     pub is_person: bool,
-    /// For an address, what each login must show while the block holds. Otherwise `Neither`.
-    pub required: AddressKinds,
+    /// For an address, the claims that no login may withhold while the block holds. Otherwise empty.
+    pub required: AddressClaims,
 }
 
 /// The e-mail addresses that the tokens of a subject have had, the newest first.
@@ -101,55 +101,57 @@ pub enum Suspendable {
     AdmissionRules,
 }
 
-/// The kinds of claims that can have a person's address. They come with different scopes, and she chooses her scopes.
+/// A set of the claims that can have a person's address. She can withhold each, because she chooses her scopes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AddressKinds {
-    /// No kind.
-    Neither,
-    /// The claim `email`.
-    Email,
-    /// `preferred_username` or `upn`.
-    UserName,
-    /// Both kinds.
-    Both,
-}
+pub struct AddressClaims(u8);
 
-impl AddressKinds {
-    /// Returns the kinds that are true.
-    pub fn of(email: bool, user_name: bool) -> AddressKinds {
-        match (email, user_name) {
-            (false, false) => AddressKinds::Neither,
-            (true, false) => AddressKinds::Email,
-            (false, true) => AddressKinds::UserName,
-            (true, true) => AddressKinds::Both,
-        }
-    }
+impl AddressClaims {
+    /// The empty set.
+    pub const NONE: AddressClaims = AddressClaims(0);
+    /// The claim `email`.
+    pub const EMAIL: AddressClaims = AddressClaims(1);
+    /// The claim `preferred_username`.
+    pub const PREFERRED_USERNAME: AddressClaims = AddressClaims(2);
+    /// The claim `upn`.
+    pub const UPN: AddressClaims = AddressClaims(4);
+    /// Both claims for a user name.
+    pub const USER_NAMES: AddressClaims = Self::PREFERRED_USERNAME.with(Self::UPN);
+    /// All three claims.
+    pub const ALL: AddressClaims = Self::EMAIL.with(Self::USER_NAMES);
+    /// Each claim with its name. The log has the addresses of a login in this order.
+    pub const NAMED: [(&str, AddressClaims); 3] =
+        [("email", Self::EMAIL), ("preferred_username", Self::PREFERRED_USERNAME), ("upn", Self::UPN)];
 
     /// Returns the union.
     #[must_use]
-    pub fn with(self, other: AddressKinds) -> AddressKinds {
-        AddressKinds::of(self.has_email() || other.has_email(), self.has_user_name() || other.has_user_name())
+    pub const fn with(self, other: AddressClaims) -> AddressClaims {
+        AddressClaims(self.0 | other.0)
     }
 
-    /// Returns the kinds that `other` lacks.
+    /// Returns the difference.
     #[must_use]
-    pub fn without(self, other: AddressKinds) -> AddressKinds {
-        AddressKinds::of(
-            self.has_email() && !other.has_email(),
-            self.has_user_name() && !other.has_user_name(),
-        )
+    pub fn without(self, other: AddressClaims) -> AddressClaims {
+        AddressClaims(self.0 & !other.0)
     }
 
-    /// Returns true if this has all kinds of `other`.
-    pub fn covers(self, other: AddressKinds) -> bool {
+    /// Returns true if this set has all claims of `other`.
+    pub fn covers(self, other: AddressClaims) -> bool {
         self.with(other) == self
     }
 
-    fn has_email(self) -> bool {
-        matches!(self, AddressKinds::Email | AddressKinds::Both)
+    /// Returns true if the sets share a claim.
+    pub fn overlaps(self, other: AddressClaims) -> bool {
+        self.0 & other.0 != 0
     }
 
-    fn has_user_name(self) -> bool {
-        matches!(self, AddressKinds::UserName | AddressKinds::Both)
+    /// Returns the names of the claims.
+    pub fn names(self) -> Vec<&'static str> {
+        Self::NAMED.into_iter().filter(|(_, claim)| self.covers(*claim)).map(|(name, _)| name).collect()
+    }
+}
+
+impl FromIterator<AddressClaims> for AddressClaims {
+    fn from_iter<I: IntoIterator<Item = AddressClaims>>(sets: I) -> AddressClaims {
+        sets.into_iter().fold(AddressClaims::NONE, AddressClaims::with)
     }
 }

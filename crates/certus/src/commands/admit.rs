@@ -3,6 +3,7 @@
 mod add;
 pub(super) mod block;
 mod list;
+mod scopes;
 mod test;
 
 use certus_pki::{Diagnostic, NodeId, UnixTime};
@@ -67,6 +68,7 @@ async fn remove(
         )
         .await;
     }
+    let before = managers.rules().await.unwrap_or_default();
     let reply = managers.carry_out(kind).await?;
     let report =
         Removed { rule: name.to_string(), revoked: reply.certs.len(), effects: effects::of(&reply.effects) };
@@ -78,6 +80,7 @@ async fn remove(
         };
         format!("removed   {name}{revoked}{}", effects::lines(&report.effects))
     });
+    scopes::note_changes(context, &managers, &before).await;
     if !revoke && report.effects.iter().any(|effect| effect.outcome == "suspended") {
         context.terminal.note(&format!(
             "to end its nodes now: {}",

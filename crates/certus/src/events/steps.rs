@@ -82,7 +82,7 @@ const LABEL: usize = 9;
 /// Returns the name of the step that has the remedy of `effect`, or the start of that name.
 fn step_for(effect: &EffectReport) -> Option<&'static str> {
     Some(match (&effect.subject[..], &effect.outcome[..]) {
-        ("service_account" | "adopted_ca", _) => return None,
+        ("service_account" | "adopted_ca", _) | ("block", "listed") => return None,
         ("root", "exposed") => "replace-root",
         ("webhook", "exposed") => "webhook",
         ("url", "ended") => "urls",

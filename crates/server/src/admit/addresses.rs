@@ -1,6 +1,6 @@
 //! Records the e-mail addresses of a subject, so that blocks find it. Refuses a person who may withhold a blocked one.
 
-use certus_ca::{AddressKinds, Block, BlockTarget, LifeCycleCommand, TokenSubject, Wish};
+use certus_ca::{AddressClaims, Block, BlockTarget, LifeCycleCommand, TokenSubject, Wish};
 use certus_pki::{Diagnostic, Explain, Feature};
 
 use crate::context::ManagerContext;
@@ -13,10 +13,10 @@ pub(super) struct Shown<'a> {
     judgement: &'a Judgement,
     subject: &'a TokenSubject,
     addresses: Vec<String>,
-    /// What the login has shown; `None` unless the rule is for people.
-    kinds: Option<AddressKinds>,
-    /// What it lacks of the kinds that are blocked.
-    withheld: AddressKinds,
+    /// The claims that the login has shown; `None` unless the rule is for people.
+    claims: Option<AddressClaims>,
+    /// The claims that blocks require, and that the login may withhold.
+    withheld: AddressClaims,
 }
 
 impl<'a> Shown<'a> {
@@ -26,16 +26,16 @@ impl<'a> Shown<'a> {
         wish: &Wish<'_>,
         subject: &'a TokenSubject,
     ) -> Result<Self, Diagnostic> {
-        let (claims, login) = (&judgement.claims, judgement.choose(wish)?.0.rule.login.as_ref());
-        let kinds = login.map(|_| certus_ca::kinds_shown(claims, judgement.has_all_claims));
-        let withheld = match kinds {
-            None | Some(AddressKinds::Both) => AddressKinds::Neither,
-            Some(kinds) => {
-                let required = context.state.scan(|view| certus_ca::required_kinds(view));
-                required.map_err(|error| error.explain())?.without(kinds)
+        let (token, login) = (&judgement.claims, judgement.choose(wish)?.0.rule.login.as_ref());
+        let claims = login.map(|_| certus_ca::claims_shown(token, judgement.has_all_claims));
+        let withheld = match claims {
+            None | Some(AddressClaims::ALL) => AddressClaims::NONE,
+            Some(claims) => {
+                let required = context.state.scan(|view| certus_ca::required_claims(view));
+                required.map_err(|error| error.explain())?.without(claims)
             }
         };
-        Ok(Shown { context, judgement, subject, addresses: certus_ca::addresses_in(claims), kinds, withheld })
+        Ok(Shown { context, judgement, subject, addresses: certus_ca::addresses_in(token), claims, withheld })
     }
 
     /// Returns the block of an address in the token.
@@ -58,18 +58,15 @@ impl<'a> Shown<'a> {
                 state.propose(&LifeCycleCommand::RecordAddresses { subject, addresses, by }.into()).await?;
             }
         }
-        let Some(kinds) = self.kinds else { return Ok(()) };
+        let Some(claims) = self.claims else { return Ok(()) };
         let by_claim = certus_ca::addresses_by_claim(&self.judgement.claims);
         let last = state.read(|view| certus_ca::last_shown(view, subject))?;
         // A refused attempt says nothing about her earlier logins.
-        let shown = if self.withheld == AddressKinds::Neither {
-            kinds
-        } else {
-            last.unwrap_or(AddressKinds::Neither)
-        };
+        let shown =
+            if self.withheld == AddressClaims::NONE { claims } else { last.unwrap_or(AddressClaims::NONE) };
         let mut is_news = last != Some(shown);
-        for (address, kinds) in certus_ca::kinds_of_addresses(&by_claim) {
-            is_news |= !state.read(|view| certus_ca::address_kinds(view, address))?.covers(kinds);
+        for (address, claims) in certus_ca::claims_of_addresses(&by_claim) {
+            is_news |= !state.read(|view| certus_ca::claims_with_address(view, address))?.covers(claims);
         }
         if is_news && state.uses(Feature::StrictBlocks)? {
             let (subject, by) = (self.subject.clone(), identity.clone());
@@ -80,7 +77,7 @@ impl<'a> Shown<'a> {
 
     pub(super) fn check(&self) -> Result<(), Diagnostic> {
         match self.withheld {
-            AddressKinds::Neither => Ok(()),
+            AddressClaims::NONE => Ok(()),
             withheld => Err(self.judgement.without_address(withheld)),
         }
     }

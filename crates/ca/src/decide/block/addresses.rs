@@ -6,10 +6,10 @@ use super::check_text;
 use crate::command::{Reply, RuleRequest};
 use crate::decide::{ChangeSet, withdraw};
 use crate::limits::ADDRESSES_MAX;
-use crate::matching::kinds_of_addresses;
+use crate::matching::claims_of_addresses;
 use crate::plan::Abort;
 use crate::read;
-use crate::record::{AddressKinds, Addresses, Block, BlockTarget, TokenSubject};
+use crate::record::{AddressClaims, Addresses, AdmissionRule, Block, BlockTarget, TokenSubject};
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::Table;
 use crate::tables::key;
@@ -24,9 +24,7 @@ pub(in crate::decide) fn record_addresses(
     change_set.require_manager(by)?;
     addresses.iter().try_for_each(|address| check_text("address", address))?;
     let mut all: Vec<String> = Vec::new();
-    for address in
-        addresses.iter().take(ADDRESSES_MAX).cloned().chain(read::addresses(change_set.view, subject)?)
-    {
+    for address in addresses.iter().cloned().chain(read::addresses(change_set.view, subject)?) {
         let is_blocked =
             || read::block(change_set.view, &BlockTarget::address(&address)).map(|one| one.is_some());
         if !all.contains(&address) && (all.len() < ADDRESSES_MAX || is_blocked()?) {
@@ -38,7 +36,7 @@ pub(in crate::decide) fn record_addresses(
         return Ok(());
     }
     // The subject may have logged in while its address was unknown.
-    for address in addresses.iter().take(ADDRESSES_MAX) {
+    for address in addresses {
         if let Some(block) = read::block(change_set.view, &BlockTarget::address(address))? {
             let covered =
                 read::covered_nodes(change_set.view, &Block { subjects: vec![subject.clone()], ..block })?;
@@ -52,21 +50,54 @@ pub(in crate::decide) fn record_addresses(
 pub(in crate::decide) fn record_login(
     change_set: &mut ChangeSet<'_>,
     subject: &TokenSubject,
-    shown: AddressKinds,
+    shown: AddressClaims,
     by_claim: &[String],
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
     change_set.put(Table::Meta, key::last_login(subject), &shown);
-    if shown != AddressKinds::Both {
-        let all = read::ever_withheld(change_set.view, subject)?.with(AddressKinds::Both.without(shown));
+    if shown != AddressClaims::ALL {
+        let all = read::ever_withheld(change_set.view, subject)?.with(AddressClaims::ALL.without(shown));
         change_set.put(Table::Meta, key::ever_withheld(subject), &all);
     }
-    for (address, kinds) in kinds_of_addresses(by_claim) {
-        let all = read::address_kinds(change_set.view, address)?.with(kinds);
-        change_set.put(Table::Meta, key::address_kinds(address), &all);
+    for (address, claims) in claims_of_addresses(by_claim) {
+        let all = read::claims_with_address(change_set.view, address)?.with(claims);
+        change_set.put(Table::Meta, key::claims_with_address(address), &all);
     }
     Ok(Reply::Done { revision: change_set.next_epoch().revision })
+}
+
+/// If `new` adds a scope to its client, notes that the logins so far may lack a user name, and ends them if a block requires one.
+pub(in crate::decide) fn outdate_logins(
+    change_set: &mut ChangeSet<'_>,
+    new: &AdmissionRule,
+) -> Result<(), Abort> {
+    let view = change_set.view;
+    let rules = Vec::from_iter(read::admission_rules(view)?.into_iter().map(|record| record.rule));
+    if new.custom_scopes_among([new]).is_subset(&new.custom_scopes_among(&rules)) {
+        return Ok(());
+    }
+    let mut outdated = Vec::new();
+    for (node, admission) in read::admitted(view)? {
+        let rule =
+            rules.iter().find(|rule| Some(&rule.name) == admission.rule.as_ref() && rule.name != new.name);
+        if node.identity.role == Role::Client
+            && admission.subject.issuer == new.issuer.as_str()
+            && rule.is_none_or(|rule| rule.audience == new.audience)
+            && let Some(shown) = read::last_shown(view, &admission.subject)?
+        {
+            change_set.put(
+                Table::Meta,
+                key::last_login(&admission.subject),
+                &shown.without(AddressClaims::USER_NAMES),
+            );
+            outdated.extend((Some(&node.identity) != change_set.by.as_ref()).then_some(node));
+        }
+    }
+    match !outdated.is_empty() && read::required_claims(view)?.overlaps(AddressClaims::USER_NAMES) {
+        true => withdraw::nodes_without_blame(change_set, &outdated),
+        false => Ok(()),
+    }
 }
 
 /// Refuses a login that may withhold an address, if a block was committed after its manager had looked (I10).
@@ -75,45 +106,37 @@ pub(in crate::decide) fn check_login(change_set: &ChangeSet<'_>, request: &RuleR
     if let (Role::Client, Some((rule, _))) = (request.node.role, &request.rule)
         && read::admission_rule(view, rule)?.is_some_and(|record| record.rule.login.is_some())
         && read::uses(view, Feature::StrictBlocks)?
-        && let shown = read::last_shown(view, &request.subject)?.unwrap_or(AddressKinds::Neither)
-        && shown != AddressKinds::Both
-        && !shown.covers(read::required_kinds(view)?)
+        && let shown = read::last_shown(view, &request.subject)?.unwrap_or(AddressClaims::NONE)
+        && shown != AddressClaims::ALL
+        && !shown.covers(read::required_claims(view)?)
     {
         return Err(RuleRefusal::Outdated.into());
     }
     Ok(())
 }
 
-/// Returns what the block `new` requires of logins: the operator's choice, or what it has required so far, or the default.
+/// Returns the claims that the block `new` requires of logins: those that an operator has chosen, now or earlier, or else all.
 pub(super) fn required_by(
     change_set: &ChangeSet<'_>,
     new: &Block,
-    chosen: Option<AddressKinds>,
-) -> Result<AddressKinds, Abort> {
-    let BlockTarget::Address(address) = &new.target else { return Ok(AddressKinds::Neither) };
-    let (view, refuse) = (change_set.view, |allowed: String, actual| {
-        Refusal::out_of_bounds("kind of the address", allowed, actual)
-    });
-    let seen = read::address_kinds(view, address)?;
-    Ok(match (chosen, read::block(view, &new.target)?) {
-        (Some(AddressKinds::Neither), _) => Err(refuse("one or both".to_owned(), "none"))?,
-        (Some(chosen), _) if seen != AddressKinds::Neither && seen.without(chosen) == seen => {
-            let (own, other) =
-                if seen == AddressKinds::Email { ("email", "user name") } else { ("user-name", "`email`") };
-            let allowed = format!(
-                "--as {own} or --as both. Or block her id instead, or her {other} if that is an address"
-            );
-            Err(refuse(allowed, "logins have had this address only in the other claim"))?
-        }
-        (Some(chosen), _) => chosen,
-        (None, Some(known)) => known.required,
-        (None, None) => read::default_kinds(view, address, &new.subjects)?.ok_or_else(|| {
-            let allowed =
-                format!("certus block add {address} --as email, or --as user-name; check its spelling first");
-            refuse(
-                allowed,
-                "unknown: no login has had this address, and no login has both kinds. Nothing was blocked",
-            )
-        })?,
-    })
+    chosen: Option<AddressClaims>,
+) -> Result<AddressClaims, Abort> {
+    let BlockTarget::Address(address) = &new.target else { return Ok(AddressClaims::NONE) };
+    let Some(chosen) = chosen else {
+        return Ok(
+            read::block(change_set.view, &new.target)?.map_or(AddressClaims::ALL, |known| known.required)
+        );
+    };
+    let possible = match read::claims_with_address(change_set.view, address)? {
+        AddressClaims::NONE => AddressClaims::ALL,
+        seen => seen,
+    };
+    if !chosen.overlaps(possible) {
+        let allowed = format!(
+            "--as {}, where logins have had this address. Or block her id instead, or her address in the other claim",
+            possible.names().join(",")
+        );
+        return Err(Refusal::out_of_bounds("claim of the address", allowed, chosen.names().join(",")).into());
+    }
+    Ok(chosen)
 }

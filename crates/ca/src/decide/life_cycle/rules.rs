@@ -82,7 +82,7 @@ pub(super) fn set(
         withdraw::tokens_above(change_set, &node.identity, rule.grant)?;
         change_set.put(Table::Nodes, key::node(&node.identity), &NodeRecord { grant: rule.grant, ..node });
     }
-    Ok(())
+    block::addresses::outdate_logins(change_set, rule)
 }
 
 fn credential(name: &NodeId) -> Credential {

@@ -1,12 +1,14 @@
 //! Blocks and incidents: the ways back, the grants, intruders, and the upgrade. `tests/life_cycle/withdrawal.rs` has
 //! the property that nobody else gets in.
 
+mod addresses;
+mod restored_rules;
+
 use certus_pki::{Feature, Grant, Lifetime, Reason, Role, SpiffeId, UnixTime};
 
 use super::rules::{
     admit, is_blocked, is_live, join, pass, request, rule, set, use_feature, world, world_with,
 };
-use crate::AddressKinds::{self, Both, Email, Neither, UserName};
 use crate::tests::{World, id, identity, key, manager, operator, worker};
 use crate::{
     AdmissionRule, BlockTarget, Command, CreateToken, Effects, LifeCycleCommand, Outcome, Refusal,
@@ -48,40 +50,6 @@ fn client(name: &str) -> SpiffeId {
 fn shows_address(world: &mut World, name: &str, address: &str) {
     let (subject, addresses) = (request(world, "staff", name).subject, vec![address.to_owned()]);
     run(world, LifeCycleCommand::RecordAddresses { subject, addresses, by: manager("m1") }).unwrap();
-}
-
-/// Returns a world in which `staff` is a rule for people.
-fn world_with_people(grant: Grant) -> World {
-    let mut world = world();
-    set(
-        &mut world,
-        AdmissionRule { login: Some(crate::Login::default()), ..rule("staff", Role::Client, grant) },
-    );
-    world
-}
-
-/// Logs in with `address` in `claim`. Returns `None` if that is refused.
-fn log_in(
-    world: &mut World,
-    name: &str,
-    (claim, address): (&str, &str),
-    shown: AddressKinds,
-) -> Option<certus_pki::CertId> {
-    shows_address(world, name, address);
-    let by_claim =
-        ["email", "upn"].map(|own| if own == claim { address.to_owned() } else { String::new() }).into();
-    let subject = request(world, "staff", name).subject;
-    run(world, LifeCycleCommand::RecordLogin { subject, shown, by_claim, by: manager("m1") }).unwrap();
-    join(world, "staff", name).ok().map(|issued| issued.cert)
-}
-
-fn block_as(required: AddressKinds, by: SpiffeId) -> LifeCycleCommand {
-    let (address, message) = (ANN.to_owned(), String::new());
-    LifeCycleCommand::BlockAddress { address, required, reason: Reason::PrivilegeWithdrawn, message, by }
-}
-
-fn required(world: &World) -> AddressKinds {
-    read::required_kinds(&world.store).unwrap()
 }
 
 fn open_rules(world: &World) -> Vec<String> {
@@ -177,68 +145,6 @@ fn a_timer_that_clears_away_expired_pods_blocks_none() {
         .unwrap();
     pass(&mut world, 2);
     assert!(blocks(&world).is_empty() && join(&mut world, "pods", "db-0").is_ok());
-}
-
-#[test]
-fn an_address_keeps_its_subject_out_also_after_a_change_of_the_address() {
-    let mut world = world();
-    shows_address(&mut world, "ann", ANN);
-    let (ann, bob) = (join(&mut world, "staff", "ann").unwrap(), join(&mut world, "staff", "bob").unwrap());
-    let effects = run(&mut world, block(BlockTarget::address("Ann@Example.org"), operator())).unwrap();
-    assert!(effects.revoked == [ann.cert] && is_live(&world, bob.cert));
-    (0..40).for_each(|number| shows_address(&mut world, "ann", &format!("{number}@example.org")));
-    shows_address(&mut world, "new", ANN);
-    for name in ["ann", "new"] {
-        assert!(matches!(
-            join(&mut world, "staff", name),
-            Err(Refusal::Rule(RuleRefusal::SubjectBlocked { .. }))
-        ));
-    }
-    assert_eq!(read::clients_with_address(&world.store, ANN).unwrap(), [client("ann")]);
-    run(&mut world, unblock(BlockTarget::address(ANN), operator())).unwrap();
-    join(&mut world, "staff", "ann").unwrap();
-}
-
-#[test]
-fn an_address_finds_a_login_of_an_earlier_version_by_its_id() {
-    let mut world = world();
-    set(&mut world, AdmissionRule { id: Some("{email}".into()), ..rule("staff", Role::Client, Grant::Read) });
-    let node = SpiffeId { id: crate::matching::id_for_address("{email}", ANN).unwrap(), ..client("a") };
-    let login = RuleRequest { node, ..request(&world, "staff", "4711") };
-    let ann = admit(&mut world, &login).unwrap();
-    assert_eq!(run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap().revoked, [ann.cert]);
-}
-
-#[test]
-fn an_address_logs_out_the_earlier_logins_that_may_have_it() {
-    let mut world = world_with(|feature| *feature != Feature::Withdrawals);
-    let login = Some(crate::Login::default());
-    set(&mut world, AdmissionRule { login: login.clone(), ..rule("staff", Role::Client, Grant::Read) });
-    set(
-        &mut world,
-        AdmissionRule { login, id: Some("{email}".into()), ..rule("named", Role::Client, Grant::Read) },
-    );
-    let [capitals, other] = ["Ann@Example.org", "bob@example.org"].map(|address| {
-        let node =
-            SpiffeId { id: crate::matching::id_for_address("{email}", address).unwrap(), ..client("a") };
-        let login = RuleRequest { node, ..request(&world, "named", &address[..1]) };
-        admit(&mut world, &login).unwrap().cert
-    });
-    let unknown = join(&mut world, "staff", "4711").unwrap().cert;
-    use_feature(&mut world, Feature::Withdrawals);
-    let later = log_in(&mut world, "4712", ("email", "dan@example.org"), Email).unwrap();
-    let withheld = join(&mut world, "staff", "4713").unwrap().cert;
-    let effects = run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
-    assert_eq!(names(&effects, Subject::Block, Outcome::Listed)[..2], ["4711", "4713"]);
-    assert_eq!(
-        [capitals, other, unknown, later, withheld].map(|cert| is_live(&world, cert)),
-        [false, true, false, true, false]
-    );
-    join(&mut world, "staff", "4711").unwrap_err();
-    log_in(&mut world, "4711", ("email", "eve@example.org"), Email).unwrap();
-    let named = log_in(&mut world, "4714", ("email", "sam@example.org"), Both).unwrap();
-    run(&mut world, block(BlockTarget::address("user-name@example.org"), operator())).unwrap();
-    assert!(!is_live(&world, other) && is_live(&world, named));
 }
 
 #[test]
@@ -454,145 +360,4 @@ fn the_certificates_of_programs_end_with_that_of_a_worker_by_rule() {
     world.wait(Lifetime::from_minutes(40));
     let end = |node| read::dependents_end(&world.store, node, world.now).unwrap();
     assert_eq!((end(&vm), end(&web)), (Some(own_end), None));
-}
-
-#[test]
-fn a_login_without_an_address_ends_when_a_blocked_one_is_shown() {
-    let mut world = world();
-    let [ann, bob] = ["ann", "bob"].map(|name| join(&mut world, "staff", name).unwrap().cert);
-    let is_doubtful = |world: &World| !read::unmatched_addresses(&world.store).unwrap().is_empty();
-    assert!(!is_doubtful(&world));
-    run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
-    assert!(is_doubtful(&world));
-    shows_address(&mut world, "ann", ANN);
-    shows_address(&mut world, "bob", "bob@example.org");
-    assert!(!is_live(&world, ann) && is_live(&world, bob) && !is_doubtful(&world));
-}
-
-#[test]
-fn i10_a_block_ends_and_refuses_the_logins_that_may_withhold_its_address() {
-    use super::journal::{approve, give_back, lose};
-    for kinds in [Both, Email, UserName] {
-        for returns_late in [false, true] {
-            let mut world = world_with_people(Grant::Read);
-            let backup = world.store.clone();
-            let kept = returns_late.then(|| {
-                run(&mut world, block_as(kinds, operator())).unwrap();
-                let kept = lose(&mut world, &backup);
-                approve(&mut world);
-                kept
-            });
-            let others = [("a", Neither), ("b", Email), ("c", UserName), ("d", Both)];
-            let certs = others
-                .map(|(name, shown)| log_in(&mut world, name, ("email", "x@example.org"), shown).unwrap());
-            match kept {
-                Some(kept) => assert!(give_back(&mut world, &kept) > 0),
-                None => drop(run(&mut world, block_as(kinds, operator())).unwrap()),
-            }
-            // A refused attempt with the address lifts nothing.
-            assert_eq!(log_in(&mut world, "twin", ("email", ANN), Both), None);
-            let expected = others.map(|(_, shown)| shown == kinds || shown == Both);
-            assert_eq!(certs.map(|cert| is_live(&world, cert)), expected, "{kinds:?}, {returns_late}");
-            assert_eq!(others.map(|(name, _)| join(&mut world, "staff", name).is_ok()), expected);
-        }
-    }
-}
-
-#[test]
-fn an_address_is_blocked_as_both_kinds_unless_no_login_has_one() {
-    // Ann's claim with the address and what her login shows, what bob's shows, the operator's choice, and the result.
-    for (ann, bob, chosen, expected) in [
-        (None, None, None, Some(Both)),
-        (None, Some(Both), None, Some(Both)),
-        (None, Some(Email), None, None),
-        (None, Some(Email), Some(Email), Some(Email)),
-        (Some(("email", Email)), Some(Email), None, Some(Email)),
-        (Some(("email", Email)), Some(Both), None, Some(Both)),
-        (Some(("upn", UserName)), Some(Email), None, Some(Both)),
-        (Some(("upn", Both)), Some(UserName), Some(UserName), Some(UserName)),
-        (Some(("email", Both)), Some(UserName), Some(UserName), None),
-    ] {
-        let mut world = world_with_people(Grant::Read);
-        ann.map(|(claim, shown)| log_in(&mut world, "ann", (claim, ANN), shown));
-        bob.map(|shown| log_in(&mut world, "bob", ("email", "bob@example.org"), shown));
-        let command =
-            chosen.map_or(block(BlockTarget::address(ANN), operator()), |kinds| block_as(kinds, operator()));
-        let result = run(&mut world, command).ok().map(|_| required(&world));
-        assert_eq!(result, expected, "{ann:?}, {bob:?}, {chosen:?}");
-    }
-}
-
-#[test]
-fn i10_only_an_honest_admin_narrows_a_block() {
-    use super::journal::{give_back, lose};
-    let mut world = world_with_people(Grant::Admin);
-    world.admin(1, "bob");
-    run(&mut world, block_as(Email, operator())).unwrap();
-    run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
-    assert_eq!(required(&world), Email);
-    let backup = world.store.clone();
-    let max = log_in(&mut world, "max", ("email", "max@example.org"), Email).unwrap();
-    let effects = run(&mut world, block_as(Both, operator())).unwrap();
-    assert_eq!(names(&effects, Subject::Block, Outcome::Listed), ["max"]);
-    assert!(!is_live(&world, max));
-
-    run(&mut world, block_as(UserName, client("bob"))).unwrap();
-    assert_eq!(required(&world), UserName);
-    log_in(&mut world, "twin", ("upn", "a2@example.org"), UserName).unwrap();
-    let rule = rule("door", Role::Client, Grant::Admin);
-    run(&mut world, LifeCycleCommand::SetRule { rule, replace: false, by: client("twin") }).unwrap();
-    log_in(&mut world, "twin", ("email", "changed@example.org"), Both).unwrap();
-    let effects =
-        run(&mut world, LifeCycleCommand::ReportOperator { node: client("bob"), by: operator() }).unwrap();
-    assert_eq!(names(&effects, Subject::AdmissionRule, Outcome::Suspended), ["door"]);
-    assert_eq!(names(&effects, Subject::Block, Outcome::Blocked), [ANN, "client/bob"]);
-    assert_eq!(required(&world), Both);
-
-    let kept = lose(&mut world, &backup);
-    give_back(&mut world, &kept);
-    assert_eq!(required(&world), Both);
-}
-
-#[test]
-fn i10_a_rule_that_is_replaced_again_before_its_replacement_returns_keeps_no_node() {
-    use super::journal::{approve, give_back, lose};
-    let mut world = world();
-    let backup = world.store.clone();
-    let replaced = AdmissionRule { audience: "another".into(), ..rule("vms", Role::Worker, Grant::None) };
-    let replace = || LifeCycleCommand::SetRule { rule: replaced.clone(), replace: true, by: operator() };
-    run(&mut world, replace()).unwrap();
-    let kept = lose(&mut world, &backup);
-    approve(&mut world);
-    let before = join(&mut world, "vms", "a").unwrap().cert;
-    run(&mut world, replace()).unwrap();
-    let after = join(&mut world, "vms", "b").unwrap().cert;
-    give_back(&mut world, &kept);
-    assert!(!is_live(&world, before) && is_live(&world, after));
-}
-
-#[test]
-fn i10_another_edit_of_a_rule_does_not_keep_what_was_withdrawn() {
-    use super::journal::{approve, give_back, lose};
-    let mut world = world();
-    let (backup, first) = (world.store.clone(), rule("vms", Role::Worker, Grant::None));
-    let replace = |rule| LifeCycleCommand::SetRule { rule, replace: true, by: operator() };
-    run(&mut world, replace(AdmissionRule { audience: "another".into(), ..first.clone() })).unwrap();
-    let kept = lose(&mut world, &backup);
-    approve(&mut world);
-    run(&mut world, replace(AdmissionRule { lifetime: Some(Lifetime::from_minutes(50)), ..first })).unwrap();
-    let since = join(&mut world, "vms", "a").unwrap().cert;
-    give_back(&mut world, &kept);
-    assert!(!is_live(&world, since) && !open_rules(&world).contains(&"vms".to_owned()));
-}
-
-#[test]
-fn i10_a_block_closes_the_tokens_of_an_expired_login_that_may_have_its_address() {
-    let mut world = world_with_people(Grant::Admin);
-    let by = join(&mut world, "staff", "ann").unwrap().node;
-    world.create(CreateToken { by, ttl: Lifetime::from_hours(24), ..world.token(1) }).unwrap();
-    pass(&mut world, 13);
-    let open = |world: &World| read::open_tokens(&world.store, world.now).unwrap().len();
-    assert_eq!(open(&world), 1);
-    run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
-    assert_eq!(open(&world), 0);
 }

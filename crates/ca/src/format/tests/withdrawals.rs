@@ -3,7 +3,7 @@
 use certus_pki::Reason;
 
 use super::rotation::{audit, checked};
-use crate::AddressKinds;
+use crate::AddressClaims;
 use crate::command::{Command, LifeCycleCommand};
 use crate::record::{
     Addresses, Block, BlockTarget, Event, Incident, LifeCycleEvent, Suspendable, Suspension, TokenSubject,
@@ -29,7 +29,7 @@ fn the_encodings_have_not_changed() {
         message: message(),
         subjects: vec![subject()],
         is_person: true,
-        required: AddressKinds::Neither,
+        required: AddressClaims::NONE,
     };
     let of_address = |required| Block { target: address(), required, ..block.clone() };
     let incident = Incident { number: 1, name: "client/ann".into(), at: START, audit: 7 };
@@ -60,22 +60,26 @@ fn the_encodings_have_not_changed() {
             "login",
             LifeCycleCommand::RecordLogin {
                 subject: subject(),
-                shown: AddressKinds::Neither,
+                shown: AddressClaims::NONE,
                 by_claim: texts(),
                 by: operator(),
             },
         ),
-        checked("email-row", &AddressKinds::Email),
-        checked("both-row", &AddressKinds::Both),
-        checked("user-name-row", &AddressKinds::UserName),
-        checked("email-block-row", &of_address(AddressKinds::Email)),
-        checked("user-name-block-row", &of_address(AddressKinds::UserName)),
-        checked("both-block-row", &of_address(AddressKinds::Both)),
+        checked("email-row", &AddressClaims::EMAIL),
+        checked("both-row", &AddressClaims::ALL),
+        checked("user-name-row", &AddressClaims::USER_NAMES),
+        checked("preferred-username-row", &AddressClaims::PREFERRED_USERNAME),
+        checked("upn-row", &AddressClaims::UPN),
+        checked("email-preferred-username-row", &AddressClaims::ALL.without(AddressClaims::UPN)),
+        checked("email-upn-row", &AddressClaims::EMAIL.with(AddressClaims::UPN)),
+        checked("email-block-row", &of_address(AddressClaims::EMAIL)),
+        checked("user-name-block-row", &of_address(AddressClaims::USER_NAMES)),
+        checked("both-block-row", &of_address(AddressClaims::ALL)),
         command(
             "block-address",
             LifeCycleCommand::BlockAddress {
                 address: "a@b".into(),
-                required: AddressKinds::Email,
+                required: AddressClaims::EMAIL,
                 reason,
                 message: message(),
                 by: operator(),

@@ -8,11 +8,11 @@ use super::is_for_people;
 use crate::matching::id_for_address;
 use crate::read::{admission_rule, admission_rules, admitted, each_change, live_certs, open_tokens};
 use crate::record::{
-    AddressKinds, Addresses, Admission, Block, BlockTarget, Event, LifeCycleEvent, Login, NodeRecord,
-    TokenSubject,
+    AddressClaims, Addresses, Admission, AdmissionRule, Block, BlockTarget, Event, LifeCycleEvent, Login,
+    NodeRecord, RuleRecord, TokenSubject,
 };
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_ADDRESSES, META_LAST_LOGIN, decode, get, key, walk_meta};
+use crate::tables::{META_ADDRESSES, decode, get, key, walk_meta};
 
 /// Returns the e-mail addresses that the tokens of `subject` have had, the newest first.
 pub fn addresses(view: &dyn View, subject: &TokenSubject) -> Result<Vec<String>, StoreError> {
@@ -20,9 +20,9 @@ pub fn addresses(view: &dyn View, subject: &TokenSubject) -> Result<Vec<String>,
         .map_or_else(Vec::new, |known| known.all))
 }
 
-/// Returns what the blocks of addresses require of each login.
-pub fn required_kinds(view: &dyn View) -> Result<AddressKinds, StoreError> {
-    Ok(address_blocks(view)?.iter().fold(AddressKinds::Neither, |all, block| all.with(block.required)))
+/// Returns the claims that the blocks of addresses require of each login.
+pub fn required_claims(view: &dyn View) -> Result<AddressClaims, StoreError> {
+    Ok(address_blocks(view)?.iter().map(|block| block.required).collect())
 }
 
 /// Returns the blocked addresses that no token has had.
@@ -47,44 +47,47 @@ fn address_blocks(view: &dyn View) -> Result<Vec<Block>, StoreError> {
     Ok(blocks)
 }
 
-/// Returns the kinds as which `address` is blocked unless the operator names them; `None` if only the operator can know.
+/// Returns a rule whose people would probably all be refused, if a block of `address` required every claim.
 ///
-/// A person chooses what her own logins show. So the default is both kinds, unless nobody's login has one of them.
-pub(crate) fn default_kinds(
-    view: &dyn View,
-    address: &str,
-    subjects: &[TokenSubject],
-) -> Result<Option<AddressKinds>, StoreError> {
-    let mut in_use = None;
-    walk_meta(view, META_LAST_LOGIN, &[], |(_, value)| {
-        in_use =
-            Some(decode::<AddressKinds>(Table::Meta, &value)?.with(in_use.unwrap_or(AddressKinds::Neither)));
-        Ok(in_use != Some(AddressKinds::Both))
+/// People choose what their logins show. So this is a reason to ask the operator, and never one to require less.
+pub fn rule_without_complete_logins(view: &dyn View, address: &str) -> Result<Option<NodeId>, StoreError> {
+    // The rules of one client share their scopes, and managers ask UserInfo unless the keys are fixed.
+    let client_of =
+        |rule: &AdmissionRule| (rule.issuer.as_str().to_owned(), rule.audience.clone(), rule.keys.is_some());
+    let mut clients = BTreeMap::new();
+    let mut people = BTreeMap::<_, BTreeSet<String>>::new();
+    each_change(view, |record| match record.event {
+        Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) => {
+            clients.insert(rule.name.clone(), rule.login.as_ref().map(|_| client_of(&rule)));
+        }
+        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { rule: Some(rule), subject, .. }) => {
+            if let Some(Some(client)) = clients.get(&rule) {
+                people.entry(client.clone()).or_default().insert(subject.sub);
+            }
+        }
+        _ => {}
     })?;
-    // Earlier versions recorded no addresses. Their subjects are found by ids, which are made from `email`.
-    let mut is_by_id = false;
-    for subject in subjects {
-        is_by_id |= addresses(view, subject)?.is_empty();
+    let blocked = subjects_with(view, address)?;
+    for RuleRecord { rule, .. } in admission_rules(view)? {
+        let Some(Login { scopes, .. }) = &rule.login else { continue };
+        let asks = |scope: &str| scopes.is_empty() || scopes.iter().any(|own| own == scope);
+        let mut is_doubtful = rule.keys.is_some() || !asks("email") || !asks("profile");
+        let mut has_complete = false;
+        for subject in people.get(&client_of(&rule)).into_iter().flatten().map(|sub| rule.issuer.subject(sub))
+        {
+            is_doubtful |= !blocked.contains(&subject);
+            has_complete |= last_shown(view, &subject)? == Some(AddressClaims::ALL);
+        }
+        if is_doubtful && !has_complete {
+            return Ok(Some(rule.name));
+        }
     }
-    for (node, admission) in admitted(view)? {
-        is_by_id |= is_earlier_login(view, &node.identity, &admission, address)?;
-    }
-    let own = address_kinds(view, address)?.with(AddressKinds::of(is_by_id, false));
-    if own != AddressKinds::Neither {
-        return Ok(Some(in_use.map_or(own, |in_use| in_use.with(own))));
-    }
-    let logins = Vec::from_iter(admission_rules(view)?.into_iter().filter_map(|record| record.rule.login));
-    let asks = |scope: &str| {
-        let by = |login: &Login| login.scopes.is_empty() || login.scopes.iter().any(|own| own == scope);
-        logins.is_empty() || logins.iter().any(by)
-    };
-    Ok(Some(in_use.unwrap_or(AddressKinds::of(asks("email"), asks("profile"))))
-        .filter(|kinds| *kinds == AddressKinds::Both))
+    Ok(None)
 }
 
-/// Returns the kinds of claims in which logins have had `address`.
-pub fn address_kinds(view: &dyn View, address: &str) -> Result<AddressKinds, StoreError> {
-    Ok(get(view, Table::Meta, &key::address_kinds(address))?.unwrap_or(AddressKinds::Neither))
+/// Returns the claims in which logins have had `address`.
+pub fn claims_with_address(view: &dyn View, address: &str) -> Result<AddressClaims, StoreError> {
+    Ok(get(view, Table::Meta, &key::claims_with_address(address))?.unwrap_or(AddressClaims::NONE))
 }
 
 /// Returns true if `block` is for an address that `subject` has shown, or may have withheld at any login.
@@ -94,17 +97,17 @@ pub(crate) fn may_have_address(
     block: &Block,
 ) -> Result<bool, StoreError> {
     let BlockTarget::Address(address) = &block.target else { return Ok(false) };
-    let always_shown = AddressKinds::Both.without(ever_withheld(view, subject)?);
+    let always_shown = AddressClaims::ALL.without(ever_withheld(view, subject)?);
     Ok(!always_shown.covers(block.required) || addresses(view, subject)?.contains(address))
 }
 
-/// Returns the kinds that any login of `subject` has lacked. She may have had another address there at that time.
-pub(crate) fn ever_withheld(view: &dyn View, subject: &TokenSubject) -> Result<AddressKinds, StoreError> {
-    Ok(get(view, Table::Meta, &key::ever_withheld(subject))?.unwrap_or(AddressKinds::Neither))
+/// Returns the claims that any login of `subject` has lacked. She may have had another address there at that time.
+pub(crate) fn ever_withheld(view: &dyn View, subject: &TokenSubject) -> Result<AddressClaims, StoreError> {
+    Ok(get(view, Table::Meta, &key::ever_withheld(subject))?.unwrap_or(AddressClaims::NONE))
 }
 
-/// Returns what the last login of `subject` has shown; `None` if no login is on record.
-pub fn last_shown(view: &dyn View, subject: &TokenSubject) -> Result<Option<AddressKinds>, StoreError> {
+/// Returns the claims that the last login of `subject` has shown; `None` if no login is on record.
+pub fn last_shown(view: &dyn View, subject: &TokenSubject) -> Result<Option<AddressClaims>, StoreError> {
     get(view, Table::Meta, &key::last_login(subject))
 }
 
@@ -154,7 +157,8 @@ pub(crate) fn logins_without_address(
         let shown = match last_shown(view, &admission.subject)? {
             Some(shown) => shown,
             // Earlier versions recorded no logins, but an id that is made from `email` shows that claim.
-            None => AddressKinds::of(id_with(view, &admission, address)?.is_some(), false),
+            None if id_with(view, &admission, address)?.is_some() => AddressClaims::EMAIL,
+            None => AddressClaims::NONE,
         };
         let may_have_it = !shown.covers(block.required) && is_for_people(view, &admission)?
             || is_earlier_login(view, &node.identity, &admission, address)?;

@@ -141,7 +141,7 @@ impl Cluster {
             .unwrap();
         self.apply(LifeCycleCommand::RecordLogin {
             subject,
-            shown: certus_ca::AddressKinds::Both,
+            shown: certus_ca::AddressClaims::ALL,
             by_claim: vec![address(n)],
             by,
         })

@@ -47,16 +47,16 @@ Examples:
   certus block add ann@example.org
       a person, under every id, by her `email` or her user name at the provider
   certus block add ann@example.org --as email
-      the same at a provider without user names
+      the same, if no user name at the provider is this address
   certus block add --issuer https://gitlab.com --subject project_path:shop/web:ref_type:branch:ref:main
       all nodes whose tokens have this `iss` and `sub`; `certus node info` shows both"
 )]
 pub(crate) struct AddBlock {
     #[command(flatten)]
     pub(crate) party: Party,
-    /// What the address is; every login must then show that claim [default: both, or the only kind that logins have]
-    #[arg(long = "as", value_name = "KIND", value_parser = ["email", "user-name", "both"])]
-    pub(crate) address_kind: Option<String>,
+    /// Claims that have the address at the provider; no login may withhold them [default: all]
+    #[arg(long = "as", value_name = "CLAIM", value_delimiter = ',', value_parser = ["email", "preferred_username", "upn", "all"])]
+    pub(crate) claims: Vec<String>,
     /// Reason of the revocations
     #[arg(long, value_name = "REASON", default_value = "privilege-withdrawn")]
     pub(crate) reason: Reason,

@@ -45,11 +45,13 @@ pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagno
     }
     let restore = managers.restored().await.ok().and_then(|restored| restored.restore);
     let held = restore.and_then(|state| state.held_rules).unwrap_or_default().names;
+    let before = managers.rules().await.unwrap_or_default();
     let rule = managers.set_rule(request).await?;
     if let Some(doubt) = doubt.filter(|_| !asks) {
         context.terminal.note(&doubt);
     }
     note_surprises(context, &rule);
+    super::scopes::note_changes(context, &managers, &before).await;
     if held.contains(&rule.name) && rule.grant == Grant::Admin.to_string() {
         context.terminal.note("this confirms the rule after the restore: each of its admins has the grant admin again at the next login");
     }
@@ -89,7 +91,11 @@ fn note_surprises(context: &Context, rule: &v1::AdmissionRule) {
             .note(&format!("the comma is a part of the value of {name}; --claim-any takes a list"));
     }
     if rule.for_people && !rule.keys.is_empty() {
-        context.terminal.note("with --keys, the ID token must have all claims. Once an address is blocked, it needs `email` and a user name too, unless the block has --as");
+        context.terminal.note("with --keys, the ID token must have all claims, also those that `certus block list` shows for each blocked address");
+    }
+    let asks = |scope: &str| rule.scopes.is_empty() || rule.scopes.iter().any(|own| own == scope);
+    if !asks("email") || !asks("profile") {
+        context.terminal.note("without the scopes `email` and `profile`, logins are refused if they lack a claim that `certus block list` shows for a blocked address");
     }
 }
 

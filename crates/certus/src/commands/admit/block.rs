@@ -1,5 +1,7 @@
 //! `certus block`: sets, lists and ends blocks.
 
+use std::collections::BTreeSet;
+
 use certus_client::operator::ManagerClient;
 use certus_client::view::blocks::{target_text, why_text};
 use certus_pki::{Diagnostic, Reason, Serial, error_code};
@@ -34,8 +36,8 @@ pub(crate) struct BlockData {
     addresses: Vec<String>,
     /// True for an address that no token has had.
     unmatched: bool,
-    /// For an address, what each login must show.
-    address_kind: Option<String>,
+    /// For an address, the claims that no login may withhold.
+    claims: Vec<String>,
 }
 
 impl BlockData {
@@ -60,7 +62,7 @@ impl BlockData {
             message: Some(block.message.clone()).filter(|message| !message.is_empty()),
             addresses: block.addresses.clone(),
             unmatched: block.unmatched,
-            address_kind: Some(block.address_kind.clone()).filter(|kind| !kind.is_empty()),
+            claims: block.claims.clone(),
         }
     }
 }
@@ -107,7 +109,7 @@ async fn add(context: &Context, managers: &ManagerClient, args: &AddBlock) -> Re
         target: Some(target.clone()),
         reason: args.reason.number().into(),
         message: args.message.clone().unwrap_or_default(),
-        address_kind: args.address_kind.clone().unwrap_or_default(),
+        claims: args.claims.clone(),
     });
     if args.dry_run {
         let exit = dry_run(context, managers, kind).await?;
@@ -162,14 +164,23 @@ pub(crate) async fn note_unknown(
             _ => "no active node has this subject. It must equal the claim `sub`, without a pattern",
         },
         Some(block_target::Kind::Address(address)) if !is_dry_run => {
-            let mut blocks = managers.blocks().await.unwrap_or_default().into_iter();
+            let blocks = managers.blocks().await.unwrap_or_default();
             let Some(block) =
-                blocks.find(|block| target_text(block.target.as_ref()) == address.to_lowercase())
+                blocks.iter().find(|block| target_text(block.target.as_ref()) == address.to_lowercase())
             else {
                 return false;
             };
-            if let Some(kind) = kind_text(&block) {
-                context.terminal.note(&format!("it is blocked as {kind}, and logins by a rule for people need these claims. `certus block add --as` chooses others"));
+            context.terminal.note(&format!(
+                "every login by a rule for people must now show {}, or prove that the provider has none; `certus block add --as` changes that",
+                block.claims.join(" and ")
+            ));
+            let mut more = BTreeSet::from_iter(blocks.iter().flat_map(|other| other.claims.clone()));
+            more.retain(|claim| !block.claims.contains(claim));
+            if !more.is_empty() {
+                context.terminal.note(&format!(
+                    "other addresses in `certus block list` also require {}",
+                    Vec::from_iter(more).join(" and ")
+                ));
             }
             if !block.unmatched {
                 return false;
@@ -191,16 +202,6 @@ pub(crate) async fn note_unknown(
     };
     context.terminal.note(note);
     true
-}
-
-/// Says as what an address is blocked.
-fn kind_text(block: &v1::Block) -> Option<&'static str> {
-    match &*block.address_kind {
-        "email" => Some("an `email` only"),
-        "user-name" => Some("a user name only"),
-        "both" => Some("an `email` and as a user name"),
-        _ => None,
-    }
 }
 
 async fn remove(
@@ -239,7 +240,7 @@ async fn list(context: &Context, managers: &ManagerClient) -> Result<Exit, Diagn
         let others: Vec<&str> =
             block.addresses.iter().map(String::as_str).filter(|one| *one != party).collect();
         let more = [
-            kind_text(block).map(|kind| format!("as {kind}")),
+            (!block.claims.is_empty()).then(|| format!("as {}", block.claims.join(", "))),
             block.unmatched.then(|| "no login has had it".to_owned()),
             (!others.is_empty()).then(|| format!("has logged in as {}", others.join(", "))),
         ];

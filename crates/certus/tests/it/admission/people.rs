@@ -143,8 +143,7 @@ fn the_manuals_rule_for_each_provider_works_with_its_stand_in() {
         let line = line.replace("8250", &company.redirect_port).replace(" ID ", " certus ");
         company.world.line(&line.replace(issuer.trim_end_matches('/'), &company.issuer)).ok();
         // Its logins are complete, so the block of a stranger stops nobody.
-        let kind = if name == "gitlab" { "--as email" } else { "" };
-        company.world.line(&format!("block add stranger@example.org {kind}")).ok();
+        company.world.line("block add stranger@example.org").ok();
         company.log_in("ann", &company.sso).expect(name);
         let device = company.begin("bob", &format!("{} --no-browser", company.sso));
         until("it has polled", || company.provider.out().contains("pending"), || device.0.log());

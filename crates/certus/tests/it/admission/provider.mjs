@@ -17,11 +17,14 @@ const PROVIDERS = {
   thin: { token: ["roles"] },
   directory: { token: ["roles", "upn"] },
   unlisted: { token: [...EMAIL, "roles", "upn"], hidesClaims: true },
+  // Two user names. The address is in `upn`, which has its own scope, or is only at UserInfo.
+  scoped: { token: [...EMAIL, "roles", "preferred_username", "upn"], hasTwoNames: true, upnScope: "directory" },
+  split: { token: [...EMAIL, "roles", "preferred_username"], hasTwoNames: true },
   okta: { redirect: exact, token: ["email"] },
   auth0: { path: "/", redirect: exact, token: [...EMAIL, "https://example.org/roles"], listed: [], pending: 403 },
-  entra: { redirect: "http://localhost", token: ["email", "preferred_username", "oid", "roles"], never: ["email_verified", "groups"], listed: [], graph: "graph.example.org" },
+  entra: { redirect: "http://localhost", token: ["email", "preferred_username", "oid", "tid", "uti", "roles"], never: ["email_verified", "groups"], listed: [], graph: "graph.example.org" },
   keycloak: { scopes: "openid email profile", prefix: "/", needsDevicePkce: true },
-  gitlab: { token: EMAIL, scopes: "openid email", listed: [], prefix: "acme/", hidesDeviceEndpoint: true },
+  gitlab: { token: EMAIL, scopes: "openid email profile", listed: [], prefix: "acme/", hidesDeviceEndpoint: true },
   google: { token: [...EMAIL, "hd"], never: ["groups"], listed: [], secret: "SECRET", pending: 428, urlField: "verification_url", scopeUrl: "https://www.googleapis.com/auth/userinfo." },
 };
 
@@ -38,6 +41,8 @@ if (action === "serve") {
       email_verified: true, oid: `oid-${sub}`,
       upn: as.token.includes("upn") ? `u-${person}@example.org` : undefined,
       preferred_username: as.token.includes("preferred_username") ? `u-${person}@example.org` : undefined,
+      ...(as.hasTwoNames && { preferred_username: sub, upn: `u-${person}@example.org` }),
+      ...(as.graph && { tid: "tenant", uti: "token" }),
       roles, "https://example.org/roles": roles,
       groups: roles.map((role) => (as.prefix ?? "") + role), hd: roles.includes("ops") ? "example.org" : "dev.example.org",
     };
@@ -55,7 +60,11 @@ if (action === "serve") {
       grant_types: ["authorization_code", "urn:ietf:params:oauth:grant-type:device_code"],
     })),
     scopes: ["openid", "profile", ...as.listed],
-    claims: { openid: ["sub", "oid", "roles", "https://example.org/roles", "groups", "hd"], email: EMAIL, profile: ["upn", "preferred_username"] },
+    claims: {
+      openid: ["sub", "oid", "tid", "uti", "roles", "https://example.org/roles", "groups", "hd"],
+      email: EMAIL,
+      ...(as.upnScope ? { profile: ["preferred_username"], [as.upnScope]: ["upn"] } : { profile: ["upn", "preferred_username"] }),
+    },
     conformIdTokenClaims: false,
     pkce: { required: () => true },
     routes: { authorization: "/oauth/authorize", device_authorization: "/oauth/authorize_device" },

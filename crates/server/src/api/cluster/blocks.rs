@@ -2,11 +2,11 @@
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{
-    AddressKinds, AnyToken, Block, BlockTarget, Command, LifeCycleCommand, ServiceCommand, Target,
+    AddressClaims, AnyToken, Block, BlockTarget, Command, LifeCycleCommand, ServiceCommand, Target,
     TokenSubject,
 };
 use certus_pki::escape::shorten;
-use certus_pki::{Diagnostic, Feature, NodeId, Reason, Role, SpiffeId, UnixTime, error_code};
+use certus_pki::{Diagnostic, Feature, Grant, NodeId, Reason, Role, SpiffeId, UnixTime, error_code};
 use certus_wire::v1::{self, block_target::Kind};
 use tonic::Status;
 
@@ -14,10 +14,6 @@ use super::Cluster;
 use crate::api::page::{cursor, page_of};
 use crate::api::{refuse, resolve_name};
 use crate::state::features::{WITHDRAWAL_FEATURES, adoption_of, use_feature};
-
-/// The values of `address_kind`.
-const KINDS: [(&str, AddressKinds); 3] =
-    [("email", AddressKinds::Email), ("user-name", AddressKinds::UserName), ("both", AddressKinds::Both)];
 
 impl Cluster {
     pub(super) fn blocks(&self, request: &v1::ListRequest) -> Result<v1::BlockList, Status> {
@@ -43,27 +39,32 @@ impl Cluster {
     ) -> Result<LifeCycleCommand, Status> {
         let is_address =
             matches!(block.target.as_ref().and_then(|target| target.kind.as_ref()), Some(Kind::Address(_)));
-        let no_address = || {
-            let why = Diagnostic::new(
-                error_code::USAGE,
-                "only NAME@DOMAIN can be blocked as `email`, `user-name` or `both`",
-            );
-            refuse(&why.hint("block her id, without --as; `certus cluster operators` lists the ids"))
-        };
-        if !is_address && !block.address_kind.is_empty() {
-            return Err(no_address());
+        if !is_address && !block.claims.is_empty() {
+            let why = Diagnostic::new(error_code::USAGE, "--as is only for an address, NAME@DOMAIN");
+            return Err(refuse(
+                &why.hint("block her id, without --as; `certus cluster operators` lists the ids"),
+            ));
         }
         let reason = certus_wire::reason(block.reason).map_err(|error| refuse(&error))?;
         let (target, message) = (self.block_target(block.target.as_ref())?, block.message.clone());
-        match (target, KINDS.into_iter().find(|(name, _)| *name == block.address_kind)) {
-            (target, _) if block.address_kind.is_empty() => {
-                Ok(LifeCycleCommand::Block { target, reason, message, by })
+        match &target {
+            BlockTarget::Address(address) if !block.claims.is_empty() => {
+                let required = block.claims.iter().map(|name| claim_named(name)).collect::<Result<_, _>>()?;
+                return Ok(LifeCycleCommand::BlockAddress {
+                    address: address.clone(),
+                    required,
+                    reason,
+                    message,
+                    by,
+                });
             }
-            (BlockTarget::Address(address), Some((_, required))) => {
-                Ok(LifeCycleCommand::BlockAddress { address, required, reason, message, by })
+            BlockTarget::Address(address) if self.grant_of(&by, Grant::None)? == Grant::Admin => {
+                let question = self.context.state.scan(|view| question_about_claims(view, address));
+                question.map_err(|error| refuse(&error))?.map_or(Ok(()), |why| Err(refuse(&why)))?;
             }
-            _ => Err(no_address()),
+            _ => {}
         }
+        Ok(LifeCycleCommand::Block { target, reason, message, by })
     }
 
     /// Returns the party that a request names. A bare id must belong to one node or block, now or earlier.
@@ -131,6 +132,31 @@ impl Cluster {
     }
 }
 
+fn claim_named(name: &str) -> Result<AddressClaims, Status> {
+    let found =
+        AddressClaims::NAMED.into_iter().chain([("all", AddressClaims::ALL)]).find(|(own, _)| *own == name);
+    found.map(|(_, claims)| claims).ok_or_else(|| {
+        let why = Diagnostic::new(error_code::USAGE, "blocks read no address from this claim");
+        refuse(&why.compared(AddressClaims::ALL.names().join(", "), shorten(name, 80)))
+    })
+}
+
+/// Returns the error that asks for `--as`, if a new block in all claims would probably lock out the people of a rule.
+fn question_about_claims(view: &dyn View, address: &str) -> Result<Option<Diagnostic>, StoreError> {
+    if !certus_ca::is_address(address) || certus_ca::block(view, &BlockTarget::address(address))?.is_some() {
+        return Ok(None);
+    }
+    let Some(rule) = certus_ca::rule_without_complete_logins(view, address)? else { return Ok(None) };
+    let seen = certus_ca::claims_with_address(view, address)?.names().join(", ");
+    let why = Diagnostic::new(error_code::OUT_OF_BOUNDS, "nothing was blocked: which claims have this address at the provider?")
+        .fact("because", format!("no login by the rule {rule} has proven that it withholds none, so a block in all claims may refuse all its people"))
+        .fact("claims", AddressClaims::ALL.names().join(", "))
+        .fact("seen in", if seen.is_empty() { "no login".to_owned() } else { format!("{seen}; she may have withheld others") });
+    Ok(Some(why.hint(format!(
+        "name each, and every login then needs those: certus block add {address} --as CLAIM[,CLAIM]. In doubt: --as all"
+    ))))
+}
+
 /// Returns true if earlier versions would leave the party of `command` a way in, or confirm another incident too.
 fn needs_feature(view: &dyn View, command: &Command, now: UnixTime) -> Result<bool, StoreError> {
     match command {
@@ -174,6 +200,8 @@ pub(in crate::api) fn block_to_wire(view: &dyn View, block: Block) -> Result<v1:
     for subject in block.subjects.iter().chain(own) {
         addresses.extend(certus_ca::addresses(view, subject)?.into_iter().take(1));
     }
+    addresses.sort_unstable();
+    addresses.dedup();
     let kind = match block.target {
         BlockTarget::Id(node) => Kind::Node(node.to_string()),
         BlockTarget::Address(address) => Kind::Address(address),
@@ -187,10 +215,6 @@ pub(in crate::api) fn block_to_wire(view: &dyn View, block: Block) -> Result<v1:
         message: block.message,
         addresses,
         unmatched: false,
-        address_kind: KINDS
-            .iter()
-            .find(|(_, own)| *own == block.required)
-            .map_or("", |(name, _)| name)
-            .to_owned(),
+        claims: block.required.names().into_iter().map(str::to_owned).collect(),
     })
 }

@@ -97,7 +97,7 @@ impl Admission {
             });
         }
         if !proof.access_token.is_empty() {
-            Box::pin(judgement.add_userinfo(self, proof, now)).await;
+            Box::pin(judgement.add_userinfo(self, candidates, proof, now)).await;
         }
         let claims = &judgement.claims;
         let Some(pods) = self.pods.get().filter(|_| is_of_pod(claims)) else { return Ok(judgement) };
@@ -187,8 +187,14 @@ impl Judgement {
     }
 
     /// Asks the UserInfo endpoint for the claims of rules, and for the addresses by which blocks find the person.
-    async fn add_userinfo(&mut self, admission: &Admission, proof: Proof<'_>, now: UnixTime) {
-        let asking = self.logins().find_map(|one| client_of(&one.candidate.rule));
+    async fn add_userinfo(
+        &mut self,
+        admission: &Admission,
+        candidates: &[Candidate],
+        proof: Proof<'_>,
+        now: UnixTime,
+    ) {
+        let asking = self.logins().find_map(|one| client_of(&one.candidate.rule, candidates));
         let Some(client) = asking else { return };
         let scopes = admission.redeemed_with(&client, proof);
         match with_userinfo(client.clone(), &self.claims, proof.access_token, scopes.is_some()).await {
@@ -196,7 +202,7 @@ impl Judgement {
             Err(why) => self.userinfo_fault = Some(why),
         }
         for Verdict { candidate: Candidate { rule, .. }, matched, .. } in &mut self.verdicts {
-            if client_of(rule).is_some_and(|own| (&own.id, &own.roots) == (&client.id, &client.roots)) {
+            if client_of(rule, &[]).is_some_and(|own| (&own.id, &own.roots) == (&client.id, &client.roots)) {
                 *matched = match_rule(rule, &self.claims, None, now);
             }
         }

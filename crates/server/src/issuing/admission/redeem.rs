@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use certus_ca::AdmissionRule;
+use certus_ca::{AdmissionRule, Candidate};
 use certus_pki::defaults::RULE_TOKEN_BYTES_MAX;
 use certus_pki::{Diagnostic, Explain, Sha256, error_code};
 use certus_sources::oidc::{Code, ProviderClient, redeem};
@@ -24,16 +24,17 @@ const GOOGLE_SCOPE: &str = "https://www.googleapis.com/auth/userinfo.";
 /// The scopes that a manager saw granted. Each has its own tag.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scopes {
-    /// `email` and `profile`: UserInfo then has all her addresses.
+    /// `email`, `profile` and all that the client's rules name: UserInfo then has all her addresses.
     AllAddresses,
     Fewer,
 }
 
 impl Scopes {
-    fn of(granted: &str) -> Scopes {
-        let has =
-            |scope| granted.split(' ').any(|own| own.strip_prefix(GOOGLE_SCOPE).unwrap_or(own) == scope);
-        if has("email") && has("profile") { Scopes::AllAddresses } else { Scopes::Fewer }
+    fn of<'a>(granted: &str, named: impl IntoIterator<Item = &'a str>) -> Scopes {
+        let short = |scope: &str| scope.strip_prefix(GOOGLE_SCOPE).unwrap_or(scope).to_owned();
+        let granted = Vec::from_iter(granted.split(' ').map(short));
+        let mut needed = named.into_iter().chain(["email", "profile"]);
+        if needed.all(|scope| granted.contains(&short(scope))) { Scopes::AllAddresses } else { Scopes::Fewer }
     }
 }
 
@@ -55,7 +56,7 @@ impl Admission {
             redirect: Some(redirect_uri).filter(|uri| !uri.is_empty()),
         };
         let candidates = self.candidates().map_err(|error| error.explain())?;
-        let clients = candidates.iter().filter_map(|one| client_of(&one.rule));
+        let clients = candidates.iter().filter_map(|one| client_of(&one.rule, &candidates));
         let named = clients.filter(|client| client.issuer == issuer && client.id == client_id);
         let Some(client) = named.min_by_key(|client| client.secret.is_empty()) else { return Ok(None) };
         let busy = || Diagnostic::new(error_code::RATE_LIMITED, "too many logins at once");
@@ -72,7 +73,12 @@ impl Admission {
         Ok(Some(match response {
             Ok(tokens) => v1::RedeemCodeReply {
                 tag: self
-                    .tag(&client, &tokens.id, &tokens.access, Scopes::of(&tokens.scope))
+                    .tag(
+                        &client,
+                        &tokens.id,
+                        &tokens.access,
+                        Scopes::of(&tokens.scope, client.scopes.iter().map(String::as_str)),
+                    )
                     .unwrap_or_default(),
                 id_token: tokens.id.to_string(),
                 access_token: tokens.access.to_string(),
@@ -94,7 +100,7 @@ impl Admission {
         })
     }
 
-    /// A manager that was reported as compromised lacks the newest salt.
+    /// A manager that was reported as compromised lacks the newest salt. A tag ends when the client's scopes change.
     fn tag(
         &self,
         client: &ProviderClient,
@@ -103,7 +109,7 @@ impl Admission {
         scopes: Scopes,
     ) -> Option<Vec<u8>> {
         let cluster = self.state.read(|view| certus_ca::cluster(view)).ok()??;
-        let hashes = [client.issuer.as_str(), &client.id, id_token, access_token]
+        let hashes = [client.issuer.as_str(), &client.id, &client.scopes.join(" "), id_token, access_token]
             .map(|text| *Sha256::of(text.as_bytes()).as_bytes());
         let key = self.dir.cluster_key().ok()?;
         let label = match scopes {
@@ -115,13 +121,42 @@ impl Admission {
 }
 
 /// Returns the client of a rule for people, unless the rule has fixed keys: managers then never call its issuer.
-pub(super) fn client_of(rule: &AdmissionRule) -> Option<ProviderClient> {
+/// Its scopes are the custom ones of all `candidates` with that client.
+pub(super) fn client_of(rule: &AdmissionRule, candidates: &[Candidate]) -> Option<ProviderClient> {
     let login = rule.login.as_ref().filter(|_| rule.keys.is_none())?;
     Some(ProviderClient {
         issuer: rule.issuer.as_str().to_owned(),
         roots: rule.roots.clone().unwrap_or_default(),
         id: rule.audience.clone(),
         secret: login.client_secret.clone(),
+        scopes: rule
+            .custom_scopes_among(candidates.iter().map(|one| &one.rule))
+            .into_iter()
+            .map(str::to_owned)
+            .collect(),
         ..ProviderClient::default()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_needs_every_scope_that_can_have_an_address() {
+        for (granted, named, is_complete) in [
+            ("openid email profile", "", true),
+            ("https://www.googleapis.com/auth/userinfo.email profile", "email", true),
+            ("openid email profile directory", "directory", true),
+            ("openid email profile", "directory", false),
+            ("openid email", "email", false),
+            ("", "", false),
+        ] {
+            assert_eq!(
+                Scopes::of(granted, named.split_whitespace()) == Scopes::AllAddresses,
+                is_complete,
+                "{granted}"
+            );
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! Tells a caller why no rule admits its token. A refusal has the token's claims, and no rule's values.
 
-use certus_ca::{AddressKinds, Difference, NoRule, Refusal, RuleRefusal, Wish};
+use certus_ca::{AddressClaims, Difference, NoRule, Refusal, RuleRefusal, Wish};
 use certus_pki::escape::shorten;
 use certus_pki::{Diagnostic, Explain, NodeId, Role, error_code};
 
@@ -17,6 +17,7 @@ const UNTOLD: [&str; 9] = ["exp", "iat", "nbf", "jti", "nonce", "at_hash", "c_ha
 
 const INCOMPLETE: &str = "the managers have not got all your claims from the provider";
 const ASK_AGAIN: &str = "log in again. If that fails too, an admin checks that the provider's token and UserInfo endpoints answer the managers, and that UserInfo is not signed";
+const LIMIT_BLOCKS: &str = "an admin limits each address in `certus block list` to the claims that have it, with `certus block add ADDRESS --as CLAIM`, or replaces it by a block of the person's id";
 
 impl Judgement {
     pub(super) fn refusal(&self, why: NoRule, wish: &Wish<'_>) -> Diagnostic {
@@ -63,20 +64,16 @@ impl Judgement {
     }
 
     /// Refuses a person whom the blocks of addresses cannot be compared with.
-    pub(crate) fn without_address(&self, withheld: AddressKinds) -> Diagnostic {
-        let (what, claim, scope, other) = match withheld {
-            AddressKinds::UserName => {
-                ("user name", "preferred_username or upn", "profile", "each person's `email` with --as email")
-            }
-            _ => ("e-mail address", "email", "email", "user names that have an @, with --as user-name"),
-        };
-        let message = format!("this login has no {what}, and the cluster blocks people by their addresses");
-        let why = Diagnostic::new(error_code::NO_RULE_ADMITS, message).fact("missing", claim);
+    pub(crate) fn without_address(&self, withheld: AddressClaims) -> Diagnostic {
+        let message = "this login lacks a claim that could have an address, and the cluster blocks people by their addresses";
+        let why =
+            Diagnostic::new(error_code::NO_RULE_ADMITS, message).fact("missing", withheld.names().join(", "));
         self.with_userinfo_fault(why).hint(match self.userinfo_fault {
             Some(_) => ASK_AGAIN.to_owned(),
+            None if self.logins().all(|one| one.candidate.rule.keys.is_some()) => format!("if your ID token cannot have it, {LIMIT_BLOCKS}"),
             None => format!(
-                "log in again with a current certus. If that fails too, an admin checks that the rule asks for the scope `{scope}`. If you \
-                 have no {what} at the provider, the admin replaces the addresses in `certus block list`: by ids, or by {other}"
+                "log in again with a current certus. If that fails too, an admin checks that the provider grants `email`, `profile` and \
+                 the rule's other scopes. If you have no such claim, {LIMIT_BLOCKS}"
             ),
         })
     }

@@ -2,6 +2,13 @@
 
 use super::Company;
 
+/// Returns the claims that a refusal names as missing.
+fn missing(login: Result<String, String>) -> String {
+    let refusal = login.unwrap_err();
+    let claims = refusal.lines().find_map(|line| line.trim().strip_prefix("missing"));
+    claims.expect(&refusal).trim_start_matches(':').trim().to_owned()
+}
+
 #[test]
 fn i10_a_blocked_person_stays_out_if_her_address_is_withheld() {
     let Some(company) = Company::with("thin") else { return };
@@ -10,8 +17,9 @@ fn i10_a_blocked_person_stays_out_if_her_address_is_withheld() {
     world.line("block add ann@example.org").ok();
     company.log_in("bob", sso).unwrap();
     let (login, link) = company.begin("ann", sso);
-    assert!(
-        company.finish("ann", (login, link.replace("+email", ""))).unwrap_err().contains("no e-mail address")
+    assert_eq!(
+        missing(company.finish("ann", (login, link.replace("+email", "")))),
+        "email, preferred_username, upn"
     );
     for status in ["503", "401"] {
         world.write("userinfo.status", status);
@@ -28,12 +36,14 @@ fn i10_a_block_finds_the_address_at_userinfo_beside_another_in_the_id_token() {
     std::fs::remove_file(outage).unwrap();
     company.world.line("block add ann@example.org").ok();
     let (login, link) = company.begin("bob", &company.sso);
-    assert!(
-        company.finish("bob", (login, link.replace("+profile", ""))).unwrap_err().contains("no user name")
+    assert_eq!(
+        missing(company.finish("bob", (login, link.replace("+profile", "")))),
+        "preferred_username, upn"
     );
     let (login, link) = company.begin("ann", &company.sso);
-    assert!(
-        company.finish("ann", (login, link.replace("+email", ""))).unwrap_err().contains("no e-mail address")
+    assert_eq!(
+        missing(company.finish("ann", (login, link.replace("+email", "")))),
+        "email, preferred_username"
     );
     assert!(company.log_in("ann", &company.sso).unwrap_err().contains("is blocked"));
     company.log_in("bob", &company.sso).unwrap();
@@ -103,11 +113,11 @@ fn i10_a_user_name_is_blocked_before_anybody_has_shown_one() {
             company.finish("ann", (login, link.replace("+profile", "")))
         };
         without_profile().unwrap();
-        assert!(world.line("block add u-ann@example.org").stderr.contains("--as user-name"));
-        world.line("block add u-ann@example.org --as user-name").ok();
+        assert!(world.line("block add u-ann@example.org").stderr.contains("--as CLAIM"));
+        world.line("block add u-ann@example.org --as upn").ok();
         assert!(world.line("block list").ok().stdout.contains("no login has had it"));
         assert!(world.line("--home ann node list").stderr.contains("revoked"));
-        assert!(without_profile().unwrap_err().contains("no user name"));
+        assert_eq!(missing(without_profile()), "upn");
         company.log_in("bob", sso).unwrap();
         assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
         assert!(!world.line("block list").ok().stdout.contains("no login has had it"));
@@ -120,15 +130,16 @@ fn a_block_as_an_email_serves_a_provider_without_user_names() {
     let Company { world, sso, .. } = &company;
     company.rule(&format!("--claim groups=ops {}", company.keys()));
     ["ann", "bob"].iter().for_each(|name| drop(company.log_in(name, sso).unwrap()));
-    assert!(world.line("block add ann@example.org").ok().stderr.contains("blocked as an `email` only"));
+    assert!(world.line("block add ann@example.org").stderr.contains("nothing was blocked"));
+    world.line("block add ann@example.org --as email").ok();
     world.line("--home bob node list").ok();
     company.log_in("bob", sso).unwrap();
     // Either default would be wrong: this may be a user name, and nobody here could show one.
     let unknown = world.line("cluster operators remove max@example.org");
-    assert!(unknown.code == 1 && unknown.stderr.contains("max@example.org --as email"), "{}", unknown.stderr);
+    assert!(unknown.code == 1 && unknown.stderr.contains("max@example.org --as CLAIM"), "{}", unknown.stderr);
     world.line("--home bob node list").ok();
-    world.line("block add max@example.org --as both").ok();
-    assert!(company.log_in("bob", sso).unwrap_err().contains("with --as email"));
+    world.line("block add max@example.org --as all").ok();
+    assert_eq!(missing(company.log_in("bob", sso)), "preferred_username, upn");
     world.line("block add max@example.org --as email").ok();
     company.log_in("bob", sso).unwrap();
     assert!(company.log_in("max", sso).unwrap_err().contains("is blocked"));
@@ -144,14 +155,14 @@ fn a_block_as_a_user_name_serves_accounts_without_a_mailbox() {
     company.rule("--redirect-uri http://localhost --claim roles=ops --id {oid}");
     ["ann", "max"].iter().for_each(|name| drop(company.log_in(name, sso).unwrap()));
     assert!(world.line("block add u-ann@example.org").ok().stdout.contains("oid-max"));
-    assert!(company.log_in("max", sso).unwrap_err().contains("with --as user-name"));
+    assert_eq!(missing(company.log_in("max", sso)), "email");
     assert!(
         world
-            .line("block add ann@example.org --as user-name")
+            .line("block add ann@example.org --as preferred_username")
             .stderr
-            .contains("her user name if that is an address")
+            .contains("--as email, where logins")
     );
-    world.line("block add u-ann@example.org --as user-name").ok();
+    world.line("block add u-ann@example.org --as preferred_username").ok();
     company.log_in("max", sso).unwrap();
     for name in ["ann", "twin"] {
         assert!(company.log_in(name, sso).unwrap_err().contains("is blocked"));
@@ -173,4 +184,89 @@ fn a_compromise_by_an_address_that_nobody_has_shown_asks_for_the_id() {
     let unknown = report("ann@example.org");
     assert!(unknown.code != 0 && unknown.stderr.contains("remove ID --compromised"), "{}", unknown.stderr);
     report("ann").ok();
+}
+
+#[test]
+fn i10_one_user_name_does_not_stand_for_the_other() {
+    for (provider, has_keys) in [("scoped", false), ("scoped", true), ("split", false)] {
+        let Some(company) = Company::with(provider) else { return };
+        let Company { world, sso, .. } = &company;
+        let keys = if has_keys { company.keys() } else { String::new() };
+        let scopes = if provider == "scoped" { "--scope email,profile,directory" } else { "" };
+        company.rule(&format!("--claim roles=ops {scopes} {keys}"));
+        let without_upn = || {
+            let refusing = (provider == "split").then(|| world.write("userinfo.status", "401"));
+            let (login, link) = company.begin("ann", sso);
+            let outcome = company.finish("ann", (login, link.replace("+directory", "")));
+            refusing.into_iter().for_each(|file| std::fs::remove_file(file).unwrap());
+            outcome
+        };
+        without_upn().unwrap();
+        company.log_in("bob", sso).unwrap();
+        world.line("block add u-ann@example.org").ok();
+        assert!(world.line("--home ann node list").stderr.contains("revoked"), "{provider}");
+        assert_eq!(missing(without_upn()), "upn");
+        assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
+        world.line("--home bob node list").ok();
+        company.log_in("bob", sso).unwrap();
+    }
+}
+
+#[test]
+fn i10_the_only_login_on_record_does_not_limit_its_block() {
+    let Some(company) = Company::with("directory") else { return };
+    company.rule("--claim roles=ops --id {sub}");
+    let without_profile = |name| {
+        let (login, link) = company.begin(name, &company.sso);
+        company.finish(name, (login, link.replace("+profile", "")))
+    };
+    without_profile("ann").unwrap();
+    company.world.line("block add ann@example.org").ok();
+    assert_eq!(missing(without_profile("ann2")), "preferred_username, upn");
+    company.log_in("bob", &company.sso).unwrap();
+}
+
+#[test]
+fn a_compromise_is_not_held_up_by_the_question_about_claims() {
+    let Some(company) = Company::with("") else { return };
+    let Company { world, sso, .. } = &company;
+    company.rule(&format!("--claim groups=ops {}", company.keys()));
+    ["ann", "bob"].iter().for_each(|name| drop(company.log_in(name, sso).unwrap()));
+    assert!(
+        world.line("cluster operators remove ann@example.org --compromised").ok().stdout.contains("--as")
+    );
+    world.line("block add ann@example.org --as email").ok();
+    company.log_in("bob", sso).unwrap();
+    assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
+}
+
+#[test]
+fn i10_a_login_from_before_a_new_scope_proves_nothing_about_it() {
+    for is_blocked_first in [false, true] {
+        let Some(company) = Company::with("scoped") else { return };
+        let Company { world, sso, issuer, .. } = &company;
+        company.rule("--claim roles=ops");
+        company.log_in("ann", sso).unwrap();
+        if is_blocked_first {
+            world.line("block add u-ann@example.org").ok();
+        }
+        let added = world
+            .line(&format!(
+                "admit add more --issuer {issuer} --client-id certus --claim roles=sre --scope directory"
+            ))
+            .ok();
+        assert_eq!(added.stderr.contains("must log in again"), is_blocked_first);
+        company.log_in("bob", sso).unwrap();
+        if !is_blocked_first {
+            world.line("--home ann node list").ok();
+            world.line("block add u-ann@example.org").ok();
+        }
+        assert!(world.line("--home ann node list").stderr.contains("revoked"));
+        assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
+        assert!(
+            world.line("admit remove more").ok().stderr.contains("no longer ask for the scope `directory`")
+        );
+        assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
+        world.line("--home bob node list").ok();
+    }
 }
