@@ -151,7 +151,7 @@ impl RestorePlan {
                 (None, None) if cert.is_from_lost_restore => {
                     let id = cert.node.rsplit('/').next().unwrap_or_default();
                     format!(
-                        "it has joined after another restore or recovery, and an operator or a rule that was removed may have admitted it. A node by a rule joins again by itself. Otherwise, if you know it: certus approve --restored {id}"
+                        "it has joined after another restore or recovery, and an operator or a rule that was removed may have admitted it. A node whose rule still admits it joins again by itself. Otherwise, if you know it: certus approve --restored {id}"
                     )
                 }
                 (None, None) => {

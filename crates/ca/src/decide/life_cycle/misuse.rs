@@ -120,10 +120,9 @@ pub(super) fn ids_of(view: &dyn View, block: &Block) -> Result<BTreeSet<SpiffeId
 /// The history of an admission rule since a restore.
 #[derive(Default)]
 pub(super) struct RuleHistory {
-    /// True if the restore brought back the rule's last text of the lost time.
-    pub(super) was_current: bool,
-    /// True if the rule has had that text, then or since. Any other text, however edited, may keep what was withdrawn.
-    pub(super) has_caught_up: bool,
+    /// The time at which the rule got its last text of the lost time, if the restore brought that back or an admin has set it since.
+    /// Any other text, however edited, may keep what was withdrawn.
+    pub(super) caught_up_at: Option<UnixTime>,
     /// The nodes that it has admitted before that, except workers that have joined anew since.
     pub(super) admitted_before: BTreeSet<SpiffeId>,
     /// The nodes that it has admitted after that.
@@ -140,11 +139,8 @@ pub(super) fn rule_history(
     let mut history = RuleHistory::default();
     read::each_change(view, |record| match record.event {
         Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) if rule.name == *name => {
-            history.has_caught_up =
-                Some(rule.content()) == last || history.has_caught_up && since < record.at;
-            if record.at <= since {
-                history.was_current = history.has_caught_up;
-            }
+            let earlier = history.caught_up_at.filter(|_| since < record.at);
+            history.caught_up_at = earlier.or((Some(rule.content()) == last).then_some(record.at));
         }
         Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), is_renewal, .. })
             if rule == *name && since <= record.at =>
@@ -153,7 +149,7 @@ pub(super) fn rule_history(
             if node.role == Role::Worker && !is_renewal {
                 history.admitted_before.remove(&node);
             }
-            let admitted = if history.has_caught_up {
+            let admitted = if history.caught_up_at.is_some() {
                 &mut history.admitted_after
             } else {
                 &mut history.admitted_before

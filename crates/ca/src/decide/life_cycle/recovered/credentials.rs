@@ -44,11 +44,12 @@ pub(super) fn admission_rule(
     lost_at: UnixTime,
 ) -> Result<bool, Abort> {
     let view = change_set.view;
-    let RuleHistory { was_current, has_caught_up, admitted_before: mut suspects, admitted_after } =
+    let RuleHistory { caught_up_at, admitted_before: mut suspects, admitted_after } =
         rule_history(view, name, left.and_then(|left| left.content), lost_at)?;
-    if left.is_some_and(|left| !left.incidents.is_empty()) {
+    let is_suspended = left.is_some_and(|left| !left.incidents.is_empty());
+    if is_suspended {
         suspects.extend(admitted_after);
-    } else if was_current {
+    } else if caught_up_at.is_some_and(|at| at <= lost_at) {
         return Ok(false);
     }
     for operator in undo_changes(change_set, &suspects, Grant::None, lost_at..=change_set.at)? {
@@ -56,7 +57,7 @@ pub(super) fn admission_rule(
         withdraw::nodes_without_blame(change_set, record.as_slice())?;
     }
     if read::admission_rule(view, name)?.is_some() {
-        match left.filter(|_| has_caught_up) {
+        match left.filter(|_| caught_up_at.is_some()) {
             None => rules::delete(change_set, name)?,
             Some(left) => {
                 suspend(change_set, Credential::Admission(AdmissionRule::id_of(name)), left, |change_set| {
@@ -65,7 +66,10 @@ pub(super) fn admission_rule(
             }
         }
     }
-    end_admitted_since(change_set, name, lost_at, |node| !has_caught_up || suspects.contains(node))?;
+    // The audit log lacks the joins that a second restore has lost.
+    end_admitted_since(change_set, name, lost_at, |node, signed_at| {
+        is_suspended || caught_up_at.is_none_or(|at| signed_at < at) || suspects.contains(node)
+    })?;
     withdraw::unrecorded_workers(change_set, REASON, |receipt| {
         read::journal::is_by_revived_rule(receipt, entry)
     })?;
@@ -77,14 +81,12 @@ fn end_admitted_since(
     change_set: &mut ChangeSet<'_>,
     name: &NodeId,
     lost_at: UnixTime,
-    is_chosen: impl Fn(&SpiffeId) -> bool,
+    is_chosen: impl Fn(&SpiffeId, UnixTime) -> bool,
 ) -> Result<(), Abort> {
     let mut since = Vec::new();
     for node in rules::nodes_of(change_set, name)? {
-        let newest = read::cert(change_set.view, &node.newest)?;
-        if is_chosen(&node.identity)
-            && newest.is_some_and(|newest| read::journal::signed_at(&newest) >= lost_at)
-        {
+        let signed_at = read::cert(change_set.view, &node.newest)?.as_ref().map(read::journal::signed_at);
+        if signed_at.is_some_and(|at| lost_at <= at && is_chosen(&node.identity, at)) {
             since.push(node);
         }
     }

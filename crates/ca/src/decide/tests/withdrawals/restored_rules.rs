@@ -166,3 +166,30 @@ fn a_further_key_is_no_withdrawal() {
         assert_eq!(open_rules(&world).contains(&"staff".to_owned()), stays);
     }
 }
+
+#[test]
+fn i10_a_repeated_change_spares_no_worker_that_was_recorded_after_a_second_restore() {
+    let mut world = world();
+    let first = world.store.clone();
+    let change =
+        replace(AdmissionRule { audience: "another".into(), ..rule("vms", Role::Worker, Grant::None) });
+    run(&mut world, change.clone()).unwrap();
+    let kept = lose(&mut world, &first);
+    approve(&mut world);
+    let second = world.store.clone();
+    let bad = join(&mut world, "vms", "bad").unwrap();
+    let receipts = Vec::from_iter(journal::receipt_for(&world.store, &bad.node, &bad.cert).unwrap());
+    world.store = second;
+    run(
+        &mut world,
+        BeginGeneration { backup_made_at: Some(crate::tests::START), generation: None, by: manager("m1") },
+    )
+    .unwrap();
+    run(&mut world, change).unwrap();
+    run(&mut world, LifeCycleCommand::RecordWitness { witness: None, receipts, by: manager("m1") }).unwrap();
+    let issuer = read::issuer(&world.store, &bad.cert.issuer).unwrap().unwrap();
+    super::super::restored::record(&mut world, &[bad.der, issuer.der]).unwrap();
+    assert!(is_live(&world, bad.cert));
+    give_back(&mut world, &kept);
+    assert!(!is_live(&world, bad.cert));
+}
