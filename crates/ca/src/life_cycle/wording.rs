@@ -198,6 +198,12 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
             Some(WITHOUT_ADOPTED),
         ),
         (Subject::AdoptedCa, Outcome::Closed) => ("no longer trusted", Some(WITHOUT_ADOPTED)),
+        (Subject::Block, Outcome::StillOpen) => (
+            "these accounts may have the address without having shown it, and the changes that they have made stay",
+            Some(
+                "look up each account at the provider; `certus cluster audit --node ID` has its subject and its changes. If it is that person's: certus cluster operators remove ID --compromised",
+            ),
+        ),
         (Subject::Block, Outcome::Listed) => (
             "these logins lack a claim that could have the blocked address. They end, except that of the admin who blocks, and new ones need that claim",
             Some(

@@ -146,6 +146,7 @@ fn line(effect: &EffectReport) -> String {
         "listed" | "suspended" | "other_incident" | "changed" | "distrusted" | "closed" | "lacks_list" => {
             NAMES_TO_CHECK
         }
+        "still_open" if effect.subject == "block" => NAMES_TO_CHECK,
         _ if effect.subject == "certificate" => 0,
         _ => NAMES_SHOWN,
     };

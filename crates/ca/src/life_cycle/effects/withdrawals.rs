@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_pki::{Feature, UnixTime};
+use certus_pki::{Feature, Reason, UnixTime};
 
 use super::{Comparison, Suspects};
 use crate::command::{Command, LifeCycleCommand, ServiceCommand};
@@ -92,7 +92,13 @@ impl Comparison<'_> {
         for (row, is) in self.after.written(Table::Meta, META_BLOCK) {
             let was = self.before.get(Table::Meta, row)?;
             if let Some(is) = is {
-                for node in read::logins_without_address(self.before, &decode(Table::Meta, is)?, self.now)? {
+                let block: Block = decode(Table::Meta, is)?;
+                if matches!(block.target, BlockTarget::Address(_)) && block.reason == Reason::KeyCompromise {
+                    for node in read::authors_without_address(self.before, &block)? {
+                        self.report.add(Subject::Block, Outcome::StillOpen, &node.id, self.now);
+                    }
+                }
+                for node in read::logins_without_address(self.before, &block, self.now)? {
                     self.report.add(Subject::Block, Outcome::Listed, &node.identity.id, self.now);
                 }
             }

@@ -169,6 +169,30 @@ pub(crate) fn logins_without_address(
     Ok(found)
 }
 
+/// Returns the people who have made changes, and whose last login may have withheld the address of `block`. It may have ended long ago.
+pub(crate) fn authors_without_address(
+    view: &dyn View,
+    block: &Block,
+) -> Result<BTreeSet<SpiffeId>, StoreError> {
+    let (mut subjects, mut authors) = (BTreeMap::new(), Vec::new());
+    each_change(view, |record| match record.event {
+        Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, subject, .. }) => {
+            subjects.extend((node.role == Role::Client).then_some((node, subject)))
+        }
+        Event::Joined { node, .. } => drop(subjects.remove(&node)),
+        _ => authors.extend(record.by.and_then(|by| subjects.remove_entry(&by))),
+    })?;
+    let mut found = BTreeSet::new();
+    for (node, subject) in authors {
+        if !block.subjects.contains(&subject)
+            && last_shown(view, &subject)?.is_some_and(|shown| !shown.covers(block.required))
+        {
+            found.insert(node);
+        }
+    }
+    Ok(found)
+}
+
 /// Returns the id that the rule of `admission` makes from `address`, if it makes ids from `email`.
 fn id_with(view: &dyn View, admission: &Admission, address: &str) -> Result<Option<NodeId>, StoreError> {
     let rule = admission.rule.as_ref().map(|name| admission_rule(view, name)).transpose()?.flatten();

@@ -95,7 +95,7 @@ fn note_surprises(context: &Context, rule: &v1::AdmissionRule) {
     }
     let asks = |scope: &str| rule.scopes.is_empty() || rule.scopes.iter().any(|own| own == scope);
     if !asks("email") || !asks("profile") {
-        context.terminal.note("without the scopes `email` and `profile`, logins are refused if they lack a claim that `certus block list` shows for a blocked address");
+        context.terminal.note("unless the rules of this client have the scopes `email` and `profile`, logins are refused if they lack a claim that `certus block list` shows for a blocked address");
     }
 }
 

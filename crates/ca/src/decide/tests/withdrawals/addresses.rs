@@ -236,3 +236,19 @@ fn i10_a_blocked_address_is_found_at_the_end_of_a_long_list() {
         Err(Refusal::Rule(RuleRefusal::SubjectBlocked { .. }))
     ));
 }
+
+#[test]
+fn a_compromise_names_the_ended_logins_that_may_have_its_address_and_have_made_changes() {
+    let mut world = world_with_people(Grant::Admin);
+    for (name, shown) in [("twin", UPN), ("idle", UPN), ("bob", ALL)] {
+        log_in(&mut world, name, ("upn", "other@example.org"), shown).unwrap();
+    }
+    for (secret, name) in (1..).zip(["twin", "bob"]) {
+        world.create(CreateToken { by: client(name), ..world.token(secret) }).unwrap();
+    }
+    run(&mut world, block(BlockTarget::address(ANN), operator())).unwrap();
+    pass(&mut world, 48);
+    let (target, reason) = (BlockTarget::address(ANN), Reason::KeyCompromise);
+    let report = LifeCycleCommand::Block { target, reason, message: String::new(), by: operator() };
+    assert_eq!(names(&run(&mut world, report).unwrap(), Subject::Block, Outcome::StillOpen), ["twin"]);
+}
