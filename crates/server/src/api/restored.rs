@@ -240,8 +240,8 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
         }
         Withdrawal::AdmissionRule { name, left } => Some(match certus_ca::admission_rule(view, name)? {
             Some(own) if own.suspended_at.is_some() => "after a check: certus admit confirm --unchanged-since TIME".to_owned(),
-            Some(_) => "an admin has set it again since the restore; check it with certus admit list. Nodes that it had admitted between the restore and then are revoked: start them again".to_owned(),
-            None if left.is_none() => "it is removed again, also if it was set since the restore, and who has got a certificate by it since then is revoked. A copy under another name stays".to_owned(),
+            Some(_) => format!("an admin has set {name} again since the restore; check it with certus admit list. Nodes that an outdated text has admitted meanwhile are revoked: start them again"),
+            None if left.is_none() => format!("{name} is removed again, also if it was set since the restore, and who has got a certificate by it since then is revoked. A copy under another name stays"),
             None => format!("its former version is removed, with any edit since the restore, and who has got a certificate by it since then is revoked. A copy under another name stays. Add the current one, and start those nodes again: certus admit add {name} …"),
         }),
         Withdrawal::WorkloadRule { workload, nodes, .. } if certus_ca::workload_rules(view, Some(workload))?.iter().any(|own| own.nodes == *nodes && own.suspended_at.is_none()) => {

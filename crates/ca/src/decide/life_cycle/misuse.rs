@@ -137,10 +137,21 @@ pub(super) fn rule_history(
     since: UnixTime,
 ) -> Result<RuleHistory, StoreError> {
     let mut history = RuleHistory::default();
+    // The texts from the restore until the rule has caught up. A deployment script may set one again.
+    let mut outdated = BTreeSet::new();
     read::each_change(view, |record| match record.event {
         Event::LifeCycle(LifeCycleEvent::RuleSet { rule }) if rule.name == *name => {
-            let earlier = history.caught_up_at.filter(|_| since < record.at);
-            history.caught_up_at = earlier.or((Some(rule.content()) == last).then_some(record.at));
+            if record.at <= since {
+                history.caught_up_at = None;
+                outdated.clear();
+            }
+            let content = rule.content();
+            if Some(content) == last {
+                history.caught_up_at.get_or_insert(record.at);
+            } else if history.caught_up_at.is_none() || outdated.contains(&content) {
+                history.caught_up_at = None;
+                outdated.insert(content);
+            }
         }
         Event::LifeCycle(LifeCycleEvent::AdmittedByRule { node, rule: Some(rule), is_renewal, .. })
             if rule == *name && since <= record.at =>

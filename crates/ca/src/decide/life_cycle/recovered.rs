@@ -16,8 +16,8 @@ use crate::plan::Abort;
 use crate::read;
 use crate::record::meta::ClusterConstants;
 use crate::record::{
-    Block, BlockTarget, CertRecord, IssueReason, JournalEntry, NodeRecord, NodeState, Policy, Restore,
-    Withdrawal,
+    AddressClaims, Block, BlockTarget, CertRecord, IssueReason, JournalEntry, NodeRecord, NodeState, Policy,
+    Restore, Withdrawal,
 };
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -156,12 +156,18 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
     let known = read::block(view, &block.target)?;
     let subjects =
         block.subjects.iter().chain(known.iter().flat_map(|known| &known.subjects)).cloned().collect();
-    undo_changes(
-        change_set,
-        &ids_of(view, &Block { subjects, ..block.clone() })?,
-        Grant::None,
-        lost_at..=change_set.at,
-    )?;
+    let mut suspects = ids_of(view, &Block { subjects, ..block.clone() })?;
+    // The block would have refused these logins too, except that of the admin who set it.
+    let required = known.as_ref().map_or(block.required, |known| block.required.without(known.required));
+    if required != AddressClaims::NONE {
+        let lost = Block { required, ..block.clone() };
+        let mut hidden = read::authors_without_address(view, &lost)?;
+        hidden.extend(
+            read::logins_without_address(view, &lost, change_set.at)?.into_iter().map(|node| node.identity),
+        );
+        suspects.extend(hidden.into_iter().filter(|node| *node != block.by));
+    }
+    undo_changes(change_set, &suspects, Grant::None, lost_at..=change_set.at)?;
     if let Some(known) = known {
         block.subjects.retain(|subject| !known.subjects.contains(subject));
         block.required = block.required.with(known.required);

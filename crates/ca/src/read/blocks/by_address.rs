@@ -169,7 +169,7 @@ pub(crate) fn logins_without_address(
     Ok(found)
 }
 
-/// Returns the people who have made changes, and whose last login may have withheld the address of `block`. It may have ended long ago.
+/// Returns the people who have made changes, and who may have withheld the address of `block` at any login.
 pub(crate) fn authors_without_address(
     view: &dyn View,
     block: &Block,
@@ -184,8 +184,10 @@ pub(crate) fn authors_without_address(
     })?;
     let mut found = BTreeSet::new();
     for (node, subject) in authors {
+        let is_last_incomplete =
+            last_shown(view, &subject)?.is_some_and(|shown| !shown.covers(block.required));
         if !block.subjects.contains(&subject)
-            && last_shown(view, &subject)?.is_some_and(|shown| !shown.covers(block.required))
+            && (is_last_incomplete || may_have_address(view, &subject, block)?)
         {
             found.insert(node);
         }

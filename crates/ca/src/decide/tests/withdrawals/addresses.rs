@@ -1,6 +1,6 @@
 //! Blocks of addresses, and the logins that may withhold one.
 
-use super::super::journal::{approve, give_back, lose};
+use super::super::journal::{admit_admin, approve, give_back, lose};
 use super::*;
 use crate::AddressClaims;
 
@@ -251,4 +251,27 @@ fn a_compromise_names_the_ended_logins_that_may_have_its_address_and_have_made_c
     let (target, reason) = (BlockTarget::address(ANN), Reason::KeyCompromise);
     let report = LifeCycleCommand::Block { target, reason, message: String::new(), by: operator() };
     assert_eq!(names(&run(&mut world, report).unwrap(), Subject::Block, Outcome::StillOpen), ["twin"]);
+}
+
+#[test]
+fn i10_a_returned_block_undoes_the_changes_of_logins_that_it_would_have_refused() {
+    for is_in_backup in [false, true] {
+        let mut world = world_with_people(Grant::Admin);
+        if is_in_backup {
+            run(&mut world, block_as(EMAIL, operator())).unwrap();
+        }
+        let backup = world.store.clone();
+        run(&mut world, block_as(UPN, operator())).unwrap();
+        let kept = lose(&mut world, &backup);
+        approve(&mut world);
+        for (secret, (name, shown)) in (1..).zip([("ann", EMAIL), ("renamed", EMAIL), ("bob", ALL)]) {
+            log_in(&mut world, name, ("email", "other@example.org"), shown).unwrap();
+            admit_admin(&mut world, secret, name, &format!("by-{name}"));
+        }
+        log_in(&mut world, "renamed", ("upn", "new@example.org"), ALL).unwrap();
+        give_back(&mut world, &kept);
+        let grants =
+            ["by-ann", "by-renamed", "by-bob"].map(|id| read::grant_of(&world.store, &client(id)).unwrap());
+        assert_eq!(grants, [Grant::None, Grant::None, Grant::Admin]);
+    }
 }

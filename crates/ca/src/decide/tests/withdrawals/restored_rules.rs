@@ -74,6 +74,9 @@ fn i10_a_repeated_change_keeps_the_rule_and_only_the_nodes_that_came_after_it() 
     let edits = [with_key("stolen and new"), with_key("new"), with_key("newer")].map(replace);
     assert_eq!(after_return(lost, &edits[1..2]), (true, vec![false, true]));
     assert_eq!(after_return(lost, &edits), (true, vec![false, false, true, true]));
+    let relapse = [with_key("new"), with_key("stolen"), with_key("new")].map(replace);
+    assert_eq!(after_return(lost, &relapse[..2]), (false, vec![false; 3]));
+    assert_eq!(after_return(lost, &relapse), (true, vec![false, false, false, true]));
 }
 
 #[test]
