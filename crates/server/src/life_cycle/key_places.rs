@@ -70,6 +70,8 @@ fn check(context: &ManagerContext) -> Result<(), Diagnostic> {
     };
     let can_issue = of_issuer(&for_nodes);
     *context.trials.token_fault.lock() = can_issue.clone().err();
+    // `/ready` must not reuse a result from before this check.
+    *context.trials.last.lock() = None;
     if let Some(why) = context.dir.tokens.creation_failure.lock().clone() {
         return Err(why);
     }
