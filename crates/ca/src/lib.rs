@@ -39,8 +39,9 @@ pub use life_cycle::{
 };
 pub use list_plan::{ListPlans, list_is_due, plan_lists, short_list_is_usable, unlisted};
 pub use matching::{
-    Candidate, Difference, Granted, NoRule, Reach, Verdict, Wish, addresses_by_claim, addresses_in,
-    check_reach, check_rule, choose, claims_of_addresses, claims_shown, is_address, match_rule,
+    Candidate, Difference, Granted, NameSources, NoRule, Reach, Verdict, Wish, addresses_by_claim,
+    addresses_in, check_reach, check_rule, choose, claims_of_addresses, claims_shown, is_address, match_rule,
+    name_source,
 };
 pub use plan::{
     ServiceDecision, check_chain, distrust_unknown, open_service_account, plan_by_rule, plan_join,
@@ -76,15 +77,18 @@ pub use read::{
 pub use read::{
     addresses, begins_withdrawals, block, blocks, blocks_on, claims_with_address, clients_with_address,
     dependents_end, has_lost_id, has_lost_right, has_mixed_suspensions, is_blocked_by_record, is_stolen,
-    last_cert_of, last_shown, required_claims, rule_without_complete_logins, unmatched_addresses,
+    last_absence, last_cert_of, last_shown, name_sources, required_claims, rule_without_complete_logins,
+    unmatched_addresses,
 };
 pub use read::{admission, admission_rule, admission_rules, admitted, is_token_used, is_transient};
 pub use read::{bare_id_certs, ends_urls, node_subject, uses};
 pub use record::{
+    Absence, AddressClaims, Block, BlockTarget, Cause, Incident, LoginClient, NameSource, Suspendable,
+};
+pub use record::{
     AccountId, AccountIdError, AuthorizationId, AuthorizationOutcome, FailedProof, NameProof, OrderId,
     ServiceAccount, ServiceCert, ServiceEvent, ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
 };
-pub use record::{AddressClaims, Block, BlockTarget, Cause, Incident, Suspendable};
 pub use record::{Admission, AdmissionRule, Condition, Login, RuleIssuer, RuleRecord, TokenSubject};
 pub use record::{
     AdoptedCa, AdoptedCert, AdoptedIssuer, AuditRecord, CertRecord, ClusterState, DueNode, Event,

@@ -7,6 +7,7 @@ mod reach;
 pub(crate) mod shared;
 #[cfg(test)]
 mod tests;
+mod user_names;
 
 use certus_pki::jwt::TokenClaims;
 use certus_pki::{Lifetime, NodeId, San, Sha256, UnixTime};
@@ -16,6 +17,7 @@ pub use addresses::{addresses_by_claim, addresses_in, claims_of_addresses, claim
 pub use check::check_rule;
 pub use choice::{Candidate, NoRule, Verdict, Wish, choose};
 pub use reach::{Reach, check_reach};
+pub use user_names::{NameSources, name_source};
 
 /// The digits of the hash in an id that could not take a claim as it is.
 const HASH_DIGITS: usize = 16;

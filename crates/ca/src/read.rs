@@ -28,13 +28,16 @@ pub use adopted::{
     adopted_ca, adopted_cert, adopted_certs, adopted_issuer, adopted_issuers, find_adopted_certs,
     untrusted_adopted_issuers,
 };
+pub(crate) use blocks::by_address::{
+    address_blocks, authors_without_address, ever_withheld, logins_without_address, may_have_address,
+    subjects_with,
+};
 pub use blocks::by_address::{
     addresses, claims_with_address, clients_with_address, last_shown, required_claims,
     rule_without_complete_logins, unmatched_addresses,
 };
-pub(crate) use blocks::by_address::{
-    authors_without_address, ever_withheld, logins_without_address, may_have_address, subjects_with,
-};
+pub(crate) use blocks::user_names::{absences, all_absences, login_rules};
+pub use blocks::user_names::{last_absence, name_sources};
 pub use blocks::{block, blocks, blocks_on, has_lost_id, is_blocked_by_record, is_stolen, last_cert_of};
 pub(crate) use blocks::{
     blocks_on_siblings, blocks_on_subject, covered_nodes, implied_blocks, last_admission, new_block,

@@ -20,6 +20,7 @@ pub(crate) mod meta;
 mod service;
 pub(crate) mod settings;
 mod token_options;
+mod user_names;
 mod withdrawal;
 mod workload;
 
@@ -43,6 +44,8 @@ pub use service::{
     ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,
 };
 pub use token_options::{IpRange, TokenName, TokenNameError, TokenOptions};
+pub(crate) use user_names::Absences;
+pub use user_names::{Absence, LoginClient, NameSource};
 pub use withdrawal::{AddressClaims, Block, BlockTarget, Incident, Suspendable};
 pub(crate) use withdrawal::{Addresses, Suspension};
 pub(crate) use workload::DayCount;

@@ -95,6 +95,10 @@ pub(crate) const META_BLOCK: &[u8] = b"block/";
 pub(crate) const META_ADDRESSES: &[u8] = b"addresses/";
 /// Followed by a subject: the kinds of addresses that her last login has shown.
 const META_LAST_LOGIN: &[u8] = b"last login/";
+/// The prefix of the claims that the logins of each subject have proven absent.
+pub(crate) const META_ABSENCES: &[u8] = b"absent claims/";
+/// The prefix of the user names that each client of a provider gets.
+pub(crate) const META_NAME_SOURCE: &[u8] = b"name source/";
 /// The ids that subjects have lost to another party.
 pub(crate) const META_LOST_ID: &[u8] = b"lost id/";
 /// Followed by the number of an incident.
@@ -346,6 +350,14 @@ pub(crate) mod key {
 
     pub(crate) fn last_login(by: &TokenSubject) -> Vec<u8> {
         [META_LAST_LOGIN, subject(by).as_bytes()].concat()
+    }
+
+    pub(crate) fn absences(by: &TokenSubject) -> Vec<u8> {
+        [META_ABSENCES, subject(by).as_bytes()].concat()
+    }
+
+    pub(crate) fn name_source(id: &Sha256) -> Vec<u8> {
+        [META_NAME_SOURCE, id.as_bytes()].concat()
     }
 
     pub(crate) fn ever_withheld(by: &TokenSubject) -> Vec<u8> {

@@ -3164,6 +3164,15 @@ pub struct AdmissionRule {
     /// As in Provider; also in requests.
     #[prost(string, repeated, tag = "16")]
     pub redirects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True if an admin states that its logins get every user name; also in requests.
+    #[prost(bool, tag = "17")]
+    pub has_all_user_names: bool,
+    /// The claims that blocks require, and that its logins cannot prove absent.
+    #[prost(string, repeated, tag = "24")]
+    pub needed_claims: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The client and scopes that get those.
+    #[prost(string, tag = "25")]
+    pub needed_because: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Claim {

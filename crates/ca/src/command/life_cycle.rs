@@ -7,8 +7,8 @@ use certus_pki::{
 
 use super::{Command, CreateToken, Settings};
 use crate::record::{
-    AccountId, AddressClaims, AdmissionRule, BlockTarget, IpRange, JournalEntry, Receipt, RootPlace,
-    RootSignature, Selection, Suspendable, Terms, TokenSubject, Witness,
+    Absence, AccountId, AddressClaims, AdmissionRule, BlockTarget, IpRange, JournalEntry, NameSource,
+    Receipt, RootPlace, RootSignature, Selection, Suspendable, Terms, TokenSubject, Witness,
 };
 
 /// An event in the life of a cluster.
@@ -308,12 +308,21 @@ pub enum LifeCycleCommand {
         /// The requesting identity.
         by: SpiffeId,
     },
+    /// Records the user names that a login's client has got.
+    RecordNameSource {
+        /// The client and the claims.
+        source: NameSource,
+        /// A manager.
+        by: SpiffeId,
+    },
     /// Records what a person's login says about her addresses, before a rule admits it.
     RecordLogin {
         /// The token's subject.
         subject: TokenSubject,
         /// The claims that it has not withheld.
         shown: AddressClaims,
+        /// Those of them that it has only proven absent.
+        absence: Absence,
         /// Its addresses, as [`crate::addresses_by_claim`] returns them.
         by_claim: Vec<String>,
         /// A manager.
@@ -439,9 +448,9 @@ impl LifeCycleCommand {
             LifeCycleCommand::SetTimeBack { .. } => Some(Feature::TimeCorrection),
             LifeCycleCommand::EndStep { .. } => Some(Feature::Checklist),
             LifeCycleCommand::HandOver { .. } => Some(Feature::HandOver),
-            LifeCycleCommand::RecordLogin { .. } | LifeCycleCommand::BlockAddress { .. } => {
-                Some(Feature::StrictBlocks)
-            }
+            LifeCycleCommand::RecordLogin { .. }
+            | LifeCycleCommand::RecordNameSource { .. }
+            | LifeCycleCommand::BlockAddress { .. } => Some(Feature::StrictBlocks),
             _ => Some(Feature::LifeCycle),
         }
     }
@@ -485,6 +494,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::Unblock { by, .. }
             | LifeCycleCommand::RecordAddresses { by, .. }
             | LifeCycleCommand::RecordLogin { by, .. }
+            | LifeCycleCommand::RecordNameSource { by, .. }
             | LifeCycleCommand::ConfirmIncidents { by, .. }
             | LifeCycleCommand::RecoverWithdrawal { by, .. }
             | LifeCycleCommand::RecordWitness { by, .. }

@@ -2,6 +2,7 @@
 
 pub(super) mod addresses;
 pub(super) mod hand_over;
+pub(super) mod user_names;
 
 use certus_pki::{CertId, Feature, Grant, Reason, Role, SpiffeId};
 
@@ -10,7 +11,9 @@ use super::{ChangeSet, withdraw};
 use crate::limits::BLOCK_TEXT_BYTES_MAX;
 use crate::plan::{Abort, check_not_last, require_grant};
 use crate::read::{self, AnyToken};
-use crate::record::{AddressClaims, Block, BlockTarget, Event, LifeCycleEvent, NodeState, TokenSubject};
+use crate::record::{
+    AddressClaims, Block, BlockTarget, Event, LifeCycleEvent, NodeRecord, NodeState, TokenSubject,
+};
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::Table;
 use crate::tables::key;
@@ -68,7 +71,12 @@ pub(super) fn set(
             }
         }
     };
-    enforce(change_set, &block)
+    let certs = enforce(change_set, &block)?;
+    if matches!(target, BlockTarget::Address(_)) {
+        user_names::keep_scopes(change_set)?;
+        user_names::expect_upn(change_set, required)?;
+    }
+    Ok(certs)
 }
 
 /// Writes a block. Revokes the nodes that it covers, and closes the tokens that would end it.
@@ -77,13 +85,16 @@ pub(super) fn enforce(change_set: &mut ChangeSet<'_>, block: &Block) -> Result<V
         withdraw::tokens(change_set, |token| names(token, id))?;
     }
     let certs = withdraw::blocked(change_set, block)?;
-    // Their next login shows their addresses.
-    let mut unknown = read::logins_without_address(change_set.view, block, change_set.at)?;
-    unknown.retain(|node| {
+    log_out(change_set, read::logins_without_address(change_set.view, block, change_set.at)?)?;
+    Ok(certs)
+}
+
+/// Logs out people who may have a blocked address, except the requester. Their next login shows their addresses.
+pub(super) fn log_out(change_set: &mut ChangeSet<'_>, mut people: Vec<NodeRecord>) -> Result<(), Abort> {
+    people.retain(|node| {
         Some(&node.identity) != change_set.by.as_ref() && !change_set.revoked_nodes.contains(&node.identity)
     });
-    withdraw::nodes_without_blame(change_set, &unknown)?;
-    Ok(certs)
+    withdraw::nodes_without_blame(change_set, &people)
 }
 
 /// Returns true if `reason` reports a compromise that the block `known` lacks, for an id that a rule has given.

@@ -22,7 +22,7 @@ use crate::record::{
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
     META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_ISSUER_END, META_JOURNAL_HEAD,
-    META_LIFE_CYCLE, META_LOST_ID, META_POLICY, META_ROLE_IN_SUBJECT, META_ROOT_ROTATION,
+    META_LIFE_CYCLE, META_LOST_ID, META_NAME_SOURCE, META_POLICY, META_ROLE_IN_SUBJECT, META_ROOT_ROTATION,
     META_SERVICE_ACCOUNT, META_SERVICE_TOKEN, META_SUSPENSION, META_TERMS, META_TOKEN_OPTIONS,
     META_UNRECORDED_DISTRUSTED, META_WORKLOAD_RULE, decode, get, key,
 };
@@ -32,6 +32,7 @@ use crate::tables::{
 enum Rights {
     Block(Vec<u8>),
     Id(Vec<u8>),
+    UserNames(Vec<u8>),
     Grant(Vec<u8>),
     AdmissionRule(Vec<u8>),
     WorkloadRule(Vec<u8>),
@@ -62,6 +63,7 @@ impl Rights {
             ),
             Table::Meta if has(META_BLOCK) => Some(Rights::Block(row.to_vec())),
             Table::Meta if has(META_LOST_ID) => Some(Rights::Id(row.to_vec())),
+            Table::Meta if has(META_NAME_SOURCE) => Some(Rights::UserNames(row.to_vec())),
             Table::Meta if has(META_ADMISSION_RULE) => Some(Rights::AdmissionRule(row.to_vec())),
             Table::Meta if has(META_WORKLOAD_RULE) => Some(Rights::WorkloadRule(row.to_vec())),
             Table::Meta if has(META_SERVICE_ACCOUNT) => Some(Rights::Account(row.to_vec())),
@@ -87,6 +89,9 @@ impl Rights {
                 subject,
                 is_lost: true,
             }),
+            Rights::UserNames(row) => {
+                get(view, Table::Meta, row)?.map(|source| Withdrawal::UserNames { source })
+            }
             Rights::Grant(row) => get::<NodeRecord>(view, Table::Nodes, row)?
                 .map(|record| Withdrawal::Grant { node: record.identity, grant: record.grant }),
             Rights::AdmissionRule(row) => {
@@ -197,6 +202,7 @@ fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
         }
         Withdrawal::AdoptedCa { .. } => Some(Withdrawal::AdoptedCa { root: None }),
         Withdrawal::Keys { .. }
+        | Withdrawal::UserNames { .. }
         | Withdrawal::Grant { .. }
         | Withdrawal::Account { .. }
         | Withdrawal::Token { .. }
@@ -263,6 +269,7 @@ pub(super) fn withdrawals(
                     new,
                     Withdrawal::Block { .. }
                         | Withdrawal::Id { .. }
+                        | Withdrawal::UserNames { .. }
                         | Withdrawal::Token { is_revoked: true, .. }
                         | Withdrawal::RootEnded { .. }
                         | Withdrawal::Issuer { .. }

@@ -129,9 +129,13 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::RecordAddresses { subject, addresses, .. } => {
             block::addresses::record_addresses(change_set, subject, addresses, by)?
         }
-        LifeCycleCommand::RecordLogin { subject, shown, by_claim, .. } => {
+        LifeCycleCommand::RecordNameSource { source, .. } => {
+            change_set.require_manager(by)?;
+            block::user_names::record(change_set, std::slice::from_ref(source))?;
+        }
+        LifeCycleCommand::RecordLogin { subject, shown, absence, by_claim, .. } => {
             // The join that follows has the audit record.
-            return block::addresses::record_login(change_set, subject, *shown, by_claim, by);
+            return block::addresses::record_login(change_set, subject, *shown, absence, by_claim, by);
         }
         LifeCycleCommand::AdmitByRule { request, planned_at, der, .. } => {
             return rules::admit(change_set, request, *planned_at, der, by);
@@ -184,6 +188,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         Command::RecordAddresses { subject, addresses, .. } => {
             LifeCycleEvent::AddressesRecorded { subject, addresses }
         }
+        Command::RecordNameSource { source, .. } => LifeCycleEvent::NameSourceRecorded { source },
         Command::RecordLogin { subject, .. } => {
             LifeCycleEvent::AddressesRecorded { subject, addresses: Vec::new() }
         }

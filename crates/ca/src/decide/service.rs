@@ -402,8 +402,12 @@ pub(super) fn revoke(
     reason: Reason,
     by: &SpiffeId,
 ) -> Result<Option<Reply>, Abort> {
-    let Some(record) = read::service_cert(change_set.view, cert)? else { return Ok(None) };
-    revoke_record(change_set, record, reason)?;
+    let is_meant = |receipt: &crate::Receipt| receipt.cert == *cert && !receipt.origin.is_own();
+    if let Some(record) = read::service_cert(change_set.view, cert)? {
+        revoke_record(change_set, record, reason)?;
+    } else if withdraw::unrecorded(change_set, None, reason, is_meant)?.is_empty() {
+        return Ok(None);
+    }
     change_set.audit(Some(by.clone()), Event::CertRevoked { cert: *cert, reason }, None);
     let revision = change_set.next_revision();
     Ok(Some(Reply::Service(ServiceReply::Revoked { cert: *cert, revision })))

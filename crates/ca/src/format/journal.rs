@@ -22,6 +22,7 @@ persist_enum!(Withdrawal, "withdrawal" {
     13 = Revocations { slot, revocations };
     14 = Report { slot, report };
     15 = Id { node, subject, is_lost };
+    16 = UserNames { source };
 });
 
 persist_enum!(CertOrigin, "origin of a certificate" {

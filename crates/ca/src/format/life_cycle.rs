@@ -5,10 +5,10 @@ use certus_pki::{IssuerRef, KeyType};
 use super::{Malformed, Persist, Reader, Writer, documents, persist_enum, persist_struct};
 use crate::command::{BeginGeneration, LifeCycleCommand, RuleRequest};
 use crate::record::{
-    AddressClaims, Addresses, Admission, Block, BlockTarget, Cause, ChainRoot, Compromise, Incident,
-    IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, LostId, OpenTask, Origin, RootPlace,
-    RootSignature, RootSignatures, RuleRecord, Selection, Since, Suspendable, Suspension, Task, Terms,
-    TimeCorrection, TokenSubject, UsedToken, Webhook,
+    Absence, Absences, AddressClaims, Addresses, Admission, Block, BlockTarget, Cause, ChainRoot, Compromise,
+    Incident, IssuerCert, IssuerEnd, LifeCycleEvent, LifeCycleState, LoginClient, LostId, NameSource,
+    OpenTask, Origin, RootPlace, RootSignature, RootSignatures, RuleRecord, Selection, Since, Suspendable,
+    Suspension, Task, Terms, TimeCorrection, TokenSubject, UsedToken, Webhook,
 };
 
 persist_enum!(LifeCycleCommand, "command of the life cycle" {
@@ -48,8 +48,9 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     81 = Unblock { target, by };
     82 = RecordAddresses { subject, addresses, by };
     83 = ConfirmIncidents { kind, incidents, unchanged_since, by };
-    84 = RecordLogin { subject, shown, by_claim, by };
     85 = BlockAddress { address, required, reason, message, by };
+    86 = RecordLogin { subject, shown, absence, by_claim, by };
+    87 = RecordNameSource { source, by };
     90 = RecoverWithdrawal { entry, reporter, salt, by };
     91 = RecordWitness { witness, receipts, by };
     92 = ApproveRestore { by };
@@ -100,6 +101,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     82 = AddressesRecorded { subject, addresses };
     83 = IncidentsConfirmed { kind, incidents, unchanged_since };
     84 = UnblockRequested { target };
+    87 = NameSourceRecorded { source };
     90 = WithdrawalRecovered { entry, reporter };
     91 = WitnessRecorded { node, receipts };
     92 = RestoreApproved;
@@ -168,6 +170,10 @@ persist_struct! {
     RootPlace { root, uri }
     RuleRequest { rule, subject, token, token_expires_at, node, names, public_key, from }
     Addresses { subject, all }
+    LoginClient { issuer, id, scopes }
+    NameSource { client, claims, is_presumed }
+    Absence { client, claims }
+    Absences { subject, all }
     Incident { number, name, at, audit }
     Suspension { incident, confirmed }
     TimeCorrection { from, to, audit }
@@ -223,6 +229,8 @@ documents! {
     TokenSubject = 0x6c;
     LostId = 0x6d;
     AddressClaims = 0x6e;
+    NameSource = 0x6f;
+    Absences = 0x70;
 }
 
 /// Each set of claims, in the order of its tag. The first tag is 1.

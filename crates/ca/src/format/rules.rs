@@ -10,6 +10,7 @@ const SEPARATOR: &str = "\n";
 const NO_LOGIN: u8 = 0;
 const LOGIN: u8 = 1;
 const LOGIN_WITH_REDIRECTS: u8 = 2;
+const LOGIN_WITH_ALL_USER_NAMES: u8 = 3;
 
 impl Persist for AdmissionRule {
     fn write(&self, out: &mut Writer) {
@@ -69,11 +70,18 @@ fn read_text(from: &mut Reader<'_>) -> Result<Option<String>, Malformed> {
 }
 
 fn write_login(login: Option<&Login>, out: &mut Writer) {
-    let Some(Login { client_secret, scopes, redirects }) = login else { return out.byte(NO_LOGIN) };
-    out.byte(if redirects.is_empty() { LOGIN } else { LOGIN_WITH_REDIRECTS });
+    let Some(Login { client_secret, scopes, redirects, has_all_user_names }) = login else {
+        return out.byte(NO_LOGIN);
+    };
+    let tag = match (has_all_user_names, redirects.is_empty()) {
+        (true, _) => LOGIN_WITH_ALL_USER_NAMES,
+        (false, false) => LOGIN_WITH_REDIRECTS,
+        (false, true) => LOGIN,
+    };
+    out.byte(tag);
     client_secret.write(out);
     scopes.write(out);
-    if !redirects.is_empty() {
+    if tag != LOGIN {
         redirects.write(out);
     }
 }
@@ -81,10 +89,11 @@ fn write_login(login: Option<&Login>, out: &mut Writer) {
 fn read_login(from: &mut Reader<'_>) -> Result<Option<Login>, Malformed> {
     match from.byte("a login")? {
         NO_LOGIN => Ok(None),
-        tag @ (LOGIN | LOGIN_WITH_REDIRECTS) => Ok(Some(Login {
+        tag @ (LOGIN | LOGIN_WITH_REDIRECTS | LOGIN_WITH_ALL_USER_NAMES) => Ok(Some(Login {
             client_secret: Persist::read(from)?,
             scopes: Persist::read(from)?,
             redirects: if tag == LOGIN { Vec::new() } else { Persist::read(from)? },
+            has_all_user_names: tag == LOGIN_WITH_ALL_USER_NAMES,
         })),
         actual => Err(Malformed::UnknownTag { what: "login", actual }),
     }

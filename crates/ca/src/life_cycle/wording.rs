@@ -123,6 +123,12 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
             "still have a valid certificate with this id or name, and can get more",
             Some("if such a node must stay out: certus cert revoke ROLE/ID"),
         ),
+        (Outcome::Unrecorded, HolderKind::Program) => (
+            "their workers have not returned since the restore, so any certificates from after the backup are not revoked yet. They are valid at the latest",
+            Some(
+                "a forbidden workload or a removed name is revoked when its worker returns; repeat a `certus cert revoke NAME` then. If you have such a certificate: certus cert revoke FILE",
+            ),
+        ),
         (Outcome::Unrecorded, _) => (
             "a restore has lost any certificates that they and their programs got after the backup. A worker's are revoked when it returns; others are valid for their lifetime, at the latest",
             Some(

@@ -57,6 +57,6 @@ pub fn claims_shown(claims: &TokenClaims, has_all_claims: bool) -> AddressClaims
     }
 }
 
-fn addresses(claims: &TokenClaims, name: &str) -> impl Iterator<Item = String> {
+pub(super) fn addresses(claims: &TokenClaims, name: &str) -> impl Iterator<Item = String> {
     claims.values(name).into_iter().map(|value| value.to_lowercase()).filter(|value| is_address(value))
 }

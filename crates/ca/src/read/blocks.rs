@@ -1,6 +1,7 @@
 //! Reads the blocks, and finds those that keep a party out.
 
 pub(super) mod by_address;
+pub(super) mod user_names;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Included, Unbounded};

@@ -111,6 +111,8 @@ pub struct Login {
     pub scopes: Vec<String>,
     /// The redirect URIs to try in turn; empty for the default.
     pub redirects: Vec<String>,
+    /// True if an admin states that no other client or scope gets a user name that these logins lack.
+    pub has_all_user_names: bool,
 }
 
 impl Login {
@@ -122,14 +124,33 @@ impl Login {
 }
 
 impl AdmissionRule {
-    /// Returns the custom scopes that a login by this rule asks for: those of all `rules` with its issuer and client id.
-    pub fn custom_scopes_among<'a>(
+    /// Returns the client of a login by this rule, with the scopes that those of `rules` name which share it.
+    pub fn client_among<'a>(&self, rules: impl IntoIterator<Item = &'a AdmissionRule>) -> super::LoginClient {
+        let scopes = self.logins_among(rules).flat_map(|login| Login::custom_scopes(&login.scopes));
+        super::LoginClient {
+            issuer: self.issuer.as_str().to_owned(),
+            id: self.audience.clone(),
+            scopes: BTreeSet::from_iter(scopes).into_iter().map(str::to_owned).collect(),
+        }
+    }
+
+    /// Returns true if a login by this rule also asks for the default scopes, because one of `rules` with its client names none.
+    pub fn has_default_scopes_among<'a>(&self, rules: impl IntoIterator<Item = &'a AdmissionRule>) -> bool {
+        self.logins_among(rules).any(|login| login.scopes.is_empty())
+    }
+
+    fn logins_among<'a>(
         &self,
         rules: impl IntoIterator<Item = &'a AdmissionRule>,
-    ) -> BTreeSet<&'a str> {
+    ) -> impl Iterator<Item = &'a Login> {
         let of_client =
             rules.into_iter().filter(|rule| rule.issuer == self.issuer && rule.audience == self.audience);
-        of_client.flat_map(|rule| &rule.login).flat_map(|login| Login::custom_scopes(&login.scopes)).collect()
+        of_client.flat_map(|rule| &rule.login)
+    }
+
+    /// Returns [`Login::has_all_user_names`].
+    pub fn has_all_user_names(&self) -> bool {
+        self.login.as_ref().is_some_and(|login| login.has_all_user_names)
     }
 
     /// The end of the pattern of ids if many nodes share a subject. Each node has its own text in the place of `*`.
@@ -154,7 +175,10 @@ impl AdmissionRule {
     pub fn feature(&self) -> Feature {
         let has_options = self.is_shared()
             || self.claims.iter().any(|condition| condition.values.len() > 1)
-            || self.login.as_ref().is_some_and(|login| !login.redirects.is_empty());
+            || self
+                .login
+                .as_ref()
+                .is_some_and(|login| !login.redirects.is_empty() || login.has_all_user_names);
         if has_options { Feature::RuleOptions } else { Feature::AdmissionRules }
     }
 
@@ -173,7 +197,8 @@ impl AdmissionRule {
         let AdmissionRule { keys, claims, token_lifetime_max, grant, names, lifetime, .. } = other.clone();
         // Redirect URIs grant nothing.
         let redirects = other.login.iter().flat_map(|login| login.redirects.clone()).collect();
-        let login = self.login.clone().map(|login| Login { redirects, ..login });
+        let has_all_user_names = self.has_all_user_names() && other.has_all_user_names();
+        let login = self.login.clone().map(|login| Login { redirects, has_all_user_names, ..login });
         self.claims.iter().all(|own| claims.iter().any(|other| own.includes(other)))
             && names.iter().all(|name| self.names.contains(name))
             && self.token_lifetime_max >= token_lifetime_max

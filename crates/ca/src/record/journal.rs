@@ -7,7 +7,9 @@ use certus_pki::{
     UnixTime,
 };
 
-use super::{AccountId, Admission, Block, BlockTarget, IpRange, Terms, TokenRecord, TokenSubject};
+use super::{
+    AccountId, Admission, Block, BlockTarget, IpRange, NameSource, Terms, TokenRecord, TokenSubject,
+};
 
 /// The most that one subject may do after a command. A restored cluster lowers its own record to this, and never raises
 /// it. So a later entry that gives a right back only cancels the earlier one.
@@ -34,6 +36,11 @@ pub enum Withdrawal {
         subject: TokenSubject,
         /// False if it has got the id back.
         is_lost: bool,
+    },
+    /// One client gets user names, so logins by another, or with fewer scopes, cannot prove that they have none.
+    UserNames {
+        /// The client and the claims.
+        source: NameSource,
     },
     /// An operator's grant was changed.
     Grant {
@@ -134,11 +141,12 @@ impl Withdrawal {
             },
             Withdrawal::Keys { node } => format!("keys {node}"),
             Withdrawal::Id { node, subject, .. } => format!("id {node} {}\0{}", subject.issuer, subject.sub),
+            Withdrawal::UserNames { source } => format!("user names {}", source.id()),
             Withdrawal::Grant { node, .. } => format!("grant {node}"),
             Withdrawal::AdmissionRule { name, .. } => format!("admission rule {name}"),
             Withdrawal::WorkloadRule { workload, nodes, .. } => format!("workload {workload} {nodes}"),
             Withdrawal::Account { account, .. } => format!("account {account}"),
-            Withdrawal::Token { token, .. } => format!("token {token}"),
+            Withdrawal::Token { token, .. } => return Withdrawal::subject_of_token(token),
             Withdrawal::Settings { .. } => "settings".to_owned(),
             Withdrawal::AdoptedCa { .. } => "adopted CA".to_owned(),
             Withdrawal::Root { .. } => "root".to_owned(),
@@ -148,6 +156,10 @@ impl Withdrawal {
             Withdrawal::Report { slot, .. } => return Report::subject(*slot),
         };
         Sha256::of(name.as_bytes())
+    }
+
+    pub(crate) fn subject_of_token(token: &TokenId) -> Sha256 {
+        Sha256::of(format!("token {token}").as_bytes())
     }
 }
 
@@ -179,6 +191,9 @@ impl fmt::Display for Withdrawal {
                     node.id,
                     certus_pki::escape::line(&subject.sub)
                 )
+            }
+            Withdrawal::UserNames { source } => {
+                write!(f, "other logins lost their proof of having no user name: {source}")
             }
             Withdrawal::Grant { node, grant } => write!(f, "the grant of {} was changed to {grant}", node.id),
             Withdrawal::AdmissionRule { name, left } => {

@@ -420,6 +420,11 @@ pub enum LifeCycleEvent {
         /// The addresses in the token.
         addresses: Vec<String>,
     },
+    /// A login has shown which user names its client gets.
+    NameSourceRecorded {
+        /// The client and the claims.
+        source: super::NameSource,
+    },
     /// The suspensions of named incidents were confirmed.
     IncidentsConfirmed {
         /// The kind of credentials.

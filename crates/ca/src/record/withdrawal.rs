@@ -134,6 +134,12 @@ impl AddressClaims {
         AddressClaims(self.0 & !other.0)
     }
 
+    /// Returns the intersection.
+    #[must_use]
+    pub fn among(self, other: AddressClaims) -> AddressClaims {
+        AddressClaims(self.0 & other.0)
+    }
+
     /// Returns true if this set has all claims of `other`.
     pub fn covers(self, other: AddressClaims) -> bool {
         self.with(other) == self

@@ -154,6 +154,9 @@ pub(crate) struct AddRule {
     /// Scopes of a login beside `openid` [default: email, profile and groups, if the issuer has them]
     #[arg(long, value_name = "SCOPE", value_delimiter = ',', requires = "client_id")]
     pub(crate) scope: Vec<String>,
+    /// State that no other client or scope gets a user name that these logins lack. Blocks of addresses rely on it
+    #[arg(long, requires = "client_id", conflicts_with = "keys")]
+    pub(crate) all_user_names: bool,
     /// Redirect URI of a login, on loopback. Without a port, any free one; if repeated, the first that is free [default: `http://127.0.0.1/callback`]
     #[arg(long, value_name = "URI", requires = "client_id")]
     pub(crate) redirect_uri: Vec<String>,

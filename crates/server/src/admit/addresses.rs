@@ -1,6 +1,10 @@
 //! Records the e-mail addresses of a subject, so that blocks find it. Refuses a person who may withhold a blocked one.
 
-use certus_ca::{AddressClaims, Block, BlockTarget, LifeCycleCommand, TokenSubject, Wish};
+use certus_ca::store::{StoreError, View};
+use certus_ca::{
+    Absence, AddressClaims, AdmissionRule, Block, BlockTarget, LifeCycleCommand, NameSource, TokenSubject,
+    Wish,
+};
 use certus_pki::{Diagnostic, Explain, Feature};
 
 use crate::context::ManagerContext;
@@ -13,10 +17,47 @@ pub(super) struct Shown<'a> {
     judgement: &'a Judgement,
     subject: &'a TokenSubject,
     addresses: Vec<String>,
-    /// The claims that the login has shown; `None` unless the rule is for people.
-    claims: Option<AddressClaims>,
-    /// The claims that blocks require, and that the login may withhold.
+    /// `None` unless the rule is for people.
+    login: Option<LoginClaims>,
+}
+
+/// What a person's login says about the claims that can have addresses.
+struct LoginClaims {
+    /// The claims that it has, or has proven absent.
+    shown: AddressClaims,
+    absence: Absence,
+    /// The claims that blocks require, and that it may withhold.
     withheld: AddressClaims,
+    /// Where the provider sends one of those.
+    missed: Option<NameSource>,
+    /// What the record lacks about its client.
+    new_source: Option<NameSource>,
+}
+
+impl LoginClaims {
+    fn of(view: &dyn View, judgement: &Judgement, rule: &AdmissionRule) -> Result<LoginClaims, StoreError> {
+        let Judgement { claims: token, complete_for, has_other_scopes, verdicts, .. } = judgement;
+        let rules = verdicts.iter().map(|one| &one.candidate.rule);
+        let client = complete_for.clone().unwrap_or_else(|| rule.client_among(rules));
+        let sources = certus_ca::name_sources(view)?;
+        let present = certus_ca::claims_shown(token, false);
+        let unproven =
+            if rule.has_all_user_names() { AddressClaims::NONE } else { sources.unproven(&client) };
+        let absent =
+            certus_ca::claims_shown(token, complete_for.is_some()).without(present).without(unproven);
+        let shown = present.with(absent);
+        let withheld = match shown {
+            AddressClaims::ALL => AddressClaims::NONE,
+            _ => certus_ca::required_claims(view)?.without(shown),
+        };
+        let missed = sources.missed(&client).filter(|one| one.claims.overlaps(withheld.among(unproven)));
+        let missed = missed.min_by_key(|one| one.is_presumed).cloned();
+        let new_source = certus_ca::name_source(&client, token, complete_for.is_some() && !has_other_scopes)
+            .filter(|source| !source.is_among(&sources.all));
+        // No source makes the word of an admin void.
+        let claims = if rule.has_all_user_names() { AddressClaims::NONE } else { absent };
+        Ok(LoginClaims { shown, absence: Absence { client, claims }, withheld, missed, new_source })
+    }
 }
 
 impl<'a> Shown<'a> {
@@ -26,16 +67,17 @@ impl<'a> Shown<'a> {
         wish: &Wish<'_>,
         subject: &'a TokenSubject,
     ) -> Result<Self, Diagnostic> {
-        let (token, login) = (&judgement.claims, judgement.choose(wish)?.0.rule.login.as_ref());
-        let claims = login.map(|_| certus_ca::claims_shown(token, judgement.has_all_claims));
-        let withheld = match claims {
-            None | Some(AddressClaims::ALL) => AddressClaims::NONE,
-            Some(claims) => {
-                let required = context.state.scan(|view| certus_ca::required_claims(view));
-                required.map_err(|error| error.explain())?.without(claims)
-            }
-        };
-        Ok(Shown { context, judgement, subject, addresses: certus_ca::addresses_in(token), claims, withheld })
+        let rule = &judgement.choose(wish)?.0.rule;
+        let login =
+            rule.login.as_ref().map(|_| context.state.scan(|view| LoginClaims::of(view, judgement, rule)));
+        let login = login.transpose().map_err(|error| error.explain())?;
+        Ok(Shown {
+            context,
+            judgement,
+            subject,
+            addresses: certus_ca::addresses_in(&judgement.claims),
+            login,
+        })
     }
 
     /// Returns the block of an address in the token.
@@ -58,27 +100,41 @@ impl<'a> Shown<'a> {
                 state.propose(&LifeCycleCommand::RecordAddresses { subject, addresses, by }.into()).await?;
             }
         }
-        let Some(claims) = self.claims else { return Ok(()) };
+        let Some(login) = &self.login else { return Ok(()) };
+        if !state.uses(Feature::StrictBlocks)? {
+            return Ok(());
+        }
+        if let Some(source) = login.new_source.clone() {
+            state
+                .propose(&LifeCycleCommand::RecordNameSource { source, by: identity.clone() }.into())
+                .await?;
+        }
         let by_claim = certus_ca::addresses_by_claim(&self.judgement.claims);
-        let last = state.read(|view| certus_ca::last_shown(view, subject))?;
+        let last = state.read(|view| {
+            Ok(certus_ca::last_shown(view, subject)?.zip(certus_ca::last_absence(view, subject)?))
+        })?;
         // A refused attempt says nothing about her earlier logins.
-        let shown =
-            if self.withheld == AddressClaims::NONE { claims } else { last.unwrap_or(AddressClaims::NONE) };
-        let mut is_news = last != Some(shown);
+        let next = match login.withheld {
+            AddressClaims::NONE => (login.shown, login.absence.clone()),
+            _ => last.clone().unwrap_or_else(|| (AddressClaims::NONE, login.absence.clone())),
+        };
+        let mut is_news = last.as_ref() != Some(&next);
         for (address, claims) in certus_ca::claims_of_addresses(&by_claim) {
             is_news |= !state.read(|view| certus_ca::claims_with_address(view, address))?.covers(claims);
         }
-        if is_news && state.uses(Feature::StrictBlocks)? {
-            let (subject, by) = (self.subject.clone(), identity.clone());
-            state.propose(&LifeCycleCommand::RecordLogin { subject, shown, by_claim, by }.into()).await?;
+        if is_news {
+            let (subject, (shown, absence), by) = (self.subject.clone(), next, identity.clone());
+            state
+                .propose(&LifeCycleCommand::RecordLogin { subject, shown, absence, by_claim, by }.into())
+                .await?;
         }
         Ok(())
     }
 
     pub(super) fn check(&self) -> Result<(), Diagnostic> {
-        match self.withheld {
-            AddressClaims::NONE => Ok(()),
-            withheld => Err(self.judgement.without_address(withheld)),
+        match self.login.as_ref().filter(|login| login.withheld != AddressClaims::NONE) {
+            None => Ok(()),
+            Some(login) => Err(self.judgement.without_address(login.withheld, login.missed.as_ref())),
         }
     }
 }

@@ -159,7 +159,7 @@ fn address_of<T>(request: &Request<T>) -> Result<SocketAddr, Status> {
 fn providers(candidates: Vec<Candidate>) -> Vec<v1::Provider> {
     let mut providers: BTreeMap<(String, String), v1::Provider> = BTreeMap::new();
     for Candidate { rule, .. } in candidates {
-        let Some(Login { client_secret, scopes, redirects }) = rule.login else { continue };
+        let Some(Login { client_secret, scopes, redirects, .. }) = rule.login else { continue };
         let known = providers.entry((rule.issuer.as_str().to_owned(), rule.audience)).or_default();
         known.rules.push(rule.name.to_string());
         known.adds_usual_scopes |= scopes.is_empty();

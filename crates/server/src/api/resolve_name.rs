@@ -102,6 +102,8 @@ pub(crate) struct SameName {
     /// The newest first.
     pub(crate) services: Vec<ServiceCert>,
     pub(crate) adopted: Vec<AdoptedCert>,
+    /// Those that a restore has lost.
+    pub(crate) receipts: Vec<certus_ca::Receipt>,
 }
 
 /// Returns all valid certificates with this name, as a CA directory does. Returns none if the name may mean an active
@@ -121,7 +123,7 @@ pub(crate) fn same_name(view: &dyn View, name: &str, now: UnixTime) -> Result<Sa
     services.sort_by_key(|cert| (cert.replaced_by.is_some(), std::cmp::Reverse(cert.issued_at)));
     let mut adopted = certus_ca::find_adopted_certs(view, name, usize::MAX)?;
     adopted.retain(|cert| cert.has_name(name) && cert.revoked.is_none() && now <= cert.not_after);
-    Ok(SameName { services, adopted })
+    Ok(SameName { services, adopted, receipts: certus_ca::journal::receipts_called(view, name, now)? })
 }
 
 /// Tells the name in certificates from the id of a node.

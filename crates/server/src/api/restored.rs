@@ -247,6 +247,9 @@ fn describe(view: &dyn View, entry: &JournalEntry) -> Result<v1::RecoveredWithdr
         Withdrawal::WorkloadRule { workload, nodes, .. } if certus_ca::workload_rules(view, Some(workload))?.iter().any(|own| own.nodes == *nodes && own.suspended_at.is_none()) => {
             Some(format!("it was allowed again since the restore; if that is wrong: certus workload forbid {workload}"))
         }
+        Withdrawal::UserNames { .. } => Some(
+            "a blocked address refuses the logins that lack it. If a rule with that client and scope was lost, add it again: certus admit add …".to_owned(),
+        ),
         Withdrawal::WorkloadRule { left: Some(_), .. } => Some("after a check: certus workload confirm --unchanged-since TIME".to_owned()),
         Withdrawal::Account { left: Some(left), .. } if left.incidents.is_empty() => {
             Some("the account is ended; give its client a new token: certus token create --service".to_owned())

@@ -9,7 +9,9 @@ use crate::limits::ADDRESSES_MAX;
 use crate::matching::claims_of_addresses;
 use crate::plan::Abort;
 use crate::read;
-use crate::record::{AddressClaims, Addresses, AdmissionRule, Block, BlockTarget, TokenSubject};
+use crate::record::{
+    Absence, Absences, AddressClaims, Addresses, AdmissionRule, Block, BlockTarget, TokenSubject,
+};
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::Table;
 use crate::tables::key;
@@ -51,10 +53,20 @@ pub(in crate::decide) fn record_login(
     change_set: &mut ChangeSet<'_>,
     subject: &TokenSubject,
     shown: AddressClaims,
+    absence: &Absence,
     by_claim: &[String],
     by: &SpiffeId,
 ) -> Result<Reply, Abort> {
     change_set.require_manager(by)?;
+    // A source may have been committed after the login's manager had looked.
+    let unproven = read::name_sources(change_set.view)?.unproven(&absence.client);
+    let shown = shown.without(absence.claims.among(unproven));
+    let mut all = read::absences(change_set.view, subject)?;
+    // Earlier ones matter only to a source that a restore has lost.
+    let is_restored = change_set.cluster.epoch.generation > 0;
+    all.retain(|earlier| is_restored && earlier != absence && earlier.claims != AddressClaims::NONE);
+    all.insert(0, absence.clone());
+    change_set.put(Table::Meta, key::absences(subject), &Absences { subject: subject.clone(), all });
     change_set.put(Table::Meta, key::last_login(subject), &shown);
     if shown != AddressClaims::ALL {
         let all = read::ever_withheld(change_set.view, subject)?.with(AddressClaims::ALL.without(shown));
@@ -67,23 +79,31 @@ pub(in crate::decide) fn record_login(
     Ok(Reply::Done { revision: change_set.next_epoch().revision })
 }
 
-/// If `new` adds a scope to its client, notes that the logins so far may lack a user name, and ends them if a block requires one.
+/// If `new` adds a scope to its client, or no longer vouches for its user names,
+/// notes that the logins so far may lack a user name, and ends them if a block requires one.
 pub(in crate::decide) fn outdate_logins(
     change_set: &mut ChangeSet<'_>,
     new: &AdmissionRule,
 ) -> Result<(), Abort> {
     let view = change_set.view;
     let rules = Vec::from_iter(read::admission_rules(view)?.into_iter().map(|record| record.rule));
-    if new.custom_scopes_among([new]).is_subset(&new.custom_scopes_among(&rules)) {
+    let client = new.client_among([new]);
+    let adds_scope = !new.client_among(&rules).covers(&client);
+    let was_vouched =
+        !new.has_all_user_names() && rules.iter().any(|old| old.name == new.name && old.has_all_user_names());
+    if !adds_scope && !was_vouched {
         return Ok(());
     }
     let mut outdated = Vec::new();
     for (node, admission) in read::admitted(view)? {
         let rule =
             rules.iter().find(|rule| Some(&rule.name) == admission.rule.as_ref() && rule.name != new.name);
-        if node.identity.role == Role::Client
+        let lacks_scope = adds_scope
             && admission.subject.issuer == new.issuer.as_str()
             && rule.is_none_or(|rule| rule.audience == new.audience)
+            && read::last_absence(view, &admission.subject)?.is_none_or(|last| !last.client.covers(&client));
+        if node.identity.role == Role::Client
+            && (lacks_scope || was_vouched && admission.rule.as_ref() == Some(&new.name))
             && let Some(shown) = read::last_shown(view, &admission.subject)?
         {
             change_set.put(

@@ -11,13 +11,14 @@ use super::misuse::{ids_of, undo_changes};
 use super::{kept, restored, terms};
 use crate::command::Settings;
 use crate::decide::block::hand_over;
+use crate::decide::block::user_names::{Unproven, add_sources};
 use crate::decide::{ChangeSet, adopt, block, checklist, journal, root_rotation, withdraw};
 use crate::plan::Abort;
 use crate::read;
 use crate::record::meta::ClusterConstants;
 use crate::record::{
-    AddressClaims, Block, BlockTarget, CertRecord, IssueReason, JournalEntry, NodeRecord, NodeState, Policy,
-    Restore, Withdrawal,
+    AddressClaims, Block, BlockTarget, CertRecord, IssueReason, JournalEntry, NameSource, NodeRecord,
+    NodeState, Policy, Restore, Withdrawal,
 };
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -41,7 +42,7 @@ pub(super) fn withdrawal(
         .into_iter()
         .filter(|restore| restore.generation > entry.epoch.generation);
     let lost_at = later.next().map_or(entry.at, |restore| restore.at);
-    let mut needs_admin = false;
+    let (mut needs_admin, mut is_routine) = (false, false);
     match &entry.withdrawal {
         Withdrawal::Block { block: None, .. }
         | Withdrawal::Id { is_lost: false, .. }
@@ -60,13 +61,14 @@ pub(super) fn withdrawal(
             }
             set_block(change_set, block, lost_at)?;
         }
+        Withdrawal::UserNames { source } => is_routine = !name_source(change_set, source, lost_at)?,
         Withdrawal::Keys { node } => end_keys(change_set, node, entry.at, lost_at)?,
         Withdrawal::Grant { node, grant } => lower_grant(change_set, node, *grant, lost_at)?,
         Withdrawal::AdmissionRule { name, left } => {
             needs_admin = admission_rule(change_set, entry, name, left.as_ref(), lost_at)?
         }
         Withdrawal::WorkloadRule { workload, nodes, left } => {
-            needs_admin = workload_rule(change_set, workload, nodes, left.as_ref(), lost_at)?
+            needs_admin = workload_rule(change_set, entry, workload, nodes, left.as_ref(), lost_at)?
         }
         Withdrawal::Account { account: id, left } => account(change_set, id, left.as_ref(), lost_at)?,
         Withdrawal::Token { token: id, is_revoked, gives } => {
@@ -110,7 +112,7 @@ pub(super) fn withdrawal(
     );
     needs_admin |=
         cancelled.is_some_and(|row| row.returned_by.is_some() && (gives_back || row.position > approved));
-    let returned_by = (needs_admin || !change_set.rows().is_empty()).then(|| reporter.clone());
+    let returned_by = (needs_admin || !is_routine && !change_set.rows().is_empty()).then(|| reporter.clone());
     checklist::withdrawal_returned(change_set, &entry.withdrawal, lost_at)?;
     // Another restore would lose the audit log from which an incident's withdrawals follow.
     let mut anew =
@@ -194,6 +196,23 @@ fn set_block(change_set: &mut ChangeSet<'_>, block: &Block, lost_at: UnixTime) -
         }
     }
     block::enforce(change_set, &block).map(drop)
+}
+
+/// Returns true if the source ends logins, or if a rule's client does not get its user names.
+fn name_source(
+    change_set: &mut ChangeSet<'_>,
+    source: &NameSource,
+    lost_at: UnixTime,
+) -> Result<bool, Abort> {
+    let Unproven { logins, authors: mut suspects } =
+        add_sources(change_set, std::slice::from_ref(source), true)?;
+    suspects.extend(logins.iter().map(|node| node.identity.clone()));
+    undo_changes(change_set, &suspects, Grant::None, lost_at..=change_set.at)?;
+    block::log_out(change_set, logins)?;
+    let mut sources = read::name_sources(change_set.view)?;
+    sources.all.push(source.clone());
+    let rules = read::login_rules(change_set.view)?;
+    Ok(!suspects.is_empty() || rules.iter().flat_map(|rule| sources.missed_by(rule)).any(|one| one == source))
 }
 
 /// Revokes the certificates of a node that was admitted before `at`, also an expired one that could renew.

@@ -114,8 +114,7 @@ fn record_token(change_set: &mut ChangeSet<'_>, token: TokenRecord, terms: Terms
     let (view, id) = (change_set.view, token.token);
     let of_receipt = Allowance { terms, names: token.sans.clone(), ranges: Vec::new() };
     let mut limits = vec![of_receipt.clone()];
-    let subject = Withdrawal::Token { token: id, is_revoked: false, gives: of_receipt.clone() }.subject();
-    for entry in read::journal::about(view, &subject)? {
+    for entry in read::journal::about(view, &Withdrawal::subject_of_token(&id))? {
         if let Withdrawal::Token { gives, .. } = entry.withdrawal {
             limits.push(gives);
         }
@@ -164,7 +163,10 @@ pub(super) fn record_witness(
         let Receipt { node, cert, issued_at, not_after, .. } = receipt.clone();
         let blocked =
             read::block(view, &BlockTarget::Id(node.clone()))?.map(|block| (block.at, block.reason));
-        let revoked = read::node(view, &node)?.and_then(|record| match record.state {
+        let record = read::node(view, &node)?;
+        let token = record.as_ref().and_then(|record| record.admitted_by);
+        let has_lost_right = read::journal::is_dependent_withdrawn(view, receipt, token)?;
+        let revoked = record.and_then(|record| match record.state {
             NodeState::Revoked { at, reason } => Some((at, reason)),
             NodeState::Active => None,
         });
@@ -174,6 +176,7 @@ pub(super) fn record_witness(
             .find(|(since, _)| issued_at < *since)
             .map(|(_, reason)| reason)
             .or(withdrawn.get(&node).copied().flatten())
+            .or(has_lost_right.then_some(Reason::PrivilegeWithdrawn))
         {
             Some(reason) => change_set.put_revocation(Revocation { cert, at, reason, not_after }),
             None => change_set.put(Table::Meta, key::receipt(&node, &cert), receipt),

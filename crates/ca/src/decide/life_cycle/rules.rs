@@ -82,7 +82,8 @@ pub(super) fn set(
         withdraw::tokens_above(change_set, &node.identity, rule.grant)?;
         change_set.put(Table::Nodes, key::node(&node.identity), &NodeRecord { grant: rule.grant, ..node });
     }
-    block::addresses::outdate_logins(change_set, rule)
+    block::addresses::outdate_logins(change_set, rule)?;
+    block::user_names::keep_scopes(change_set)
 }
 
 fn credential(name: &NodeId) -> Credential {
@@ -119,7 +120,8 @@ pub(super) fn remove(
         return Err(RuleRefusal::Unknown { name: name.clone() }.into());
     }
     delete(change_set, name)?;
-    withdraw::nodes_without_blame(change_set, &nodes)
+    withdraw::nodes_without_blame(change_set, &nodes)?;
+    block::user_names::keep_scopes(change_set)
 }
 
 pub(super) fn delete(change_set: &mut ChangeSet<'_>, name: &NodeId) -> Result<(), Abort> {

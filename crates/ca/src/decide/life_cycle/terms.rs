@@ -62,7 +62,24 @@ pub(super) fn set_terms(
         check_issuers_can_follow(change_set, lifetime)?;
         change_set.change_life_cycle(|state| state.longest_lifetime = state.longest_lifetime.max(lifetime));
     }
+    // A restore may have lost a name of the token that its workers still have.
+    if matches!(&token, AnyToken::Node(token) if token.sans == names)
+        && read::journal::last_restore(change_set.view)?.is_some()
+    {
+        limit_workers(change_set, id, names)?;
+    }
     write_terms(change_set, token, terms, names, ranges)
+}
+
+fn limit_workers(change_set: &mut ChangeSet<'_>, token: &TokenId, names: &[San]) -> Result<(), Abort> {
+    for worker in read::active_of_role(change_set.view, Role::Worker)? {
+        if worker.admitted_by == Some(*token) {
+            withdraw::lost_names(change_set, &worker, names)?;
+            // A name may be back, so the worker repeats its refused requests.
+            change_set.wake_watchers();
+        }
+    }
+    Ok(())
 }
 
 /// Writes them, and revokes the certificates of programs whose workers lose a name.
@@ -77,13 +94,7 @@ pub(super) fn write_terms(
     if matches!(&token, AnyToken::Node(token) if token.sans != names)
         && read::uses(change_set.view, Feature::GrantedNames)?
     {
-        for worker in read::active_of_role(change_set.view, Role::Worker)? {
-            if worker.admitted_by == Some(*id) {
-                withdraw::lost_names(change_set, &worker, names)?;
-                // A name may be back, so the worker repeats its refused requests.
-                change_set.wake_watchers();
-            }
-        }
+        limit_workers(change_set, id, names)?;
     }
     match token {
         AnyToken::Node(token) => change_set.put_token(&TokenRecord { sans: names.to_vec(), ..token }),

@@ -24,6 +24,7 @@ fn rule() -> AdmissionRule {
             client_secret: "secret".into(),
             scopes: vec!["email".into()],
             redirects: Vec::new(),
+            has_all_user_names: false,
         }),
         claims: vec![crate::Condition::new("groups", "ops")],
         token_lifetime_max: Lifetime::from_hours(25),
@@ -65,6 +66,8 @@ fn the_encodings_have_not_changed() {
     let mut with_options = record.clone();
     with_options.rule.claims[0].values.push("sre".into());
     with_options.rule.login.as_mut().unwrap().redirects.push("http://localhost".into());
+    let mut with_user_names = record.clone();
+    with_user_names.rule.login.as_mut().unwrap().has_all_user_names = true;
     let create = crate::CreateToken {
         secret_hash: digest(1),
         root: digest(2),
@@ -114,6 +117,7 @@ fn the_encodings_have_not_changed() {
                 withdrawal: crate::Withdrawal::Id { node: node(), subject: subject(), is_lost: true },
             },
         ),
+        checked("rule-all-user-names", &with_user_names),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "rules.hex would now be:\n{today}");

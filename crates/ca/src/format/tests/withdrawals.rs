@@ -6,7 +6,8 @@ use super::rotation::{audit, checked};
 use crate::AddressClaims;
 use crate::command::{Command, LifeCycleCommand};
 use crate::record::{
-    Addresses, Block, BlockTarget, Event, Incident, LifeCycleEvent, Suspendable, Suspension, TokenSubject,
+    Absence, Absences, Addresses, Block, BlockTarget, Event, Incident, LifeCycleEvent, LoginClient,
+    NameSource, Suspendable, Suspension, TokenSubject,
 };
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::tests::{START, operator, worker};
@@ -39,6 +40,10 @@ fn the_encodings_have_not_changed() {
         unchanged_since: START,
         by: operator(),
     };
+    let client = || LoginClient { issuer: subject().issuer, id: "certus".into(), scopes: texts() };
+    let source = || NameSource { client: client(), claims: AddressClaims::UPN, is_presumed: true };
+    let absence = || Absence { client: client(), claims: AddressClaims::UPN };
+    let withdrawal = crate::Withdrawal::UserNames { source: source() };
     let today = [
         checked("block-row", &block),
         checked("addresses-row", &Addresses { subject: subject(), all: texts() }),
@@ -61,6 +66,7 @@ fn the_encodings_have_not_changed() {
             LifeCycleCommand::RecordLogin {
                 subject: subject(),
                 shown: AddressClaims::NONE,
+                absence: absence(),
                 by_claim: texts(),
                 by: operator(),
             },
@@ -102,6 +108,14 @@ fn the_encodings_have_not_changed() {
         refusal("subject-blocked", RuleRefusal::SubjectBlocked { target: address(), since: START }),
         refusal("not-blocked", RuleRefusal::NotBlocked { target: id() }),
         refusal("which-incident", RuleRefusal::WhichIncident { open: vec![incident] }),
+        checked("name-source-row", &source()),
+        checked("absences-row", &Absences { subject: subject(), all: vec![absence()] }),
+        checked(
+            "name-source-entry",
+            &crate::JournalEntry { epoch: certus_pki::Epoch::default(), at: START, withdrawal },
+        ),
+        command("name-source", LifeCycleCommand::RecordNameSource { source: source(), by: operator() }),
+        event("name-source-recorded", LifeCycleEvent::NameSourceRecorded { source: source() }),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "withdrawals.hex would now be:\n{today}");

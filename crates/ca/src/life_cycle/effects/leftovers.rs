@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use certus_pki::{Role, SpiffeId};
 
 use super::{Comparison, Suspects};
-use crate::command::{Command, LifeCycleCommand};
+use crate::command::{Command, LifeCycleCommand, ServiceCommand, Target};
 use crate::life_cycle::report::{Outcome, Subject};
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};
 use crate::record::{
-    AdmissionRule, Block, BlockTarget, CertRecord, Event, LifeCycleEvent, NodeRecord, NodeState,
+    AdmissionRule, Block, BlockTarget, CertRecord, Event, LifeCycleEvent, NodeRecord, NodeState, Restore,
     ServiceAccount, ServiceCert, ServiceHolder,
 };
 use crate::store::{StoreError, Table};
@@ -191,11 +191,44 @@ impl Comparison<'_> {
                 ));
             }
         }
+        let absent = self.absent_workers(commands, &restore)?;
+        holders.extend(absent.into_iter().map(|worker| (HolderKind::Program, format!("on {}", worker.id))));
         for (kind, name) in holders {
             self.report.add(Subject::Holder(kind), Outcome::Unrecorded, name, self.now);
             self.report.extend_until(Subject::Holder(kind), Outcome::Unrecorded, until);
         }
         Ok(())
+    }
+
+    /// Returns the workers whose programs or workloads `commands` take a right from, and whose receipts are not back yet.
+    fn absent_workers(&self, commands: &[Command], restore: &Restore) -> Result<Vec<SpiffeId>, StoreError> {
+        let (mut parents, mut rules, mut tokens) = (BTreeSet::new(), Vec::new(), Vec::new());
+        for command in commands {
+            match command {
+                Command::Revoke { target: Target::Cert(cert), .. } => parents.extend(
+                    read::service_cert(self.before, cert)?.and_then(|cert| cert.holder.parent().cloned()),
+                ),
+                Command::Service(ServiceCommand::ForbidWorkload { workload, nodes, .. }) => {
+                    let all = read::workload_rules(self.before, Some(workload))?.into_iter();
+                    rules.extend(all.filter(|rule| nodes.is_empty() || nodes.contains(&rule.nodes)));
+                }
+                Command::LifeCycle(LifeCycleCommand::SetTerms { token, .. }) => tokens.push(*token),
+                _ => {}
+            }
+        }
+        let mut absent = Vec::new();
+        if parents.len() + rules.len() + tokens.len() > 0 {
+            for worker in read::journal::not_returned(self.before, restore)? {
+                let token = read::node(self.before, &worker)?.and_then(|record| record.admitted_by);
+                if parents.contains(&worker)
+                    || rules.iter().any(|rule| rule.matches(&worker.id))
+                    || token.is_some_and(|own| tokens.contains(&own))
+                {
+                    absent.push(worker);
+                }
+            }
+        }
+        Ok(absent)
     }
 
     /// Returns the nodes that rules admitted while one of `operators` had set them last, or by their hand-overs.

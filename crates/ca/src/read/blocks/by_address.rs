@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use certus_pki::{NodeId, Role, SpiffeId, UnixTime};
 
 use super::is_for_people;
+use super::user_names::{last_absence, name_sources};
 use crate::matching::id_for_address;
 use crate::read::{admission_rule, admission_rules, admitted, each_change, live_certs, open_tokens};
 use crate::record::{
@@ -38,7 +39,7 @@ pub fn unmatched_addresses(view: &dyn View) -> Result<BTreeSet<String>, StoreErr
     Ok(left)
 }
 
-fn address_blocks(view: &dyn View) -> Result<Vec<Block>, StoreError> {
+pub(crate) fn address_blocks(view: &dyn View) -> Result<Vec<Block>, StoreError> {
     let mut blocks = Vec::new();
     walk_meta(view, &key::block(&BlockTarget::address("")), &[], |(_, value)| {
         blocks.push(decode(Table::Meta, &value)?);
@@ -68,18 +69,25 @@ pub fn rule_without_complete_logins(view: &dyn View, address: &str) -> Result<Op
         _ => {}
     })?;
     let blocked = subjects_with(view, address)?;
-    for RuleRecord { rule, .. } in admission_rules(view)? {
+    let (records, sources) = (admission_rules(view)?, name_sources(view)?);
+    for RuleRecord { rule, .. } in &records {
         let Some(Login { scopes, .. }) = &rule.login else { continue };
         let asks = |scope: &str| scopes.is_empty() || scopes.iter().any(|own| own == scope);
-        let mut is_doubtful = rule.keys.is_some() || !asks("email") || !asks("profile");
+        let Some(client) = sources.client_of(rule) else { continue };
+        let lacks_proof = sources.missed_by(rule).next().is_some();
+        let mut is_doubtful = lacks_proof || rule.keys.is_some() || !asks("email") || !asks("profile");
         let mut has_complete = false;
-        for subject in people.get(&client_of(&rule)).into_iter().flatten().map(|sub| rule.issuer.subject(sub))
+        for subject in people.get(&client_of(rule)).into_iter().flatten().map(|sub| rule.issuer.subject(sub))
         {
             is_doubtful |= !blocked.contains(&subject);
-            has_complete |= last_shown(view, &subject)? == Some(AddressClaims::ALL);
+            has_complete |= last_shown(view, &subject)? == Some(AddressClaims::ALL)
+                && (!lacks_proof
+                    || last_absence(view, &subject)?.is_some_and(|last| {
+                        client.covers(&last.client) && !last.claims.overlaps(sources.unproven(client))
+                    }));
         }
         if is_doubtful && !has_complete {
-            return Ok(Some(rule.name));
+            return Ok(Some(rule.name.clone()));
         }
     }
     Ok(None)

@@ -1,10 +1,11 @@
-//! Finds the withdrawals of a subject or a rule that could not reach a certificate, because a restore had lost it.
+//! Finds the withdrawals of a subject, a rule or a name that could not reach a certificate, because a restore had lost it.
 
-use certus_pki::Reason;
+use certus_pki::alt_name::is_for;
+use certus_pki::{Reason, Role, San, TokenId, UnixTime};
 
 use super::{about, restores, row};
-use crate::read::{blocks_on_subject, each_change};
-use crate::record::{CertOrigin, Event, JournalEntry, LifeCycleEvent, Receipt, Withdrawal};
+use crate::read::{active_of_role, blocks_on_subject, each_change, workload_rules};
+use crate::record::{CertOrigin, Event, JournalEntry, LifeCycleEvent, Receipt, Withdrawal, WorkloadRule};
 use crate::store::{StoreError, View};
 
 /// Returns the reason to revoke a worker's certificate, if its subject was blocked or its rule revoked since it was issued,
@@ -19,12 +20,7 @@ pub(crate) fn withdrawn_origin(view: &dyn View, receipt: &Receipt) -> Result<Opt
     let changes = about(view, &Withdrawal::AdmissionRule { name: rule.clone(), left: None }.subject())?;
     let mut is_revoked = false;
     for entry in changes.iter().filter(|entry| is_by_revived_rule(receipt, entry)) {
-        // The receipt's managers knew the entry if it is in the data of the restore that followed them.
-        let next = restores(view)?.into_iter().find(|restore| restore.generation > receipt.generation);
-        let row = row(view, &entry.withdrawal.subject(), entry.epoch.generation)?;
-        is_revoked |= row
-            .zip(next)
-            .is_some_and(|(row, next)| row.returned_by.is_some() && row.position > next.from.revision);
+        is_revoked |= was_lost_for(view, receipt, entry)?;
     }
     // Only the audit log says whether a removal had `--revoke`. The journal spares most workers that search.
     if changes.iter().any(|entry| receipt.issued_at <= entry.at) {
@@ -35,6 +31,97 @@ pub(crate) fn withdrawn_origin(view: &dyn View, receipt: &Receipt) -> Result<Opt
         })?;
     }
     Ok(is_revoked.then_some(Reason::PrivilegeWithdrawn))
+}
+
+/// Returns true if the workload of a certificate, or a name of its program, was withdrawn by managers that did not know
+/// the certificate, or unknown to those that have issued it. `token` has admitted its worker.
+pub(crate) fn is_dependent_withdrawn(
+    view: &dyn View,
+    receipt: &Receipt,
+    token: Option<TokenId>,
+) -> Result<bool, StoreError> {
+    let mut entries = Vec::new();
+    match (&receipt.origin, token) {
+        (CertOrigin::Workload(workload), _) => {
+            let rules = workload_rules(view, Some(workload))?;
+            let has_lasted =
+                |rule: &WorkloadRule| rule.suspended_at.is_none() && rule.allowed_at <= receipt.issued_at;
+            if !rules.iter().any(|rule| rule.matches(&receipt.node.id) && has_lasted(rule)) {
+                // The journal is indexed by the rule's pattern: the id, or a prefix of it with `*`.
+                let id = receipt.node.id.as_str();
+                for nodes in (0..=id.len()).map(|end| format!("{}*", &id[..end])).chain([id.to_owned()]) {
+                    let rule = Withdrawal::WorkloadRule { workload: workload.clone(), nodes, left: None };
+                    entries.extend(about(view, &rule.subject())?);
+                }
+            }
+        }
+        (CertOrigin::Program(_), Some(token)) => {
+            entries = about(view, &Withdrawal::subject_of_token(&token))?
+        }
+        _ => {}
+    }
+    for entry in entries {
+        let is_later = receipt.generation < entry.epoch.generation;
+        let (revokes, refuses) = match (&entry.withdrawal, &receipt.origin) {
+            (Withdrawal::WorkloadRule { left: None, .. }, _) => (true, true),
+            // It was allowed again after a withdrawal. A suspension revokes nothing, but would have refused the request.
+            (Withdrawal::WorkloadRule { left: Some(left), .. }, _) => {
+                (left.incidents.is_empty(), !left.incidents.is_empty())
+            }
+            (Withdrawal::Token { token, gives, .. }, CertOrigin::Program(names)) => {
+                let lacks_name = !has_all(&gives.names, names);
+                (lacks_name || is_later && has_lacked(view, token, names, receipt.issued_at)?, lacks_name)
+            }
+            _ => (false, false),
+        };
+        if revokes && is_later || refuses && was_lost_for(view, receipt, &entry)? {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+fn has_all(given: &[San], names: &[San]) -> bool {
+    names.iter().all(|name| is_for(given, name))
+}
+
+/// Returns true if the token `id` was set to lack one of `own` after `since`. The journal has only its last names.
+fn has_lacked(view: &dyn View, id: &TokenId, own: &[San], since: UnixTime) -> Result<bool, StoreError> {
+    let mut found = false;
+    each_change(view, |record| {
+        if let Event::LifeCycle(LifeCycleEvent::TermsChanged { token, names, .. }) = record.event {
+            found |= token == *id && since < record.at && !has_all(&names, own);
+        }
+    })?;
+    Ok(found)
+}
+
+/// Returns the receipts for the certificates of programs with the name `name`, or of the workload `workload/NAME`.
+pub fn receipts_called(view: &dyn View, name: &str, now: UnixTime) -> Result<Vec<Receipt>, StoreError> {
+    let mut all = super::receipts(view, None, now)?;
+    all.retain(|receipt| match &receipt.origin {
+        CertOrigin::Program(names) => name.parse().is_ok_and(|name| names.contains(&name)),
+        CertOrigin::Workload(own) => name.strip_prefix("workload/") == Some(own.as_str()),
+        CertOrigin::Token { .. } | CertOrigin::Rule(_) => false,
+    });
+    Ok(all)
+}
+
+/// Returns the names that the workers of `token` have after a restore, which may have lost their addition to it.
+pub fn names_of_workers(view: &dyn View, token: &TokenId) -> Result<Vec<San>, StoreError> {
+    let workers = if restores(view)?.is_empty() { Vec::new() } else { active_of_role(view, Role::Worker)? };
+    Ok(workers.into_iter().filter(|one| one.admitted_by == Some(*token)).flat_map(|one| one.sans).collect())
+}
+
+/// Returns true if a restore may have lost `entry` when the certificate was issued.
+fn was_lost_for(view: &dyn View, receipt: &Receipt, entry: &JournalEntry) -> Result<bool, StoreError> {
+    // The receipt's managers knew the entry if it is in the data of the restore that followed them.
+    let next = restores(view)?.into_iter().find(|restore| restore.generation > receipt.generation);
+    let row = row(view, &entry.withdrawal.subject(), entry.epoch.generation)?;
+    Ok(entry.epoch.generation < receipt.generation
+        && row
+            .zip(next)
+            .is_some_and(|(row, next)| row.returned_by.is_some() && row.position > next.from.revision))
 }
 
 /// Returns true if the rule of `entry` has given the certificate in a later generation, which may have lost that entry.

@@ -140,6 +140,10 @@ impl Cluster {
         self.apply(LifeCycleCommand::RecordAddresses { subject: subject.clone(), addresses, by: by.clone() })
             .unwrap();
         self.apply(LifeCycleCommand::RecordLogin {
+            absence: certus_ca::Absence {
+                client: certus_ca::LoginClient::default(),
+                claims: certus_ca::AddressClaims::NONE,
+            },
             subject,
             shown: certus_ca::AddressClaims::ALL,
             by_claim: vec![address(n)],

@@ -28,6 +28,7 @@ pub(super) async fn run(context: &Context, args: AddRule) -> Result<Exit, Diagno
         managers.blocks().await?;
     }
     if is_shared(&rule)
+        || rule.has_all_user_names
         || !rule.redirects.is_empty()
         || rule.claims.iter().any(|claim| !claim.alternatives.is_empty())
     {
@@ -92,6 +93,11 @@ fn note_surprises(context: &Context, rule: &v1::AdmissionRule) {
     }
     if rule.for_people && !rule.keys.is_empty() {
         context.terminal.note("with --keys, the ID token must have all claims, also those that `certus block list` shows for each blocked address");
+    }
+    if rule.has_all_user_names {
+        context.terminal.note(
+            "with --all-user-names, a block does not find a user name that only another client or scope gets",
+        );
     }
     let asks = |scope: &str| rule.scopes.is_empty() || rule.scopes.iter().any(|own| own == scope);
     if !asks("email") || !asks("profile") {
@@ -169,6 +175,7 @@ fn rule_of(args: AddRule) -> Result<v1::AdmissionRule, Diagnostic> {
             .map(|(name, value)| claim(name, value))
             .chain(claims_with_alternatives(&args.claim_any))
             .collect(),
+        has_all_user_names: args.all_user_names,
         redirects: args.redirect_uri,
         token_lifetime_max_secs: args.max_token_lifetime.map_or(0, Lifetime::secs),
         role: if is_client { "client" } else { "worker" }.to_owned(),

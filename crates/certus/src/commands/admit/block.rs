@@ -182,6 +182,9 @@ pub(crate) async fn note_unknown(
                     Vec::from_iter(more).join(" and ")
                 ));
             }
+            for rule in managers.rules().await.unwrap_or_default() {
+                super::scopes::note_needed_claims(context, &rule);
+            }
             if !block.unmatched {
                 return false;
             }

@@ -27,6 +27,8 @@ pub(super) struct RuleData {
     for_people: bool,
     scopes: Vec<String>,
     redirect_uris: Vec<String>,
+    all_user_names: bool,
+    needed_claims: Vec<String>,
     shared: bool,
     has_fixed_keys: bool,
     requires_review: bool,
@@ -71,6 +73,8 @@ impl RuleData {
             for_people: rule.for_people,
             scopes: rule.scopes.clone(),
             redirect_uris: rule.redirects.clone(),
+            all_user_names: rule.has_all_user_names,
+            needed_claims: rule.needed_claims.clone(),
             shared: is_shared(rule),
             has_fixed_keys: !rule.keys.is_empty(),
             requires_review: requires_review(rule),
@@ -150,6 +154,15 @@ pub(super) fn describe(rule: &v1::AdmissionRule) -> String {
     lines.extend(is_shared(rule).then(|| ("shared", "a token admits any number of nodes".to_owned())));
     lines.extend(rule.redirects.iter().map(|uri| ("redirect", uri.clone())));
     lines.extend((!rule.scopes.is_empty()).then(|| ("scopes", rule.scopes.join(", "))));
+    lines.extend(
+        rule.has_all_user_names.then(|| ("gets", "all user names, as an admin has stated".to_owned())),
+    );
+    lines.extend((!rule.needed_claims.is_empty()).then(|| {
+        (
+            "needs",
+            format!("{} in each login, because {}", rule.needed_claims.join(" and "), rule.needed_because),
+        )
+    }));
     lines.extend((!rule.names.is_empty()).then(|| ("names", rule.names.join(", "))));
     lines.extend(rule.admitted.as_ref().filter(|all| all.count > 0).map(|all| {
         let shown = &all.names[..all.names.len().min(5)];

@@ -8,11 +8,8 @@ use certus_wire::v1;
 
 use crate::context::Context;
 
-/// Notes the custom scopes that a client has gained or lost since `before`, while a block requires a user name.
+/// Notes whom the changes since `before` log out or refuse, while a block requires a user name.
 pub(super) async fn note_changes(context: &Context, managers: &ManagerClient, before: &[v1::AdmissionRule]) {
-    if before.iter().all(|rule| !rule.for_people) {
-        return;
-    }
     let (Ok(after), Ok(blocks)) = (managers.rules().await, managers.blocks().await) else { return };
     if blocks.iter().flat_map(|block| &block.claims).all(|claim| claim == "email") {
         return;
@@ -25,15 +22,34 @@ pub(super) async fn note_changes(context: &Context, managers: &ManagerClient, be
         });
         for scope in is.difference(&was) {
             context.terminal.note(&format!(
-                "the new scope `{scope}` may have a blocked user name, so everybody else who has logged in by the client {id} must log in again, \
+                "the new scope `{scope}` may have a blocked user name, so everybody else who has logged in by the client {id} without it must log in again, \
                  and their open join tokens are closed"
             ));
         }
-        for scope in was.difference(&is) {
+    }
+    for rule in &after {
+        let former = before.iter().find(|former| former.name == rule.name);
+        if former.is_some_and(|former| former.has_all_user_names) && !rule.has_all_user_names {
             context.terminal.note(&format!(
-                "logins by the client {id} no longer ask for the scope `{scope}`. If it has a user name of `certus block list`, that block finds \
-                 no further account: give the scope to a rule of this client"
+                "without --all-user-names, everybody else who has logged in by {} must log in again",
+                rule.name
             ));
         }
+        if former.is_none_or(|former| former.needed_claims != rule.needed_claims) {
+            note_needed_claims(context, rule);
+        }
+    }
+}
+
+/// Notes the claims without which the logins by `rule` are refused.
+pub(super) fn note_needed_claims(context: &Context, rule: &v1::AdmissionRule) {
+    if !rule.needed_claims.is_empty() {
+        context.terminal.note(&format!(
+            "logins by the rule {} are refused unless they have {}: an address is blocked, and {}. Let the rule get that too. \
+             If it lacks no user name, add it again with --replace --all-user-names",
+            rule.name,
+            rule.needed_claims.join(" and "),
+            rule.needed_because
+        ));
     }
 }

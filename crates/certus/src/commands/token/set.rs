@@ -9,6 +9,7 @@ use certus_wire::v1;
 use super::list;
 use crate::args::{OrDefault, SetToken, TokenTerms};
 use crate::context::Context;
+use crate::events::effects;
 use crate::output::format;
 use crate::output::terminal::{Exit, count};
 
@@ -38,12 +39,14 @@ pub(crate) async fn run(context: &Context, set: SetToken) -> Result<Exit, Diagno
             count(revoked.count, "certificate"),
             named(&revoked.names)
         ));
-        for effect in &token.effects {
-            context.terminal.note(&match &effect.outcome[..] {
-                "list_cannot_grow" => FINAL_LIST.to_owned(),
-                _ => effect.text.clone(),
-            });
-        }
+    }
+    for effect in &token.effects {
+        let text = match &effect.outcome[..] {
+            "list_cannot_grow" => FINAL_LIST.to_owned(),
+            "unrecorded" => effects::lines(&effects::of(std::slice::from_ref(effect))),
+            _ => effect.text.clone(),
+        };
+        text.trim().lines().for_each(|line| context.terminal.note(line));
     }
     if !set.remove_san.is_empty() {
         context.terminal.note(

@@ -19,6 +19,7 @@ const PROVIDERS = {
   unlisted: { token: [...EMAIL, "roles", "upn"], hidesClaims: true },
   // Two user names. The address is in `upn`, which has its own scope, or is only at UserInfo.
   scoped: { token: [...EMAIL, "roles", "preferred_username", "upn"], hasTwoNames: true, upnScope: "directory" },
+  grouped: { token: [...EMAIL, "roles", "preferred_username", "upn"], hasTwoNames: true, upnScope: "groups" },
   split: { token: [...EMAIL, "roles", "preferred_username"], hasTwoNames: true },
   okta: { redirect: exact, token: ["email"] },
   auth0: { path: "/", redirect: exact, token: [...EMAIL, "https://example.org/roles"], listed: [], pending: 403 },

@@ -119,6 +119,7 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             facts.extend(
                 rule.login.iter().flat_map(|login| &login.redirects).map(|uri| ("redirect", uri.clone())),
             );
+            facts.extend(rule.has_all_user_names().then(|| ("all_user_names", "true".to_owned())));
             let files = [("roots", &rule.roots), ("keys", &rule.keys)]
                 .into_iter()
                 .filter_map(|(label, text)| Some((label, text.as_ref()?)));
@@ -161,6 +162,9 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             "addresses_recorded",
             [party(&BlockTarget::Subject(subject.clone())), list("addresses", addresses.iter())].concat(),
         ),
+        LifeCycleEvent::NameSourceRecorded { source } => {
+            ("user_names_recorded", vec![("source", source.to_string())])
+        }
         LifeCycleEvent::IncidentsConfirmed { kind, incidents, unchanged_since } => {
             let (name, facts) = match kind {
                 Suspendable::Accounts => describe(&LifeCycleEvent::AccountsConfirmed {

@@ -152,6 +152,15 @@ fn question_about_claims(view: &dyn View, address: &str) -> Result<Option<Diagno
         .fact("because", format!("no login by the rule {rule} has proven that it withholds none, so a block in all claims may refuse all its people"))
         .fact("claims", AddressClaims::ALL.names().join(", "))
         .fact("seen in", if seen.is_empty() { "no login".to_owned() } else { format!("{seen}; she may have withheld others") });
+    let sources = certus_ca::name_sources(view)?;
+    let missed = certus_ca::admission_rule(view, &rule)?
+        .and_then(|record| sources.missed_by(&record.rule).next().cloned());
+    let why = missed.into_iter().fold(why, |why, source| {
+        why.fact(
+            "user names",
+            format!("{source}. Let the rule get them too, or if it lacks none, give it --all-user-names"),
+        )
+    });
     Ok(Some(why.hint(format!(
         "name each, and every login then needs those: certus block add {address} --as CLAIM[,CLAIM]. In doubt: --as all"
     ))))

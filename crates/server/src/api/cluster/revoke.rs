@@ -106,6 +106,7 @@ impl Cluster {
         let mut keys = BTreeSet::new();
         let services = same.services.iter().filter(|cert| keys.insert(cert.key_hash) || !ends_key);
         let certs = services.map(|cert| cert.cert).chain(same.adopted.iter().map(|cert| cert.cert));
+        let certs = certs.chain(same.receipts.iter().map(|receipt| receipt.cert));
         let commands: Vec<Command> = certs.map(|cert| revoke(Target::Cert(cert))).collect();
         if !commands.is_empty() {
             return Ok(commands);

@@ -105,9 +105,10 @@ impl Cluster {
                     admitted.push((node.identity.id, admission));
                 }
             }
-            Ok((certus_ca::cluster(view)?, certus_ca::admission_rules(view)?, admitted))
+            let user_names = (certus_ca::name_sources(view)?, certus_ca::required_claims(view)?);
+            Ok((certus_ca::cluster(view)?, certus_ca::admission_rules(view)?, admitted, user_names))
         });
-        let (cluster, records, admitted) = read.map_err(|error| refuse(&error))?;
+        let (cluster, records, admitted, (sources, required)) = read.map_err(|error| refuse(&error))?;
         let listed = candidates.into_iter().map(|candidate| {
             let rule = candidate.rule;
             let record = records.iter().find(|record| Some(record.version) == candidate.version);
@@ -118,7 +119,15 @@ impl Cluster {
                 None => admission.rule.is_none() && admission.subject.sub == account,
             };
             let own: Vec<_> = admitted.iter().filter(|(_, admission)| is_by_it(admission)).collect();
+            let missed = Vec::from_iter(sources.missed_by(&rule).filter(|one| one.claims.overlaps(required)));
+            let needed = required.among(missed.iter().map(|one| one.claims).collect());
             v1::AdmissionRule {
+                needed_claims: needed.names().into_iter().map(str::to_owned).collect(),
+                needed_because: missed
+                    .iter()
+                    .min_by_key(|one| one.is_presumed)
+                    .map(ToString::to_string)
+                    .unwrap_or_default(),
                 by: record.map(|record| record.by.to_string()).unwrap_or_default(),
                 set_at: record.map_or(0, |record| record.set_at.secs()),
                 suspended_at: candidate.suspended_at.map(UnixTime::secs),
@@ -303,6 +312,7 @@ fn from_wire(rule: v1::AdmissionRule, cluster: &ClusterName) -> Result<Admission
             client_secret: rule.client_secret,
             scopes: rule.scopes,
             redirects: rule.redirects,
+            has_all_user_names: rule.has_all_user_names,
         }),
         claims: rule.claims.into_iter().map(condition).collect(),
         token_lifetime_max: given(rule.token_lifetime_max_secs).unwrap_or(defaults::RULE_TOKEN_LIFETIME_MAX),
@@ -316,7 +326,7 @@ fn from_wire(rule: v1::AdmissionRule, cluster: &ClusterName) -> Result<Admission
 
 fn to_wire(rule: AdmissionRule) -> v1::AdmissionRule {
     let for_people = rule.login.is_some();
-    let Login { client_secret, scopes, redirects } = rule.login.unwrap_or_default();
+    let Login { client_secret, scopes, redirects, has_all_user_names } = rule.login.unwrap_or_default();
     let claim = |Condition { claim, values }| {
         let mut values = values.into_iter();
         v1::Claim { name: claim, value: values.next().unwrap_or_default(), alternatives: values.collect() }
@@ -331,6 +341,7 @@ fn to_wire(rule: AdmissionRule) -> v1::AdmissionRule {
         client_secret,
         scopes,
         redirects,
+        has_all_user_names,
         claims: rule.claims.into_iter().map(claim).collect(),
         token_lifetime_max_secs: rule.token_lifetime_max.secs(),
         role: rule.role.to_string(),

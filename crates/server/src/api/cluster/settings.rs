@@ -120,7 +120,10 @@ impl Cluster {
         if !request.profiles.is_empty() {
             terms.profiles = read_profiles(&request.profiles)?;
         }
-        if let Some(unknown) = removed.iter().find(|name| !names.contains(name)) {
+        let of_workers = state.scan(|view| certus_ca::journal::names_of_workers(view, &id));
+        let of_workers = TokenName::join(&of_workers.map_err(|error| refuse(&error))?, &[]);
+        if let Some(unknown) = removed.iter().find(|name| !names.contains(name) && !of_workers.contains(name))
+        {
             let known: Vec<String> = names.iter().map(ToString::to_string).collect();
             let why = certus_pki::Diagnostic::new(
                 certus_pki::error_code::USAGE,
@@ -149,7 +152,9 @@ impl Cluster {
         let revoked = effects.find(Subject::Holder(HolderKind::Program), Outcome::Revoked);
         let revoked_programs =
             revoked.map(|revoked| v1::Names { count: revoked.count, names: revoked.names.clone() });
-        effects.effects.retain(|effect| effect.subject == Subject::Verifier);
+        effects
+            .effects
+            .retain(|effect| effect.subject == Subject::Verifier || effect.outcome == Outcome::Unrecorded);
         self.propose(&command).await?;
         info!(token = %id, %by, "the terms of a token were changed");
         self.wait_for_issuers(&before, &issuers, false).await?;

@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 
-use certus_ca::{AdmissionRule, Candidate, Granted, Verdict, Wish, match_rule};
+use certus_ca::{AdmissionRule, Candidate, Granted, LoginClient, Verdict, Wish, match_rule};
 use certus_pki::defaults::RULE_TOKEN_BYTES_MAX;
 use certus_pki::jwt::{JwtKeys, JwtPolicy, JwtRejection, PodToken, TokenClaims};
 use certus_pki::{Diagnostic, Explain, Lifetime, UnixTime};
 use certus_sources::oidc::with_userinfo;
 use certus_wire::REVIEW_CLAIM;
 
-use super::redeem::{Scopes, client_of};
+use super::redeem::client_of;
 use super::service_accounts::is_of_pod;
 use super::{Admission, review};
 
@@ -39,8 +39,10 @@ pub(crate) struct Judgement {
     pub(super) pod_fault: Option<Diagnostic>,
     /// Why the UserInfo endpoint gave no claims.
     pub(super) userinfo_fault: Option<Diagnostic>,
-    /// True if UserInfo has answered for all scopes with addresses: a claim that is missing was not withheld.
-    pub(crate) has_all_claims: bool,
+    /// The client for which UserInfo has answered with all its scopes: a claim that is missing was not withheld.
+    pub(crate) complete_for: Option<LoginClient>,
+    /// True if the provider has also granted a scope that no login asks for.
+    pub(crate) has_other_scopes: bool,
 }
 
 impl Admission {
@@ -75,7 +77,8 @@ impl Admission {
             verdicts: Vec::new(),
             pod_fault: None,
             userinfo_fault: None,
-            has_all_claims: false,
+            complete_for: None,
+            has_other_scopes: false,
         };
         let claims = &judgement.claims;
         let mut faults = HashMap::new();
@@ -198,7 +201,16 @@ impl Judgement {
         let Some(client) = asking else { return };
         let scopes = admission.redeemed_with(&client, proof);
         match with_userinfo(client.clone(), &self.claims, proof.access_token, scopes.is_some()).await {
-            Ok(claims) => (self.claims, self.has_all_claims) = (claims, scopes == Some(Scopes::AllAddresses)),
+            Ok(claims) => {
+                (self.claims, self.has_other_scopes) = (claims, scopes.is_some_and(|own| own.has_others));
+                let named = LoginClient {
+                    issuer: client.issuer.clone(),
+                    id: client.id.clone(),
+                    scopes: client.scopes.clone(),
+                };
+                self.complete_for =
+                    scopes.filter(|own| own.has_needed).map(|own| named.with_groups(own.has_groups));
+            }
             Err(why) => self.userinfo_fault = Some(why),
         }
         for Verdict { candidate: Candidate { rule, .. }, matched, .. } in &mut self.verdicts {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::time::Instant;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use certus_ca::{AdmissionRule, Candidate};
+use certus_ca::{AdmissionRule, Candidate, Login, LoginClient};
 use certus_pki::defaults::RULE_TOKEN_BYTES_MAX;
 use certus_pki::{Diagnostic, Explain, Sha256, error_code};
 use certus_sources::oidc::{Code, ProviderClient, redeem};
@@ -22,19 +22,42 @@ const COST: usize = 5;
 const GOOGLE_SCOPE: &str = "https://www.googleapis.com/auth/userinfo.";
 
 /// The scopes that a manager saw granted. Each has its own tag.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Scopes {
+#[derive(Clone, Copy)]
+pub(super) struct Scopes {
     /// `email`, `profile` and all that the client's rules name: UserInfo then has all her addresses.
-    AllAddresses,
-    Fewer,
+    pub(super) has_needed: bool,
+    /// The default scope `groups`.
+    pub(super) has_groups: bool,
+    /// One that no login asks for.
+    pub(super) has_others: bool,
 }
 
 impl Scopes {
-    fn of<'a>(granted: &str, named: impl IntoIterator<Item = &'a str>) -> Scopes {
+    fn of(granted: &str, client: &ProviderClient) -> Scopes {
         let short = |scope: &str| scope.strip_prefix(GOOGLE_SCOPE).unwrap_or(scope).to_owned();
         let granted = Vec::from_iter(granted.split(' ').map(short));
-        let mut needed = named.into_iter().chain(["email", "profile"]);
-        if needed.all(|scope| granted.contains(&short(scope))) { Scopes::AllAddresses } else { Scopes::Fewer }
+        let needed =
+            Vec::from_iter(client.scopes.iter().map(String::as_str).chain(["email", "profile"]).map(short));
+        let is_default = |scope: &str| client.adds_usual_scopes && scope == LoginClient::GROUPS;
+        let is_asked = |scope: &str| is_default(scope) || needed.iter().any(|own| own == scope);
+        Scopes {
+            has_needed: needed.iter().all(|scope| granted.contains(scope)),
+            has_groups: Login::custom_scopes(&granted).any(is_default),
+            has_others: !Login::custom_scopes(&granted).all(is_asked),
+        }
+    }
+
+    /// Returns every possible value.
+    fn all() -> impl Iterator<Item = Scopes> {
+        (0..8).map(|bits| Scopes {
+            has_needed: bits & 1 != 0,
+            has_groups: bits & 2 != 0,
+            has_others: bits & 4 != 0,
+        })
+    }
+
+    fn flags(self) -> [bool; 3] {
+        [self.has_needed, self.has_groups, self.has_others]
     }
 }
 
@@ -73,12 +96,7 @@ impl Admission {
         Ok(Some(match response {
             Ok(tokens) => v1::RedeemCodeReply {
                 tag: self
-                    .tag(
-                        &client,
-                        &tokens.id,
-                        &tokens.access,
-                        Scopes::of(&tokens.scope, client.scopes.iter().map(String::as_str)),
-                    )
+                    .tag(&client, &tokens.id, &tokens.access, Scopes::of(&tokens.scope, &client))
                     .unwrap_or_default(),
                 id_token: tokens.id.to_string(),
                 access_token: tokens.access.to_string(),
@@ -94,7 +112,7 @@ impl Admission {
 
     /// Returns the scopes of both tokens, if a manager has got them in one response to `client`.
     pub(super) fn redeemed_with(&self, client: &ProviderClient, proof: Proof<'_>) -> Option<Scopes> {
-        [Scopes::AllAddresses, Scopes::Fewer].into_iter().find(|scopes| {
+        Scopes::all().find(|scopes| {
             self.tag(client, proof.token, proof.access_token, *scopes)
                 .is_some_and(|own| verify_slices_are_equal(&own, proof.tag).is_ok())
         })
@@ -112,11 +130,8 @@ impl Admission {
         let hashes = [client.issuer.as_str(), &client.id, &client.scopes.join(" "), id_token, access_token]
             .map(|text| *Sha256::of(text.as_bytes()).as_bytes());
         let key = self.dir.cluster_key().ok()?;
-        let label = match scopes {
-            Scopes::AllAddresses => "certus complete login tokens",
-            Scopes::Fewer => "certus login tokens",
-        };
-        Some(key.derived_secret(label, &hashes.concat(), cluster.salts()).ok()?.to_vec())
+        let input = [hashes.as_flattened(), &scopes.flags().map(u8::from)].concat();
+        Some(key.derived_secret("certus login tokens", &input, cluster.salts()).ok()?.to_vec())
     }
 }
 
@@ -129,11 +144,8 @@ pub(super) fn client_of(rule: &AdmissionRule, candidates: &[Candidate]) -> Optio
         roots: rule.roots.clone().unwrap_or_default(),
         id: rule.audience.clone(),
         secret: login.client_secret.clone(),
-        scopes: rule
-            .custom_scopes_among(candidates.iter().map(|one| &one.rule))
-            .into_iter()
-            .map(str::to_owned)
-            .collect(),
+        scopes: rule.client_among(candidates.iter().map(|one| &one.rule)).scopes,
+        adds_usual_scopes: rule.has_default_scopes_among(candidates.iter().map(|one| &one.rule)),
         ..ProviderClient::default()
     })
 }
@@ -144,19 +156,21 @@ mod tests {
 
     #[test]
     fn a_login_needs_every_scope_that_can_have_an_address() {
-        for (granted, named, is_complete) in [
-            ("openid email profile", "", true),
-            ("https://www.googleapis.com/auth/userinfo.email profile", "email", true),
-            ("openid email profile directory", "directory", true),
-            ("openid email profile", "directory", false),
-            ("openid email", "email", false),
-            ("", "", false),
+        for (granted, named, expected) in [
+            ("openid email profile", "", [true, false, false]),
+            ("https://www.googleapis.com/auth/userinfo.email profile", "email", [true, false, false]),
+            ("openid email profile directory", "directory", [true, false, false]),
+            ("openid email profile", "directory", [false; 3]),
+            ("openid email", "email", [false; 3]),
+            ("openid email profile groups", "", [true, true, false]),
+            ("openid email profile groups", "email", [true, false, true]),
+            ("openid email profile directory", "", [true, false, true]),
+            ("", "", [false; 3]),
         ] {
-            assert_eq!(
-                Scopes::of(granted, named.split_whitespace()) == Scopes::AllAddresses,
-                is_complete,
-                "{granted}"
-            );
+            let scopes = named.split_whitespace().map(str::to_owned).collect();
+            let client =
+                ProviderClient { scopes, adds_usual_scopes: named.is_empty(), ..ProviderClient::default() };
+            assert_eq!(Scopes::of(granted, &client).flags(), expected, "{granted}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Tells a caller why no rule admits its token. A refusal has the token's claims, and no rule's values.
 
-use certus_ca::{AddressClaims, Difference, NoRule, Refusal, RuleRefusal, Wish};
+use certus_ca::{AddressClaims, Difference, NameSource, NoRule, Refusal, RuleRefusal, Wish};
 use certus_pki::escape::shorten;
 use certus_pki::{Diagnostic, Explain, NodeId, Role, error_code};
 
@@ -63,11 +63,14 @@ impl Judgement {
         Some(self.with_userinfo_fault(Diagnostic::new(error_code::NO_RULE_ADMITS, INCOMPLETE)).hint(hint))
     }
 
-    /// Refuses a person whom the blocks of addresses cannot be compared with.
-    pub(crate) fn without_address(&self, withheld: AddressClaims) -> Diagnostic {
+    /// Refuses a person whom the blocks of addresses cannot be compared with. `missed` has a claim that she lacks.
+    pub(crate) fn without_address(&self, withheld: AddressClaims, missed: Option<&NameSource>) -> Diagnostic {
         let message = "this login lacks a claim that could have an address, and the cluster blocks people by their addresses";
         let why =
             Diagnostic::new(error_code::NO_RULE_ADMITS, message).fact("missing", withheld.names().join(", "));
+        if let Some(source) = missed.filter(|_| self.complete_for.is_some()) {
+            return why.fact("because", shorten(&source.to_string(), FIRST_VALUE_CHARS_SHOWN)).hint("an admin lets your rule get that claim, by a scope or at the provider. If the rule gets every user name that there is, the admin adds it again with --replace --all-user-names");
+        }
         self.with_userinfo_fault(why).hint(match self.userinfo_fault {
             Some(_) => ASK_AGAIN.to_owned(),
             None if self.logins().all(|one| one.candidate.rule.keys.is_some()) => format!("if your ID token cannot have it, {LIMIT_BLOCKS}"),

@@ -11,8 +11,8 @@ use crate::decide::{ChangeSet, incident, journal, withdraw};
 use crate::plan::Abort;
 use crate::read::{self, AnyToken, Credential, Permit};
 use crate::record::{
-    AccountId, AdmissionRule, Allowance, JournalEntry, Remainder, RuleId, ServiceAccount, ServiceCert,
-    ServiceHolder, ServiceToken, TokenName, TokenRecord,
+    AccountId, AdmissionRule, Allowance, CertOrigin, JournalEntry, Remainder, RuleId, ServiceAccount,
+    ServiceCert, ServiceHolder, ServiceToken, TokenName, TokenRecord,
 };
 use crate::store::Table;
 use crate::tables::key;
@@ -97,6 +97,7 @@ fn end_admitted_since(
 /// Returns true if an operator has allowed it again since the restore, without knowing of this withdrawal.
 pub(super) fn workload_rule(
     change_set: &mut ChangeSet<'_>,
+    entry: &JournalEntry,
     workload: &NodeId,
     nodes: &str,
     left: Option<&Remainder>,
@@ -119,6 +120,11 @@ pub(super) fn workload_rule(
             lost_at,
             |cert| matches!(&cert.holder, ServiceHolder::Workload { node, workload: own } if own == workload && rule.matches(&node.id)),
         )?;
+        withdraw::unrecorded(change_set, None, REASON, |receipt| {
+            receipt.origin == CertOrigin::Workload(workload.clone())
+                && rule.matches(&receipt.node.id)
+                && entry.epoch.generation < receipt.generation
+        })?;
     }
     Ok(false)
 }

@@ -1,5 +1,6 @@
 //! Certificates that workers and operators request for other programs.
 
+mod receipts;
 mod rotation;
 
 use certus_pki::{Grant, Purpose, Role, SpiffeId, verify_peer};

@@ -11,7 +11,7 @@ const UPN: AddressClaims = AddressClaims::UPN;
 const ALL: AddressClaims = AddressClaims::ALL;
 
 /// Returns a world in which `staff` is a rule for people.
-fn world_with_people(grant: Grant) -> World {
+pub(super) fn world_with_people(grant: Grant) -> World {
     let mut world = world();
     set(
         &mut world,
@@ -32,7 +32,9 @@ fn log_in(
         .map(|own| if own == claim { address.to_owned() } else { String::new() })
         .into();
     let subject = request(world, "staff", name).subject;
-    run(world, LifeCycleCommand::RecordLogin { subject, shown, by_claim, by: manager("m1") }).unwrap();
+    let absence = crate::Absence { client: crate::LoginClient::default(), claims: NONE };
+    run(world, LifeCycleCommand::RecordLogin { subject, shown, absence, by_claim, by: manager("m1") })
+        .unwrap();
     join(world, "staff", name).ok().map(|issued| issued.cert)
 }
 

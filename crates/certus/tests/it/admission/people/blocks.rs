@@ -263,10 +263,112 @@ fn i10_a_login_from_before_a_new_scope_proves_nothing_about_it() {
         }
         assert!(world.line("--home ann node list").stderr.contains("revoked"));
         assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
-        assert!(
-            world.line("admit remove more").ok().stderr.contains("no longer ask for the scope `directory`")
-        );
+        assert!(world.line("admit remove more").ok().stderr.contains("are refused unless they have"));
         assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
         world.line("--home bob node list").ok();
     }
+}
+
+#[test]
+fn i10_a_dropped_scope_does_not_weaken_a_block() {
+    for first in [Some("ann"), Some("bob"), None] {
+        let Some(company) = Company::with("scoped") else { return };
+        let Company { world, sso, issuer, .. } = &company;
+        company.rule("--claim roles=ops --id {sub}");
+        let more = format!(
+            "admit add more --issuer {issuer} --client-id certus --claim roles=sre --scope email,profile,directory"
+        );
+        world.line(&more).ok();
+        first.into_iter().for_each(|name| drop(company.log_in(name, sso).unwrap()));
+        world.line("block add u-ann@example.org").ok();
+        world.line("admit remove more").ok();
+        let refused = company.log_in("twin", sso);
+        assert!(refused.as_ref().unwrap_err().contains("the scope directory"), "{refused:?}");
+        assert_eq!(missing(refused), "upn");
+        assert!(world.line("block add eve@example.org").stderr.contains("nothing was blocked"));
+        world.line(&more).ok();
+        assert!(company.log_in("twin", sso).unwrap_err().contains("is blocked"));
+        company.log_in("bob", sso).unwrap();
+    }
+}
+
+#[test]
+fn only_an_admin_says_that_a_dropped_scope_had_no_user_name() {
+    let Some(company) = Company::with("") else { return };
+    let Company { world, sso, .. } = &company;
+    company.rule("--claim groups=ops");
+    world.line("block add eve@example.org").ok();
+    // The default scopes have `groups` too.
+    for scopes in ["--scope email,profile,groups", ""] {
+        company.rule(&format!("--claim groups=ops {scopes}"));
+        company.log_in("bob", sso).unwrap();
+    }
+    let fewer = "--claim groups=ops --scope email,profile";
+    company.rule(fewer);
+    assert!(world.line("admit list").ok().stdout.contains("preferred_username and upn in each login"));
+    assert!(company.log_in("ann", sso).unwrap_err().contains("--all-user-names"));
+    company.rule(&format!("{fewer} --all-user-names"));
+    company.log_in("ann", sso).unwrap();
+    world.line("block add max@example.org").ok();
+    world.line("--home ann node list").ok();
+    company.rule(fewer);
+    assert!(world.line("--home ann node list").stderr.contains("revoked"));
+}
+
+#[test]
+fn i10_a_user_name_in_the_default_scope_groups_cannot_be_withheld() {
+    let Some(company) = Company::with("grouped") else { return };
+    let Company { world, sso, .. } = &company;
+    company.rule("--claim roles=ops --id {sub}");
+    company.log_in("bob", sso).unwrap();
+    world.line("block add u-ann@example.org").ok();
+    let (login, link) = company.begin("twin", sso);
+    assert_eq!(missing(company.finish("twin", (login, link.replace("+groups", "")))), "upn");
+    company.rule("--claim roles=ops --id {sub} --scope email,profile");
+    assert_eq!(missing(company.log_in("twin", sso)), "upn");
+}
+
+#[test]
+fn i10_a_second_client_is_no_way_around_a_block() {
+    let Some(company) = Company::with("scoped") else { return };
+    let Company { world, sso, issuer, .. } = &company;
+    let rule = |name, more| {
+        let line = format!(
+            "admit add {name} --issuer {issuer} --client-id {name} --claim roles=ops --id {{sub}} {more}"
+        );
+        world.line(&line).ok();
+        format!("{sso} --rule {name}")
+    };
+    let (first, second) = (rule("certus", ""), rule("wiki", ""));
+    world.line("block add u-ann@example.org").ok();
+    company.log_in("twin", &second).unwrap();
+    // A scope that a person adds by hand locks nobody out.
+    let (login, link) = company.begin("bob", &first);
+    company.finish("bob", (login, link.replace("+profile", "+profile+directory"))).unwrap();
+    world.line("--home twin node list").ok();
+    rule("certus", "--replace --scope email,profile,directory");
+    company.log_in("bob", &first).unwrap();
+    assert!(world.line("--home twin node list").stderr.contains("revoked"));
+    assert_eq!(missing(company.log_in("twin", &second)), "upn");
+}
+
+#[test]
+fn i10_a_block_as_upn_refuses_a_client_that_has_never_got_one() {
+    let Some(company) = Company::with("scoped") else { return };
+    let Company { world, sso, .. } = &company;
+    company.rule("--claim roles=ops");
+    company.log_in("ann", sso).unwrap();
+    assert!(
+        world
+            .line("block add u-ann@example.org --as upn")
+            .ok()
+            .stderr
+            .contains("refused unless they have upn")
+    );
+    assert!(world.line("--home ann node list").stderr.contains("revoked"));
+    assert_eq!(missing(company.log_in("ann", sso)), "upn");
+    company.rule("--claim roles=ops --scope email,profile,directory");
+    company.log_in("bob", sso).unwrap();
+    assert!(!world.line("admit list").ok().stdout.contains("in each login"));
+    assert!(company.log_in("ann", sso).unwrap_err().contains("is blocked"));
 }

@@ -1,0 +1,109 @@
+//! Certificates of workloads and programs that only a worker's receipt knows after a restore.
+
+use certus_pki::{CertId, Feature};
+
+use super::*;
+use crate::decide::tests::journal::{approve, give_back, run};
+use crate::decide::tests::rules::use_feature;
+use crate::read::journal;
+use crate::{BeginGeneration, CertOrigin, LifeCycleCommand, Receipt};
+
+fn allow(world: &mut World, workload: &str) {
+    let (workload, nodes) = (workload.parse().unwrap(), vec!["db-*".to_owned()]);
+    run(world, Command::Service(ServiceCommand::AllowWorkload { workload, nodes, by: operator() }));
+}
+
+fn forbid(workload: &str) -> Command {
+    let workload = workload.parse().unwrap();
+    Command::Service(ServiceCommand::ForbidWorkload { workload, nodes: Vec::new(), by: operator() })
+}
+
+fn set_names(world: &World, texts: &[&str]) -> Command {
+    let token = crate::node(&world.store, &worker("db-1")).unwrap().unwrap().admitted_by.unwrap();
+    LifeCycleCommand::SetTerms { token, terms: crate::Terms::default(), names: names(texts), by: operator() }
+        .into()
+}
+
+#[test]
+fn i10_a_receipt_outlasts_no_withdrawal_in_any_order() {
+    for steps in [
+        "issue restore withdraw receipts",
+        "issue restore receipts withdraw",
+        "issue restore withdraw grant receipts",
+        "issue restore receipts revoke",
+        "withdraw restore issue restore journal receipts",
+        "withdraw restore issue restore receipts journal",
+        "issue restore withdraw restore journal receipts",
+    ] {
+        let world = &mut with_worker().world;
+        Feature::KNOWN.iter().for_each(|feature| use_feature(world, *feature));
+        allow(world, "db");
+        let backup = world.store.clone();
+        let own = crate::node(&world.store, &worker("db-1")).unwrap().unwrap().newest;
+        let (mut receipts, mut kept, mut generation) = (Vec::new(), Vec::new(), 0);
+        for step in steps.split(' ') {
+            match step {
+                "issue" => {
+                    allow(world, "later");
+                    let workloads = ["db", "later"].map(|id| CertOrigin::Workload(id.parse().unwrap()));
+                    let programs =
+                        ["db.internal", "a.apps.internal"].map(|name| CertOrigin::Program(names(&[name])));
+                    receipts.extend(workloads.into_iter().chain(programs).map(|origin| Receipt {
+                        node: worker("db-1"),
+                        cert: CertId { serial: world.serial(), ..own },
+                        issued_at: world.now,
+                        not_after: world.now.plus(Lifetime::from_hours(1)),
+                        origin,
+                        generation,
+                    }));
+                }
+                "withdraw" => {
+                    for command in [forbid("db"), set_names(world, &["*.apps.internal"])] {
+                        let effects = crate::preview(&world.store, world.now, std::slice::from_ref(&command))
+                            .unwrap()
+                            .unwrap();
+                        let warns =
+                            effects.effects.iter().any(|one| one.outcome == crate::Outcome::Unrecorded);
+                        assert_eq!(warns, generation > 0, "{steps}");
+                        run(world, command);
+                    }
+                    kept.extend(journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry));
+                }
+                "grant" => {
+                    allow(world, "db");
+                    let both = set_names(world, &["db.internal", "*.apps.internal"]);
+                    run(world, both);
+                }
+                "revoke" => {
+                    for name in ["workload/db", "db.internal"] {
+                        let [receipt] = &journal::receipts_called(&world.store, name, world.now).unwrap()[..]
+                        else {
+                            panic!("{name}")
+                        };
+                        world.revoke(Target::Cert(receipt.cert)).unwrap();
+                    }
+                }
+                "restore" => {
+                    (world.store, generation) = (backup.clone(), generation + 10);
+                    let (backup_made_at, generation) = (Some(crate::tests::START), Some(generation));
+                    run(world, BeginGeneration { backup_made_at, generation, by: manager("m1") });
+                    approve(world);
+                }
+                "journal" => assert!(give_back(world, &kept) > 0),
+                _ => {
+                    let receipts = receipts.clone();
+                    run(
+                        world,
+                        LifeCycleCommand::RecordWitness { witness: None, receipts, by: manager("m1") },
+                    );
+                }
+            }
+        }
+        let revoked =
+            receipts.iter().map(|one| crate::revocation(&world.store, &one.cert).unwrap().is_some());
+        assert_eq!(Vec::from_iter(revoked), [true, false, true, false], "{steps}");
+        // The restore has lost this rule.
+        run(world, forbid("later"));
+        assert!(crate::revocation(&world.store, &receipts[1].cert).unwrap().is_some());
+    }
+}
