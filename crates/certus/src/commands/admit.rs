@@ -61,6 +61,7 @@ async fn remove(
     let managers = context.managers().await?;
     let kind = event_request::Kind::RemoveRule(v1::RemoveRule { name: name.to_string(), revoke });
     if is_dry_run {
+        scopes::note_removal(context, &managers, name.as_str()).await;
         return effects::dry_run(
             context,
             &managers,

@@ -10,7 +10,7 @@ use crate::matching::claims_of_addresses;
 use crate::plan::Abort;
 use crate::read;
 use crate::record::{
-    Absence, Absences, AddressClaims, Addresses, AdmissionRule, Block, BlockTarget, TokenSubject,
+    Absence, Absences, AddressClaims, Addresses, Admission, AdmissionRule, Block, BlockTarget, TokenSubject,
 };
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::Table;
@@ -79,8 +79,7 @@ pub(in crate::decide) fn record_login(
     Ok(Reply::Done { revision: change_set.next_epoch().revision })
 }
 
-/// If `new` adds a scope to its client, or no longer vouches for its user names,
-/// notes that the logins so far may lack a user name, and ends them if a block requires one.
+/// Outdates the logins so far, if `new` adds a scope to their client or no longer vouches for their user names.
 pub(in crate::decide) fn outdate_logins(
     change_set: &mut ChangeSet<'_>,
     new: &AdmissionRule,
@@ -94,16 +93,27 @@ pub(in crate::decide) fn outdate_logins(
     if !adds_scope && !was_vouched {
         return Ok(());
     }
-    let mut outdated = Vec::new();
-    for (node, admission) in read::admitted(view)? {
+    outdate(change_set, |admission| {
         let rule =
             rules.iter().find(|rule| Some(&rule.name) == admission.rule.as_ref() && rule.name != new.name);
         let lacks_scope = adds_scope
             && admission.subject.issuer == new.issuer.as_str()
             && rule.is_none_or(|rule| rule.audience == new.audience)
             && read::last_absence(view, &admission.subject)?.is_none_or(|last| !last.client.covers(&client));
+        Ok(lacks_scope || was_vouched && admission.rule.as_ref() == Some(&new.name))
+    })
+}
+
+/// Notes that the chosen logins may lack a user name, and ends them if a block requires one.
+pub(in crate::decide) fn outdate(
+    change_set: &mut ChangeSet<'_>,
+    is_chosen: impl Fn(&Admission) -> Result<bool, Abort>,
+) -> Result<(), Abort> {
+    let view = change_set.view;
+    let mut outdated = Vec::new();
+    for (node, admission) in read::admitted(view)? {
         if node.identity.role == Role::Client
-            && (lacks_scope || was_vouched && admission.rule.as_ref() == Some(&new.name))
+            && is_chosen(&admission)?
             && let Some(shown) = read::last_shown(view, &admission.subject)?
         {
             change_set.put(
@@ -111,11 +121,11 @@ pub(in crate::decide) fn outdate_logins(
                 key::last_login(&admission.subject),
                 &shown.without(AddressClaims::USER_NAMES),
             );
-            outdated.extend((Some(&node.identity) != change_set.by.as_ref()).then_some(node));
+            outdated.push(node);
         }
     }
     match !outdated.is_empty() && read::required_claims(view)?.overlaps(AddressClaims::USER_NAMES) {
-        true => withdraw::nodes_without_blame(change_set, &outdated),
+        true => super::log_out(change_set, outdated),
         false => Ok(()),
     }
 }

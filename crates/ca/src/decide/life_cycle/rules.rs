@@ -120,11 +120,16 @@ pub(super) fn remove(
         return Err(RuleRefusal::Unknown { name: name.clone() }.into());
     }
     delete(change_set, name)?;
+    nodes.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
     withdraw::nodes_without_blame(change_set, &nodes)?;
     block::user_names::keep_scopes(change_set)
 }
 
 pub(super) fn delete(change_set: &mut ChangeSet<'_>, name: &NodeId) -> Result<(), Abort> {
+    // An admin's statement ends with its rule.
+    if read::admission_rule(change_set.view, name)?.is_some_and(|record| record.rule.has_all_user_names()) {
+        block::addresses::outdate(change_set, |admission| Ok(admission.rule.as_ref() == Some(name)))?;
+    }
     change_set.delete(Table::Meta, key::admission_rule(&AdmissionRule::id_of(name)));
     incident::forget(change_set, credential(name))
 }

@@ -4,7 +4,7 @@ use certus_pki::alt_name::is_for;
 use certus_pki::{Reason, Role, San, TokenId, UnixTime};
 
 use super::{about, restores, row};
-use crate::read::{active_of_role, blocks_on_subject, each_change, workload_rules};
+use crate::read::{active_of_role, blocks_on_subject, dependents, each_change, workload_rules};
 use crate::record::{CertOrigin, Event, JournalEntry, LifeCycleEvent, Receipt, Withdrawal, WorkloadRule};
 use crate::store::{StoreError, View};
 
@@ -107,10 +107,31 @@ pub fn receipts_called(view: &dyn View, name: &str, now: UnixTime) -> Result<Vec
     Ok(all)
 }
 
-/// Returns the names that the workers of `token` have after a restore, which may have lost their addition to it.
-pub fn names_of_workers(view: &dyn View, token: &TokenId) -> Result<Vec<San>, StoreError> {
-    let workers = if restores(view)?.is_empty() { Vec::new() } else { active_of_role(view, Role::Worker)? };
-    Ok(workers.into_iter().filter(|one| one.admitted_by == Some(*token)).flat_map(|one| one.sans).collect())
+/// Returns the names that a restore has taken from `token`: its workers have them, and valid certificates of programs need them.
+pub fn lost_names(view: &dyn View, token: &TokenId, now: UnixTime) -> Result<Vec<San>, StoreError> {
+    let mut lost = Vec::new();
+    let (Some(given), Some(_)) = (crate::read::token(view, token)?, super::last_restore(view)?) else {
+        return Ok(lost);
+    };
+    for worker in active_of_role(view, Role::Worker)? {
+        if worker.admitted_by != Some(*token) || has_all(&given.sans, &worker.sans) {
+            continue;
+        }
+        let mut used =
+            Vec::from_iter(dependents(view, &worker.identity, now)?.into_iter().flat_map(|cert| cert.names));
+        for receipt in super::receipts(view, Some(&worker.identity), now)? {
+            if let CertOrigin::Program(names) = receipt.origin {
+                used.extend(names);
+            }
+        }
+        used.retain(|name| !is_for(&given.sans, name));
+        for own in worker.sans {
+            if !lost.contains(&own) && used.iter().any(|name| is_for(std::slice::from_ref(&own), name)) {
+                lost.push(own);
+            }
+        }
+    }
+    Ok(lost)
 }
 
 /// Returns true if a restore may have lost `entry` when the certificate was issued.

@@ -184,6 +184,9 @@ pub(crate) async fn note_unknown(
             }
             for rule in managers.rules().await.unwrap_or_default() {
                 super::scopes::note_needed_claims(context, &rule);
+                if rule.has_all_user_names && block.claims != ["email"] {
+                    context.terminal.note(&format!("the rule {} has --all-user-names: check that its logins get the claim with this address", rule.name));
+                }
             }
             if !block.unmatched {
                 return false;

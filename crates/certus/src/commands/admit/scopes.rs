@@ -10,12 +10,9 @@ use crate::context::Context;
 
 /// Notes whom the changes since `before` log out or refuse, while a block requires a user name.
 pub(super) async fn note_changes(context: &Context, managers: &ManagerClient, before: &[v1::AdmissionRule]) {
-    let (Ok(after), Ok(blocks)) = (managers.rules().await, managers.blocks().await) else { return };
-    if blocks.iter().flat_map(|block| &block.claims).all(|claim| claim == "email") {
-        return;
-    }
+    let Some(after) = rules_under_blocks(managers).await else { return };
     let clients = after.iter().filter(|rule| rule.for_people).map(|rule| (&rule.issuer, &rule.audience));
-    for client @ (_, id) in BTreeSet::from_iter(clients) {
+    for client @ (issuer, id) in BTreeSet::from_iter(clients) {
         let [was, is] = [before, &after].map(|rules| {
             let own = rules.iter().filter(|rule| (&rule.issuer, &rule.audience) == client);
             BTreeSet::from_iter(own.flat_map(|rule| Login::custom_scopes(&rule.scopes)))
@@ -26,19 +23,63 @@ pub(super) async fn note_changes(context: &Context, managers: &ManagerClient, be
                  and their open join tokens are closed"
             ));
         }
+        let is_new = !before.iter().any(|rule| (&rule.issuer, &rule.audience) == client);
+        let others = after
+            .iter()
+            .filter(|rule| rule.issuer == *issuer && rule.audience != *id && relies_on_proof(rule));
+        for other in others.filter(|_| is_new || !is.is_subset(&was)) {
+            context.terminal.note(&format!(
+                "if the client {id} gets a user name that the rule {} does not get, its first login logs out and refuses that rule's people. \
+                 Give both the same scopes and claims",
+                other.name
+            ));
+        }
+    }
+    for former in before.iter().filter(|former| former.has_all_user_names) {
+        if !after.iter().any(|rule| rule.name == former.name && rule.has_all_user_names) {
+            context.terminal.note(&format!(
+                "without --all-user-names, everybody else who has logged in by {} must log in again",
+                former.name
+            ));
+        }
     }
     for rule in &after {
         let former = before.iter().find(|former| former.name == rule.name);
-        if former.is_some_and(|former| former.has_all_user_names) && !rule.has_all_user_names {
-            context.terminal.note(&format!(
-                "without --all-user-names, everybody else who has logged in by {} must log in again",
-                rule.name
-            ));
-        }
         if former.is_none_or(|former| former.needed_claims != rule.needed_claims) {
             note_needed_claims(context, rule);
         }
     }
+}
+
+/// Notes the rules whose logins the removal of `name` could refuse.
+pub(super) async fn note_removal(context: &Context, managers: &ManagerClient, name: &str) {
+    let Some(mut rules) = rules_under_blocks(managers).await else { return };
+    let Some(removed) = rules.iter().position(|rule| rule.name == name).map(|at| rules.remove(at)) else {
+        return;
+    };
+    rules.retain(|rule| rule.issuer == removed.issuer);
+    for rule in rules.iter().filter(|rule| relies_on_proof(rule)) {
+        let of_client = rules.iter().filter(|other| other.audience == rule.audience);
+        let kept = BTreeSet::from_iter(of_client.flat_map(|other| Login::custom_scopes(&other.scopes)));
+        if let Some(scope) = Login::custom_scopes(&removed.scopes).find(|scope| !kept.contains(scope)) {
+            context.terminal.note(&format!(
+                "an address is blocked, so logins by the rule {} may then be refused for lack of the scope `{scope}`. \
+                 First give it that scope, or --all-user-names if the scope has no user name",
+                rule.name
+            ));
+        }
+    }
+}
+
+/// Returns the rules, if a block requires a user name.
+async fn rules_under_blocks(managers: &ManagerClient) -> Option<Vec<v1::AdmissionRule>> {
+    let blocks = managers.blocks().await.ok()?;
+    blocks.iter().flat_map(|block| &block.claims).find(|claim| *claim != "email")?;
+    managers.rules().await.ok()
+}
+
+fn relies_on_proof(rule: &v1::AdmissionRule) -> bool {
+    rule.for_people && rule.keys.is_empty() && !rule.has_all_user_names
 }
 
 /// Notes the claims without which the logins by `rule` are refused.

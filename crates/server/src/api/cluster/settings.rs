@@ -120,10 +120,9 @@ impl Cluster {
         if !request.profiles.is_empty() {
             terms.profiles = read_profiles(&request.profiles)?;
         }
-        let of_workers = state.scan(|view| certus_ca::journal::names_of_workers(view, &id));
-        let of_workers = TokenName::join(&of_workers.map_err(|error| refuse(&error))?, &[]);
-        if let Some(unknown) = removed.iter().find(|name| !names.contains(name) && !of_workers.contains(name))
-        {
+        let lost = state.scan(|view| certus_ca::journal::lost_names(view, &id, state.now()));
+        let lost = TokenName::join(&lost.map_err(|error| refuse(&error))?, &[]);
+        if let Some(unknown) = removed.iter().find(|name| !names.contains(name) && !lost.contains(name)) {
             let known: Vec<String> = names.iter().map(ToString::to_string).collect();
             let why = certus_pki::Diagnostic::new(
                 certus_pki::error_code::USAGE,
@@ -132,6 +131,17 @@ impl Cluster {
             return Err(refuse(
                 &why.compared(format!("one of: {}", known.join(", ")), unknown).hint("certus token list"),
             ));
+        }
+        let undecided = lost.iter().filter(|name| !removed.contains(name) && !added.contains(name));
+        let undecided = Vec::from_iter(undecided.map(ToString::to_string));
+        if !undecided.is_empty() {
+            let why = Diagnostic::new(
+                error_code::USAGE,
+                "nothing was changed: a restore has taken names from this token that programs still use",
+            );
+            return Err(refuse(&why.fact("names", undecided.join(", ")).hint(
+                "repeat the command with --san NAME for each that stays, and --remove-san NAME for each to revoke",
+            )));
         }
         names.retain(|name| !removed.contains(name));
         for name in added {

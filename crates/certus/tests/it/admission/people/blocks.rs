@@ -281,6 +281,7 @@ fn i10_a_dropped_scope_does_not_weaken_a_block() {
         world.line(&more).ok();
         first.into_iter().for_each(|name| drop(company.log_in(name, sso).unwrap()));
         world.line("block add u-ann@example.org").ok();
+        assert!(world.line("admit remove more --dry-run").ok().stderr.contains("the scope `directory`"));
         world.line("admit remove more").ok();
         let refused = company.log_in("twin", sso);
         assert!(refused.as_ref().unwrap_err().contains("the scope directory"), "{refused:?}");
@@ -312,6 +313,15 @@ fn only_an_admin_says_that_a_dropped_scope_had_no_user_name() {
     world.line("block add max@example.org").ok();
     world.line("--home ann node list").ok();
     company.rule(fewer);
+    assert!(world.line("--home ann node list").stderr.contains("revoked"));
+    world
+        .line(&format!(
+            "admit add more --issuer {} --client-id certus {fewer} --all-user-names",
+            company.issuer
+        ))
+        .ok();
+    company.log_in("ann", &format!("{sso} --rule more")).unwrap();
+    world.line("admit remove more").ok();
     assert!(world.line("--home ann node list").stderr.contains("revoked"));
 }
 

@@ -107,3 +107,30 @@ fn i10_a_receipt_outlasts_no_withdrawal_in_any_order() {
         assert!(crate::revocation(&world.store, &receipts[1].cert).unwrap().is_some());
     }
 }
+
+#[test]
+fn a_name_that_a_restore_has_taken_from_its_token_can_be_revoked() {
+    let mut services = with_worker();
+    let certs = ["db.internal", "a.apps.internal"].map(|name| services.issue(&program(&[name])).unwrap().1);
+    let world = &mut services.world;
+    Feature::KNOWN.iter().for_each(|feature| use_feature(world, *feature));
+    // The token as a backup has it, beside the worker as an approval records it.
+    let id = crate::node(&world.store, &worker("db-1")).unwrap().unwrap().admitted_by.unwrap();
+    let token = crate::TokenRecord {
+        sans: names(&["db.internal"]),
+        ..crate::read::token(&world.store, &id).unwrap().unwrap()
+    };
+    world
+        .store
+        .put(Table::Tokens, &crate::tables::key::token(&id), &crate::format::Document::encode(&token))
+        .unwrap();
+    run(
+        world,
+        BeginGeneration { backup_made_at: Some(crate::tests::START), generation: None, by: manager("m1") },
+    );
+    assert_eq!(journal::lost_names(&world.store, &id, world.now).unwrap(), names(&["*.apps.internal"]));
+    let same = set_names(world, &["db.internal"]);
+    run(world, same);
+    assert_eq!(journal::lost_names(&world.store, &id, world.now).unwrap(), []);
+    assert_eq!(certs.map(|cert| is_revoked(&services, &cert)), [false, true]);
+}
