@@ -70,7 +70,13 @@ pub(crate) fn is_dependent_withdrawn(
             }
             (Withdrawal::Token { token, gives, .. }, CertOrigin::Program(names)) => {
                 let lacks_name = !has_all(&gives.names, names);
-                (lacks_name || is_later && has_lacked(view, token, names, receipt.issued_at)?, lacks_name)
+                // A token also lacks the names whose addition was lost. Only the audit log tells them from removed ones.
+                let row = row(view, &entry.withdrawal.subject(), entry.epoch.generation)?;
+                let is_audit_lost = row.is_some_and(|row| row.returned_by.is_some());
+                (
+                    lacks_name && is_audit_lost || is_later && was_removed(view, token, names, receipt)?,
+                    lacks_name,
+                )
             }
             _ => (false, false),
         };
@@ -85,12 +91,17 @@ fn has_all(given: &[San], names: &[San]) -> bool {
     names.iter().all(|name| is_for(given, name))
 }
 
-/// Returns true if the token `id` was set to lack one of `own` after `since`. The journal has only its last names.
-fn has_lacked(view: &dyn View, id: &TokenId, own: &[San], since: UnixTime) -> Result<bool, StoreError> {
+/// Returns true if a command has taken one of `own` from the token `id` since the certificate was issued.
+fn was_removed(view: &dyn View, id: &TokenId, own: &[San], receipt: &Receipt) -> Result<bool, StoreError> {
+    let mut before = crate::read::node(view, &receipt.node)?.map(|worker| worker.sans).unwrap_or_default();
     let mut found = false;
     each_change(view, |record| {
-        if let Event::LifeCycle(LifeCycleEvent::TermsChanged { token, names, .. }) = record.event {
-            found |= token == *id && since < record.at && !has_all(&names, own);
+        if let Event::LifeCycle(LifeCycleEvent::TermsChanged { token, names, .. }) = record.event
+            && token == *id
+        {
+            found |= receipt.issued_at < record.at
+                && own.iter().any(|name| is_for(&before, name) && !is_for(&names, name));
+            before = names;
         }
     })?;
     Ok(found)

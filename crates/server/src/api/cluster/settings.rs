@@ -128,9 +128,13 @@ impl Cluster {
                 certus_pki::error_code::USAGE,
                 format!("the token has no name {unknown}"),
             );
-            return Err(refuse(
-                &why.compared(format!("one of: {}", known.join(", ")), unknown).hint("certus token list"),
-            ));
+            let hint = match before.epoch.generation {
+                0 => "certus token list",
+                _ => {
+                    "certus token list. If a restore has lost the name, add it with --san and remove it again: its certificates are then revoked when their workers return"
+                }
+            };
+            return Err(refuse(&why.compared(format!("one of: {}", known.join(", ")), unknown).hint(hint)));
         }
         let undecided = lost.iter().filter(|name| !removed.contains(name) && !added.contains(name));
         let undecided = Vec::from_iter(undecided.map(ToString::to_string));

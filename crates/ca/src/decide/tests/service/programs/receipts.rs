@@ -134,3 +134,37 @@ fn a_name_that_a_restore_has_taken_from_its_token_can_be_revoked() {
     assert_eq!(journal::lost_names(&world.store, &id, world.now).unwrap(), []);
     assert_eq!(certs.map(|cert| is_revoked(&services, &cert)), [false, true]);
 }
+
+#[test]
+fn a_late_receipt_with_a_lost_name_is_revoked_only_if_that_name_was_removed() {
+    for is_removed in [false, true] {
+        let world = &mut with_worker().world;
+        Feature::KNOWN.iter().for_each(|feature| use_feature(world, *feature));
+        let cert = CertId {
+            serial: world.serial(),
+            ..crate::node(&world.store, &worker("db-1")).unwrap().unwrap().newest
+        };
+        let receipts = vec![Receipt {
+            node: worker("db-1"),
+            cert,
+            issued_at: world.now,
+            not_after: world.now.plus(Lifetime::from_hours(1)),
+            origin: CertOrigin::Program(names(&["lost.internal"])),
+            generation: 0,
+        }];
+        run(
+            world,
+            BeginGeneration {
+                backup_made_at: Some(crate::tests::START),
+                generation: None,
+                by: manager("m1"),
+            },
+        );
+        for name in [if is_removed { "lost.internal" } else { "other.internal" }, "db.internal"] {
+            let change = set_names(world, &[name]);
+            run(world, change);
+        }
+        run(world, LifeCycleCommand::RecordWitness { witness: None, receipts, by: manager("m1") });
+        assert_eq!(crate::revocation(&world.store, &cert).unwrap().is_some(), is_removed);
+    }
+}
