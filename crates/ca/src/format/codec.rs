@@ -22,8 +22,16 @@ pub(crate) trait Persist: Sized {
 }
 
 /// An encoder for values.
-#[derive(Default)]
 pub(crate) struct Writer(Vec<u8>);
+
+/// Room for most records without a certificate, so that their buffer need not grow.
+const WRITER_BYTES: usize = 256;
+
+impl Default for Writer {
+    fn default() -> Writer {
+        Writer(Vec::with_capacity(WRITER_BYTES))
+    }
+}
 
 impl Writer {
     pub(crate) fn byte(&mut self, byte: u8) {

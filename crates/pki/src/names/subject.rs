@@ -143,8 +143,15 @@ impl Subject {
 
     /// Returns a parsed name as RFC 4514 text, even if it exceeds the limits of [`Subject`].
     pub(crate) fn text_of_name(name: &Name) -> String {
-        let read = name.to_der().ok().and_then(|der| Subject::from_der(&der).ok());
-        read.map_or_else(|| name.to_string(), |name| name.to_string())
+        let bytes = name.encoded_len().and_then(usize::try_from).unwrap_or(usize::MAX);
+        if bytes > BYTES_MAX || name.iter().count() > ATTRIBUTES_MAX {
+            return name.to_string();
+        }
+        let relatives: Vec<_> = name.iter_rdn().collect();
+        let mut text = String::new();
+        // Writing to a string cannot fail.
+        let _ = text::write_name(&mut text, relatives.iter().map(|relative| relative.iter()));
+        text
     }
 
     /// Returns a value as text, if its type is a string.
@@ -202,18 +209,7 @@ impl FromStr for Subject {
 
 impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, relative) in self.relatives().iter().rev().enumerate() {
-            if index > 0 {
-                f.write_str(",")?;
-            }
-            for (index, attribute) in relative.iter().enumerate() {
-                if index > 0 {
-                    f.write_str("+")?;
-                }
-                text::write(f, attribute)?;
-            }
-        }
-        Ok(())
+        text::write_name(f, self.relatives().iter().map(SetOfVec::iter))
     }
 }
 

@@ -190,9 +190,28 @@ fn unescaped(value: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
+/// Writes relative names, the last one first (RFC 4514 2.1).
+pub(super) fn write_name<'a>(
+    f: &mut dyn fmt::Write,
+    relatives: impl DoubleEndedIterator<Item = impl Iterator<Item = &'a AttributeTypeAndValue>>,
+) -> fmt::Result {
+    for (index, relative) in relatives.rev().enumerate() {
+        if index > 0 {
+            f.write_str(",")?;
+        }
+        for (index, attribute) in relative.enumerate() {
+            if index > 0 {
+                f.write_str("+")?;
+            }
+            write(f, attribute)?;
+        }
+    }
+    Ok(())
+}
+
 /// Writes one `TYPE=value`. A value that is not text, or whose type has no short name, is written in
 /// hexadecimal.
-pub(super) fn write(f: &mut fmt::Formatter<'_>, attribute: &AttributeTypeAndValue) -> fmt::Result {
+fn write(f: &mut dyn fmt::Write, attribute: &AttributeTypeAndValue) -> fmt::Result {
     let known = TYPES.iter().find(|(_, oid, ..)| *oid == attribute.oid);
     match (known, value_of(&attribute.value)) {
         (Some((name, ..)), Some(value)) => write!(f, "{name}={}", Escaped(&value)),
@@ -241,7 +260,7 @@ impl fmt::Display for Escaped<'_> {
                         write!(f, "\\{byte:02X}")?;
                     }
                 }
-                c => write!(f, "{c}")?,
+                c => fmt::Write::write_char(f, c)?,
             }
         }
         Ok(())
