@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use certus_os::files::FileError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::error_code;
+pub use certus_runtime::blocking;
 use parking_lot::Mutex;
 pub use redb::Durability;
 use redb::{Database, ReadableDatabase};
@@ -348,17 +349,6 @@ fn failed(file: &Arc<str>, doing: &'static str, error: impl Into<redb::Error>) -
         redb::Error::DatabaseClosed => StorageError::Closed { file: file.clone() },
         redb::Error::Corrupted(what) => StorageError::Damaged { file: file.clone(), what },
         error => StorageError::Failed { file: file.clone(), doing, source: Box::new(error) },
-    }
-}
-
-/// Runs a blocking storage call without blocking the other tasks of the thread.
-///
-/// On a current-thread runtime (tests, simulation), and without a runtime, it simply runs the call.
-pub fn blocking<T>(call: impl FnOnce() -> T) -> T {
-    use tokio::runtime::{Handle, RuntimeFlavor};
-    match Handle::try_current().map(|handle| handle.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(call),
-        _ => call(),
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::{Arc, OnceLock};
 
 use certus_pki::SpiffeId;
 use certus_pki::diagnostic::Diagnostic;
+use certus_runtime::pacer::Pacer;
 use certus_tls::Publisher;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -67,6 +68,8 @@ pub(crate) struct ManagerContext {
     pub(crate) presence: Arc<Presence>,
     pub(crate) reports: Reports,
     pub(crate) fan_out: FanOut,
+    /// Paces the handshakes of the API, and the calls of nodes.
+    pub(crate) pacer: Pacer,
     pub(crate) trust: Arc<TrustUpdates>,
 
     pub(crate) issuance: Arc<Issuance>,

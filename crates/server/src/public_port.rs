@@ -8,6 +8,7 @@ mod start;
 pub(crate) mod stored_options;
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +19,7 @@ use certus_runtime::net::http1;
 use certus_runtime::net::listen::{
     Acceptor, ConnectionLimit, ConnectionSlot, TcpListeners, UnauthenticatedLimits, accept_connections,
 };
+use certus_runtime::pacer::Pacer;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -42,6 +44,7 @@ pub(crate) struct PublicPort {
     pub(crate) secure: Router,
     /// The routes of plain HTTP.
     pub(crate) plain: Router,
+    pub(crate) pacer: Arc<Pacer>,
     pub(crate) stopping: CancellationToken,
 }
 
@@ -71,14 +74,20 @@ impl Acceptor for PublicPort {
         PUBLIC_CONNECTIONS_MAX
     }
 
+    fn pacer(&self) -> Option<&Pacer> {
+        Some(&self.pacer)
+    }
+
     fn serve(&self, tcp: TcpStream, from: SocketAddr, slot: ConnectionSlot) {
         let secure = self.secure.clone();
         let plain = self.plain.clone();
         let certificate = self.certificate.clone();
         let stopping = self.stopping.clone();
+        let pacer = self.pacer.clone();
         tokio::spawn(async move {
+            let answering = pin!(answer(tcp, from, &certificate, secure, plain));
             tokio::select! {
-                () = answer(tcp, from, &certificate, secure, plain) => {}
+                () = pacer.run(answering) => {}
                 () = slot.evicted() => {}
                 () = stopping.cancelled() => {}
             }

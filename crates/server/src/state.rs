@@ -1,7 +1,7 @@
 //! The cluster's state as this manager sees it.
 //!
 //! - Reading the tables and proposing commands: `replicated_state`, `forward`, `changes`, `features`,
-//!   `requester`, `fan_out`.
+//!   `requester`, `fan_out`, `memo`.
 //! - The other managers: `group`, `manager_clients`, `poll`, `contact`, `hurry`.
 //! - The connected nodes, which are never replicated: `presence`, `copies`, `rejected_nodes`, `reports`, `view`.
 //! - Checks of a single manager's clock and data: `clock_check`, `older_data`.
@@ -17,6 +17,7 @@ pub(crate) mod forward;
 pub(crate) mod group;
 pub(crate) mod hurry;
 pub(crate) mod manager_clients;
+pub(crate) mod memo;
 pub(crate) mod older_data;
 pub(crate) mod poll;
 pub(crate) mod presence;

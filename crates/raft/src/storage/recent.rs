@@ -76,7 +76,7 @@ impl StateView {
     }
 
     /// Returns one more than the index of the last applied entry.
-    pub(crate) fn applied_next(&self) -> Result<u64, StorageError> {
+    pub fn applied_next(&self) -> Result<u64, StorageError> {
         number(&self.file().name, MetaRow::AppliedNext, self.meta(MetaRow::AppliedNext)?)
     }
 

@@ -80,7 +80,14 @@ where
         let may_lag = call.starts_with("/certus.v1.Cluster/") && !self.context.state.replica.leads();
         if first.is_ok() && !may_lag {
             accepted(&self.context, &call, caller.as_ref());
-            return Box::pin(hurry::serve(is_hurried, requester::serve(requester, self.inner.call(request))));
+            let context = is_paced(&call).then(|| self.context.clone());
+            let answer = self.inner.call(request);
+            return Box::pin(async move {
+                if let Some(context) = context {
+                    context.pacer.wait_turn().await;
+                }
+                hurry::serve(is_hurried, requester::serve(requester, answer)).await
+            });
         }
         let context = self.context.clone();
         // Tower requires calling the service that was polled ready; the clone serves the next call.
@@ -121,6 +128,11 @@ where
             }
         }))
     }
+}
+
+/// Returns true for the calls that a whole fleet may make at once. Those of operators and of Raft overtake them.
+fn is_paced(call: &str) -> bool {
+    call.starts_with("/certus.v1.Node/") || call.starts_with("/certus.v1.Bootstrap/")
 }
 
 fn accepted(context: &ManagerContext, call: &str, caller: Option<&Caller>) {

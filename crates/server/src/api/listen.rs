@@ -2,7 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -16,6 +16,7 @@ use certus_runtime::metrics::{Metrics, Side};
 use certus_runtime::net::listen::{
     Acceptor, ConnectionLimit, ConnectionSlot, TcpListeners, UnauthenticatedLimits, accept_connections,
 };
+use certus_runtime::pacer::Pacer;
 use certus_tls::{Server, TlsStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
@@ -120,6 +121,10 @@ impl Acceptor for ApiListener {
         true
     }
 
+    fn pacer(&self) -> Option<&Pacer> {
+        Some(&self.context.pacer)
+    }
+
     fn serve(&self, tcp: TcpStream, from: SocketAddr, slot: ConnectionSlot) {
         tokio::spawn(self.clone().handshake(tcp, from, slot));
     }
@@ -144,8 +149,9 @@ impl ApiListener {
     async fn handshake(self, tcp: TcpStream, address: SocketAddr, slot: ConnectionSlot) {
         let ApiListener { tls, metrics, context, accepted, closing } = self;
         let _ = tcp.set_nodelay(true);
+        let handshake = pin!(tls.accept(tcp));
         let outcome = tokio::select! {
-            outcome = tls.accept(tcp) => outcome,
+            outcome = context.pacer.run(handshake) => outcome,
             () = slot.evicted() => return,
         };
         let stream = match outcome {
@@ -175,7 +181,7 @@ impl ApiListener {
         let closing = Box::pin(closing.cancelled_owned());
         let chain = stream.admission().shared_chain();
         let connection = Connection {
-            stream,
+            stream: Box::new(stream),
             caller: Caller { peer, chain, address },
             unauthenticated_timeout,
             closing,
@@ -187,7 +193,8 @@ impl ApiListener {
 
 /// An accepted connection and its client.
 struct Connection {
-    stream: TlsStream<TcpStream>,
+    /// Boxed: the task of a connection has room for several copies of this struct.
+    stream: Box<TlsStream<TcpStream>>,
     caller: Caller,
     /// Completes when a connection without a client certificate times out or is evicted.
     unauthenticated_timeout: Option<Pin<Box<Timeout<WaitForCancellationFutureOwned>>>>,

@@ -1,13 +1,19 @@
 //! Seals the withdrawals and receipts that nodes keep, so that a node can neither read nor forge one.
 
+use std::sync::Arc;
+
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use certus_ca::format::{decode_entry, decode_receipt, encode_entry, encode_receipt};
-use certus_ca::{CertOrigin, JournalEntry, Receipt};
-use certus_pki::{ClusterName, Sha256, SpiffeId};
+use certus_ca::{CertOrigin, ClusterState, JournalEntry, Receipt, journal};
+use certus_pki::{ClusterName, Diagnostic, Epoch, Explain, Sha256, SpiffeId};
+use certus_raft::storage::StateView;
 use certus_wire::{epoch_to_wire, v1};
 
 use crate::keys::sealing::{Purpose, SealingKey};
 use crate::keys::{KeysError, ManagerDir};
+use crate::state::fan_out::REMEMBERED;
+use crate::state::memo::Memo;
+use crate::state::replicated_state::StateError;
 
 /// Plaintexts are padded to a multiple of this, so that a length does not tell one name from another.
 const PADDED_TO: usize = 64;
@@ -23,12 +29,27 @@ pub(crate) struct Recipient<'a> {
     pub(crate) salts: &'a [Sha256],
 }
 
+/// A part of the journal, and the state in which it was read.
+pub(crate) struct SealedJournal {
+    pub(crate) complete_from: Epoch,
+    pub(crate) cluster: ClusterState,
+    pub(crate) entries: Vec<SealedEntry>,
+}
+
+/// An entry as it is for all nodes, and the hash of its ciphertext.
+pub(crate) struct SealedEntry {
+    untagged: v1::Sealed,
+    hash: Sha256,
+}
+
 /// The cluster key, for this purpose.
 pub(crate) struct JournalSeal {
     key: SealingKey,
     cluster: ClusterName,
     /// See `Journal.cluster` in the protocol.
     pub(crate) id: Vec<u8>,
+    /// By the log index, and the revision after which the entries begin.
+    sealed: Memo<[u64; 2], Option<SealedJournal>, REMEMBERED>,
 }
 
 impl JournalSeal {
@@ -37,22 +58,49 @@ impl JournalSeal {
     }
 
     fn new(key: SealingKey, cluster: ClusterName) -> Result<JournalSeal, KeysError> {
-        let mut seal = JournalSeal { key, cluster, id: Vec::new() };
+        let mut seal = JournalSeal { key, cluster, id: Vec::new(), sealed: Memo::default() };
         seal.id = seal.slot(b"cluster")?;
         Ok(seal)
     }
 
-    pub(crate) fn entry(&self, entry: &JournalEntry, to: Recipient<'_>) -> Result<v1::Sealed, KeysError> {
+    /// Returns the entries of the journal after `revision`; `None` if the cluster has no journal. Watchers that ask at the same
+    /// log index share the result.
+    pub(crate) fn entries_after(
+        &self,
+        view: &StateView,
+        revision: u64,
+    ) -> Result<Arc<Option<SealedJournal>>, Diagnostic> {
+        let applied = view.applied_next().map_err(|error| StateError::Storage(error).explain())?;
+        let damaged = |error| StateError::Store(error).explain();
+        self.sealed.get_or_compute([applied, revision], || {
+            let Some(complete_from) = journal::complete_from(view).map_err(damaged)? else { return Ok(None) };
+            let Some(cluster) = certus_ca::cluster(view).map_err(damaged)? else { return Ok(None) };
+            let rows = journal::after(view, revision).map_err(damaged)?;
+            let entries = rows.iter().map(|row| self.seal_entry(&row.entry).map_err(|error| error.explain()));
+            Ok(Some(SealedJournal { complete_from, cluster, entries: entries.collect::<Result<_, _>>()? }))
+        })
+    }
+
+    fn seal_entry(&self, entry: &JournalEntry) -> Result<SealedEntry, KeysError> {
         let subject =
             [&entry.withdrawal.subject().as_bytes()[..], &entry.epoch.generation.to_be_bytes()].concat();
         let epoch = Some(epoch_to_wire(entry.epoch));
         let data = self.seal(encode_entry(entry))?;
+        let hash = Sha256::of(&data);
+        Ok(SealedEntry {
+            untagged: v1::Sealed { slot: self.slot(&subject)?, epoch, data, ..v1::Sealed::default() },
+            hash,
+        })
+    }
+
+    /// Returns a copy of an entry with the tags for one node.
+    pub(crate) fn tag_entry(&self, entry: &SealedEntry, to: Recipient<'_>) -> Result<v1::Sealed, KeysError> {
+        let mut sealed = entry.untagged.clone();
         // A backup may be older than the last thefts, and lack their salts.
-        let mut tag = Vec::new();
         for count in (0..=to.salts.len()).rev().take(TAGS_MAX) {
-            tag.extend(self.tag(&data, Recipient { salts: &to.salts[..count], ..to })?);
+            sealed.tag.extend(self.tag(&entry.hash, Recipient { salts: &to.salts[..count], ..to })?);
         }
-        Ok(v1::Sealed { slot: self.slot(&subject)?, epoch, tag, data, ..v1::Sealed::default() })
+        Ok(sealed)
     }
 
     pub(crate) fn receipt(&self, receipt: &Receipt) -> Result<v1::Sealed, KeysError> {
@@ -77,11 +125,11 @@ impl JournalSeal {
         let is_among = |own: Vec<u8>| {
             sealed.tag.chunks(ID_BYTES).take(TAGS_MAX).any(|tag| verify_slices_are_equal(&own, tag).is_ok())
         };
-        self.tag(&sealed.data, to).is_ok_and(is_among)
+        self.tag(&Sha256::of(&sealed.data), to).is_ok_and(is_among)
     }
 
-    fn tag(&self, data: &[u8], Recipient { node, salts }: Recipient<'_>) -> Result<Vec<u8>, KeysError> {
-        let context = [Sha256::of(data).as_bytes(), node.to_string().as_bytes()].concat();
+    fn tag(&self, hash: &Sha256, Recipient { node, salts }: Recipient<'_>) -> Result<Vec<u8>, KeysError> {
+        let context = [hash.as_bytes(), node.to_string().as_bytes()].concat();
         let tag = self.key.derived_secret("certus journal tag", &context, salts).map_err(KeysError::Seal)?;
         Ok(tag[..ID_BYTES].to_vec())
     }
@@ -115,9 +163,15 @@ impl JournalSeal {
 #[cfg(test)]
 mod tests {
     use certus_ca::{BlockTarget, Withdrawal};
-    use certus_pki::{Epoch, UnixTime};
+    use certus_pki::UnixTime;
 
     use super::*;
+
+    impl JournalSeal {
+        fn entry(&self, entry: &JournalEntry, to: Recipient<'_>) -> Result<v1::Sealed, KeysError> {
+            self.tag_entry(&self.seal_entry(entry)?, to)
+        }
+    }
 
     #[test]
     fn a_node_can_neither_read_nor_forge_an_entry() {

@@ -23,6 +23,7 @@ use crate::issuing::issuance::{Issuance, IssueError};
 use crate::issuing::issuer_keeper::IssuerKeeper;
 use crate::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
 use crate::state::group::Managers;
+use crate::state::memo::Memo;
 use crate::state::replicated_state::StateError;
 use certus_runtime::log_throttle::{LineLimits, LogThrottle};
 
@@ -40,6 +41,8 @@ pub(crate) struct ServiceIssuance {
     /// `None` until the cluster serves services, or until the root has signed it.
     key: RwLock<Option<Arc<IssuingKey>>>,
     keeper: IssuerKeeper,
+    /// By the DER of the issuer and of the signing root.
+    parsed: Memo<[Vec<u8>; 2], issuer::Parsed, 1>,
     /// Notified when there is an issuer.
     changed: Notify,
     /// Limits the audit records of refused workers, by worker and holder.
@@ -57,6 +60,7 @@ impl ServiceIssuance {
             nodes,
             key,
             keeper,
+            parsed: Memo::default(),
             changed,
             refusals: LogThrottle::new(REFUSALS_RECORDED),
         }

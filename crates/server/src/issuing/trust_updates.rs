@@ -7,6 +7,7 @@ use certus_ca::Deltas;
 use certus_client::files::IdentityDir;
 use certus_pki::diagnostic::Explain;
 use certus_pki::{Change, Directive, SpiffeId};
+use certus_runtime::blocking;
 use certus_runtime::metrics::Metrics;
 use certus_tls::Publisher;
 use parking_lot::Mutex;
@@ -63,6 +64,11 @@ impl TrustUpdates {
 
     /// Applies all changes that are committed and not applied yet.
     pub(crate) fn apply(&self) -> Result<(), MaintenanceError> {
+        // When a root ends, the peer of every connection is verified again. That takes seconds with 10,000 nodes.
+        blocking(|| self.apply_blocking())
+    }
+
+    fn apply_blocking(&self) -> Result<(), MaintenanceError> {
         let _one_at_a_time = self.applying.lock();
         let publisher = &self.publisher;
         loop {

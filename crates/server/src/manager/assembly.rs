@@ -7,6 +7,7 @@ use certus_client::files::IdentityDir;
 use certus_os::files::installation;
 use certus_pki::SpiffeId;
 use certus_runtime::metrics::Metrics;
+use certus_runtime::pacer::Pacer;
 use certus_tls::Publisher;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -181,7 +182,8 @@ impl Handles {
             stopping: CancellationToken::new(),
             has_new_issuers: (!has_signed).into(),
             reports: Reports::default(),
-            fan_out: FanOut::new(),
+            fan_out: FanOut::default(),
+            pacer: Pacer::default(),
             webhook: Webhook::new(
                 managers.clone(),
                 dir.clone(),

@@ -137,8 +137,13 @@ impl Port {
         let stopping = context.stopping.clone();
         // CRLs and OCSP responses are signed, and some clients cannot fetch them over TLS (RFC 5280 8).
         let plain = crate::public_port::crl_routes::router(context.clone());
-        let port =
-            PublicPort { certificate, secure: acme::router(acme).merge(plain.clone()), plain, stopping };
+        let port = PublicPort {
+            certificate,
+            secure: acme::router(acme).merge(plain.clone()),
+            plain,
+            pacer: Arc::default(),
+            stopping,
+        };
         tasks.spawn(serve(listener, port));
         info!(%address, "the port for ACME clients is open");
     }

@@ -4,52 +4,44 @@ use std::sync::Arc;
 
 use certus_ca::Deltas;
 use certus_ca::store::{StoreError, View};
-use certus_pki::Epoch;
-use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use certus_pki::{Bundle, Epoch, UnixTime};
+use certus_runtime::pacer::Pacer;
+
+use super::memo::Memo;
+use super::replicated_state::{ReplicatedState, StateError};
 
 /// Deltas read at once; further ones follow in the next read.
 const DELTAS_AT_ONCE: usize = 256;
 /// Reads that are remembered. Watchers are at different epochs while changes follow each other closely.
-const REMEMBERED: usize = 4;
-/// Watchers that run between two polls of the sockets.
-const WATCHERS_AT_ONCE: usize = 16;
-
-/// The deltas from one epoch to another.
-type Read = ([Epoch; 2], Arc<Deltas>);
+pub(crate) const REMEMBERED: usize = 4;
 
 /// The state that all watchers share.
+#[derive(Default)]
 pub(crate) struct FanOut {
-    /// Newest first.
-    reads: Mutex<Vec<Read>>,
-    turns: Semaphore,
+    /// Paces the watchers after a change. Handshakes have another pacer, so that they overtake them.
+    pub(crate) pacer: Pacer,
+    /// The deltas from one epoch to another.
+    deltas: Memo<[Epoch; 2], Deltas, REMEMBERED>,
+    bundle: Memo<(Epoch, UnixTime), Option<Bundle>, 1>,
+    /// Held while the bundle is read. Otherwise each watcher would read it, on a blocking thread of its own.
+    reading_bundle: tokio::sync::Mutex<()>,
 }
 
 impl FanOut {
-    pub(crate) fn new() -> FanOut {
-        FanOut { reads: Mutex::default(), turns: Semaphore::new(WATCHERS_AT_ONCE) }
-    }
-
-    /// Waits for the watchers that woke up earlier. Otherwise handshakes and heartbeats would queue behind all of
-    /// them. Nothing is held afterwards, so a node that does not read delays no other.
-    pub(crate) async fn wait_turn(&self) {
-        let _turn = self.turns.acquire().await;
-        tokio::task::yield_now().await;
-    }
-
     /// Returns the changes after `since`. They are decoded once: that parses every certificate in them.
     pub(crate) fn deltas_since(&self, view: &dyn View, since: Epoch) -> Result<Arc<Deltas>, StoreError> {
-        let span = [since, certus_ca::epoch(view)?];
-        if since >= span[1] {
+        let current = certus_ca::epoch(view)?;
+        if since >= current {
             return Ok(Arc::new(Deltas::UpToDate));
         }
-        if let Some((_, deltas)) = self.reads.lock().iter().find(|(known, _)| *known == span) {
-            return Ok(deltas.clone());
-        }
-        let deltas = Arc::new(certus_ca::deltas_since(view, since, DELTAS_AT_ONCE)?);
-        let mut reads = self.reads.lock();
-        reads.truncate(REMEMBERED - 1);
-        reads.insert(0, (span, deltas.clone()));
-        Ok(deltas)
+        self.deltas.get_or_compute([since, current], || certus_ca::deltas_since(view, since, DELTAS_AT_ONCE))
+    }
+
+    /// Returns a bundle with every change that was applied before this call. All nodes need it after a mass revocation.
+    pub(crate) async fn bundle(&self, state: &ReplicatedState) -> Result<Arc<Option<Bundle>>, StateError> {
+        let _one_at_a_time = self.reading_bundle.lock().await;
+        let epoch = state.read(|view| certus_ca::epoch(view))?;
+        let now = state.now();
+        self.bundle.get_or_compute((epoch, now), || state.scan(|view| certus_ca::bundle_at(view, now)))
     }
 }

@@ -49,8 +49,7 @@ struct State {
     streams: HashMap<Arc<SpiffeId>, Stream>,
     /// The nodes of `streams`.
     connected: Connected,
-    /// The number of connected nodes that enforce each epoch. A waiting command reads this at every report.
-    /// Reading 10,000 nodes at each of their 10,000 reports would take seconds.
+    /// The number of connected nodes that enforce each epoch, so that a waiting command need not read every node.
     nodes_by_epoch: BTreeMap<Epoch, usize>,
     departed: HashMap<SpiffeId, UnixTime>,
     /// Nodes that disconnected or renewed during the last [`RECONNECTED_WITHIN`], oldest first.
@@ -262,7 +261,9 @@ impl Presence {
             state.count_node_at(after);
             state.update(node, stream, |presence| presence.enforced = Some(epoch_to_wire(after)));
         }
-        for (_, commit) in state.commits.range_mut(..=enforced).filter(|(epoch, _)| **epoch > before) {
+        for (_, commit) in
+            state.commits.range_mut(..=enforced).rev().take_while(|(epoch, _)| **epoch > before)
+        {
             let elapsed = commit.at.elapsed();
             commit.last_report = Some(elapsed);
             // The node reports this number, so it must not cause an overflow.
@@ -271,7 +272,10 @@ impl Presence {
                 commit.last_cut = Some(elapsed);
             }
         }
-        self.notify(state);
+        // Commands wait for a node's generation, or for the last node of an epoch.
+        if after.generation != before.generation || !state.nodes_by_epoch.contains_key(&before) {
+            self.notify(state);
+        }
     }
 
     /// Records a worker's report about its programs and workloads. The worker

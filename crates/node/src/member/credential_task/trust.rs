@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Bundle, Change, Delta, Root, TrustedRoots, error_code};
+use certus_runtime::blocking;
 use certus_tls::{CutRecord, PublishError};
 
 use super::CredentialTask;
@@ -55,7 +56,7 @@ impl CredentialTask {
         self.record_agreement();
         if bundle.epoch() > current.epoch() {
             let bundle = bundle.succeeding(current.bundle(), (self.clock)());
-            let published = self.publisher.publish_bundle(Arc::new(bundle));
+            let published = blocking(|| self.publisher.publish_bundle(Arc::new(bundle)));
             self.finish_trust_change(published).await;
         }
     }
@@ -73,7 +74,8 @@ impl CredentialTask {
             }
         }
         self.record_agreement();
-        let published = self.publisher.apply(delta);
+        // When a root ends, the peer of every connection is verified again.
+        let published = blocking(|| self.publisher.apply(delta));
         self.finish_trust_change(published).await;
         for change in &delta.changes {
             match change {

@@ -10,10 +10,14 @@ use tokio::net::TcpStream;
 use super::TcpListeners;
 use super::connection_limit::{ConnectionLimit, ConnectionSlot};
 use crate::log_throttle::LogThrottle;
+use crate::pacer::Pacer;
 
 /// Out of file descriptors or memory: other connections must end first, and an immediate retry only uses CPU
 /// time.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(100);
+/// Connections that are accepted in one turn of [`Acceptor::pacer`]. With fewer, clients that send a handshake byte by
+/// byte could keep others in the backlog.
+const ACCEPTS_PER_TURN: usize = 64;
 
 /// Serves the connections of one accept loop.
 pub trait Acceptor: Sync {
@@ -26,6 +30,12 @@ pub trait Acceptor: Sync {
     /// Returns true if connections above the limit wait in the system's backlog. Otherwise they are closed.
     fn waits_for_room(&self) -> bool {
         false
+    }
+
+    /// Returns the pacer of the handshakes, if they have one. The loop then accepts no faster than they run: a burst waits in
+    /// the system's backlog, where it evicts no connection.
+    fn pacer(&self) -> Option<&Pacer> {
+        None
     }
 
     /// Serves a connection. Must spawn a task for that, so that a slow handshake delays no other connection.
@@ -44,7 +54,10 @@ pub trait Acceptor: Sync {
 /// Accepts connections until the future is dropped.
 pub async fn accept_connections(tcp: &TcpListeners, limit: &ConnectionLimit, acceptor: &impl Acceptor) {
     let throttle = LogThrottle::default();
-    loop {
+    for in_turn in (0..ACCEPTS_PER_TURN).cycle() {
+        if let Some(pacer) = acceptor.pacer().filter(|_| in_turn == 0) {
+            pacer.wait_turn().await;
+        }
         if acceptor.waits_for_room() {
             limit.has_room(acceptor.connections_max()).await;
         }

@@ -13,7 +13,7 @@ use certus_wire::{KEPT_AT_ONCE, epoch, epoch_to_wire, kept_from_wire, v1};
 use tracing::warn;
 
 use crate::context::ManagerContext;
-use crate::issuing::journal_seal::{JournalSeal, Recipient};
+use crate::issuing::journal_seal::{JournalSeal, Recipient, SealedJournal};
 use crate::keys::sealing::SealingKey;
 use crate::state::replicated_state::StateError;
 
@@ -171,7 +171,12 @@ pub(super) fn note_kept(context: &ManagerContext, node: &SpiffeId, kept: &v1::Ke
 
 /// Records a report. Returns it after a failure, and otherwise an empty one.
 pub(super) async fn left_to_record(context: &ManagerContext, node: &SpiffeId, kept: KeptTrust) -> KeptTrust {
-    if record_kept(context, node, &kept).await.is_ok() { KeptTrust::default() } else { kept }
+    // Boxed, because the future of a proposal is large and would be part of every watcher's task.
+    if kept.is_empty() || Box::pin(record_kept(context, node, &kept)).await.is_ok() {
+        KeptTrust::default()
+    } else {
+        kept
+    }
 }
 
 /// Puts the withdrawals of a worker's report into the journal, if it lacks them and has room.
@@ -239,32 +244,28 @@ impl Sent {
         node: &SpiffeId,
         certs: &[CertId],
     ) -> Result<Option<v1::Journal>, Diagnostic> {
-        let found = read(context, |view| {
-            let Some((complete_from, cluster)) = journal::complete_from(view)?.zip(certus_ca::cluster(view)?)
-            else {
-                return Ok(None);
-            };
-            let mut receipts = Vec::new();
-            for cert in certs.iter().filter(|cert| !self.receipts.contains(cert)) {
-                receipts.extend(journal::receipt_for(view, node, cert)?);
-            }
-            Ok(Some((complete_from, cluster, journal::after(view, self.revision.unwrap_or(0))?, receipts)))
-        })?;
-        let Some((complete_from, cluster, rows, receipts)) = found else { return Ok(None) };
-        if self.revision.is_some() && rows.is_empty() && receipts.is_empty() {
+        let seal = seal(context)?;
+        let view = context.state.replica.view().map_err(|error| StateError::Storage(error).explain())?;
+        let sealed = seal.entries_after(&view, self.revision.unwrap_or(0))?;
+        let Some(SealedJournal { complete_from, cluster, entries }) = &*sealed else { return Ok(None) };
+        let mut receipts = Vec::new();
+        for cert in certs.iter().filter(|cert| !self.receipts.contains(cert)) {
+            let receipt = journal::receipt_for(&view, node, cert);
+            receipts.extend(receipt.map_err(|error| StateError::Store(error).explain())?);
+        }
+        if self.revision.is_some() && entries.is_empty() && receipts.is_empty() {
             return Ok(None);
         }
-        let seal = seal(context)?;
         let (mut reached, to) = (cluster.epoch, Recipient { node, salts: cluster.salts() });
         reached.revision = reached.revision.max(self.revision.unwrap_or(0));
         let update = v1::Journal {
             cluster: seal.id.clone(),
             reached: Some(epoch_to_wire(reached)),
-            complete_from: Some(epoch_to_wire(complete_from)),
+            complete_from: Some(epoch_to_wire(*complete_from)),
             heard_at: context.state.now().secs(),
-            entries: rows
+            entries: entries
                 .iter()
-                .map(|row| seal.entry(&row.entry, to))
+                .map(|entry| seal.tag_entry(entry, to))
                 .collect::<Result<_, _>>()
                 .map_err(|error| error.explain())?,
             receipts: receipts

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use certus_ca::{ClusterState, IssuerPurpose, IssuerState, ServiceIssuer};
 use certus_pki::diagnostic::Explain;
+use certus_pki::issue::IssueError;
 use certus_pki::{Certificate, Feature, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Subject, UnixTime};
 use tracing::{info, warn};
 
@@ -38,6 +39,14 @@ enum Step {
     Prepare,
     /// The next issuer takes over.
     HandOver { current: Arc<IssuingKey>, next: Box<IssuingKey> },
+}
+
+/// The recorded certificate of the current issuer, parsed. Every request checks it.
+pub(super) struct Parsed {
+    issuer: Issuer,
+    is_below_root: bool,
+    url: Option<PublicUrl>,
+    has_critical_constraints: bool,
 }
 
 impl ServiceIssuance {
@@ -139,12 +148,12 @@ impl ServiceIssuance {
         // The record decides, not the file: the manager may have stopped after it wrote another certificate
         // for the same key.
         let record = self.record_of(&current)?.filter(|record| record.active);
-        let Some((issuer, added_at)) =
-            record.and_then(|record| Some((Issuer::from_der(&record.der).ok()?, record.added_at)))
+        let Some((parsed, added_at)) =
+            record.and_then(|record| Some((self.parse(&record.der, root).ok()?, record.added_at)))
         else {
             return Ok(Some(Step::First));
         };
-        let certificate = issuer.certificate();
+        let certificate = parsed.issuer.certificate();
         // While the root is offline or held back, the issuer signs for as long as it outlives a leaf. Then one that was
         // recorded ahead takes over.
         if root.defers_issuers() {
@@ -164,11 +173,11 @@ impl ServiceIssuance {
                 && certificate.public_key.key_type() == self.key_type(cluster)
         };
         let is_outdated = !suits(&current, certificate, now);
-        let is_current = is_signed_by(certificate, root)
-            && PublicUrl::of(certificate) == cluster.urls.current
-            && issuer.has_critical_name_constraints() == needs_critical_constraint(cluster);
+        let is_current = parsed.is_below_root
+            && parsed.url == cluster.urls.current
+            && parsed.has_critical_constraints == needs_critical_constraint(cluster);
         // An issuer that is about to hand over needs no other certificate, unless its root was replaced.
-        let can_wait = is_outdated && (is_signed_by(certificate, root) || certificate.not_after < now);
+        let can_wait = is_outdated && (parsed.is_below_root || certificate.not_after < now);
         if !is_current && !can_wait {
             return Ok(Some(Step::SignAgain(current)));
         }
@@ -182,6 +191,18 @@ impl ServiceIssuance {
         Ok(match later.find(is_successor) {
             Some(next) => is_outdated.then(|| Step::HandOver { current, next: Box::new(next) }),
             None => Some(Step::Prepare),
+        })
+    }
+
+    fn parse(&self, der: &[u8], root: &SigningRoot) -> Result<Arc<Parsed>, IssueError> {
+        self.parsed.get_or_compute([der.to_vec(), root.der.clone()], || {
+            let issuer = Issuer::from_der(der)?;
+            Ok(Parsed {
+                is_below_root: is_signed_by(issuer.certificate(), root),
+                url: PublicUrl::of(issuer.certificate()),
+                has_critical_constraints: issuer.has_critical_name_constraints(),
+                issuer,
+            })
         })
     }
 
@@ -280,7 +301,7 @@ impl ServiceIssuance {
             None if is_distinct.map_err(MaintenanceError::State)? => Subject::of_ca(&name, &key.hash()),
             None => Subject::common_name(&name),
         };
-        let subject = subject.map_err(certus_pki::issue::IssueError::Subject);
+        let subject = subject.map_err(IssueError::Subject);
         subject.map_err(|error| MaintenanceError::Keys(KeysError::Issuer(error)))
     }
 

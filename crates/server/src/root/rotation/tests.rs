@@ -1,6 +1,7 @@
 //! A rotation that finishes by itself, and which nodes follow it.
 
 use super::*;
+use crate::issuing::journal_seal::JournalSeal;
 use crate::manager::tests::SingleManager;
 use crate::root::followers::Followers;
 use crate::state::view::Connected;
@@ -68,5 +69,46 @@ async fn nodes_count_by_what_they_have_and_what_their_version_can_follow() {
     let behind = shown.nodes_behind.iter().map(|behind| (behind.node.as_str(), behind.older_version));
     let expected = [("spiffe://prod/worker/late", false), ("spiffe://prod/worker/old", true)];
     assert_eq!(behind.collect::<Vec<_>>(), expected);
+    cluster.manager.shutdown().await.unwrap();
+}
+
+/// The lock stands for the seconds in which the peers of 10,000 connections are verified again.
+#[test]
+fn the_only_thread_of_a_manager_commits_while_a_change_of_trust_is_applied() {
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
+    let cluster = runtime.block_on(SingleManager::start());
+    let context = Arc::clone(cluster.manager.context());
+    let trust = context.trust.clone();
+    let applying = trust.applying.lock();
+    let node = cluster.identity.clone();
+    let change = Command::Direct { by: node.clone(), node, directive: certus_pki::Directive::RenewNow };
+    let (committed, commits) = std::sync::mpsc::channel();
+    runtime.spawn(async move {
+        for _ in 0..3 {
+            context.state.propose(&change).await.unwrap();
+        }
+        committed.send(()).unwrap();
+    });
+    commits.recv_timeout(std::time::Duration::from_secs(60)).unwrap();
+    drop(applying);
+    runtime.block_on(cluster.manager.shutdown()).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn i10_watchers_share_no_bundle_or_journal_from_before_a_change() {
+    let cluster = SingleManager::start().await;
+    let context = cluster.manager.context();
+    let seal = JournalSeal::of(&context.dir, &cluster.identity.cluster).unwrap();
+    let roots_and_entries = async || {
+        let view = context.state.replica.view().unwrap();
+        let [journal, again] = [(); 2].map(|()| seal.entries_after(&view, 0).unwrap());
+        assert!(Arc::ptr_eq(&journal, &again));
+        let bundle = context.fan_out.bundle(&context.state).await.unwrap();
+        ((*bundle).as_ref().unwrap().roots().len(), (*journal).as_ref().unwrap().entries.len())
+    };
+    rotate(&cluster, Step::Begin).await;
+    assert_eq!(roots_and_entries().await, (2, 0));
+    rotate(&cluster, Step::Finish).await;
+    assert_eq!(roots_and_entries().await, (1, 1));
     cluster.manager.shutdown().await.unwrap();
 }
