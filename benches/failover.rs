@@ -69,7 +69,7 @@ async fn trial(event: Event) -> Result<f64, Failure> {
 }
 
 /// Creates tokens until one is committed that was requested after the event.
-async fn longest_gap(channel: Channel, is_over: Arc<AtomicBool>) -> Duration {
+pub(crate) async fn longest_gap(channel: Channel, is_over: Arc<AtomicBool>) -> Duration {
     let (mut last, mut longest) = (Instant::now(), Duration::ZERO);
     loop {
         let is_last = is_over.load(Ordering::Relaxed);

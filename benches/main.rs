@@ -17,6 +17,7 @@ mod live;
 mod million;
 mod offline;
 mod programs;
+mod reconnect;
 mod replicated;
 mod returning;
 mod revocation;
@@ -47,6 +48,7 @@ const BENCHES: &[(&str, Bench)] = &[
     ("million", million::main),
     ("offline", offline::main),
     ("programs", programs::main),
+    ("reconnect", reconnect::main),
     ("replicated", replicated::main),
     ("returning", returning::main),
     ("revocation", revocation::main),

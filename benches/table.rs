@@ -2,6 +2,7 @@
 //!
 //! `table NAME…` runs only these, and keeps the rows of the others. `table none` only writes the files again.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -35,6 +36,7 @@ const SECTIONS: [(&str, &[&str]); 4] = [
             "watchers --nodes 1000",
             "watchers",
             "watchers --nodes 19000 --trials 20",
+            "reconnect",
             "returning",
             "dashboard",
             "dashboard --hanging",
@@ -103,10 +105,9 @@ fn write_manual(path: &Path, measured: &str, rows: &str) -> Result<(), Failure> 
     let cpus = std::fs::read_to_string("/proc/cpuinfo")?;
     let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split(": ").nth(1));
     let cores = std::thread::available_parallelism()?;
-    let mut text = format!(
-        "Release build on Linux; {cores} cores ({}), shared with the clients.\n\n",
-        model.unwrap_or(std::env::consts::ARCH)
-    );
+    let machine = format!("{cores} cores ({})", model.unwrap_or(std::env::consts::ARCH));
+    let machines = machines(former, measured, &machine);
+    let mut text = format!("Release builds on Linux. The cores are shared with the clients.\n\n{machines}\n");
     for (heading, runs) in SECTIONS {
         text += &format!(
             "## {heading}\n\n| what | aim | figure | Certus itself | bench |\n|---|---|---|---|---|\n"
@@ -120,6 +121,20 @@ fn write_manual(path: &Path, measured: &str, rows: &str) -> Result<(), Failure> 
         text.push('\n');
     }
     replace(path, &text)
+}
+
+/// Returns the list of machines with their runs. Only the run `measured` moves to `machine`.
+fn machines(former: &str, measured: &str, machine: &str) -> String {
+    let mut runs_by_machine = BTreeMap::<&str, Vec<String>>::new();
+    for run in SECTIONS.iter().flat_map(|(_, runs)| *runs) {
+        let name = format!("`{run}`");
+        let mut items = former.lines().filter_map(|line| line.strip_prefix("- ")?.split_once(": "));
+        let before = items.find(|(_, runs)| runs.contains(&name)).map(|(machine, _)| machine);
+        if let Some(machine) = if *run == measured { Some(machine) } else { before } {
+            runs_by_machine.entry(machine).or_default().push(name);
+        }
+    }
+    runs_by_machine.iter().map(|(machine, runs)| format!("- {machine}: {}\n", runs.join(", "))).collect()
 }
 
 /// Replaces the text between the two marks of a file.

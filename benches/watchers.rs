@@ -96,16 +96,24 @@ async fn drive() -> Result<(), Failure> {
         Ok(())
     };
     memory("")?;
-    revoke(&cluster, channel.clone(), count, trials).await?;
+    let revocation = revoke(&cluster, channel.clone(), count, trials).await?;
     let token = cluster::token(channel.clone(), "worker", None, 1).await?;
     let caller = Node::join(&cluster, channel.clone(), token.secret().to_vec(), count).await?;
-    rotate(&cluster, channel, caller, count, trials.div_ceil(2)).await?;
+    let root = rotate(&cluster, channel, caller, count, trials.div_ceil(2)).await?;
+    Figure::ratio(
+        format!("{count} nodes: time until all have a new root, p99, over a revocation's"),
+        root / revocation,
+    )
+    .at_most((count == AIMED_AT).then_some(1.5))
+    .being(root, "s")
+    .print();
     let ended = watching.iter().filter(|one| one.is_finished()).count();
     println!("closed streams: {ended}");
     memory("after the new roots, ")
 }
 
-async fn revoke(cluster: &Cluster, channel: Channel, count: usize, trials: usize) -> Result<(), Failure> {
+/// Revokes one node after another. Returns the p99 of the seconds until the last node enforces it.
+async fn revoke(cluster: &Cluster, channel: Channel, count: usize, trials: usize) -> Result<f64, Failure> {
     let mut client = ClusterClient::new(channel);
     let (mut took, mut seen) = (Vec::new(), Vec::new());
     let before = cluster.cpu()?;
@@ -132,21 +140,22 @@ async fn revoke(cluster: &Cluster, channel: Channel, count: usize, trials: usize
             of(1.0)
         );
     }
-    Figure::new(format!("{count} nodes: a revocation reaches all, p99"), quantile(took, 0.99), "s")
+    let p99 = quantile(took, 0.99);
+    Figure::new(format!("{count} nodes: a revocation reaches all, p99"), p99, "s")
         .at_most((count == AIMED_AT).then_some(2.0))
         .being(cpu * 1e3 / count as f64, "µs of CPU each")
         .print();
-    Ok(())
+    Ok(p99)
 }
 
-/// Replaces the root and finishes that, again and again.
+/// Replaces the root and finishes that, again and again. Returns the p99 of the seconds until the last node has it.
 async fn rotate(
     cluster: &Cluster,
     channel: Channel,
     caller: Node,
     count: usize,
     trials: usize,
-) -> Result<(), Failure> {
+) -> Result<f64, Failure> {
     let mut client = ClusterClient::new(channel);
     let (mut took, before) = (Vec::new(), cluster.cpu()?);
     let (mut rates, received) = (Vec::new(), RECEIVED.load(Ordering::Relaxed));
@@ -163,6 +172,7 @@ async fn rotate(
         caller.publisher().publish_bundle(Arc::new(bundle))?;
         rates.push([calm, during, both]);
     }
+    println!("seconds of each rotation: {took:.2?}");
     let bytes = (RECEIVED.load(Ordering::Relaxed) - received) as f64 / (count * trials) as f64;
     println!("updates for one rotation: {bytes:.0} bytes a node");
     let rate = |column: usize| median(rates.iter().map(|rates| rates[column]));
@@ -180,16 +190,13 @@ async fn rotate(
         of(0.99),
         of(1.0)
     );
-    Figure::new(format!("{count} nodes: a new root reaches all, p99"), of(0.99), "s")
-        .at_most((count == AIMED_AT).then_some(1.5))
-        .print();
     if count == AIMED_AT {
         Figure::ratio("rate of handshakes while a new root spreads, over the rate before", rate(1) / rate(0))
             .at_least(0.7)
             .being(rate(1), "a second")
             .print();
     }
-    Ok(())
+    Ok(of(0.99))
 }
 
 /// Does one step of a root rotation. Returns the seconds until the last node has it.

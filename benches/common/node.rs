@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use certus_node::system_clock;
 use certus_pki::{Csr, KeyType, PrivateKey};
@@ -21,10 +22,14 @@ use super::cluster::{self, Cluster};
 /// The bytes of all updates that the nodes of this process received.
 pub(crate) static RECEIVED: AtomicU64 = AtomicU64::new(0);
 
+const ATTEMPTS_MAX: u32 = 100;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
 /// A node that has joined.
+#[derive(Clone)]
 pub(crate) struct Node {
     id: String,
-    publisher: Publisher,
+    publisher: Arc<Publisher>,
     epoch: Option<v1::Epoch>,
 }
 
@@ -51,7 +56,7 @@ impl Node {
         let identity = Identity::new(&key, reply.chain)?;
         let snapshot = Snapshot::new(Some(Arc::new(identity)), cluster.bundle.clone());
         let epoch = reply.bundle.and_then(|bundle| bundle.epoch);
-        Ok(Node { id, publisher: Publisher::new(snapshot, system_clock()), epoch })
+        Ok(Node { id, publisher: Arc::new(Publisher::new(snapshot, system_clock())), epoch })
     }
 
     /// Renews the certificate, with which it also connects.
@@ -63,7 +68,8 @@ impl Node {
         let bundle = reply.bundle.as_ref().map(certus_wire::bundle_from_wire).transpose()?;
         let bundle = bundle.map_or_else(|| cluster.bundle.clone(), Arc::new);
         let identity = Identity::new(&key, reply.chain)?;
-        self.publisher = Publisher::new(Snapshot::new(Some(Arc::new(identity)), bundle), system_clock());
+        self.publisher =
+            Arc::new(Publisher::new(Snapshot::new(Some(Arc::new(identity)), bundle), system_clock()));
         Ok(())
     }
 
@@ -80,7 +86,18 @@ impl Node {
         Ok(self.watch_and_report(cluster).await?.0)
     }
 
-    /// The same. Also returns the sender of its reports.
+    /// Tries to watch until it succeeds. Returns the number of failed attempts.
+    pub(crate) async fn watch_with_retries(self, cluster: &Cluster) -> Result<u32, Failure> {
+        for failures in 0..ATTEMPTS_MAX {
+            if self.clone().watch(cluster).await.is_ok() {
+                return Ok(failures);
+            }
+            tokio::time::sleep(RETRY_AFTER).await;
+        }
+        Err(format!("{} cannot watch", self.id).into())
+    }
+
+    /// Watches, and also returns the sender of its reports.
     pub(crate) async fn watch_and_report(
         self,
         cluster: &Cluster,
