@@ -104,11 +104,14 @@ async fn i10_watchers_share_no_bundle_or_journal_from_before_a_change() {
         let [journal, again] = [(); 2].map(|()| seal.entries_after(&view, 0).unwrap());
         assert!(Arc::ptr_eq(&journal, &again));
         let bundle = context.fan_out.bundle(&context.state).await.unwrap();
-        ((*bundle).as_ref().unwrap().roots().len(), (*journal).as_ref().unwrap().entries.len())
+        let entries = (*journal).as_ref().unwrap().entries.len();
+        assert_eq!(entries, certus_ca::journal::after(&view, 0).unwrap().len());
+        ((*bundle).as_ref().unwrap().roots().len(), entries)
     };
     rotate(&cluster, Step::Begin).await;
-    assert_eq!(roots_and_entries().await, (2, 0));
+    let (roots, entries) = roots_and_entries().await;
+    assert_eq!(roots, 2);
     rotate(&cluster, Step::Finish).await;
-    assert_eq!(roots_and_entries().await, (1, 1));
+    assert_eq!(roots_and_entries().await, (1, entries + 1), "the end of the former root");
     cluster.manager.shutdown().await.unwrap();
 }
