@@ -32,7 +32,7 @@ pub(crate) fn main() -> Result<(), Failure> {
         times.push(took);
     }
     let what = format!("{count} nodes connect to the leader at once");
-    Figure::new(format!("{what}: until all watch, median"), median(times.into_iter()), "s").print();
+    Figure::new(format!("{what}: until all watch, median"), median(times), "s").print();
     Figure::new(format!("{what}: no commit, longest"), quantile(gaps, 1.0), "s").print();
     Ok(())
 }
