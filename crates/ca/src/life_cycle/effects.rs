@@ -225,10 +225,7 @@ impl Comparison<'_> {
             let later = later.as_ref().unwrap_or(holder);
             let was = before.of(holder)?;
             let is = after.of(later)?;
-            let is_replaced = matches!(holder, Holder::Service(cert) if cert.replaced_by.is_some());
             let outcome = match (outcome_of_change(was, is), holder, later) {
-                // The holder has a newer certificate, so only its revocation is of interest.
-                (outcome, ..) if is_replaced => outcome.filter(|outcome| *outcome == Outcome::Revoked),
                 (Some(outcome), ..) => Some(outcome),
                 (None, Holder::Node(_, was), Holder::Node(_, is))
                     if was.grant != is.grant || confirmed.contains(&is.identity) =>
@@ -245,6 +242,7 @@ impl Comparison<'_> {
                 _ if ends_adopted && holder.kind() == HolderKind::Program => None,
                 _ => concerns_all.then_some(Outcome::Unchanged),
             };
+            let outcome = outcome.filter(|outcome| is_of_interest(holder, was, *outcome));
             let is_suspect = self.is_suspect(holder, suspects)?
                 && (is.acceptance == Acceptance::Accepted
                     || (is.may_renew && matches!(holder, Holder::Node(..))));
@@ -521,6 +519,18 @@ impl Comparison<'_> {
             }
             Some(_) => Some(Outcome::Follows),
         })
+    }
+}
+
+/// Returns false for most outcomes of a certificate that has a successor. One that was signed by hand may still be in
+/// use, because a person installs the successor.
+fn is_of_interest(holder: &Holder, was: Standing, outcome: Outcome) -> bool {
+    let is_replaced = matches!(holder, Holder::Service(cert) if cert.replaced_by.is_some());
+    let may_be_in_use = holder.kind() == HolderKind::Manual && was.acceptance == Acceptance::Accepted;
+    match outcome {
+        Outcome::Revoked => true,
+        Outcome::Distrusted | Outcome::BelowFormerRoot => !is_replaced || may_be_in_use,
+        _ => !is_replaced,
     }
 }
 

@@ -155,6 +155,12 @@ fn a_rotation_waits_until_the_former_certificate_is_revoked() {
     assert_eq!(run(&world, "cluster root rotate --finish --json").ok().json()["step"], "waiting");
     let status = || run(&world, "cluster status").ok().stdout;
     assert!(status().contains(&format!("ann with serial {former}")), "{}", status());
+    for step in ["--finish --force", "--compromised"] {
+        let said = run(&world, &format!("cluster root rotate {step} --dry-run --json")).ok().json();
+        let mut effects = said["effects"].as_array().unwrap().iter();
+        let names_it = |effect: &&serde_json::Value| effect["names"].to_string().contains(&former);
+        assert_eq!(effects.find(names_it).expect(step)["outcome"], "distrusted", "{said}");
+    }
     run(&world, &format!("cert revoke {former}")).ok();
     until("the rotation has finished", || !status().contains("was replaced and stays trusted"), status);
 }
