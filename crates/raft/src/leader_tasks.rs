@@ -1,5 +1,5 @@
-//! The periodic tasks of every member: checking its clock, starting due elections, and finishing
-//! interrupted membership changes.
+//! The periodic tasks of every member: checking its clock, starting due elections, finishing
+//! interrupted membership changes, and saving the commit index.
 //!
 //! A leader that must not propose stops its heartbeats, so that the others elect a new one.
 
@@ -12,12 +12,16 @@ use tokio::time::{Instant, sleep};
 
 use super::error::{MembershipError, ProposeError};
 use super::state_machine::Machine;
-use super::{Inner, Replica, limits};
+use super::storage::blocking;
+use super::storage::log::LogMeta;
+use super::types::LogId;
+use super::{Inner, Replica, codec, limits};
 
 /// Runs the tasks until the replica is dropped.
 pub(super) async fn run<M: Machine>(replica: Weak<Inner<M>>) {
     // The start of the current clock error; `None` while our clock passes the check.
     let mut off_since: Option<Instant> = None;
+    let (mut applied_before, mut saved) = (None, None);
     loop {
         sleep(limits::HEARTBEAT).await;
         let Some(inner) = replica.upgrade() else { return };
@@ -32,6 +36,11 @@ pub(super) async fn run<M: Machine>(replica: Weak<Inner<M>>) {
         off_since = replica.check_clock(off_since);
         if off_since.is_none() {
             replica.start_due_election().await;
+        }
+        let applied = replica.inner.raft.metrics().borrow().last_applied;
+        if std::mem::replace(&mut applied_before, applied) == applied && applied != saved {
+            applied.iter().for_each(|applied| replica.save_committed(applied));
+            saved = applied;
         }
         replica.finish_interrupted_change().await;
     }
@@ -98,6 +107,19 @@ impl<M: Machine> Replica<M> {
         checked.err().filter(|error| {
             matches!(error, ProposeError::ClockError { .. } | ProposeError::ClockJumped { .. })
         })
+    }
+
+    /// Saves the commit index of an idle log; a busy one saves it with the next entry. Otherwise a member that crashes and
+    /// finds no majority would serve, and back up, a state without the last entry. A single voter applies its whole log.
+    fn save_committed(&self, committed: &LogId) {
+        let Inner { storage, failures, .. } = &*self.inner;
+        if !self.is_alone()
+            && storage.durable_next() <= committed.index
+            && let Err(error) =
+                blocking(|| storage.set_log_meta(LogMeta::Committed, &codec::encode_log_id(committed)))
+        {
+            failures.report(&error);
+        }
     }
 
     fn may_be_candidate(&self) -> bool {

@@ -28,8 +28,8 @@ pub(crate) struct LogStore {
     failures: Failures,
     /// One more than the index of the last applied entry.
     applied_next: watch::Receiver<u64>,
-    /// The last committed entry. Written with the next append, to share its fsync. An outdated value only
-    /// means a longer replay.
+    /// The last committed entry. Written with the next append, to share its fsync, or by `leader_tasks`
+    /// if none follows.
     committed: Option<LogId>,
 }
 

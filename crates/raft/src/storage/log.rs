@@ -1,7 +1,6 @@
 //! The Raft log on disk: entries by index, and some metadata.
 //!
-//! Every change is on disk when the call returns, except for the committed position: it is written with the
-//! next append.
+//! Every change is on disk when the call returns.
 
 use std::ops::RangeBounds;
 

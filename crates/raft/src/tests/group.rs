@@ -171,6 +171,29 @@ impl Group {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn i10_a_member_that_crashes_and_finds_no_majority_has_the_last_entry() {
+    let group = Group::of_three().await;
+    // Two, because a barrier may follow one of them.
+    for name in ["web-1", "web-2"] {
+        propose(&group.leader().await, name).await.unwrap();
+        group.level().await;
+        sleep(3 * limits::HEARTBEAT).await;
+        for (id, directory) in &group.storages {
+            let (mut alone, copy) = (Group::new(), tempfile::tempdir().unwrap());
+            let (from, to) = (directory.path().join("manager"), copy.path().join("manager"));
+            std::fs::create_dir(&to).unwrap();
+            for file in std::fs::read_dir(from).unwrap().flatten().filter(|file| file.path().is_file()) {
+                std::fs::copy(file.path(), to.join(file.file_name())).unwrap();
+            }
+            alone.storages.insert(*id, copy);
+            let applied = *alone.start(*id).await.applied().borrow();
+            assert_eq!(applied, *group.replica(*id).applied().borrow(), "{name} at {id}");
+            alone.stop(*id).await;
+        }
+    }
+}
+
 async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !holds() {
