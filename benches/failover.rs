@@ -1,4 +1,5 @@
-//! The longest time without a commit at another manager, when the leader of three is killed, stopped or removed.
+//! The longest time without a commit at another manager, when the leader of three is killed, stopped or removed; and the
+//! slowest call at that leader.
 //!
 //! `--trials N` (11) of each.
 
@@ -31,21 +32,26 @@ pub(crate) fn main() -> Result<(), Failure> {
         (Event::Stop, "while the leader shuts down", 0.3),
         (Event::Remove, "while the leader is removed", 0.3),
     ] {
-        let gaps = (0..number_of("--trials", 11)?)
+        let (gaps, calls): (Vec<_>, Vec<_>) = (0..number_of("--trials", 11)?)
             .map(|_| runtime.block_on(trial(event)))
-            .collect::<Result<Vec<_>, _>>()?;
-        println!("seconds: {gaps:.2?}");
+            .collect::<Result<_, _>>()?;
+        println!("seconds: {gaps:.2?}; at the leader: {calls:.2?}");
         Figure::new(format!("no commit {what}, median"), quantile(gaps.clone(), 0.5), "s")
             .at_most(aim)
             .print();
         Figure::new(format!("no commit {what}, longest"), quantile(gaps, 1.0), "s")
             .at_most((event != Event::Kill).then_some(aim))
             .print();
+        if event != Event::Kill {
+            Figure::new(format!("slowest call at that manager {what}"), quantile(calls, 1.0), "s")
+                .at_most(aim)
+                .print();
+        }
     }
     Ok(())
 }
 
-async fn trial(event: Event) -> Result<f64, Failure> {
+async fn trial(event: Event) -> Result<(f64, f64), Failure> {
     let dir = cluster::on_disk()?;
     let mut cluster = Cluster::start(dir.path(), 3).await?;
     let leader = cluster.leader().await?;
@@ -54,6 +60,9 @@ async fn trial(event: Event) -> Result<f64, Failure> {
     cluster::token(channel.clone(), "worker", None, 1).await?;
     let is_over = Arc::new(AtomicBool::new(false));
     let gap = tokio::spawn(longest_gap(channel.clone(), is_over.clone()));
+    let at_leader = cluster.channel(cluster.members[leader].address).await?;
+    let slowest = tokio::spawn(slowest_call(at_leader));
+    cluster::token(channel.clone(), "worker", None, 1).await?;
     let leader = &mut cluster.members[leader];
     match event {
         // A child that is another program is killed when it is dropped.
@@ -65,7 +74,22 @@ async fn trial(event: Event) -> Result<f64, Failure> {
         }
     }
     is_over.store(true, Ordering::Relaxed);
-    Ok(tokio::time::timeout(Duration::from_secs(30), gap).await??.as_secs_f64())
+    let (gap, slowest) =
+        tokio::time::timeout(Duration::from_secs(30), async { tokio::try_join!(gap, slowest) }).await??;
+    Ok((gap.as_secs_f64(), slowest.as_secs_f64()))
+}
+
+/// Creates tokens until a call fails, after which a client would call another manager.
+async fn slowest_call(channel: Channel) -> Duration {
+    let mut slowest = Duration::ZERO;
+    loop {
+        let began = Instant::now();
+        let created = cluster::token(channel.clone(), "worker", None, 1).await;
+        slowest = slowest.max(began.elapsed());
+        if created.is_err() {
+            return slowest;
+        }
+    }
 }
 
 /// Creates tokens until one is committed that was requested after the event.

@@ -103,7 +103,8 @@ impl Api {
         options.issuers = Issuers::AnyBelowRoot;
         options.alpn = vec![dial::ALPN.to_vec()];
         let client = Client::new(credentials, options);
-        let connections = Arc::new(Connections::new(book, Dialer { client, metrics, avoided }));
+        let dialer = Dialer { client, metrics, avoided, races_handshakes: !book.spread };
+        let connections = Arc::new(Connections::new(book, dialer));
         Api { connections, is_hurried: false }
     }
 

@@ -32,6 +32,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Removing a manager can need an election before and after.
 const REMOVED_WITHIN: Duration = Duration::from_secs(15);
 
+/// A rotation of the root, and a dry run, poll the managers several times, and each poll waits for one that hangs.
+const POLLED_WITHIN: Duration = Duration::from_secs(20);
+
 /// Rows in one reply, the most that a manager returns.
 pub const PAGE: u32 = 500;
 
@@ -152,7 +155,7 @@ impl ManagerClient {
 
     /// Replaces the cluster's root, or finishes or undoes that.
     pub async fn rotate_root(&self, request: v1::RotateRootRequest) -> CallResult<v1::RotateRootReply> {
-        let answer = self.api.cluster(async |mut c| c.rotate_root(request).await).await;
+        let answer = self.api.cluster_within(POLLED_WITHIN, async |mut c| c.rotate_root(request).await).await;
         self.map_change(answer, || "run `certus cluster status` to see whether a new root signs".into())
     }
 

@@ -231,7 +231,8 @@ impl AcmeServer {
         is_revoked.then_some(Client { id: *id, account, token })
     }
 
-    /// Reads the state. If the result may be stale, catches up with the log and reads again.
+    /// Reads the state. If the result may be stale, catches up with the log and reads again. Fails if it
+    /// cannot: an authorization may have been deactivated at another manager.
     async fn read_newest<T>(
         &self,
         read: impl Fn(&dyn View, UnixTime) -> Result<T, StoreError>,
@@ -240,11 +241,11 @@ impl AcmeServer {
         let state = self.state();
         let read = || state.read(|view| read(view, state.now())).map_err(|error| unavailable(&error));
         let found = read()?;
-        if may_change(&found) && !state.replica.leads() && state.catch_up().await {
-            read()
-        } else {
-            Ok(found)
+        if !may_change(&found) || !state.may_lag() {
+            return Ok(found);
         }
+        state.require_current().await.map_err(|error| unavailable(&error))?;
+        read()
     }
 }
 

@@ -112,9 +112,11 @@ pub(crate) async fn unless_stopping<T>(
     context: &ManagerContext,
     call: impl Future<Output = T>,
 ) -> Result<T, Status> {
-    context.stopping.run_until_cancelled(call).await.ok_or_else(|| {
-        refuse(&Diagnostic::new(certus_pki::error_code::UNAVAILABLE, "this manager is stopping"))
-    })
+    context.stopping.run_until_cancelled(call).await.ok_or_else(stopping)
+}
+
+fn stopping() -> Status {
+    refuse(&Diagnostic::new(certus_pki::error_code::UNAVAILABLE, "this manager is stopping"))
 }
 
 /// Converts an error to a gRPC status.

@@ -12,8 +12,8 @@ use certus_raft::storage::StorageError;
 use certus_tls::{IdentityError, PublishError};
 
 use crate::keys::KeysError;
-use crate::state::clock_check::ClockError;
 use crate::state::replicated_state::StateError;
+use crate::state::replicated_state::clock_check::ClockError;
 
 /// A manager did not start.
 #[derive(Debug, thiserror::Error)]

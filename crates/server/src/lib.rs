@@ -58,5 +58,5 @@ pub use manager::{Manager, ManagerOptions};
 pub use managers::join::{ClusterKeyStorage, JoinManagerError, JoinOptions, ManagerJoined, join};
 pub use managers::recover::RecoverError;
 pub use public_port_options::{PublicListen, PublicPortOptions, Resolver};
-pub use state::clock_check::ClockError;
+pub use state::replicated_state::clock_check::ClockError;
 pub use state::replicated_state::{CaMachine, StateError};

@@ -329,6 +329,9 @@ impl Manager {
     }
 
     async fn close(&self) -> Result<(), StorageError> {
+        if self.context.removed.is_cancelled() || *self.left.borrow() {
+            self.context.state.removed.cancel();
+        }
         if self.context.state.replica.transfer_before_stop().await {
             info!("another manager has taken over as the leader");
         }

@@ -7,7 +7,6 @@
 //! - Checks of a single manager's clock and data: `clock_check`, `older_data`.
 
 mod changes;
-pub(crate) mod clock_check;
 pub(crate) mod company;
 pub(crate) mod contact;
 pub(crate) mod copies;

@@ -100,6 +100,9 @@ impl std::fmt::Debug for v1::ServiceToken {
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// The header of a call that only reads, and prefers a quick answer to one that includes a slow manager.
 pub const HURRY_HEADER: &str = "certus-hurry";
+/// The header of an answer from a manager that may lack committed changes. The call has changed nothing, so the client may
+/// repeat it at another manager.
+pub const OUTDATED_HEADER: &str = "certus-outdated";
 
 /// The number of certificates whose holders a node can request in one report, and receive in one update.
 pub const HOLDERS_AT_ONCE: usize = 256;

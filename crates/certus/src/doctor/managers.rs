@@ -92,10 +92,11 @@ impl ManagerReplies {
         let mut status = None;
         let mut clients = Vec::new();
         let mut issuer_faults = Vec::new();
-        if let Some(works) = answers.iter().find(|answer| answer.info.is_ok())
-            && query.caller.is_some()
-        {
-            let api = query.api(&works.address, true, system_clock());
+        // All of them: the first may be cut off from a majority that works.
+        let answering =
+            Vec::from_iter(answers.iter().filter(|one| one.info.is_ok()).map(|one| one.address.clone()));
+        if !answering.is_empty() && query.caller.is_some() {
+            let api = query.api(answering, true, system_clock());
             let replied = match is_operator {
                 true => {
                     let replied = api.cluster(async |mut c| c.status(v1::StatusRequest {}).await).await;
@@ -206,7 +207,7 @@ impl Query {
     }
 
     async fn one(&self, address: String) -> ManagerReply {
-        let api = self.api(&address, true, system_clock());
+        let api = self.api(vec![address.clone()], true, system_clock());
         let (info, ahead) = info_and_clock(&api).await;
         match info {
             Ok(info) => {
@@ -237,7 +238,8 @@ impl Query {
         let Leaf { from, until } = *self.leaf;
         let middle = UnixTime::from_secs(from.secs().midpoint(until.secs()));
         for at in [first, until, middle, from] {
-            let (_, ahead) = info_and_clock(&self.api(address, false, Arc::new(move || at))).await;
+            let (_, ahead) =
+                info_and_clock(&self.api(vec![address.to_owned()], false, Arc::new(move || at))).await;
             if ahead.is_some() {
                 return ahead;
             }
@@ -245,10 +247,10 @@ impl Query {
         None
     }
 
-    fn api(&self, address: &str, known: bool, clock: Clock) -> Api {
+    fn api(&self, addresses: Vec<String>, known: bool, clock: Clock) -> Api {
         let identity = self.caller.clone().filter(|_| known);
         let publisher = Publisher::new(Snapshot::new(identity, self.bundle.clone()), clock);
-        Api::new(vec![address.to_owned()], publisher.credentials())
+        Api::new(addresses, publisher.credentials())
     }
 }
 

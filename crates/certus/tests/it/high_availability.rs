@@ -15,6 +15,7 @@ mod membership;
 mod new_issuers;
 mod no_quorum;
 mod partition;
+mod paused;
 mod recovery;
 mod removal;
 mod restored_data;

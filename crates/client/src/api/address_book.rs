@@ -22,7 +22,7 @@ const RETRY_LATER: Duration = Duration::from_secs(60);
 pub(super) struct AddressBook {
     addresses: Mutex<Addresses>,
     /// If true, the order is random, so that nodes with equal lists spread over the managers.
-    spread: bool,
+    pub(super) spread: bool,
 }
 
 struct Addresses {
@@ -127,6 +127,11 @@ impl AddressBook {
         let known = self.lock();
         let found = known.failed.iter().find(|(at, when, _)| at == address && *when >= since);
         found.map(|(_, _, cause)| cause.clone())
+    }
+
+    /// Returns true if `address` has failed in the last `period`, and not worked since.
+    pub(super) fn has_failed_within(&self, address: &str, period: Duration) -> bool {
+        self.lock().failed.iter().any(|(at, when, _)| at == address && when.elapsed() < period)
     }
 
     /// Returns true if any address has ever failed.

@@ -2,8 +2,8 @@
 //!
 //! Sends no requests.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use certus_pki::Sha256;
@@ -24,13 +24,21 @@ pub(super) struct Connections {
     identity: AtomicU64,
     /// Held by the call that connects. Others wait for its result.
     dialing: tokio::sync::Mutex<()>,
+    outdated_warning: Once,
 }
 
 impl Connections {
     pub(super) fn new(book: AddressBook, dialer: Dialer) -> Connections {
         let kept = Mutex::default();
         let dialing = tokio::sync::Mutex::default();
-        Connections { book, dialer, kept, identity: AtomicU64::new(0), dialing }
+        Connections {
+            book,
+            dialer,
+            kept,
+            identity: AtomicU64::new(0),
+            dialing,
+            outdated_warning: Once::new(),
+        }
     }
 
     /// Returns all addresses in the order to try them, starting with that of the kept connection.
@@ -130,6 +138,17 @@ impl Connections {
             self.book.mark_working(&connection.address);
             *kept = Some(connection.clone());
         }
+    }
+
+    /// Warns, once for this client, that an answer may lack committed changes.
+    pub(super) fn warn_outdated(&self, connection: &Connection) {
+        self.outdated_warning.call_once(|| {
+            tracing::warn!(
+                manager = connection.address,
+                hint = "certus cluster status",
+                "this answer may be outdated: no majority of the managers has confirmed it"
+            );
+        });
     }
 
     /// Drops the kept connection, because its manager cannot answer now. Open streams continue.

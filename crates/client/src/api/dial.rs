@@ -39,12 +39,39 @@ pub(super) struct Dialer {
     /// A manager that may be compromised. Neither it nor any manager with a certificate from its issuer is
     /// called.
     pub(super) avoided: Option<SpiffeId>,
+    /// Also tries the next manager while a handshake is slow: the kernel accepts connections for a process that hangs.
+    /// Not for nodes, thousands of which would multiply the load of busy managers.
+    pub(super) races_handshakes: bool,
 }
 
 impl Dialer {
     /// Connects to the first reachable manager of `addresses`. Failures are added to `failed`; the other
     /// addresses may be tried again.
     pub(super) async fn dial(
+        &self,
+        addresses: &[String],
+        limit: Duration,
+        identity: u64,
+        failed: &mut Vec<Tried>,
+    ) -> Option<Connection> {
+        if !self.races_handshakes {
+            return self.dial_once(addresses, limit, identity, failed).await;
+        }
+        let addresses = &addresses[..addresses.len().min(DIALLED_AT_ONCE)];
+        // Together they get as long as one after the other.
+        let deadline = Instant::now() + limit * addresses.len() as u32;
+        let attempt = |address: String| async move {
+            let (left, mut failed) = (deadline.saturating_duration_since(Instant::now()), Vec::new());
+            self.dial_once(&[address], left, identity, &mut failed).await.ok_or(failed)
+        };
+        let mut failures = Vec::new();
+        let connection = first_of(addresses.to_vec(), attempt, &mut failures).await;
+        failed.extend(failures.into_iter().flatten());
+        connection
+    }
+
+    /// Makes one handshake, with the first manager that accepts a TCP connection.
+    async fn dial_once(
         &self,
         addresses: &[String],
         limit: Duration,

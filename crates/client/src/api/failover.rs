@@ -2,7 +2,7 @@
 //! comes and the call may be repeated.
 //!
 //! Works below the generated clients, so that every call has it. Never repeats a call that `retry_policy`
-//! forbids to repeat.
+//! forbids to repeat, unless the manager says that it has changed nothing.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use certus_pki::backoff::Backoff;
 use certus_pki::defaults;
 use certus_runtime::clock::{duration, jitter};
-use certus_wire::MESSAGE_BYTES_MAX;
+use certus_wire::{MESSAGE_BYTES_MAX, OUTDATED_HEADER};
 use http::request::Parts;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Collected, Full, Limited};
@@ -31,6 +31,12 @@ use super::retry_policy::{Repeat, repeat};
 
 /// The time to connect to one of several managers. One that is up needs a tenth of it.
 pub(super) const DIAL_MAX: Duration = Duration::from_secs(3);
+/// The time to connect to another manager, if an outdated one has answered already.
+const DIAL_FOR_NEWER: Duration = Duration::from_millis(700);
+/// The same for a hurried call.
+const HURRIED_DIAL_FOR_NEWER: Duration = Duration::from_millis(250);
+/// The part of a call's time that the search for a newer answer leaves unused, so that the outdated one is not lost.
+const KEPT_FOR_OUTDATED: Duration = Duration::from_millis(200);
 /// Pause before managers that elect a leader are called again.
 pub(super) const ELECTION: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 /// A request or an answer is one message with a few bytes of framing.
@@ -117,8 +123,10 @@ impl tower::Service<Request<Body>> for Failover {
                 connections: &connections,
                 call: &call,
                 repeat,
+                is_hurried,
                 request_copy,
                 kept: Vec::new(),
+                outdated: None,
                 errors: AttemptErrors::default(),
             };
             attempts.answer().await.map_err(|error| {
@@ -134,10 +142,13 @@ struct CallAttempts<'a> {
     connections: &'a Connections,
     call: &'a Call,
     repeat: Repeat,
+    is_hurried: bool,
     request_copy: StoredRequest,
     /// Connections of earlier rounds. They are reused, instead of connecting again to managers that elect a
     /// leader.
     kept: Vec<Arc<Connection>>,
+    /// The first answer with [`OUTDATED_HEADER`]. It counts if no other manager knows better.
+    outdated: Option<(Arc<Connection>, Response<Body>)>,
     errors: AttemptErrors,
 }
 
@@ -159,11 +170,27 @@ impl CallAttempts<'_> {
             let mut called = Vec::with_capacity(order.len());
             self.errors.alive = false;
             while !order.is_empty() && !self.call.left().is_zero() {
-                match self.attempt(&mut order, &mut called).await {
-                    Attempt::Answered(answer) => return Ok(answer),
-                    Attempt::TryNext => {}
-                    Attempt::Failed(error) => return Err(error),
+                let limit = match (&self.outdated, self.repeat) {
+                    (Some(_), Repeat::Freely) => self.call.left().saturating_sub(KEPT_FOR_OUTDATED),
+                    _ => Duration::MAX,
+                };
+                match tokio::time::timeout(limit, self.attempt(&mut order, &mut called)).await {
+                    Ok(Attempt::Answered(answer)) => return Ok(answer),
+                    Ok(Attempt::TryNext) => {}
+                    Ok(Attempt::Failed(error)) => return Err(error),
+                    Err(_) => {
+                        self.call.outcome().may_be_done = true;
+                        break;
+                    }
                 }
+            }
+            if let Some((connection, answer)) = self.outdated.take() {
+                self.connections.mark_answered(&connection);
+                if code_of(&answer) == Code::Ok {
+                    self.connections.warn_outdated(&connection);
+                }
+                self.call.outcome().connection = Some(connection);
+                return Ok(answer);
             }
             // If a manager is up, the others will soon be up or elect a leader. If none is, fail now.
             let should_retry = self.errors.alive && managers > 1;
@@ -181,7 +208,13 @@ impl CallAttempts<'_> {
     async fn attempt(&mut self, order: &mut Vec<String>, called: &mut Vec<String>) -> Attempt {
         let managers = order.len();
         let attempt_limit = self.call.attempt_limit(managers);
-        let dial = if managers > 1 { attempt_limit.min(DIAL_MAX) } else { attempt_limit };
+        let dial = match self.outdated {
+            Some(_) if self.is_hurried => attempt_limit.min(HURRIED_DIAL_FOR_NEWER),
+            Some(_) => attempt_limit.min(DIAL_FOR_NEWER),
+            // The last manager must not use up the time if another one is up, and may soon have a leader.
+            None if managers > 1 || self.errors.alive => attempt_limit.min(DIAL_MAX),
+            None => attempt_limit,
+        };
         let mut failed = Vec::new();
         // Prefer a manager with an open connection to a new one.
         let connection = match order.iter().position(|address| self.kept(address).is_some()) {
@@ -214,11 +247,17 @@ impl CallAttempts<'_> {
         });
         match sent.await {
             Ok(Ok(answer)) if self.another_may_answer(&answer) => {
-                self.call.outcome().may_be_done = true;
+                self.call.outcome().may_be_done |= !is_outdated(&answer);
                 self.errors.unavailable(&connection.address, &answer);
                 self.connections.leave(&connection);
                 self.kept.retain(|kept| kept.address != connection.address);
                 self.kept.push(connection);
+                Attempt::TryNext
+            }
+            Ok(Ok(answer)) if is_outdated(&answer) && self.repeat != Repeat::Stream => {
+                // A command makes several calls, and only the first waits for managers that hang.
+                order.retain(|address| !self.connections.book.has_failed_within(address, self.call.limit));
+                self.outdated.get_or_insert((connection, answer));
                 Attempt::TryNext
             }
             Ok(Ok(answer)) => {
@@ -246,10 +285,9 @@ impl CallAttempts<'_> {
     /// Returns true if another manager may be able to answer: this manager has no leader, or does not know
     /// whether the command was committed.
     fn another_may_answer(&self, answer: &Response<Body>) -> bool {
-        let status = Status::from_header_map(answer.headers());
-        self.repeat == Repeat::Freely
-            && self.connections.order().len() > 1
-            && status.is_some_and(|status| status.code() == Code::Unavailable)
+        let may_repeat =
+            self.repeat == Repeat::Freely || (self.repeat == Repeat::Never && is_outdated(answer));
+        may_repeat && self.connections.order().len() > 1 && code_of(answer) == Code::Unavailable
     }
 
     fn broken(&mut self, address: &str, failed_call: FailedCall) -> Attempt {
@@ -270,10 +308,20 @@ impl CallAttempts<'_> {
         match self.repeat {
             Repeat::Freely => Attempt::TryNext,
             Repeat::Never | Repeat::Stream => {
+                // An earlier manager's refusal says nothing of this attempt.
+                self.errors.refused = None;
                 Attempt::Failed(self.errors.error(self.call.limit, self.connections.all()))
             }
         }
     }
+}
+
+fn is_outdated(answer: &Response<Body>) -> bool {
+    answer.headers().contains_key(OUTDATED_HEADER)
+}
+
+fn code_of(answer: &Response<Body>) -> Code {
+    Status::from_header_map(answer.headers()).map_or(Code::Ok, |status| status.code())
 }
 
 /// The errors of the managers that were tried.

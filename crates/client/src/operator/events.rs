@@ -24,7 +24,8 @@ impl ManagerClient {
         kind: preview_request::Kind,
     ) -> CallResult<v1::PreviewReply> {
         let request = v1::PreviewRequest { kind: Some(kind) };
-        let answer = self.api.cluster(async |mut c| c.preview(request).await).await;
+        let answer =
+            self.api.cluster_within(super::POLLED_WITHIN, async |mut c| c.preview(request).await).await;
         self.explain_result(answer).map_err(explain_older)
     }
 

@@ -15,15 +15,15 @@ use certus_pki::{
 };
 use certus_raft::storage::StateView;
 use certus_tls::PeerIdentity;
-use certus_wire::HURRY_HEADER;
 use certus_wire::status::to_status;
+use certus_wire::{HURRY_HEADER, OUTDATED_HEADER};
 use tonic::body::Body;
-use tonic::codegen::http::{Request, Response};
+use tonic::codegen::http::{HeaderValue, Request, Response};
 use tonic::{Code, Status};
 use tower::{Layer, Service};
 use tracing::{info, warn};
 
-use super::authorise::{self, CallerRights};
+use super::authorise::{self, CallerRights, IfOutdated};
 use super::raft_sender::is_newer_than_state;
 use super::{Caller, restored};
 use crate::context::ManagerContext;
@@ -74,11 +74,13 @@ where
             self.context.metrics.refused(error_code::PERMISSION_DENIED);
             return Box::pin(std::future::ready(Ok(refusal.into_http())));
         }
+        if is_poll(&call) && self.context.stopping.is_cancelled() {
+            return Box::pin(std::future::ready(Ok(super::stopping().into_http())));
+        }
         let requester = caller.as_ref().map(Caller::requester);
         let is_hurried = request.headers().contains_key(HURRY_HEADER) && authorise::only_reads(&call);
         let first = decide(&self.context, &call, caller.as_ref());
-        let may_lag = call.starts_with("/certus.v1.Cluster/") && !self.context.state.replica.leads();
-        if first.is_ok() && !may_lag {
+        if first.is_ok() && !may_lag(&self.context, &call) {
             accepted(&self.context, &call, caller.as_ref());
             let context = is_paced(&call).then(|| self.context.clone());
             let answer = self.inner.call(request);
@@ -94,22 +96,14 @@ where
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
         Box::pin(hurry::serve(is_hurried, async move {
-            // The local state may lag: a follower, or a new leader, may not know the caller or the object of
-            // the call yet. It catches up before it refuses.
-            let known = caller.as_ref().is_some_and(|caller| caller.peer.is_some());
-            let decided = match first {
-                first if !known => first,
-                // This manager's state is incomplete, and a client would mistake a partial list for the
-                // whole.
-                _ if may_lag && context.state.is_partial() => Err(StateError::Behind.explain()),
-                _ if context.state.catch_up().await => decide(&context, &call, caller.as_ref()),
-                Err(refusal) if may_be_outdated(&refusal) => Err(StateError::Behind.explain()),
-                first => first,
+            let (decided, is_outdated) = match caller.as_ref().filter(|caller| caller.peer.is_some()) {
+                Some(caller) => decide_again(&context, &call, caller, first).await,
+                None => (first, false),
             };
-            match decided {
+            let mut answer = match decided {
                 Ok(()) => {
                     accepted(&context, &call, caller.as_ref());
-                    requester::serve(requester, inner.call(request)).await
+                    requester::serve(requester, inner.call(request)).await?
                 }
                 Err(refusal) => {
                     context.metrics.refused(refusal.code);
@@ -123,16 +117,59 @@ where
                         let from = from.map(tracing::field::display);
                         info!(%call, from, peer, %refusal, "call refused");
                     }
-                    Ok(to_status(&refusal).into_http())
+                    to_status(&refusal).into_http()
                 }
+            };
+            // Nodes change their manager when it ends their watch.
+            let is_operator =
+                caller.as_ref().and_then(Caller::node).is_some_and(|(node, _)| node.role == Role::Client);
+            if is_outdated && is_operator {
+                answer.headers_mut().insert(OUTDATED_HEADER, HeaderValue::from_static("1"));
             }
+            Ok(answer)
         }))
+    }
+}
+
+/// Returns true for the calls that catch up even if the local state permits them.
+fn may_lag(context: &ManagerContext, call: &str) -> bool {
+    call.starts_with("/certus.v1.Cluster/") && context.state.may_lag()
+}
+
+/// Catches up, and decides again: a follower, or a new or replaced leader, may not know the caller or the object of the
+/// call yet. Also returns true if the answer will rest on an unconfirmed state, and change nothing.
+async fn decide_again(
+    context: &ManagerContext,
+    call: &str,
+    caller: &Caller,
+    first: Result<(), Diagnostic>,
+) -> (Result<(), Diagnostic>, bool) {
+    let current = || (decide(context, call, Some(caller)), false);
+    let behind = || (Err(StateError::Behind.explain()), true);
+    match (first, authorise::if_outdated(call)) {
+        // A client would mistake a partial list for the whole.
+        _ if may_lag(context, call) && context.state.is_partial() => behind(),
+        (Ok(()), IfOutdated::Fails) => match context.managers.require_current().await {
+            Ok(()) => current(),
+            Err(error) => (Err(error.explain()), true),
+        },
+        _ if context.state.catch_up().await => current(),
+        (Err(refusal), _) if may_be_outdated(&refusal) => behind(),
+        (Err(refusal), _) => (Err(refusal), false),
+        (Ok(()), kind) => (decide(context, call, Some(caller)), kind == IfOutdated::Reads),
     }
 }
 
 /// Returns true for the calls that a whole fleet may make at once. Those of operators and of Raft overtake them.
 fn is_paced(call: &str) -> bool {
     call.starts_with("/certus.v1.Node/") || call.starts_with("/certus.v1.Bootstrap/")
+}
+
+/// Returns true for the calls between managers that are not Raft's. A stopping manager has sent its nodes away, so its
+/// answer would wrongly complete a count of them.
+fn is_poll(call: &str) -> bool {
+    call.strip_prefix("/certus.v1.Quorum/")
+        .is_some_and(|name| !matches!(name, "Replicate" | "Propose" | "ReadIndex"))
 }
 
 fn accepted(context: &ManagerContext, call: &str, caller: Option<&Caller>) {

@@ -138,6 +138,27 @@ pub(super) fn only_reads(call: &str) -> bool {
         || ["/certus.v1.Cluster/Bundle", "/certus.v1.Cluster/ListManagers"].contains(&call)
 }
 
+/// What a call does if this manager may lack committed entries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum IfOutdated {
+    /// It changes nothing, and answers from the local state.
+    Reads,
+    /// It may be needed to get a leader, and checks for a majority itself.
+    Repairs,
+    /// It would decide by an outdated state.
+    Fails,
+}
+
+/// Classifies a call of the service `Cluster`.
+pub(super) fn if_outdated(call: &str) -> IfOutdated {
+    match call.rsplit('/').next() {
+        Some("AcceptClocks" | "RemoveManager") => IfOutdated::Repairs,
+        Some("RevocationLists" | "Preview") => IfOutdated::Reads,
+        _ if only_reads(call) => IfOutdated::Reads,
+        _ => IfOutdated::Fails,
+    }
+}
+
 /// The rights of a caller, according to its connection and its node record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallerRights {

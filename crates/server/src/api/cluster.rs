@@ -60,7 +60,7 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn get_report(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeReport> {
-        self.catch_up_for(&request.get_ref().name).await;
+        self.catch_up_for(&request.get_ref().name).await?;
         let node = self.find_node(&request.get_ref().name)?;
         Ok(Response::new(reports::of_node(&self.context, &node).await))
     }
@@ -212,7 +212,7 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn get_node(&self, request: Request<v1::GetNodeRequest>) -> Answer<v1::NodeDetail> {
-        self.catch_up_for(&request.get_ref().name).await;
+        self.catch_up_for(&request.get_ref().name).await?;
         self.node(&request.get_ref().name).await.map(Response::new)
     }
 
@@ -221,13 +221,12 @@ impl v1::cluster_server::Cluster for Cluster {
     }
 
     async fn get_cert(&self, request: Request<v1::GetCertRequest>) -> Answer<v1::CertList> {
-        self.catch_up_for(&request.get_ref().name).await;
+        self.catch_up_for(&request.get_ref().name).await?;
         let list = self.cert(&request.get_ref().name)?;
         Ok(Response::new(self.with_faults(list).await))
     }
 
     async fn revoke(&self, request: Request<v1::RevokeRequest>) -> Answer<v1::RevokeReply> {
-        self.catch_up_for(&request.get_ref().name).await;
         let mut reply = self.revoke_named(request.get_ref(), caller_of(&request)?).await?;
         super::reports::add_kept(&self.context, &reply.certs, &mut reply.effects).await;
         Ok(Response::new(reply))
@@ -282,7 +281,6 @@ impl v1::cluster_server::Cluster for Cluster {
     async fn rotate(&self, request: Request<v1::RotateRequest>) -> Answer<v1::RotateReply> {
         let by = caller_of(&request)?;
         let name = &request.get_ref().name;
-        self.catch_up_for(name).await;
         if let Named::Service(cert) = self.find(name)? {
             let requested = services::request_renewal(&self.context, &cert, name, by).await;
             requested.map_err(|error| refuse(&error))?;
@@ -336,7 +334,6 @@ impl v1::cluster_server::Cluster for Cluster {
 
     async fn list_restored(&self, _request: Request<v1::RestoredRequest>) -> Answer<v1::Restored> {
         let context = &self.context;
-        context.state.catch_up().await;
         let (all, connected) =
             tokio::join!(restored::everywhere(context), context.view.connected_everywhere());
         let restore =
@@ -436,12 +433,13 @@ impl Cluster {
         used.map_err(|error| refuse(&error))
     }
 
-    /// Catches up with the leader if nothing is called `name` here: a node may just have joined at another
-    /// manager.
-    async fn catch_up_for(&self, name: &str) {
-        if self.find(name).is_err() {
-            self.context.state.catch_up().await;
+    /// Fails if nothing is called `name` here and this manager cannot catch up: the others may know the name.
+    async fn catch_up_for(&self, name: &str) -> Result<(), Status> {
+        let state = &self.context.state;
+        if state.may_lag() && self.find(name).is_err() && !state.catch_up().await {
+            return Err(refuse(&StateError::Behind));
         }
+        Ok(())
     }
 
     pub(super) fn find(&self, name: &str) -> Result<Named, Status> {

@@ -11,7 +11,7 @@ use certus_pki::defaults::{
     API_CALLS_AT_ONCE, API_STREAMS_MAX, MANAGER_CONNECTIONS_MAX, UNAUTHENTICATED_CONNECTION_LIFETIME,
     UNAUTHENTICATED_CONNECTIONS_MAX, UNAUTHENTICATED_PER_NETWORK_MAX,
 };
-use certus_pki::{Diagnostic, Explain, error_code};
+use certus_pki::{Diagnostic, Explain, Role, error_code};
 use certus_runtime::metrics::{Metrics, Side};
 use certus_runtime::net::listen::{
     Acceptor, ConnectionLimit, ConnectionSlot, TcpListeners, UnauthenticatedLimits, accept_connections,
@@ -42,36 +42,60 @@ const CLOSED_WHEN_EXHAUSTED: usize = 64;
 /// The time in which the last answers of a stopping manager are sent.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
-/// Serves the API on `listener` until `context.stopping`.
+/// Serves the API on `listener` until `context.stopping`. The connections of managers end last: the calls of clients
+/// still need the leader's entries.
 pub(crate) async fn serve(
     listener: TcpListener,
     tls: Arc<Server>,
     context: Arc<ManagerContext>,
     metrics: Metrics,
 ) -> Result<(), tonic::transport::Error> {
-    let (accepted, connections) = mpsc::channel(ACCEPTED_QUEUED);
-    let stopping = context.stopping.clone();
+    let drained = CancellationToken::new();
+    let (clients, serving_clients) = GrpcServer::new(&context, context.stopping.clone());
+    let (managers, serving_managers) = GrpcServer::new(&context, drained.clone());
+    // Lives until both servers have ended: tonic stops when the last sender of connections is dropped.
+    let api = ApiListener { tls, metrics, context: context.clone(), clients, managers };
+    let acceptor = tokio::spawn(api.clone().accept(listener));
+    let serving_clients = async {
+        let _drained = drained.drop_guard();
+        serving_clients.await
+    };
+    let (clients, managers) = tokio::join!(serving_clients, serving_managers);
+    acceptor.abort();
+    clients.and(managers)
+}
+
+/// Takes the connections for one gRPC server.
+#[derive(Clone)]
+struct GrpcServer {
+    accepted: mpsc::Sender<io::Result<Connection>>,
+    /// Closes all its connections.
+    closing: CancellationToken,
+}
+
+impl GrpcServer {
+    /// Returns a server, and the future that runs it until `stopping`.
+    fn new(
+        context: &Arc<ManagerContext>,
+        stopping: CancellationToken,
+    ) -> (GrpcServer, impl Future<Output = Result<(), tonic::transport::Error>>) {
+        let (accepted, connections) = mpsc::channel(ACCEPTED_QUEUED);
+        let closing = CancellationToken::new();
+        (
+            GrpcServer { accepted, closing: closing.clone() },
+            serve_grpc(context, connections, stopping, closing),
+        )
+    }
+}
+
+async fn serve_grpc(
+    context: &Arc<ManagerContext>,
+    connections: mpsc::Receiver<io::Result<Connection>>,
+    stopping: CancellationToken,
+    closing: CancellationToken,
+) -> Result<(), tonic::transport::Error> {
     let calls = TaskTracker::new();
-    let closing = CancellationToken::new();
-    let closer = tokio::spawn(close_when_idle(stopping.clone(), calls.clone(), closing.clone()));
-    let acceptor = tokio::spawn({
-        let stopping = stopping.clone();
-        let context = context.clone();
-        async move {
-            let limit = ConnectionLimit::new(UnauthenticatedLimits {
-                patience: Duration::ZERO,
-                total: UNAUTHENTICATED_CONNECTIONS_MAX,
-                per_network: UNAUTHENTICATED_PER_NETWORK_MAX,
-                closed_when_exhausted: CLOSED_WHEN_EXHAUSTED,
-            });
-            let listener = TcpListeners::new(vec![listener]);
-            let api = ApiListener { tls, metrics, context: context.clone(), accepted, closing };
-            tokio::select! {
-                () = accept_connections(&listener, &limit, &api) => {}
-                () = context.rejections.log_summaries(stopping) => {}
-            }
-        }
-    });
+    let closer = tokio::spawn(close_when_idle(stopping.clone(), calls.clone(), closing));
     let served = tonic::transport::Server::builder()
         .layer(MapFutureLayer::new(move |call| calls.track_future(call)))
         .layer(RefusalAudit::new(context.clone()))
@@ -79,10 +103,9 @@ pub(crate) async fn serve(
         .max_concurrent_streams(API_STREAMS_MAX)
         .concurrency_limit_per_connection(API_CALLS_AT_ONCE)
         .http2_keepalive_interval(Some(Duration::from_secs(20)))
-        .add_routes(routes(&context))
+        .add_routes(routes(context))
         .serve_with_incoming_shutdown(ReceiverStream::new(connections), stopping.cancelled_owned())
         .await;
-    acceptor.abort();
     closer.abort();
     served
 }
@@ -103,9 +126,8 @@ struct ApiListener {
     tls: Arc<Server>,
     metrics: Metrics,
     context: Arc<ManagerContext>,
-    accepted: mpsc::Sender<io::Result<Connection>>,
-    /// Closes all connections.
-    closing: CancellationToken,
+    clients: GrpcServer,
+    managers: GrpcServer,
 }
 
 impl Acceptor for ApiListener {
@@ -146,13 +168,29 @@ impl Acceptor for ApiListener {
 }
 
 impl ApiListener {
+    async fn accept(self, listener: TcpListener) {
+        let limit = ConnectionLimit::new(UnauthenticatedLimits {
+            patience: Duration::ZERO,
+            total: UNAUTHENTICATED_CONNECTIONS_MAX,
+            per_network: UNAUTHENTICATED_PER_NETWORK_MAX,
+            closed_when_exhausted: CLOSED_WHEN_EXHAUSTED,
+        });
+        let listener = TcpListeners::new(vec![listener]);
+        tokio::select! {
+            () = accept_connections(&listener, &limit, &self) => {}
+            () = self.context.rejections.log_summaries(self.context.stopping.clone()) => {}
+        }
+    }
+
     async fn handshake(self, tcp: TcpStream, address: SocketAddr, slot: ConnectionSlot) {
-        let ApiListener { tls, metrics, context, accepted, closing } = self;
+        let ApiListener { tls, metrics, context, clients, managers } = self;
         let _ = tcp.set_nodelay(true);
         let handshake = pin!(tls.accept(tcp));
         let outcome = tokio::select! {
             outcome = context.pacer.run(handshake) => outcome,
             () = slot.evicted() => return,
+            // The client then knows that it has sent nothing, and calls another manager.
+            () = context.stopping.cancelled() => return,
         };
         let stream = match outcome {
             Ok(stream) => stream,
@@ -178,6 +216,8 @@ impl ApiListener {
             let life = Duration::from_secs(UNAUTHENTICATED_CONNECTION_LIFETIME.secs().into());
             Some(Box::pin(tokio::time::timeout(life, slot.evicted())))
         };
+        let role = peer.as_ref().and_then(|peer| peer.peer.identity.as_ref()).map(|identity| identity.role);
+        let GrpcServer { accepted, closing } = if role == Some(Role::Manager) { managers } else { clients };
         let closing = Box::pin(closing.cancelled_owned());
         let chain = stream.admission().shared_chain();
         let connection = Connection {

@@ -127,8 +127,10 @@ pub enum BackupError {
         /// The manager's message.
         why: String,
     },
-    /// The backup is complete, but the cluster has not recorded its time.
-    #[error("the backup is complete, but its time is not on record: {why}")]
+    /// The backup is written, but the cluster has not confirmed it.
+    #[error(
+        "the backup is written, but it may lack the latest changes, and its time is not on record: {why}"
+    )]
     NotRecorded {
         /// The manager's message.
         why: String,

@@ -61,9 +61,9 @@ pub(crate) fn router(context: Arc<ManagerContext>) -> Router {
 
 async fn record_backup(State(Exporter { context, .. }): State<Exporter>) -> Response {
     let recorded = async {
+        context.managers.require_majority().await?;
         // A backup must not activate the feature `life-cycle`: backups are the way to roll back an upgrade.
         if context.state.uses(Feature::LifeCycle)? {
-            context.managers.require_majority().await?;
             context
                 .state
                 .propose(&LifeCycleCommand::RecordBackup { by: context.identity.clone() }.into())
@@ -73,6 +73,10 @@ async fn record_backup(State(Exporter { context, .. }): State<Exporter>) -> Resp
     };
     match recorded.await {
         Ok(()) => StatusCode::OK.into_response(),
+        Err(error) if error.explain().code == certus_pki::error_code::QUORUM => {
+            let why = "no majority of the managers answers. Keep the data directory: `certus cluster recover` uses its whole log";
+            (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+        }
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.explain().message).into_response(),
     }
 }
@@ -88,6 +92,8 @@ async fn export_backup(State(exporter): State<Exporter>, body: Bytes) -> Respons
     let Ok(slot) = exporter.slots.clone().try_acquire_owned() else {
         return refused(StatusCode::CONFLICT, "another backup is in progress".into());
     };
+    // A backup without a majority is better than none; `record_backup` then warns.
+    exporter.context.state.catch_up().await;
     let export = blocking(|| Export::open(&exporter.context, head, &key, slot));
     drop(key);
     match export {

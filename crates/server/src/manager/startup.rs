@@ -12,7 +12,7 @@ use certus_tls::{Identity, PublishError, Snapshot};
 
 use crate::error::StartError;
 use crate::keys::{IssuingKey, KeysError, ManagerDir};
-use crate::state::clock_check::ClockError;
+use crate::state::replicated_state::clock_check::ClockError;
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// The identity of a manager, as it was stored.

@@ -30,7 +30,7 @@ pub(crate) fn serve<F: Future>(is_hurried: bool, answer: F) -> impl Future<Outpu
     IS_HURRIED.scope(is_hurried, answer)
 }
 
-fn is_hurried() -> bool {
+pub(super) fn is_hurried() -> bool {
     IS_HURRIED.try_with(|is_hurried| *is_hurried).unwrap_or(false)
 }
 

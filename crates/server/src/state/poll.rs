@@ -263,6 +263,21 @@ impl Managers {
         }
     }
 
+    /// Catches up before a change. Waits for an election, but not for managers that are away.
+    pub(crate) async fn require_current(&self) -> Result<(), StateError> {
+        let without_majority = async {
+            loop {
+                tokio::time::sleep(certus_raft::limits::HEARTBEAT).await;
+                self.require_majority().await?;
+            }
+        };
+        tokio::select! {
+            biased;
+            current = self.state.require_current() => current,
+            failed = without_majority => failed,
+        }
+    }
+
     /// Explains why the managers cannot decide anything now, as far as this manager knows. All outputs share
     /// this text.
     pub(crate) fn undecided(&self, poll: &ManagerPoll) -> Option<Diagnostic> {

@@ -1,6 +1,9 @@
 //! The cluster's replicated state, as this manager reads and changes it: the Raft replica with `ca` as its
 //! state machine.
 
+mod catch_up;
+pub(crate) mod clock_check;
+
 use std::net::IpAddr;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -12,8 +15,10 @@ use certus_pki::{Feature, PublicUrl, UnixTime, error_code};
 use certus_raft::storage::{StateView, StorageError, blocking};
 use certus_raft::{Machine, MemberId, ProposeError, Replica};
 use certus_tls::Clock;
+use tokio_util::sync::CancellationToken;
 
-use crate::state::clock_check::ClockError;
+use self::catch_up::ReadRounds;
+use self::clock_check::ClockError;
 use crate::state::forward::{Forwarded, Forwarder};
 use crate::state::hurry::Slow;
 use crate::state::manager_clients::ManagerClients;
@@ -57,13 +62,24 @@ pub(crate) struct ReplicatedState {
     others: Option<(ManagerClients, Forwarder)>,
     /// Identifies this manager's installation to the others, so that they notice a copy.
     installation: OnceLock<Vec<u8>>,
+    /// Cancelled when this manager stops because it has left or was removed. It gets no further entries.
+    pub(crate) removed: CancellationToken,
     pub(super) slow: Slow,
+    read_rounds: ReadRounds,
 }
 
 impl ReplicatedState {
     /// Creates the state of a manager that has no clients of other managers.
     pub(crate) fn alone(replica: Replica<CaMachine>, clock: Clock) -> ReplicatedState {
-        ReplicatedState { replica, clock, others: None, installation: OnceLock::new(), slow: Slow::default() }
+        ReplicatedState {
+            replica,
+            clock,
+            others: None,
+            installation: OnceLock::new(),
+            removed: CancellationToken::new(),
+            slow: Slow::default(),
+            read_rounds: ReadRounds::default(),
+        }
     }
 
     /// Creates the state of a manager that reaches the other managers through `clients`.
@@ -194,7 +210,7 @@ impl ReplicatedState {
                     Forwarded::Committed { outcome, index } => {
                         // Read-your-writes: wait until the command is applied here. Ignore a timeout, because
                         // it is committed anyway.
-                        let _ = self.replica.wait_applied(index, APPLIED_WITHIN).await;
+                        self.wait_applied(index).await;
                         return outcome.map_err(StateError::Refused);
                     }
                     Forwarded::NotProposed => {}
@@ -202,19 +218,28 @@ impl ReplicatedState {
                     Forwarded::Failed(why) => return Err(StateError::Elsewhere { why }),
                 }
             }
-            if self.others.is_none() || Instant::now() >= until {
+            if self.others.is_none() || self.removed.is_cancelled() || Instant::now() >= until {
                 return Err(StateError::Proposal(ProposeError::NotLeading { leader }));
             }
             tokio::time::sleep(LEADER_POLL_INTERVAL).await;
         }
     }
 
-    /// Returns shortly after `leader` was replaced, which leaves time for a late answer. A leader that was
-    /// partitioned or paused never answers, and the caller should retry.
-    async fn superseded(&self, leader: MemberId) {
+    /// Waits until the committed entry at `index` is applied here; false if it does not arrive.
+    async fn wait_applied(&self, index: u64) -> bool {
+        self.removed.run_until_cancelled(self.replica.wait_applied(index, APPLIED_WITHIN)).await == Some(true)
+    }
+
+    /// Returns once another manager than `leader` leads. A leader that was partitioned or paused never answers.
+    async fn replaced(&self, leader: MemberId) {
         while self.replica.status().leader.is_none_or(|leads| leads == leader) {
             tokio::time::sleep(LEADER_POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns shortly after `leader` was replaced, which leaves time for a late answer.
+    async fn superseded(&self, leader: MemberId) {
+        self.replaced(leader).await;
         tokio::time::sleep(LATE_ANSWER).await;
     }
 
@@ -243,30 +268,6 @@ impl ReplicatedState {
     /// Sets the installation that requests identify; the first call counts.
     pub(crate) fn set_installation(&self, installation: Vec<u8>) {
         let _ = self.installation.set(installation);
-    }
-
-    /// Waits until everything is applied here that was committed at the time of the call. False if no leader
-    /// reports the commit index in time.
-    pub(crate) async fn catch_up(&self) -> bool {
-        let index = match self.replica.read_index().await {
-            Ok(index) => index,
-            Err(ProposeError::NotLeading { leader: Some(leader) }) => {
-                let Some(client) = self.clients().and_then(|clients| clients.client(leader, None)) else {
-                    return false;
-                };
-                let mut caller = client.clone();
-                let reply = caller.read_index(self.read_index_request());
-                match self.slow.reply(leader, &client, APPLIED_WITHIN, reply).await {
-                    Some(Ok(reply)) => {
-                        reply.get_ref().now.into_iter().for_each(|now| self.replica.confirm_time(now));
-                        reply.into_inner().index
-                    }
-                    Some(Err(_)) | None => return false,
-                }
-            }
-            Err(_) => return false,
-        };
-        self.replica.wait_applied(index, APPLIED_WITHIN).await
     }
 }
 
@@ -324,7 +325,7 @@ pub enum StateError {
         why: String,
     },
     /// The local tables refuse the command, but may lack committed entries.
-    #[error("this manager does not know now what the others have committed, and cannot judge it")]
+    #[error("this manager does not know now what the others have committed, and cannot judge the request")]
     Behind,
     /// A complete diagnostic, from another manager or from a check before the request.
     #[error("{}", .0.message)]

@@ -219,6 +219,22 @@ async fn an_order_outlives_the_manager_that_answered_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_manager_that_could_miss_a_deactivation_calls_no_order_ready() {
+    let mut cluster = Cluster::start().await;
+    cluster.join_manager("m2").await;
+    cluster.voters(2).await;
+    let token = service_token(&cluster, &["web.internal"], true).await;
+    let account = Http::new(&cluster, &[cluster.manager()]).account(&token).await.unwrap();
+    let names = [Identifier::Dns("web.internal".to_owned())];
+    let mut order = account.new_order(&NewOrder::new(&names)).await.unwrap();
+    cluster.stop_other("m2").await;
+    assert_eq!(refusal(order.refresh().await), "serverInternal");
+    cluster.start_other("m2").await;
+    eventually("the order is known again", async || order.refresh().await.is_ok()).await;
+    finish(&mut order, "web.internal").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn there_are_two_chains_after_the_root_was_replaced() {
     let cluster = Cluster::start().await;
     let token = service_token(&cluster, &["web.internal"], true).await;

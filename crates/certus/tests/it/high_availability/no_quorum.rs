@@ -12,7 +12,7 @@ fn a_change_is_reported_as_not_made_only_if_that_is_certain() {
     for id in &lost {
         group.kill(id);
     }
-    // At first the leader does not know that it is alone, and accepts the change.
+    // At first the leader does not know that it is alone.
     let said = ["web-1", "web-2"].map(|id| group.world.run(&["cert", "revoke", id]));
     for said in &said {
         assert_eq!(said.code, 1, "{}", said.stderr);
@@ -20,13 +20,13 @@ fn a_change_is_reported_as_not_made_only_if_that_is_certain() {
         let open = said.stderr.contains("may still take effect");
         assert!(unchanged != open, "{}", said.stderr);
     }
-    assert!(said[0].stderr.contains("may still take effect"), "{}", said[0].stderr);
+    assert!(said[1].stderr.contains("nothing was changed"), "{}", said[1].stderr);
     for id in &lost {
         group.start(id);
     }
     group.voters(3);
     for (id, said) in ["web-1", "web-2"].iter().zip(said) {
         let revoked = group.world.run(&["node", "info", id, "--json"]).ok().json()["revoked"] == true;
-        assert!(!revoked || !said.stderr.contains("nothing was changed"), "{id}: {}", said.stderr);
+        assert!(!revoked, "{id}: {}", said.stderr);
     }
 }

@@ -117,6 +117,29 @@ fn i4_i5_i10_nothing_is_lost_when_the_leader_is_cut_off() {
     assert_eq!(hands.stop(), Vec::<String>::new(), "{}", group.logs());
     witness.hold_and_nothing_failed(&group);
     renew_all(&group, members);
+    drop(worker);
+    commands_pass_over_an_isolated_manager(&group);
     drop(group);
     drop(net);
+}
+
+/// The operator reaches all managers, and the first one reaches no other.
+fn commands_pass_over_an_isolated_manager(group: &Group) {
+    for other in [2, 3] {
+        tool(&["ip", "-n", &named("n", "m1"), "route", "add", "blackhole", &address(other)]);
+    }
+    let run = |line: &str, managers: &str| group.world.line(&format!("{line} --manager {managers}"));
+    let (isolated, all) = (&group.place("m1").address, group.addresses());
+    until("it knows", || run("token create", isolated).stderr.contains("CT-3305"), || group.logs());
+    run("token create --id after-the-cut", &all).ok();
+    for (managers, is_current) in [(&all, true), (isolated, false)] {
+        let said = run("token list", managers).ok();
+        assert_eq!(said.stdout.contains("after-the-cut"), is_current, "{}", said.stdout);
+        assert_eq!(said.stderr.contains("may be outdated"), !is_current, "{}", said.stderr);
+    }
+    let said = run("doctor", &all).stdout;
+    assert!(said.contains("quorum") && !said.contains("no majority"), "{said}");
+    run("cluster root rotate --dry-run", &all).ok();
+    // Its call is never repeated after an unknown outcome.
+    run("block add web-1 --yes", &all).ok();
 }

@@ -25,8 +25,7 @@ fn i5_one_manager_that_is_left_of_three_is_brought_back_alone() {
     // Alone it knows that it has no quorum, and accepts no change.
     let address = group.place(&left).address.clone();
     let create = ["--manager", &address, "token", "create", "--role", "worker"];
-    let said = group.world.run(&create);
-    assert!(said.code == 1 && said.stderr.contains("error CT-2"), "{}", said.stderr);
+    group.world.run(&create).failed(1, "CT-3305");
     let recover = ["cluster", "recover", "--data-dir", &left, "--yes"];
     group.world.run(&recover).failed(1, "CT-3106");
     assert_eq!(group.take(&left).end(), 0);

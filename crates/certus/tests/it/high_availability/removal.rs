@@ -146,7 +146,7 @@ fn a_manager_that_is_stopped_while_it_leaves_deletes_its_keys() {
     group.daemon(&leader).signal(Signal::STOP);
     let mut socket = UnixStream::connect(group.world.path(&id).join("admin.sock")).unwrap();
     socket.write_all(b"POST /leave HTTP/1.1\r\nhost: certus\r\ncontent-length: 0\r\n\r\n").unwrap();
-    leaving.wait_for_log("this manager leaves");
+    leaving.wait_for_log("this manager asks to leave");
     leaving.signal(Signal::TERM);
     leaving.wait_for_log("the manager stops");
     group.daemon(&leader).signal(Signal::CONT);

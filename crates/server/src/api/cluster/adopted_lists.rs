@@ -41,7 +41,6 @@ impl Cluster {
         supply: Supply,
     ) -> Result<v1::AddRevocationListsReply, Status> {
         let (by, known) = (caller_of(&request)?, &self.context.revocation_lists);
-        self.context.state.catch_up().await;
         if supply == Supply::Returned
             && (by.role == Role::Client || known.returnable().map_err(|error| refuse(&error))?.is_empty())
         {

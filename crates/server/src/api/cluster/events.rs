@@ -37,7 +37,6 @@ impl Cluster {
         if matches!(kind, Kind::RemoveManager(_) | Kind::RotateRoot(_) | Kind::SetGrant(_)) {
             self.require_admin(by.node)?;
         }
-        context.state.catch_up().await;
         let commands = match kind {
             Kind::RemoveManager(remove) => {
                 let possible = context.removal.require_possible(&self.find_manager(&remove.name)?).await;
@@ -108,7 +107,6 @@ impl Cluster {
         request: &v1::EventRequest,
         by: SpiffeId,
     ) -> Result<v1::EventReply, Status> {
-        self.context.state.catch_up().await;
         let commands = self.commands_of(request, &by).await?;
         self.use_life_cycle(request).await?;
         if commands.iter().any(|command| command.feature() == Some(Feature::AdmissionRules)) {

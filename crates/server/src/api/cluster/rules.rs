@@ -170,7 +170,6 @@ impl Cluster {
             role => vec![parsed("role", role).map_err(|error| refuse(&error))?],
         };
         let wish = |role| Wish { rule: rule.as_ref(), ..Wish::of(role) };
-        context.state.catch_up().await;
         let candidates = context.admission.candidates().map_err(|error| refuse(&error))?;
         let judgement =
             context.admission.judge(Proof::of(&token), &candidates).await.map_err(|why| refuse(&why))?;

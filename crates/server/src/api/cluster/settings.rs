@@ -190,7 +190,6 @@ impl Cluster {
     /// Enables the feature, and returns the current state with its signing issuers.
     async fn prepare_change(&self) -> Result<(ClusterState, Vec<IssuerView>), Status> {
         use_feature(&self.context.managers, Feature::LifeCycle).await.map_err(|error| refuse(&error))?;
-        self.context.state.catch_up().await;
         self.signing_issuers()
     }
 

@@ -66,7 +66,7 @@ async fn remove_own(removal: &Removal) -> Result<String, Diagnostic> {
     let refuse = |error: StateError| error.explain();
     let leaves = removal.managers.leaves_of(&node).map_err(refuse)?;
     refuse_last(removal)?;
-    info!(%node, "this manager leaves the cluster");
+    info!(%node, "this manager asks to leave the cluster");
     removal.remove(&node, false, &node).await.map_err(refuse)?;
     info!(%node, "this manager left the cluster");
     let renewals = format!("certificates that are now renewed at the other managers: {leaves}");

@@ -20,7 +20,6 @@ impl RootRotator {
         by: &SpiffeId,
     ) -> Result<Vec<v1::Effect>, Diagnostic> {
         let state = &self.managers.state;
-        state.catch_up().await;
         let adoption = adoption_of(&self.managers, &[certus_pki::Feature::LifeCycle], None)
             .await
             .map_err(|error| error.explain())?;

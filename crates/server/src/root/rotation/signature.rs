@@ -18,7 +18,6 @@ impl RootRotator {
         by: SpiffeId,
     ) -> Result<v1::CompanyRootReply, Diagnostic> {
         let state = &self.managers.state;
-        state.catch_up().await;
         let (_, signing) = self.signing_root()?;
         let root = Certificate::from_der(&signing.der).map_err(|error| error.explain())?;
         let mut reply = v1::CompanyRootReply { root: root.der.clone(), ..Default::default() };

@@ -12,7 +12,7 @@ use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Feature, UnixTime, error_code};
 use certus_raft::ProposeError;
 
-use crate::state::replicated_state::{ReplicatedState, StateError};
+use super::{ReplicatedState, StateError};
 
 /// How long the leader's time stands in for a wrong clock. A follower asks for it every two seconds.
 const LEADERS_TIME_FOR: Duration = Duration::from_secs(15);

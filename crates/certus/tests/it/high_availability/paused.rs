@@ -1,0 +1,56 @@
+//! A manager that was paused, or has lost the others, does not present its outdated state as the cluster's.
+
+use rustix::process::Signal;
+
+use crate::support::cluster::Group;
+
+#[test]
+fn a_resumed_manager_knows_what_the_others_have_committed() {
+    let group = Group::of_three();
+    let world = &group.world;
+    for role in ["leader", "follower"] {
+        let id = if role == "leader" { group.leader() } else { group.follower() };
+        let paused = &group.place(&id).address;
+        let others = Vec::from_iter(group.every_address().into_iter().filter(|one| one != paused)).join(",");
+        let elsewhere = |line: &str| world.line(&format!("{line} --manager {others}")).ok();
+        let token = elsewhere("token create --role client --uses 2 --json").json();
+        world.write_secret("shared.token", token["token"].as_str().unwrap());
+
+        group.daemon(&id).signal(Signal::STOP);
+        world.write_secret("own.token", &elsewhere("token create --role client").stdout);
+        for file in ["own", "shared"] {
+            elsewhere(&format!("login --home {role}-{file} --id {role}-{file} --token-file {file}.token"));
+        }
+        let commands = [
+            (format!("cert revoke {role}-own"), "own"),
+            (format!("cert revoke --token {}", token["id"].as_str().unwrap()), "shared"),
+            (format!("node info {role}-own"), "own"),
+            ("node list --all".to_owned(), "shared"),
+        ];
+        std::thread::scope(|scope| {
+            for (line, node) in commands {
+                scope.spawn(move || {
+                    let said = world.line(&format!("{line} --manager {paused}")).ok().stdout;
+                    assert!(said.contains(&format!("{role}-{node}")), "{line}: {said}");
+                });
+            }
+            // Meanwhile those commands connect.
+            world.line(&format!("token create --manager {paused},{others}")).ok();
+            group.daemon(&id).signal(Signal::CONT);
+        });
+    }
+}
+
+#[test]
+fn a_manager_without_a_majority_does_not_deny_that_a_node_exists() {
+    let mut group = Group::of(2, None, &[]);
+    group.kill(&group.follower());
+    let address = &group.places.iter().find(|place| place.daemon.is_some()).unwrap().address;
+    let run = |line: &str| group.world.line(&format!("{line} --manager {address}"));
+    run("node info web-1").failed(1, "CT-2212");
+    run("cert revoke web-1").failed(1, "CT-3305");
+    for line in ["node info m1", "cluster root rotate --compromised --dry-run"] {
+        let said = run(line).ok().stderr;
+        assert!(said.contains("may be outdated"), "{line}: {said}");
+    }
+}
