@@ -4,7 +4,7 @@
 //!   `requester`, `fan_out`, `memo`.
 //! - The other managers: `group`, `manager_clients`, `poll`, `contact`, `hurry`.
 //! - The connected nodes, which are never replicated: `presence`, `copies`, `rejected_nodes`, `reports`, `view`.
-//! - Checks of a single manager's clock and data: `clock_check`, `older_data`.
+//! - The check of a single manager's data: `older_data`.
 
 mod changes;
 pub(crate) mod company;

@@ -32,6 +32,10 @@ use super::error::{Cause, Tried};
 /// The ALPN protocol.
 pub(super) const ALPN: &[u8] = b"h2";
 
+/// The time after which an operator tries the next manager too. Not less, because a manager that is only busy logs the
+/// abandoned handshake as a failure.
+const HANDSHAKE_HANGS_AFTER: Duration = Duration::from_secs(1);
+
 /// Opens connections to managers.
 pub(super) struct Dialer {
     pub(super) client: Client,
@@ -54,33 +58,23 @@ impl Dialer {
         identity: u64,
         failed: &mut Vec<Tried>,
     ) -> Option<Connection> {
-        if !self.races_handshakes {
-            return self.dial_once(addresses, limit, identity, failed).await;
-        }
-        let addresses = &addresses[..addresses.len().min(DIALLED_AT_ONCE)];
-        // Together they get as long as one after the other.
-        let deadline = Instant::now() + limit * addresses.len() as u32;
-        let attempt = |address: String| async move {
-            let (left, mut failed) = (deadline.saturating_duration_since(Instant::now()), Vec::new());
-            self.dial_once(&[address], left, identity, &mut failed).await.ok_or(failed)
-        };
-        let mut failures = Vec::new();
-        let connection = first_of(addresses.to_vec(), attempt, &mut failures).await;
-        failed.extend(failures.into_iter().flatten());
-        connection
-    }
-
-    /// Makes one handshake, with the first manager that accepts a TCP connection.
-    async fn dial_once(
-        &self,
-        addresses: &[String],
-        limit: Duration,
-        identity: u64,
-        failed: &mut Vec<Tried>,
-    ) -> Option<Connection> {
         let started = Instant::now();
         let (address, tcp) = connect_any(addresses, limit, failed).await?;
-        match self.handshake(tcp, &address, started, limit, identity).await {
+        let is_next = |other: &&String| {
+            self.races_handshakes && **other != address && failed.iter().all(|tried| tried.address != **other)
+        };
+        let others = Vec::from_iter(addresses.iter().filter(is_next).take(DIALLED_AT_ONCE).cloned());
+        let another = async {
+            tokio::time::sleep(HANDSHAKE_HANGS_AFTER.min(limit / 2)).await;
+            Box::pin(self.dial(&others, limit, identity, failed)).await
+        };
+        // Together they get as long as one after the other.
+        let total = limit * (1 + others.len() as u32);
+        let outcome = tokio::select! {
+            outcome = self.handshake(tcp, &address, started, total, identity) => outcome,
+            Some(connection) = another, if !others.is_empty() => Ok(connection),
+        };
+        match outcome {
             Ok(connection) => Some(connection),
             Err(cause) => {
                 failed.push(Tried { address, cause, was_sent: false });
