@@ -20,6 +20,7 @@ mod retry_policy;
 
 use std::future::Future;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use certus_pki::{AcceptPolicy, IdPattern, Issuers, Role, Sha256, SpiffeId, defaults};
@@ -64,6 +65,7 @@ pub type ClusterClient = v1::cluster_client::ClusterClient<Failover>;
 pub struct Api {
     connections: Arc<Connections>,
     is_hurried: bool,
+    saw_outdated: Arc<AtomicBool>,
 }
 
 impl Api {
@@ -105,12 +107,17 @@ impl Api {
         let client = Client::new(credentials, options);
         let dialer = Dialer { client, metrics, avoided, races_handshakes: !book.spread };
         let connections = Arc::new(Connections::new(book, dialer));
-        Api { connections, is_hurried: false }
+        Api { connections, is_hurried: false, saw_outdated: Arc::default() }
     }
 
     /// Returns a client whose calls have [`certus_wire::HURRY_HEADER`].
     pub(crate) fn hurried(&self) -> Api {
-        Api { is_hurried: true, ..self.clone() }
+        Api { is_hurried: true, saw_outdated: Arc::default(), ..self.clone() }
+    }
+
+    /// Returns true if an answer had [`certus_wire::OUTDATED_HEADER`].
+    pub(crate) fn saw_outdated(&self) -> bool {
+        self.saw_outdated.load(Ordering::Relaxed)
     }
 
     /// Selects a manager anew: the next call opens a connection. Open streams continue.
@@ -247,8 +254,8 @@ impl Api {
     }
 
     fn failover(&self, limit: Duration) -> Failover {
-        let Api { connections, is_hurried } = self.clone();
-        Failover { connections, call: Arc::new(Call::within(limit)), is_hurried }
+        let Api { connections, is_hurried, saw_outdated } = self.clone();
+        Failover { connections, call: Arc::new(Call::within(limit)), is_hurried, saw_outdated }
     }
 }
 

@@ -73,7 +73,14 @@ async fn answer(State(session): State<Arc<Session>>, method: Method, uri: Uri, b
         let managers = if is_action { managers } else { managers.hurried() };
         let path = uri.path().to_owned();
         let visit = Visit { session: session.clone(), managers, grant, now: format::now(), path, params };
-        if is_action { Box::pin(actions::run(&visit)).await } else { Box::pin(pages::show(&visit)).await }
+        if is_action {
+            return Box::pin(actions::run(&visit)).await;
+        }
+        let mut page = Box::pin(pages::show(&visit)).await?;
+        if let Some(page) = page.as_mut().filter(|_| visit.managers.saw_outdated()) {
+            page.blocks.insert(0, outdated());
+        }
+        Ok(page)
     };
     let (status, page) = match result.await {
         Ok(Some(page)) => match format.map(|format| file(&page, &format, uri.path())) {
@@ -99,6 +106,13 @@ async fn answer(State(session): State<Arc<Session>>, method: Method, uri: Uri, b
         Ok(html) => (status, Html(html)).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
+}
+
+fn outdated() -> Block {
+    let message = "this page may be outdated: no majority of the managers has confirmed it";
+    let why =
+        Diagnostic::new(error_code::QUORUM, message).hint("`certus cluster status` shows which are away");
+    Block::Messages("", vec![Message::of("warning", Tone::Warning, &why)])
 }
 
 fn file(page: &Page, format: &str, path: &str) -> Result<Response, Diagnostic> {

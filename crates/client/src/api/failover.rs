@@ -7,6 +7,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -48,6 +49,7 @@ pub struct Failover {
     pub(super) connections: Arc<Connections>,
     pub(super) call: Arc<Call>,
     pub(super) is_hurried: bool,
+    pub(super) saw_outdated: Arc<AtomicBool>,
 }
 
 /// A call in progress.
@@ -112,7 +114,7 @@ impl tower::Service<Request<Body>> for Failover {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        let Failover { connections, call, is_hurried } = self.clone();
+        let Failover { connections, call, is_hurried, saw_outdated } = self.clone();
         if is_hurried {
             request.headers_mut().insert(certus_wire::HURRY_HEADER, http::HeaderValue::from_static("1"));
         }
@@ -129,7 +131,9 @@ impl tower::Service<Request<Body>> for Failover {
                 outdated: None,
                 errors: AttemptErrors::default(),
             };
-            attempts.answer().await.map_err(|error| {
+            let answer = attempts.answer().await;
+            saw_outdated.fetch_or(answer.as_ref().is_ok_and(is_outdated), Ordering::Relaxed);
+            answer.map_err(|error| {
                 call.outcome().error = Some(error);
                 Status::unavailable("no manager answered")
             })

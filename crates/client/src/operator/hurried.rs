@@ -49,6 +49,11 @@ impl ManagerClient {
     pub fn hurried(&self) -> ManagerClient {
         ManagerClient { api: self.api.hurried(), ..self.clone() }
     }
+
+    /// Returns true if an answer since [`hurried`](Self::hurried) was not confirmed by a majority.
+    pub fn saw_outdated(&self) -> bool {
+        self.api.saw_outdated()
+    }
 }
 
 fn is_loopback(address: &str) -> bool {

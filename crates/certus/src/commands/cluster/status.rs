@@ -18,7 +18,7 @@ use crate::context::{Context, login_url};
 use crate::events::enforcement::{GAPS_SHOWN, GapData, away, details};
 use crate::events::steps::{self, StepData};
 use crate::output::format;
-use crate::output::terminal::{Exit, count};
+use crate::output::terminal::{Exit, count, shown_label};
 use certus_client::view::alarms::{self, Alarm, Kind, Severity, bare_ids, expiring_root};
 use certus_client::view::node_state::{NodeState, ahead, refusal, refusal_advice};
 use certus_client::view::restore;
@@ -189,7 +189,7 @@ fn report_text(status: &v1::ClusterStatus) -> String {
     if let Some(why) = &status.undecided {
         line("alert", why.message.clone());
         for fact in &why.facts {
-            line("", format!("{}: {}", fact.label, fact.value));
+            line("", format!("{}: {}", shown_label(&fact.label), fact.value));
         }
         line("", why.hint.clone().unwrap_or_default());
     }

@@ -2,6 +2,7 @@
 
 use super::fixture::Dashboard;
 use crate::support::approvals::{login_url, waiting};
+use crate::support::cluster::Group;
 use crate::support::harness::{World, until};
 
 #[test]
@@ -133,4 +134,18 @@ fn text_of_others_stays_text_in_pages_and_files() {
     let (_, file) = dashboard.get("/certs?kind=services&format=csv");
     assert!(file.contains("\r\n\"'=<img"), "{file}");
     assert!(dashboard.get("/audit").1.contains("is whole"));
+}
+
+#[test]
+fn the_dashboard_warns_of_an_outdated_list_until_the_majority_is_back() {
+    let mut group = Group::of(2, None, &[]);
+    let dashboard = Dashboard::start(&group.world, &[]).entered();
+    let warns = || match dashboard.get("/tokens") {
+        (200, page) => Some(page.contains("may be outdated")),
+        _ => None,
+    };
+    group.kill("m2");
+    until("it warns", || warns() == Some(true), || group.logs());
+    group.start("m2");
+    until("the warning ends", || warns() == Some(false), || group.logs());
 }

@@ -4,6 +4,7 @@ use certus_wire::v1;
 use serde::Serialize;
 
 use crate::output::format;
+use crate::output::terminal::shown_label;
 
 /// The keys of one manager.
 #[derive(Serialize)]
@@ -84,7 +85,9 @@ pub(super) fn text(state: &v1::RootState) -> Vec<(&'static str, String)> {
         }
         if let Some(why) = &keys.fault {
             lines.push(("alert", format!("{manager}: {} (CT-{})", why.message, why.code)));
-            lines.extend(why.facts.iter().map(|fact| ("", format!("{}: {}", fact.label, fact.value))));
+            lines.extend(
+                why.facts.iter().map(|fact| ("", format!("{}: {}", shown_label(&fact.label), fact.value))),
+            );
             lines.extend(why.hint.clone().map(|hint| ("", hint)));
         }
     }

@@ -7,6 +7,7 @@ use certus_wire::v1;
 use serde::Serialize;
 
 use crate::output::format;
+use crate::output::terminal::shown_label;
 
 /// The programs and workloads that do not have or do not use their current certificate, as data.
 #[derive(Serialize)]
@@ -52,7 +53,9 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
         let node = format::short_node(&failure.node);
         let since = format::at(failure.since).relative_to(now);
         lines.push(("program", format!("{node}   {}: {} (first {since})", failure.name, why.message)));
-        lines.extend(why.facts.iter().map(|fact| ("", format!("{}: {}", fact.label, fact.value))));
+        lines.extend(
+            why.facts.iter().map(|fact| ("", format!("{}: {}", shown_label(&fact.label), fact.value))),
+        );
         lines.extend(why.hint.map(|hint| ("", hint)));
     }
     let unnamed = status.programs_failing.saturating_sub(status.program_failures.len() as u64);
