@@ -32,11 +32,11 @@ pub use checklist::Cause;
 pub(crate) use checklist::{OpenTask, Task};
 pub use company::RootSignature;
 pub(crate) use company::RootSignatures;
-pub(crate) use journal::JournalHead;
 pub use journal::{
     Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore, Withdrawal,
     Witness,
 };
+pub(crate) use journal::{JournalHead, LastCommitted};
 pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since, TimeCorrection};
 pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, RootPlace, Selection, Terms, Webhook};
 pub use service::{

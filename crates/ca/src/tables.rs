@@ -114,6 +114,8 @@ pub(crate) const META_JOURNAL_ORDER: &[u8] = b"journal order/";
 pub(crate) const META_RECEIPT: &[u8] = b"receipt/";
 /// Followed by the generation that a restore or a recovery began.
 pub(crate) const META_RESTORE: &[u8] = b"restore/";
+/// Followed by the same generation.
+const META_LAST_COMMITTED: &[u8] = b"last committed/";
 /// Followed by the row key of a credential, a slash, and the number of an incident that suspends it.
 pub(crate) const META_SUSPENSION: &[u8] = b"suspension/";
 
@@ -420,6 +422,10 @@ pub(crate) mod key {
 
     pub(crate) fn restore(generation: u64) -> Vec<u8> {
         [META_RESTORE, &number(generation)].concat()
+    }
+
+    pub(crate) fn last_committed(generation: u64) -> Vec<u8> {
+        [META_LAST_COMMITTED, &number(generation)].concat()
     }
 
     pub(crate) fn former_root(key_hash: &Sha256) -> Vec<u8> {

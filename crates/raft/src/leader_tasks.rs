@@ -110,7 +110,7 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Saves the commit index of an idle log; a busy one saves it with the next entry. Otherwise a member that crashes and
-    /// finds no majority would serve, and back up, a state without the last entry. A single voter applies its whole log.
+    /// finds no majority would serve a state without the last entry. A single voter applies its whole log.
     fn save_committed(&self, committed: &LogId) {
         let Inner { storage, failures, .. } = &*self.inner;
         if !self.is_alone()

@@ -41,10 +41,9 @@ pub use self::error::{AnswerError, InitializeReplicaError, MembershipError, Open
 pub use self::failure::Failure;
 pub use self::members::MemberStatus;
 pub use self::peers::{NoPeers, PeerError, Peers};
+pub use self::persistence::replay::{ReplayError, Replayed, replay_log};
 pub use self::persistence::single_voter::SingleVoterError;
-pub use self::persistence::single_voter::{
-    applied_in, group, init_single_voter, make_single_voter, read_after_log,
-};
+pub use self::persistence::single_voter::{applied_in, group, init_single_voter, make_single_voter};
 pub use self::persistence::snapshot_reader::{SnapshotEnd, SnapshotRows, SnapshotVerifier};
 pub use self::proposer::Committed;
 pub use self::rpc::rpc_server::{Receiving, sender_of};
@@ -325,6 +324,11 @@ impl<M: Machine> Replica<M> {
     /// lifetime.
     pub fn view(&self) -> Result<StateView, StorageError> {
         self.inner.storage.view()
+    }
+
+    /// Returns the states that this member's log leads to. For a member without a leader.
+    pub fn replay_log(&self) -> Result<Replayed, ReplayError> {
+        storage::blocking(|| replay_log::<M>(&self.inner.storage))
     }
 
     /// Returns the revision after the last applied entry. The receiver is notified of every change.

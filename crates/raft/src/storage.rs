@@ -124,21 +124,13 @@ impl Storage {
         Ok(out)
     }
 
-    /// Runs `change` in a write transaction that is never committed.
-    pub(crate) fn rehearse<T, E: From<StorageError>>(
-        &self,
-        change: impl FnOnce(&mut Pending<'_>) -> Result<T, E>,
-    ) -> Result<T, E> {
+    /// Returns the current state, and the entries of the log that it has not applied.
+    pub(crate) fn unapplied(&self) -> Result<(StateView, Vec<Vec<u8>>), StorageError> {
+        // Otherwise entries could be applied and purged between the two reads.
         let _writing = self.writing.lock();
-        let database = self.state.database()?;
-        let txn = database.begin_write().map_err(|error| self.state.failed("starting to write", error))?;
-        let out = {
-            let mut pending = Pending::new(&txn, &self.state.file);
-            self.view()?.copy_to(&mut pending)?;
-            change(&mut pending)
-        };
-        txn.abort().map_err(|error| self.state.failed("discarding a write to", error))?;
-        out
+        let view = self.view()?;
+        let entries = self.entries(view.applied_next()?..)?;
+        Ok((view, entries.into_iter().map(|(_, bytes)| bytes).collect()))
     }
 
     /// Returns one more than the highest log index whose effects are durable in the state.

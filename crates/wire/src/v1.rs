@@ -2541,7 +2541,7 @@ pub struct ConnectedList {
     #[prost(message, repeated, tag = "3")]
     pub refused: ::prost::alloc::vec::Vec<RefusedNode>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RollCallRequest {
     /// The log index that the manager must have applied before it reports which keys it has.
     #[prost(uint64, tag = "1")]
@@ -2552,6 +2552,22 @@ pub struct RollCallRequest {
     /// True if an operator has declared the clocks right.
     #[prost(bool, tag = "3")]
     pub accept_clock: bool,
+    /// Set by a manager that has no leader, and whose own log permits an operator's call.
+    #[prost(message, optional, tag = "4")]
+    pub operator: ::core::option::Option<OperatorCheck>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OperatorCheck {
+    #[prost(string, tag = "1")]
+    pub node: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub cert: ::core::option::Option<CertId>,
+    /// The grant that the call needs.
+    #[prost(string, tag = "3")]
+    pub grant: ::prost::alloc::string::String,
+    /// The term, leader and index of the last entry in the asking manager's log.
+    #[prost(uint64, repeated, tag = "4")]
+    pub last_entry: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollCallReply {
@@ -2577,6 +2593,9 @@ pub struct RollCallReply {
     pub review_fault: ::core::option::Option<Explanation>,
     #[prost(message, optional, tag = "8")]
     pub health: ::core::option::Option<Health>,
+    /// True if its log is newer than the asking manager's, and does not permit the operator's call.
+    #[prost(bool, tag = "9")]
+    pub refuses_operator: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heard {

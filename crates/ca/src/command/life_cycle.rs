@@ -392,6 +392,15 @@ pub enum LifeCycleCommand {
         /// The restored manager.
         by: SpiffeId,
     },
+    /// Records that no majority has confirmed the end of the data of the last restore or recovery.
+    MarkUnconfirmed {
+        /// The last revision that is known to be committed. Other managers may have used the later ones for other commands.
+        after: u64,
+        /// The time from which the data may lack changes.
+        since: UnixTime,
+        /// The restored manager.
+        by: SpiffeId,
+    },
     /// Makes the last restore a drill.
     BeginDrill {
         /// The restored manager.
@@ -444,6 +453,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::RecordReport { .. }
             | LifeCycleCommand::ApproveRestore { .. }
             | LifeCycleCommand::HoldOperators { .. }
+            | LifeCycleCommand::MarkUnconfirmed { .. }
             | LifeCycleCommand::BeginDrill { .. } => Some(Feature::Journal),
             LifeCycleCommand::SetTimeBack { .. } => Some(Feature::TimeCorrection),
             LifeCycleCommand::EndStep { .. } => Some(Feature::Checklist),
@@ -501,6 +511,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::RecordReport { by, .. }
             | LifeCycleCommand::ApproveRestore { by }
             | LifeCycleCommand::HoldOperators { by, .. }
+            | LifeCycleCommand::MarkUnconfirmed { by, .. }
             | LifeCycleCommand::BeginDrill { by }
             | LifeCycleCommand::SetTimeBack { by, .. }
             | LifeCycleCommand::EndStep { by, .. }

@@ -98,6 +98,9 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::HoldOperators { except, .. } => {
             restored::hold_operators(change_set, except.clone(), by)?
         }
+        LifeCycleCommand::MarkUnconfirmed { after, since, .. } => {
+            restored::mark_unconfirmed(change_set, *after, *since, by)?
+        }
         LifeCycleCommand::BeginDrill { .. } => restored::begin_drill(change_set, by)?,
         LifeCycleCommand::SetTimeBack { from, .. } => clock::set_back(change_set, *from, by)?,
         LifeCycleCommand::EndStep { name, skip, .. } => checklist::end(change_set, name, *skip, by)?,
@@ -246,6 +249,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         },
         Command::ApproveRestore { .. } => LifeCycleEvent::RestoreApproved,
         Command::HoldOperators { except, .. } => LifeCycleEvent::OperatorsHeld { except: except.clone() },
+        Command::MarkUnconfirmed { after, since, .. } => LifeCycleEvent::DataUnconfirmed { after, since },
         Command::BeginDrill { .. } => LifeCycleEvent::DrillBegun,
         Command::SetTimeBack { from, .. } => LifeCycleEvent::TimeSetBack { from },
         Command::EndStep { name, skip, .. } => LifeCycleEvent::StepEnded { name, is_skipped: skip },

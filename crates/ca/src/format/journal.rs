@@ -2,8 +2,8 @@
 
 use super::{documents, persist_enum, persist_struct};
 use crate::record::{
-    Allowance, CertOrigin, Hold, JournalEntry, JournalHead, JournalRow, Receipt, Remainder, Report, Restore,
-    Withdrawal, Witness,
+    Allowance, CertOrigin, Hold, JournalEntry, JournalHead, JournalRow, LastCommitted, Receipt, Remainder,
+    Report, Restore, Withdrawal, Witness,
 };
 
 persist_enum!(Withdrawal, "withdrawal" {
@@ -41,6 +41,7 @@ persist_struct! {
     JournalHead { bytes, complete_from, revocations }
     Receipt { node, cert, issued_at, not_after, origin, generation }
     Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, hold, salted, misused_by }
+    LastCommitted { epoch }
     Hold { since, restored_by, earlier_gap, confirmed, confirmed_rules }
     Witness { node, heard_at, is_complete }
 }
@@ -51,6 +52,7 @@ documents! {
     JournalHead = 0x67;
     Receipt = 0x68;
     Restore = 0x69;
+    LastCommitted = 0x71;
 }
 
 impl crate::record::AdmissionRule {

@@ -57,6 +57,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     93 = BeginDrill { by };
     94 = HoldOperators { except, by };
     95 = RecordReport { node, revocations, distrusted, by };
+    97 = MarkUnconfirmed { after, since, by };
     100 = SetTimeBack { from, by };
     101 = EndStep { name, skip, by };
 });
@@ -109,6 +110,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     94 = OperatorsHeld { except };
     95 = AdminConfirmed { node };
     96 = ReportRecorded { node, withdrawals };
+    97 = DataUnconfirmed { after, since };
     100 = TimeSetBack { from };
     101 = StepEnded { name, is_skipped };
 });

@@ -19,7 +19,7 @@ pub use origins::{lost_names, receipts_called};
 use super::{admission, cert, epoch, node, restored_copy, revocation, service_cert, terms, token};
 use crate::record::{
     AccountId, BlockTarget, CertOrigin, CertRecord, Credential, JournalEntry, JournalHead, JournalRow,
-    NodeRecord, NodeState, Receipt, Restore, ServiceHolder, Withdrawal, WorkloadRule,
+    LastCommitted, NodeRecord, NodeState, Receipt, Restore, ServiceHolder, Withdrawal, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -79,9 +79,27 @@ pub(crate) fn row(
 /// Returns true if the record has lost the command of `entry`, and has no later word on its subject from then.
 pub fn lacks(view: &dyn View, entry: &JournalEntry) -> Result<bool, StoreError> {
     let is_on_record = |end: &Epoch| end.generation == entry.epoch.generation && entry.epoch <= *end;
-    Ok(!ends_on_record(view, entry.epoch)?.iter().any(is_on_record)
-        && row(view, &entry.withdrawal.subject(), entry.epoch.generation)?
-            .is_none_or(|known| known.entry.epoch < entry.epoch))
+    if ends_on_record(view, entry.epoch)?.iter().any(is_on_record) {
+        return Ok(false);
+    }
+    let Some(known) = row(view, &entry.withdrawal.subject(), entry.epoch.generation)? else {
+        return Ok(true);
+    };
+    Ok(known.entry.epoch < entry.epoch || known.entry != *entry && may_be_uncommitted(view, &known)?)
+}
+
+/// Returns true if the lost managers may have replaced the command of `row`. Its epoch then orders nothing.
+fn may_be_uncommitted(view: &dyn View, row: &JournalRow) -> Result<bool, StoreError> {
+    let ended_by =
+        restores(view)?.into_iter().find(|restore| restore.from.generation == row.entry.epoch.generation);
+    let Some(restore) = ended_by else { return Ok(false) };
+    Ok(last_committed(view, &restore)?.revision < row.position && row.position <= restore.from.revision)
+}
+
+/// Returns the last epoch that the data of `restore` certainly shares with the lost managers.
+fn last_committed(view: &dyn View, restore: &Restore) -> Result<Epoch, StoreError> {
+    let last: Option<LastCommitted> = get(view, Table::Meta, &key::last_committed(restore.generation))?;
+    Ok(last.map_or(restore.from, |last| last.epoch))
 }
 
 /// Puts first the ids that workers have lost: a block of the former subject would otherwise revoke its successor.
@@ -97,7 +115,7 @@ pub fn ends_on_record(view: &dyn View, reached: Epoch) -> Result<Vec<Epoch>, Sto
         Some(copy) => copy.known,
         None => epoch(view)?,
     };
-    Ok(restores(view)?.into_iter().map(|restore| restore.from).chain([current]).collect())
+    restores(view)?.iter().map(|restore| last_committed(view, restore)).chain([Ok(current)]).collect()
 }
 
 /// Returns the restores and recoveries that led to this state, oldest first.
@@ -142,7 +160,7 @@ pub fn covers(
 ) -> Result<bool, StoreError> {
     // A recovery before the approval has taken over the time of the backup.
     let first = restores(view)?.into_iter().find(|one| one.data_at == restore.data_at && one.is_pending);
-    let from = first.map_or(restore.from, |first| first.from);
+    let from = last_committed(view, first.as_ref().unwrap_or(restore))?;
     Ok(complete_from <= from && reached.generation <= from.generation)
 }
 

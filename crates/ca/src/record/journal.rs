@@ -363,6 +363,12 @@ impl CertOrigin {
     }
 }
 
+/// The last epoch of a restore's data that is known to be committed. Without this row, all of them are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LastCommitted {
+    pub(crate) epoch: Epoch,
+}
+
 /// A restore or a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restore {

@@ -160,6 +160,13 @@ pub enum LifeCycleEvent {
     },
     /// An admin has ended the suspension after a restore.
     RestoreApproved,
+    /// No majority had confirmed the end of the restored or recovered data.
+    DataUnconfirmed {
+        /// The last revision that was known to be committed.
+        after: u64,
+        /// The time from which the data may lack changes.
+        since: UnixTime,
+    },
     /// A restore was made a drill.
     DrillBegun,
     /// The operators of a restored backup wait for the nodes.

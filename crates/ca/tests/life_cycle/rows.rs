@@ -198,6 +198,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
             LifeCycleCommand::RecordBackup { .. }
             | LifeCycleCommand::EndStep { .. }
             | LifeCycleCommand::HoldOperators { .. }
+            | LifeCycleCommand::MarkUnconfirmed { .. }
             | LifeCycleCommand::BeginDrill { .. }
             | LifeCycleCommand::SetNodeSubject { .. }
             | LifeCycleCommand::SetWebhook { .. }

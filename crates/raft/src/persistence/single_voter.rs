@@ -5,15 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_ca::store::{StoreError, View};
 use openraft::{CommittedLeaderId, Entry, EntryPayload};
 
 use super::log::refuse_truncated;
+use super::replay::ReplayError;
 use crate::binary_format::DecodeError;
 use crate::codec;
 use crate::limits::REPLICATE_ENTRIES;
 use crate::snapshot::SnapshotError;
-use crate::state_machine::{Machine, time_of};
+use crate::state_machine::Machine;
 use crate::storage::log::LogMeta;
 use crate::storage::{Durability, MetaRow, StateView, Storage, StorageError};
 use crate::types::{Batch, LogId, Member, MemberId, Membership, StoredMembership, Types};
@@ -82,29 +82,6 @@ pub fn group<M: Machine>(storage: &Storage) -> Result<Group, SingleVoterError> {
     })
 }
 
-/// Calls `read` with the state that results from every entry of the log. Changes nothing.
-///
-/// After a crash the tables lack the entries since the last barrier, which may be all of them.
-pub fn read_after_log<M: Machine, T>(
-    storage: &Storage,
-    read: impl FnOnce(&dyn View) -> T,
-) -> Result<T, SingleVoterError> {
-    let stored = StoredState::read::<M>(storage)?;
-    storage.rehearse(|pending| {
-        let mut at = pending.at()?;
-        each_entry::<M>(storage, stored.applied, stored.last, |payload| {
-            if let EntryPayload::Normal(batch) = payload {
-                for command in &batch.commands {
-                    at = time_of::<M>(command, batch.at, at);
-                    M::apply(pending, at, command)?;
-                }
-            }
-            Ok(())
-        })?;
-        Ok(read(pending))
-    })
-}
-
 /// Visits the entries after `applied`, up to `last`.
 fn each_entry<M: Machine>(
     storage: &Storage,
@@ -123,7 +100,7 @@ fn each_entry<M: Machine>(
     Ok(())
 }
 
-/// Makes `own` the only voter of the group and appends `command` at time `at`. Both are one write, so that
+/// Makes `own` the only voter of the group and appends `commands` at time `at`. Both are one write, so that
 /// neither exists without the other.
 ///
 /// Every log entry is kept, because this log may hold the only copy of an acknowledged entry. Uncommitted entries
@@ -132,7 +109,7 @@ pub fn make_single_voter<M: Machine>(
     storage: &Storage,
     own: MemberId,
     at: i64,
-    command: &M::Command,
+    commands: &[M::Command],
 ) -> Result<(), SingleVoterError> {
     let stored = StoredState::read::<M>(storage)?;
     let last = stored.last.ok_or(SingleVoterError::Empty)?;
@@ -149,7 +126,7 @@ pub fn make_single_voter<M: Machine>(
         Entry { log_id: LogId::new(leader, last.index + 1), payload: EntryPayload::Membership(membership) },
         Entry {
             log_id: LogId::new(leader, last.index + 2),
-            payload: EntryPayload::Normal(Batch { at, commands: vec![M::encode(command)] }),
+            payload: EntryPayload::Normal(Batch { at, commands: commands.iter().map(M::encode).collect() }),
         },
     ];
     // Write the vote first: a higher vote alone is harmless, but entries with a term above the vote's are not.
@@ -229,7 +206,7 @@ pub enum SingleVoterError {
     Decode(#[from] DecodeError),
     /// An entry cannot be applied.
     #[error("cannot apply the manager's log: {0}")]
-    Apply(#[from] StoreError),
+    Apply(#[from] ReplayError),
 }
 
 #[cfg(test)]

@@ -89,15 +89,7 @@ impl<M: Machine> StateMachine<M> {
         durability: Durability,
     ) -> Result<Vec<Replies<M>>, MachineError> {
         let (replies, revision, applied_next) = self.storage.apply(|state| {
-            let mut at = state.view.at()?;
-            let mut replies = Vec::with_capacity(entries.len());
-            for entry in entries {
-                replies.push(apply_entry::<M>(state, &mut at, entry)?);
-            }
-            state.put_meta(MetaRow::At, &at.to_be_bytes());
-            for (row, bytes) in entries.last().into_iter().flat_map(|last| applied_rows(&last.log_id)) {
-                state.put_meta(row, &bytes);
-            }
+            let replies = apply_entries(state, entries)?;
             Ok::<_, MachineError>((replies, M::revision(state)?, state.view.applied_next()?))
         })?;
         if matches!(durability, Durability::Immediate) {
@@ -236,6 +228,22 @@ impl<M: Machine> RaftSnapshotBuilder<Types<M>> for LiveSnapshotBuilder {
     }
 }
 
+pub(super) fn apply_entries<M: Machine>(
+    state: &mut Applying,
+    entries: &[Entry<Types<M>>],
+) -> Result<Vec<Replies<M>>, MachineError> {
+    let mut at = state.view.at()?;
+    let mut replies = Vec::with_capacity(entries.len());
+    for entry in entries {
+        replies.push(apply_entry::<M>(state, &mut at, entry)?);
+    }
+    state.put_meta(MetaRow::At, &at.to_be_bytes());
+    for (row, bytes) in entries.last().into_iter().flat_map(|last| applied_rows(&last.log_id)) {
+        state.put_meta(row, &bytes);
+    }
+    Ok(replies)
+}
+
 fn apply_entry<M: Machine>(
     state: &mut Applying,
     at: &mut i64,
@@ -319,7 +327,7 @@ const APPLIED_IN_PLACE: usize = 32;
 
 /// The state could not be read or written: the replica stops.
 #[derive(Debug, thiserror::Error)]
-enum MachineError {
+pub(super) enum MachineError {
     #[error(transparent)]
     Storage(#[from] StorageError),
     #[error("cannot apply log entry {index}")]

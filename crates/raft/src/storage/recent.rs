@@ -16,7 +16,7 @@ use super::StorageError;
 use super::tables::{FileView, MetaRow, Pending, TABLES, number};
 
 /// The values of one key with their versions, oldest first; `None` is a deletion.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct History(Vec<(u64, Option<Vec<u8>>)>);
 
 impl History {
@@ -26,17 +26,13 @@ impl History {
     }
 
     fn set(&mut self, version: u64, value: Option<&[u8]>) {
-        self.discard(version);
+        self.0.pop_if(|(since, _)| *since == version);
         self.0.reserve_exact(usize::from(self.0.is_empty()));
         self.0.push((version, value.map(<[u8]>::to_vec)));
     }
-
-    fn discard(&mut self, version: u64) {
-        self.0.pop_if(|(since, _)| *since == version);
-    }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Recent {
     tables: [BTreeMap<Vec<u8>, History>; TABLES],
     meta: BTreeMap<MetaRow, History>,
@@ -45,17 +41,25 @@ struct Recent {
     raises_format: bool,
 }
 
+impl Recent {
+    fn discard_after(&mut self, version: u64) {
+        for history in self.tables.iter_mut().flat_map(BTreeMap::values_mut).chain(self.meta.values_mut()) {
+            history.0.retain(|(since, _)| *since <= version);
+        }
+    }
+}
+
 /// A consistent view of the state.
 #[derive(Clone)]
 pub struct StateView {
     /// Shared by all views until the file is written again.
-    layers: Arc<(FileView, RwLock<Recent>)>,
+    layers: Arc<(Arc<FileView>, RwLock<Recent>)>,
     version: u64,
 }
 
 impl StateView {
     pub(super) fn new(file: FileView) -> StateView {
-        StateView { layers: Arc::new((file, RwLock::default())), version: 0 }
+        StateView { layers: Arc::new((Arc::new(file), RwLock::default())), version: 0 }
     }
 
     fn file(&self) -> &FileView {
@@ -125,12 +129,19 @@ impl StateView {
     ) -> Result<(StateView, T), E> {
         let version = self.version + 1;
         let mut next = Applying { view: StateView { version, ..self } };
-        let out = change(&mut next).inspect_err(|_| {
-            let Recent { tables, meta, .. } = &mut *next.view.recent().write();
-            let all = tables.iter_mut().flat_map(BTreeMap::values_mut).chain(meta.values_mut());
-            all.for_each(|history| history.discard(version));
-        })?;
+        let out = change(&mut next).inspect_err(|_| next.view.recent().write().discard_after(version - 1))?;
         Ok((next.view, out))
+    }
+
+    /// Returns a copy of this view with the writes of `change`, which no other view sees.
+    pub(crate) fn forked<E>(
+        &self,
+        change: impl FnOnce(&mut Applying) -> Result<(), E>,
+    ) -> Result<StateView, E> {
+        let mut recent = self.recent().read().clone();
+        recent.discard_after(self.version);
+        let layers = Arc::new((self.layers.0.clone(), RwLock::new(recent)));
+        Ok(StateView { layers, version: self.version }.changed(change)?.0)
     }
 
     fn written<'r>(

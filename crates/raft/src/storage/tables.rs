@@ -108,15 +108,6 @@ impl<'t> Pending<'t> {
         write().map_err(|error| failed(self.file, "writing to", error))
     }
 
-    /// Returns the last applied time in Unix seconds; `i64::MIN` for an empty state.
-    pub(crate) fn at(&self) -> Result<i64, StorageError> {
-        let bytes = self.meta(MetaRow::At)?;
-        match bytes {
-            None => Ok(i64::MIN),
-            Some(bytes) => number(self.file, MetaRow::At, Some(bytes)).map(u64::cast_signed),
-        }
-    }
-
     /// Returns one more than the index of the last applied entry.
     pub(crate) fn applied_next(&self) -> Result<u64, StorageError> {
         number(self.file, MetaRow::AppliedNext, self.meta(MetaRow::AppliedNext)?)

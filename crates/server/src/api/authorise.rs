@@ -138,12 +138,12 @@ pub(super) fn only_reads(call: &str) -> bool {
         || ["/certus.v1.Cluster/Bundle", "/certus.v1.Cluster/ListManagers"].contains(&call)
 }
 
-/// What a call does if this manager may lack committed entries.
+/// The handling of a call at a manager that may lack committed entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IfOutdated {
     /// It changes nothing, and answers from the local state.
     Reads,
-    /// It may be needed to get a leader, and checks for a majority itself.
+    /// It may be needed to get a leader, so the logs of a majority decide instead.
     Repairs,
     /// It would decide by an outdated state.
     Fails,

@@ -12,6 +12,7 @@ use certus_wire::v1::proposed::Kind;
 use futures_util::future::join_all;
 use tonic::{Request, Response, Status};
 
+use super::auth_layer::unconfirmed;
 use super::raft_sender::{is_newer_than_state, may_send_as};
 use super::{Caller, caller_of, enforcement, refuse};
 use crate::context::ManagerContext;
@@ -156,7 +157,10 @@ impl v1::quorum_server::Quorum for Quorum {
 
     async fn roll_call(&self, request: Request<v1::RollCallRequest>) -> Answer<v1::RollCallReply> {
         let context = &self.context;
-        let v1::RollCallRequest { applied, try_health, accept_clock } = *request.get_ref();
+        let v1::RollCallRequest { applied, try_health, accept_clock, ref operator } = *request.get_ref();
+        let refuses_operator =
+            operator.as_ref().map_or(Ok(false), |check| unconfirmed::refuses(context, check));
+        let refuses_operator = refuses_operator.map_err(|error| refuse(&error))?;
         if accept_clock {
             clock::accept_for_manager(context, super::peer_of(&request)?.peer.expired).await;
         }
@@ -169,6 +173,7 @@ impl v1::quorum_server::Quorum for Quorum {
             review_fault: context.admission.review_fault(),
             understands: certus_pki::Features::own_names(),
             health: try_health.then(|| trials::run(context).to_wire()),
+            refuses_operator,
         }))
     }
 

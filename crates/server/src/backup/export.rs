@@ -25,7 +25,7 @@ use zeroize::Zeroizing;
 
 use super::BackupError;
 use super::encryption::{BackupKey, FIRST_FORMAT, HEAD, Head, Sealer};
-use super::records::{self, Kind, LISTS, Manifest, RECORD_HEAD, is_plain_name};
+use super::records::{self, Kind, LISTS, Manifest, RECORD_HEAD, Unconfirmed, is_plain_name};
 use crate::context::ManagerContext;
 use crate::keys::signing_root::signing_root;
 use crate::keys::{KeysError, ManagerDir};
@@ -74,8 +74,7 @@ async fn record_backup(State(Exporter { context, .. }): State<Exporter>) -> Resp
     match recorded.await {
         Ok(()) => StatusCode::OK.into_response(),
         Err(error) if error.explain().code == certus_pki::error_code::QUORUM => {
-            let why = "no majority of the managers answers. Keep the data directory: `certus cluster recover` uses its whole log";
-            (StatusCode::SERVICE_UNAVAILABLE, why).into_response()
+            (StatusCode::SERVICE_UNAVAILABLE, "no majority of the managers answers").into_response()
         }
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.explain().message).into_response(),
     }
@@ -92,9 +91,10 @@ async fn export_backup(State(exporter): State<Exporter>, body: Bytes) -> Respons
     let Ok(slot) = exporter.slots.clone().try_acquire_owned() else {
         return refused(StatusCode::CONFLICT, "another backup is in progress".into());
     };
-    // A backup without a majority is better than none; `record_backup` then warns.
-    exporter.context.state.catch_up().await;
-    let export = blocking(|| Export::open(&exporter.context, head, &key, slot));
+    let state = &exporter.context.state;
+    // A backup without a majority is better than none.
+    let is_confirmed = state.catch_up().await || !state.may_lag();
+    let export = blocking(|| Export::open(&exporter.context, is_confirmed, head, &key, slot));
     drop(key);
     match export {
         Ok(export) => {
@@ -120,6 +120,7 @@ struct Export {
 impl Export {
     fn open(
         context: &ManagerContext,
+        is_confirmed: bool,
         head: Head,
         key: &BackupKey,
         slot: OwnedSemaphorePermit,
@@ -128,10 +129,12 @@ impl Export {
         // afterwards include every issuer whose key is in the backup.
         let secrets = secrets(&context.dir)?;
         let lists = if head.format() == FIRST_FORMAT { Vec::new() } else { lists(&context.dir)? };
-        let replica = &context.state.replica;
-        let view = Arc::new(replica.view().map_err(BackupError::Storage)?);
+        let (view, unconfirmed) = match is_confirmed {
+            true => (context.state.replica.view().map_err(BackupError::Storage)?, None),
+            false => whole_log(context).map(|(view, unconfirmed)| (view, Some(unconfirmed)))?,
+        };
         let made_at = context.state.now();
-        let cluster = certus_ca::cluster(&*view).map_err(BackupError::Store)?;
+        let cluster = certus_ca::cluster(&view).map_err(BackupError::Store)?;
         let cluster = cluster.ok_or_else(|| BackupError::Refused { why: "there is no cluster".into() })?;
         check_keys(&context.dir, &view)?;
         let (term, applied) = certus_raft::applied_in(&view).map_err(BackupError::Rows)?;
@@ -144,6 +147,7 @@ impl Export {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             term,
             applied,
+            unconfirmed,
         };
         let mut writer = Writer::new(head, key)?;
         writer.manifest(&manifest)?;
@@ -153,7 +157,7 @@ impl Export {
         for (name, content) in lists {
             writer.list(&name, &content)?;
         }
-        Ok(Export { writer, rows: Outgoing::new(view), made_at, _slot: slot })
+        Ok(Export { writer, rows: Outgoing::new(Arc::new(view)), made_at, _slot: slot })
     }
 
     async fn run(mut self, sender: mpsc::Sender<io::Result<Bytes>>) {
@@ -183,6 +187,15 @@ impl Export {
             Err(error) => abort(&sender, &error).await,
         }
     }
+}
+
+/// Returns the state after the whole log, which may hold the only copy of an acknowledged entry.
+fn whole_log(context: &ManagerContext) -> Result<(StateView, Unconfirmed), BackupError> {
+    let last_contact = context.contact.known_at(context.state.now()).unwrap_or_default();
+    let log = context.state.replay_log().map_err(BackupError::StateError)?;
+    let after = certus_ca::revision(&log.committed).map_err(BackupError::Store)?;
+    let since = log.whole.at().map_err(BackupError::Storage)?.max(last_contact.secs());
+    Ok((log.whole, Unconfirmed { after, since }))
 }
 
 /// Sends a piece; returns false if the client does not read it.

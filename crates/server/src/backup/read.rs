@@ -10,7 +10,7 @@ use certus_pki::{Passphrase, Sha256, UnixTime};
 
 use super::BackupError;
 use super::encryption::{BackupKey, HEAD, Head, Opener};
-use super::records::{self, Discard, Manifest, Sink, Totals};
+use super::records::{self, Discard, Manifest, Sink, Totals, Unconfirmed};
 
 /// A complete and unmodified backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +42,14 @@ pub struct Backup {
     pub(crate) term: u64,
     /// The index of the last log entry that it includes.
     pub(crate) applied: u64,
+    pub(crate) unconfirmed: Option<Unconfirmed>,
+}
+
+impl Backup {
+    /// Returns the time from which it may lack changes, if its manager had no majority.
+    pub fn unconfirmed_since(&self) -> Option<UnixTime> {
+        self.unconfirmed.map(|unconfirmed| UnixTime::from_secs(unconfirmed.since))
+    }
 }
 
 /// The progress of a long operation.
@@ -119,6 +127,7 @@ fn describe_backup(manifest: Manifest, totals: Totals, secrets: usize, bytes: u6
         sha256: sha256.to_string(),
         term: manifest.term,
         applied: manifest.applied,
+        unconfirmed: manifest.unconfirmed,
     }
 }
 

@@ -56,6 +56,18 @@ pub(crate) struct Manifest {
     /// Raft's term and the index of the last applied entry.
     pub(crate) term: u64,
     pub(crate) applied: u64,
+    /// Present if the manager had no majority.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unconfirmed: Option<Unconfirmed>,
+}
+
+/// The point after which no majority has confirmed the rows. They include the manager's whole log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Unconfirmed {
+    /// The last revision that is known to be committed.
+    pub(crate) after: u64,
+    /// The manager's last entry or contact with a majority, in Unix seconds.
+    pub(crate) since: i64,
 }
 
 /// The totals, for verification.

@@ -221,7 +221,7 @@ async fn build(
         open_cluster_key(dir, options.unlock.as_deref())?;
     }
     let state = open_state(dir, clock).await?;
-    let started = begin(&state, dir, options, by, backup.made_at).await;
+    let started = begin(&state, dir, options, by, backup).await;
     let closed = state.replica.shutdown().await;
     let mut started = started?;
     closed.map_err(BackupError::Storage)?;

@@ -37,6 +37,7 @@ fn manifest() -> Manifest {
         version: "0.1.0".to_owned(),
         term: 7,
         applied: 42,
+        unconfirmed: None,
     }
 }
 

@@ -9,17 +9,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{BeginGeneration, Circumstances, Command, Effects, NodeState};
+use certus_ca::{BeginGeneration, Circumstances, Command, Effects, LifeCycleCommand, NodeState};
 use certus_client::api::is_manager_of;
 use certus_client::files::NodeDir;
 use certus_os::files::FileError;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{Epoch, NodeId, Role, SpiffeId, UnixTime, error_code};
+use certus_pki::{Epoch, Feature, NodeId, Role, SpiffeId, UnixTime, error_code};
 use certus_raft::limits::Cadence;
 use certus_raft::storage::{Storage, StorageError, blocking};
 use certus_raft::{
-    FIRST_MEMBER, MemberId, NoPeers, OpenError, Replica, SingleVoterError, group, make_single_voter,
-    read_after_log,
+    FIRST_MEMBER, MemberId, NoPeers, OpenError, Replayed, Replica, SingleVoterError, group,
+    make_single_voter, replay_log,
 };
 use certus_tls::Clock;
 use futures_util::future::join_all;
@@ -45,6 +45,8 @@ pub struct RecoveryPreview {
     pub applied: Option<u64>,
     /// The last entry of the log. All entries are kept.
     pub last: Option<u64>,
+    /// The term and leader of that entry. Of two logs, the one with the higher pair is newer, even if it is shorter.
+    pub last_term: (u64, MemberId),
     /// The effects of the recovery on holders and credentials.
     pub effects: Effects,
 }
@@ -114,10 +116,10 @@ pub fn preview(data_dir: &Path) -> Result<RecoveryPreview, RecoverError> {
 pub async fn recover(data_dir: &Path, clock: Clock) -> Result<Recovered, RecoverError> {
     let stopped = StoppedManager::open(data_dir)?;
     let preview = stopped.preview(clock())?;
-    let command = recovery(&preview.manager);
-    let at = clock().secs();
+    let at = clock();
+    let commands = recovery(&stopped.replay()?, &preview.manager).map_err(RecoverError::Store)?;
     let member = stopped.member;
-    blocking(|| make_single_voter::<CaMachine>(&stopped.storage, member, at, &command))?;
+    blocking(|| make_single_voter::<CaMachine>(&stopped.storage, member, at.secs(), &commands))?;
     let (state, _lock) = stopped.start_alone(clock).await?;
     let epoch = state.read(|view| certus_ca::epoch(view)).map_err(RecoverError::StateError);
     let checklist = state.checklist(Circumstances::default()).unwrap_or_default();
@@ -138,8 +140,7 @@ pub(crate) async fn open_only_voter(
     let stopped = StoppedManager::open(data_dir).map_err(|error| error.explain())?;
     let read = || {
         let is_alone = group::<CaMachine>(&stopped.storage)?.voters.into_iter().eq([stopped.member]);
-        let manager = read_after_log::<CaMachine, _>(&stopped.storage, |view| stopped.identity(view))?;
-        let manager = manager.map_err(RecoverError::Store)?;
+        let manager = stopped.identity(&stopped.replay()?.whole).map_err(RecoverError::Store)?;
         Ok((is_alone, manager.ok_or_else(|| RecoverError::NoData { path: stopped.path.clone() })?))
     };
     let (is_alone, manager) = read().map_err(|error: RecoverError| error.explain())?;
@@ -151,8 +152,18 @@ pub(crate) async fn open_only_voter(
     Ok((state, manager, lock))
 }
 
-fn recovery(manager: &SpiffeId) -> Command {
-    BeginGeneration { backup_made_at: None, generation: None, by: manager.clone() }.into()
+fn recovery(log: &Replayed, by: &SpiffeId) -> Result<Vec<Command>, StoreError> {
+    let mut commands =
+        vec![BeginGeneration { backup_made_at: None, generation: None, by: by.clone() }.into()];
+    let after = certus_ca::revision(&log.committed)?;
+    if let Some(cluster) = certus_ca::cluster(&log.whole)?
+        && after < cluster.epoch.revision
+        && certus_ca::uses(&log.whole, Feature::Journal)?
+    {
+        commands
+            .push(LifeCycleCommand::MarkUnconfirmed { after, since: cluster.last_at, by: by.clone() }.into());
+    }
+    Ok(commands)
 }
 
 /// A stopped manager. Its directory is locked, so that it does not start meanwhile.
@@ -190,14 +201,20 @@ impl StoppedManager {
         Ok((ReplicatedState::alone(replica, clock), self.dir))
     }
 
+    /// After a crash the tables lack the entries since the last barrier, which may be all of them.
+    fn replay(&self) -> Result<Replayed, SingleVoterError> {
+        Ok(replay_log::<CaMachine>(&self.storage)?)
+    }
+
     fn preview(&self, now: UnixTime) -> Result<RecoveryPreview, RecoverError> {
         let group = group::<CaMachine>(&self.storage)?;
         let is_alone = group.voters.len() == 1 && group.voters.contains(&self.member);
-        let read = read_after_log::<CaMachine, _>(&self.storage, |view| {
+        let log = self.replay()?;
+        let read = |view: &dyn View| {
             let Some(manager) = self.identity(view)? else { return Ok(None) };
             let managers = certus_ca::managers(view)?;
             let epoch = certus_ca::epoch(view)?;
-            let effects = certus_ca::preview(view, now, &[recovery(&manager)])?;
+            let effects = certus_ca::preview(view, now, &recovery(&log, &manager)?)?;
             Ok(Some(effects.map(|effects| RecoveryPreview {
                 effects,
                 manager,
@@ -207,9 +224,10 @@ impl StoppedManager {
                 epoch,
                 applied: group.applied,
                 last: group.last,
+                last_term: (log.last[0], log.last[1]),
             })))
-        });
-        let preview = read?.map_err(RecoverError::Store)?;
+        };
+        let preview = read(&log.whole).map_err(RecoverError::Store)?;
         let preview = preview.ok_or_else(|| RecoverError::NoData { path: self.path.clone() })?;
         let preview = preview.map_err(|refusal| RecoverError::StateError(StateError::Refused(refusal)))?;
         if is_alone { Err(SingleVoterError::Already.into()) } else { Ok(preview) }

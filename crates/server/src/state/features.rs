@@ -184,6 +184,7 @@ mod tests {
             keys: None,
             review_fault: None,
             health: None,
+            refuses_operator: false,
             understands: Features::of_names(names),
         };
         let now = UnixTime::from_secs(1_800_000_000);

@@ -59,6 +59,8 @@ pub(crate) struct Present {
     pub(crate) health: Option<v1::Health>,
     /// The features that the manager supports beyond the first version.
     pub(crate) understands: Features,
+    /// True if it refuses the operator that the poll asked about.
+    pub(crate) refuses_operator: bool,
 }
 
 /// A manager that does not answer.
@@ -147,8 +149,9 @@ impl Managers {
     ) -> Result<ManagerPoll, StateError> {
         let applied = self.state.replica.status().applied.unwrap_or_default();
         let others = self.present()?.into_iter().filter(|manager| manager.node != self.own);
+        let request = &v1::RollCallRequest { applied, ..request };
         let replies = others.map(|manager| async move {
-            let reply = self.poll_one(&manager, v1::RollCallRequest { applied, ..request }).await;
+            let reply = self.poll_one(&manager, request.clone()).await;
             (manager, reply)
         });
         let mut contacts = self.last_contacts();
@@ -167,6 +170,7 @@ impl Managers {
                     keys,
                     review_fault,
                     health,
+                    refuses_operator,
                 }) => {
                     let understands = Features::of_names(&understands);
                     poll.present.push(Present {
@@ -179,6 +183,7 @@ impl Managers {
                         review_fault,
                         health,
                         understands,
+                        refuses_operator,
                     });
                     contacts.extend(heard);
                 }
@@ -253,11 +258,18 @@ impl Managers {
     /// Fails if no majority of the voters answers. Called before a command is proposed: an entry in the log
     /// may take effect when the others are back, and the error promises that nothing was changed.
     pub(crate) async fn require_majority(&self) -> Result<(), StateError> {
+        self.require_majority_for(v1::RollCallRequest::default(), |_| true).await
+    }
+
+    /// Fails unless this manager and those whose answer to `request` `counts` are a majority.
+    pub(crate) async fn require_majority_for(
+        &self,
+        request: v1::RollCallRequest,
+        counts: impl Fn(&Present) -> bool,
+    ) -> Result<(), StateError> {
         let message = "no majority of the managers answers, so nothing can be decided: nothing was changed";
-        let poll = self
-            .poll_until(v1::RollCallRequest::default(), |poll| self.lacks_majority(poll, message).is_none())
-            .await?;
-        match self.lacks_majority(&poll, message) {
+        let lacks = |poll: &ManagerPoll| self.lacks_majority(poll, &counts, message);
+        match lacks(&self.poll_until(request, |poll| lacks(poll).is_none()).await?) {
             Some(why) => Err(StateError::Explained(why)),
             None => Ok(()),
         }
@@ -282,7 +294,7 @@ impl Managers {
     /// this text.
     pub(crate) fn undecided(&self, poll: &ManagerPoll) -> Option<Diagnostic> {
         let message = "no majority of the managers answers: nothing is issued, renewed or revoked";
-        self.lacks_majority(poll, message).or_else(|| {
+        self.lacks_majority(poll, |_| true, message).or_else(|| {
             (!self.state.replica.has_leader()).then(|| {
                 let message = "no manager leads: nothing is issued, renewed or revoked until one is elected";
                 Diagnostic::new(error_code::QUORUM, message).hint(
@@ -295,12 +307,21 @@ impl Managers {
 
     /// Returns a diagnostic with `message` and the reachable and unreachable managers, if the reachable ones
     /// are not a majority.
-    fn lacks_majority(&self, poll: &ManagerPoll, message: &str) -> Option<Diagnostic> {
+    fn lacks_majority(
+        &self,
+        poll: &ManagerPoll,
+        counts: impl Fn(&Present) -> bool,
+        message: &str,
+    ) -> Option<Diagnostic> {
         let members = self.state.replica.members();
         let votes = |member: MemberId| members.iter().any(|known| known.id == member && known.voter);
         let voters = members.iter().filter(|member| member.voter).count();
         let own = self.state.replica.status().member;
-        let present = poll.present.iter().map(|present| (present.member, &present.node.id));
+        let present = poll
+            .present
+            .iter()
+            .filter(|present| counts(present))
+            .map(|present| (present.member, &present.node.id));
         let answering: Vec<String> = std::iter::once((own, &self.own.id))
             .chain(present)
             .filter(|(member, _)| votes(*member))

@@ -13,7 +13,7 @@ use certus_ca::{Command, Refusal, Reply};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{Feature, PublicUrl, UnixTime, error_code};
 use certus_raft::storage::{StateView, StorageError, blocking};
-use certus_raft::{Machine, MemberId, ProposeError, Replica};
+use certus_raft::{Machine, MemberId, ProposeError, Replayed, Replica};
 use certus_tls::Clock;
 use tokio_util::sync::CancellationToken;
 
@@ -121,6 +121,14 @@ impl ReplicatedState {
         query: impl FnOnce(&StateView) -> Result<T, StoreError>,
     ) -> Result<T, StateError> {
         blocking(|| self.read(query))
+    }
+
+    /// Returns the states that the log leads to. Without a leader, it may end with acknowledged entries that are not applied.
+    pub(crate) fn replay_log(&self) -> Result<Replayed, StateError> {
+        self.replica.replay_log().map_err(|error| {
+            let why = Diagnostic::new(error_code::UNAVAILABLE, "the manager's log cannot be read");
+            StateError::Explained(why.fact("because", error).hint("use another manager"))
+        })
     }
 
     /// Runs a query that the rules may refuse. The tables of a follower, or of a new leader, may lack

@@ -2,15 +2,17 @@
 
 use certus_pki::defaults::BACKDATE;
 use certus_pki::renewal::overdue_at;
-use certus_pki::{Change, Feature, Grant, NodeId, Reason, Revocation, Role, SpiffeId, TokenId};
+use certus_pki::{
+    Change, Epoch, Feature, Grant, NodeId, Reason, Revocation, Role, SpiffeId, TokenId, UnixTime,
+};
 
 use crate::command::UnrecordedCert;
 use crate::decide::{ChangeSet, admit, block, genesis, journal, restore, withdraw};
 use crate::plan::{self, Abort, VerifiedUnrecorded, require_grant};
 use crate::read::{self, AnyToken};
 use crate::record::{
-    Admission, Allowance, BlockTarget, CertOrigin, CertRecord, Hold, IssueReason, NodeRecord, NodeState,
-    Receipt, Restore, Terms, TokenRecord, Withdrawal, Witness,
+    Admission, Allowance, BlockTarget, CertOrigin, CertRecord, Hold, IssueReason, LastCommitted, NodeRecord,
+    NodeState, Receipt, Restore, Terms, TokenRecord, Withdrawal, Witness,
 };
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -261,6 +263,25 @@ pub(super) fn begin_drill(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Resu
         put_restore(change_set, &Restore { is_drill: true, ..restore });
     }
     change_set.delete(Table::Meta, META_WEBHOOK.to_vec());
+    Ok(())
+}
+
+pub(super) fn mark_unconfirmed(
+    change_set: &mut ChangeSet<'_>,
+    after: u64,
+    since: UnixTime,
+    by: &SpiffeId,
+) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    if let Some(restore) = read::journal::last_restore(change_set.view)? {
+        let committed = Epoch { revision: after.min(restore.from.revision), ..restore.from };
+        change_set.put(
+            Table::Meta,
+            key::last_committed(restore.generation),
+            &LastCommitted { epoch: committed },
+        );
+        put_restore(change_set, &Restore { data_at: restore.data_at.min(since), ..restore });
+    }
     Ok(())
 }
 

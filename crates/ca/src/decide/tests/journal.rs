@@ -246,6 +246,34 @@ fn i6_a_full_journal_drops_its_oldest_entries_and_says_so() {
 }
 
 #[test]
+fn i10_an_uncommitted_entry_hides_no_withdrawal_with_its_revision() {
+    // The remaining manager's log ends with the removal of these workers, and the others have committed that of the first.
+    for uncommitted in [&[0][..], &[1], &[1, 2]] {
+        let mut world = world();
+        let workers = [world.worker(1, "a"), world.worker(2, "b"), world.worker(3, "c")];
+        let (common, since) = (world.store.clone(), world.now);
+        let after = read::revision(&common).unwrap();
+        remove(&mut world, &workers[0].identity);
+        let kept: Vec<_> =
+            journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry).collect();
+        let replaced = kept.iter().filter(|entry| entry.epoch.revision > after && uncommitted != [0]).count();
+
+        (world.store, world.now) = (common, since);
+        uncommitted.iter().for_each(|one| remove(&mut world, &workers[*one].identity));
+        restore(&mut world);
+        run(&mut world, LifeCycleCommand::MarkUnconfirmed { after, since, by: manager("m1") });
+        assert_eq!([give_back(&mut world, &kept), give_back(&mut world, &kept)], [replaced, 0]);
+        for one in uncommitted.iter().chain(&[0]) {
+            assert!(
+                read::revocation(&world.store, &workers[*one].cert).unwrap().is_some(),
+                "{uncommitted:?}"
+            );
+        }
+        assert!(journal::last_restore(&world.store).unwrap().unwrap().data_at <= since);
+    }
+}
+
+#[test]
 fn i10_a_recovery_before_the_approval_keeps_the_hold_and_the_time_of_the_backup() {
     let mut world = world();
     restore(&mut world);

@@ -143,6 +143,9 @@ fn the_encodings_have_not_changed() {
         checked("awaits", &Refusal::Rule(RuleRefusal::AwaitsApproval { since: START })),
         checked("unconfirmed", &Refusal::Rule(RuleRefusal::Unconfirmed { admin: operator() })),
         checked("origin", &Refusal::Rule(RuleRefusal::OriginUnknown { node: node() })),
+        command("mark", LifeCycleCommand::MarkUnconfirmed { after: 7, since: START, by: by() }),
+        event("marked", LifeCycleEvent::DataUnconfirmed { after: 7, since: START }),
+        checked("committed", &crate::record::LastCommitted { epoch: keys().epoch }),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "journal.hex would now be:\n{today}");

@@ -31,6 +31,7 @@ pub(crate) struct BackupData {
     generation: u64,
     revision: u64,
     made_at: String,
+    unconfirmed_since: Option<String>,
     manager: String,
     version: String,
     rows: u64,
@@ -46,6 +47,7 @@ impl BackupData {
             generation: backup.generation,
             revision: backup.revision,
             made_at: backup.made_at.to_string(),
+            unconfirmed_since: backup.unconfirmed_since().map(|since| since.to_string()),
             manager: backup.manager.clone(),
             version: backup.version.clone(),
             rows: backup.rows,
@@ -177,8 +179,13 @@ fn remove_old(directory: &Path, new: &Path, keep: usize) -> Result<Vec<String>, 
 
 /// Formats cluster, epoch, time and manager of a backup.
 pub(crate) fn what(backup: &backup::Backup) -> String {
+    let unconfirmed = backup.unconfirmed_since().map_or_else(String::new, |since| {
+        format!(
+            "\nwarning   made without a majority: it lacks what other managers may have changed since {since}"
+        )
+    });
     format!(
-        "cluster   {}   generation {}, revision {}\nmade      {}   of {}, by certus {}",
+        "cluster   {}   generation {}, revision {}\nmade      {}   of {}, by certus {}{unconfirmed}",
         backup.cluster, backup.generation, backup.revision, backup.made_at, backup.manager, backup.version
     )
 }

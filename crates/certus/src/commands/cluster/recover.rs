@@ -101,10 +101,11 @@ pub(crate) async fn run(context: &Context, args: Recover) -> Result<Exit, Diagno
 
 fn preview_text(preview: &RecoveryPreview) -> String {
     let number = |index: Option<u64>| index.map_or_else(|| "none".to_owned(), |index| index.to_string());
+    let (term, leader) = preview.last_term;
     let mut lines = vec![
         format!("remaining {}   of {} voters", preview.manager, preview.voters),
         format!(
-            "keeps     epoch {}, log entries up to {} applied, up to {} stored",
+            "keeps     epoch {}, log entries up to {} applied, up to {} stored, the last of term {term}.{leader}",
             preview.epoch,
             number(preview.applied),
             number(preview.last)

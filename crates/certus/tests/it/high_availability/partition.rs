@@ -118,7 +118,9 @@ fn i4_i5_i10_nothing_is_lost_when_the_leader_is_cut_off() {
     witness.hold_and_nothing_failed(&group);
     renew_all(&group, members);
     drop(worker);
+    group.world.line("cluster operators create --data-dir m1 --id ann --home ann").ok();
     commands_pass_over_an_isolated_manager(&group);
+    a_manager_without_its_leader_asks_the_others_about_an_operator(&group);
     drop(group);
     drop(net);
 }
@@ -142,4 +144,24 @@ fn commands_pass_over_an_isolated_manager(group: &Group) {
     run("cluster root rotate --dry-run", &all).ok();
     // Its call is never repeated after an unknown outcome.
     run("block add web-1 --yes", &all).ok();
+}
+
+/// The first manager is still isolated, and has never heard that an admin has lost her rights.
+fn a_manager_without_its_leader_asks_the_others_about_an_operator(group: &Group) {
+    let at_first = |line: &str| group.world.line(&format!("{line} --manager {}", group.place("m1").address));
+    let by_ann = |line: &str| at_first(&format!("{line} --home ann"));
+    group.world.line("cluster operators grant ann read").ok();
+    by_ann("cluster clock --accept").failed(1, "CT-3305");
+
+    let leader = group.leader();
+    let follower = address(if leader == "m2" { 3 } else { 2 });
+    tool(&["ip", "-n", &named("n", "m1"), "route", "del", "blackhole", &follower]);
+    let is_refused = |line: &str| by_ann(line).stderr.contains("according to another manager");
+    until("it reaches the follower", || is_refused("cluster clock --accept"), || group.logs());
+    assert!(is_refused(&format!("manager remove {leader} --compromised --yes")));
+    by_ann("node list").ok();
+    group.world.line("cert revoke ann").ok();
+    assert!(is_refused("node list") && is_refused("cluster status"));
+    at_first("node list").ok();
+    assert!(!group.logs().contains("has accepted the managers' clocks"));
 }

@@ -6,6 +6,8 @@ use crate::high_availability::crash::{renewals, serves_again, still_renews};
 use crate::support::cluster::Group;
 use crate::support::cluster::history::renew_all;
 use crate::support::cluster::load::{Hands, Load};
+use crate::support::harness::until;
+use crate::support::system_tools::{can, tool};
 
 #[test]
 fn i5_one_manager_that_is_left_of_three_is_brought_back_alone() {
@@ -115,4 +117,97 @@ fn a_joined_manager_is_recovered_from_its_log_after_a_power_loss() {
     group.start("m3");
     let nodes = group.world.run(&["--manager", &address, "node", "list"]).ok().stdout;
     assert!(nodes.contains("web-1"), "{nodes}");
+}
+
+/// Returns the leader, and then its followers.
+fn by_role(group: &Group) -> [&'static str; 3] {
+    let (mut all, leader) = (["m1", "m2", "m3"], group.leader());
+    all.sort_by_key(|id| *id != leader);
+    all
+}
+
+#[test]
+fn i10_a_revocation_at_the_end_of_the_log_holds_without_a_majority_and_in_the_backup() {
+    let mut group = Group::of_three();
+    group.world.line("cluster operators create --data-dir m1 --id ann --home ann").ok();
+    group.world.write_secret("pass", "a passphrase of the backup");
+    let [leader, left, away] = by_role(&group);
+    let backup = format!("cluster backup b --force --data-dir {left} --passphrase-file pass --json");
+    assert!(group.world.line(&backup).ok().json()["unconfirmed_since"].is_null());
+    let at_left = format!("--manager {}", group.place(left).address);
+    let read = format!("token list --home ann {at_left}");
+    group.world.line(&read).ok();
+
+    // The commit needs this follower, which crashes before it has saved the commit index.
+    group.kill(away);
+    group.world.line(&format!("cert revoke ann {at_left}")).ok();
+    group.kill(left);
+    group.kill(leader);
+    group.start_with(left, &[]);
+    until("it answers", || group.world.line(&format!("token list {at_left}")).code == 0, || group.logs());
+    let refused = group.world.line(&read);
+    assert!(refused.code != 0 && refused.stderr.contains("revoked"), "{}", refused.stderr);
+
+    assert!(group.world.line(&backup).ok().json()["unconfirmed_since"].is_string());
+    group.kill(left);
+    std::fs::remove_dir_all(group.world.path(left)).unwrap();
+    let said = group.world.line(&format!("cluster restore b --data-dir {left} --passphrase-file pass")).ok();
+    assert!(said.stdout.contains("made without a majority"), "{}", said.stdout);
+    group.start(left);
+    assert_eq!(group.world.line(&format!("node info ann --json {at_left}")).ok().json()["revoked"], true);
+    assert!(
+        group.world.line(&format!("cluster audit --json {at_left}")).ok().stdout.contains("data_unconfirmed")
+    );
+}
+
+#[test]
+fn i10_a_recovered_leader_gets_back_the_withdrawal_that_replaced_its_undecided_one() {
+    if !can("failing the writes of a manager", "prlimit", &["--version"]) {
+        return;
+    }
+    let mut group = Group::of_three();
+    let _witness = group.worker("web-1");
+    for id in ["ann", "bob"] {
+        group.world.line(&format!("cluster operators create --data-dir m1 --id {id} --home {id}")).ok();
+    }
+    // The followers confirm the leader, and then cannot store its entry. Another write may end them too early.
+    let undecided = (0..8).find_map(|_| {
+        let [leader, followers @ ..] = by_role(&group);
+        for id in followers {
+            tool(&["prlimit", "--fsize=0", "--core=0", "--pid", &group.daemon(id).pid().to_string()]);
+        }
+        let said = group.world.line(&format!("cert revoke ann --manager {}", group.place(leader).address));
+        assert_eq!(said.code, 1, "{}", said.stderr);
+        let is_undecided = said.stderr.contains("may still take effect");
+        if is_undecided {
+            group.kill(leader);
+        }
+        followers.iter().for_each(|id| group.kill(id));
+        followers.iter().for_each(|id| group.start_with(id, &[]));
+        followers.iter().for_each(|id| group.ready(id));
+        is_undecided.then_some((leader, followers))
+    });
+    let (left, lost) = undecided.expect("no change was undecided");
+    let is_revoked = |group: &Group, id| {
+        group.world.line(&format!("node info {id} --json")).ok().json()["revoked"] == true
+    };
+    assert!(!is_revoked(&group, "ann"));
+    let journal = || std::fs::read(group.world.path("web-1/certs/worker-web-1/journal")).unwrap().len();
+    let before = journal();
+    group.world.line("cert revoke bob").ok();
+    until("the worker has it", || journal() > before, || group.logs());
+    lost.iter().for_each(|id| group.kill(id));
+
+    // The dry run shows that another manager would be the better choice.
+    let term_of = |id: &str| -> Vec<u64> {
+        let said = group.world.line(&format!("cluster recover --data-dir {id} --dry-run")).ok();
+        let text = said.stdout + &said.stderr;
+        let term = text.lines().find_map(|line| line.split_once(" of term ")).unwrap().1;
+        term.split('.').map(|number| number.parse().unwrap()).collect()
+    };
+    assert!(term_of(left) < term_of(lost[0]));
+    group.world.line(&format!("cluster recover --data-dir {left} --yes")).ok();
+    group.start(left);
+    until("the worker has returned it", || is_revoked(&group, "bob"), || group.logs());
+    assert!(is_revoked(&group, "ann"));
 }

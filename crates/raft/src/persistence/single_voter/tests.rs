@@ -72,7 +72,7 @@ async fn the_last_of_three_voters_leads_alone_and_keeps_every_entry() {
     assert_eq!((before.voters.len(), before.applied, before.last), (3, Some(1), Some(4)));
     assert_eq!(before.members[&3], "m3:7443");
 
-    make_single_voter::<Ledger>(&storage, 1, 150, &"generation".to_owned()).unwrap();
+    make_single_voter::<Ledger>(&storage, 1, 150, &["generation".to_owned()]).unwrap();
     let replica = open(storage).await;
     let status = replica.status();
     assert!(status.leading && status.term > TERM, "{status:?}");
@@ -81,6 +81,31 @@ async fn the_last_of_three_voters_leads_alone_and_keeps_every_entry() {
     }
     replica.propose(&"after".to_owned()).await.unwrap().unwrap();
     replica.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_replay_tells_committed_entries_from_the_rest_and_changes_nothing() {
+    let storage = left_of_three();
+    let stopped = crate::replay_log::<Ledger>(&storage).unwrap();
+    let rows = |view: &StateView| view.rows(Table::Nodes).unwrap();
+    assert_eq!([&storage.view().unwrap(), &stopped.committed, &stopped.whole].map(rows), [1, 3, 4]);
+    assert_eq!((stopped.last, applied_in(&stopped.whole).unwrap()), ([TERM, 2, 4], (TERM, 4)));
+    let replica = open(storage).await;
+    let running = replica.replay_log().unwrap();
+    assert_eq!([&replica.view().unwrap(), &running.committed, &running.whole].map(rows), [3, 3, 4]);
+    replica.shutdown().await.unwrap();
+}
+
+#[test]
+fn a_fork_and_later_entries_do_not_see_each_other() {
+    let storage = left_of_three();
+    let before = storage.view().unwrap();
+    storage.apply(|state| Ok::<_, StorageError>(state.put(Table::Nodes, b"later", b""))).unwrap().unwrap();
+    let fork = before.forked(|state| state.put(Table::Nodes, b"forked", b"")).unwrap();
+    let sees = |view: StateView| {
+        ["later", "forked"].map(|key| view.get(Table::Nodes, key.as_bytes()).unwrap().is_some())
+    };
+    assert_eq!([storage.view().unwrap(), fork].map(sees), [[true, false], [false, true]]);
 }
 
 #[tokio::test]
@@ -100,7 +125,7 @@ async fn an_uncommitted_joint_membership_is_replaced_too() {
     let entry = Entry::<Types<Ledger>> { log_id: id(TERM, 2, 5), payload: EntryPayload::Membership(joint) };
     storage.append([(5, codec::encode_entry(&entry))], None).unwrap();
     assert_eq!(group::<Ledger>(&storage).unwrap().voters.len(), 3);
-    make_single_voter::<Ledger>(&storage, 1, 150, &"generation".to_owned()).unwrap();
+    make_single_voter::<Ledger>(&storage, 1, 150, &["generation".to_owned()]).unwrap();
     let replica = open(storage).await;
     assert!(replica.status().leading && has(&replica, "generation"));
     replica.shutdown().await.unwrap();
@@ -110,13 +135,13 @@ async fn an_uncommitted_joint_membership_is_replaced_too() {
 async fn a_single_voter_or_a_non_member_is_refused_and_nothing_is_written() {
     let storage = left_of_three();
     let entries = storage.entries(..).unwrap();
-    let stranger = make_single_voter::<Ledger>(&storage, 9, 150, &"x".to_owned()).unwrap_err();
+    let stranger = make_single_voter::<Ledger>(&storage, 9, 150, &["x".to_owned()]).unwrap_err();
     assert!(matches!(stranger, SingleVoterError::NotAMember { own: 9, .. }), "{stranger:?}");
     assert_eq!(storage.entries(..).unwrap(), entries);
-    let empty = make_single_voter::<Ledger>(&self::storage(), 1, 150, &"x".to_owned()).unwrap_err();
+    let empty = make_single_voter::<Ledger>(&self::storage(), 1, 150, &["x".to_owned()]).unwrap_err();
     assert!(matches!(empty, SingleVoterError::Empty), "{empty:?}");
-    make_single_voter::<Ledger>(&storage, 1, 150, &"x".to_owned()).unwrap();
-    let again = make_single_voter::<Ledger>(&storage, 1, 150, &"x".to_owned()).unwrap_err();
+    make_single_voter::<Ledger>(&storage, 1, 150, &["x".to_owned()]).unwrap();
+    let again = make_single_voter::<Ledger>(&storage, 1, 150, &["x".to_owned()]).unwrap_err();
     assert!(matches!(again, SingleVoterError::Already), "{again:?}");
 }
 

@@ -34,6 +34,9 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
         LifeCycleEvent::StepEnded { name, is_skipped } => {
             (if *is_skipped { "step_skipped" } else { "step_done" }, vec![("step", name.clone())])
         }
+        LifeCycleEvent::DataUnconfirmed { after, since } => {
+            ("data_unconfirmed", vec![("revision", after.to_string()), ("since", since.to_string())])
+        }
         LifeCycleEvent::DrillBegun => ("drill_begun", Vec::new()),
         LifeCycleEvent::IssuerEnded { issuer, distrusted } => (
             if *distrusted { "issuer_distrusted" } else { "issuer_retired" },

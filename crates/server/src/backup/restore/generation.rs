@@ -16,7 +16,8 @@ use certus_pki::{
 use certus_tls::{Identity, Snapshot};
 
 use super::RestoreOptions;
-use crate::backup::BackupError;
+use crate::backup::records::Unconfirmed;
+use crate::backup::{Backup, BackupError};
 use crate::issuing::issuer_keeper::{IssuerPlan, RootSigner, validity_under};
 use crate::keys::sealing::SealingKey;
 use crate::keys::signing_key::SigningKey;
@@ -51,7 +52,7 @@ pub(super) async fn begin(
     manager_dir: &ManagerDir,
     options: &RestoreOptions,
     by: &SpiffeId,
-    made_at: UnixTime,
+    backup: &Backup,
 ) -> Result<NewGeneration, BackupError> {
     let state_error = BackupError::StateError;
     // Read the other managers first: `BeginGeneration` removes them.
@@ -60,9 +61,16 @@ pub(super) async fn begin(
     for feature in WITHDRAWAL_FEATURES.into_iter().chain([Feature::Checklist]) {
         use_feature_alone(state, feature, by).await.map_err(BackupError::StateError)?;
     }
-    let restore =
-        BeginGeneration { backup_made_at: Some(made_at), generation: options.generation, by: by.clone() };
+    let restore = BeginGeneration {
+        backup_made_at: Some(backup.made_at),
+        generation: options.generation,
+        by: by.clone(),
+    };
     let mut commands = [vec![restore.into()], distrust(state, &options.distrust, by)?].concat();
+    if let Some(Unconfirmed { after, since }) = backup.unconfirmed {
+        let since = UnixTime::from_secs(since);
+        commands.push(LifeCycleCommand::MarkUnconfirmed { after, since, by: by.clone() }.into());
+    }
     commands.extend(options.is_drill.then(|| LifeCycleCommand::BeginDrill { by: by.clone() }.into()));
     if had_journal && !options.is_drill {
         let except = options.operator.clone().filter(|operator| operator.cluster == by.cluster);

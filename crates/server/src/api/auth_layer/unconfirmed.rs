@@ -1,0 +1,135 @@
+//! Checks an operator's grant at a manager whose state no leader confirms.
+//!
+//! An acknowledged withdrawal is in the logs of a majority, even where it is not applied. So the manager reads its whole
+//! log, and asks the others about theirs. Any majority includes one that has the withdrawal.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use certus_ca::NodeState;
+use certus_ca::store::{StoreError, View};
+use certus_pki::{CertId, Diagnostic, Explain, Grant, Role, SpiffeId, error_code};
+use certus_wire::{cert_id, cert_id_to_wire, parsed, v1};
+use futures_util::future::{Either, select};
+
+use crate::api::Caller;
+use crate::api::authorise::{Requirement, requirement};
+use crate::context::ManagerContext;
+use crate::state::poll::Present;
+use crate::state::replicated_state::StateError;
+
+/// How long a finished answer waits for managers that are silent. One that has contributed to it was asked before.
+const REFUSED_WITHIN: Duration = Duration::from_millis(250);
+
+/// An operator, and the grant that the call needs.
+pub(super) struct Access {
+    node: SpiffeId,
+    cert: CertId,
+    grant: Grant,
+}
+
+impl Access {
+    /// Returns `None` for a manager, and for a call that needs no grant.
+    pub(super) fn of(call: &str, caller: &Caller) -> Option<Access> {
+        let Requirement::Grant(grant) = requirement(call)? else { return None };
+        let peer = &caller.peer.as_ref()?.peer;
+        let node = peer.identity.clone().filter(|node| node.role != Role::Manager)?;
+        Some(Access { node, cert: peer.cert, grant })
+    }
+
+    fn is_granted(&self, view: &dyn View) -> Result<bool, StoreError> {
+        let record = certus_ca::node(view, &self.node)?;
+        Ok(record.is_some_and(|record| record.state == NodeState::Active && record.grant >= self.grant)
+            && certus_ca::revocation(view, &self.cert)?.is_none())
+    }
+
+    /// Checks the applied state. A revocation that was applied just now has not yet cut the connection.
+    pub(super) fn check_applied(&self, context: &ManagerContext) -> Result<(), Diagnostic> {
+        let is_granted = context.state.read(|view| self.is_granted(view)).map_err(|error| error.explain())?;
+        if is_granted { Ok(()) } else { Err(self.withdrawn("this manager")) }
+    }
+
+    /// Fails unless the logs of a majority permit the call. A compromised manager cannot prevent that by refusing.
+    pub(super) async fn require_majority(&self, context: &ManagerContext) -> Result<(), Diagnostic> {
+        let is_refused = AtomicBool::new(false);
+        match poll(context, self.check_own_log(context)?, &is_refused).await {
+            Err(_) if is_refused.into_inner() => Err(self.withdrawn("another manager")),
+            polled => polled.map_err(|error| error.explain()),
+        }
+    }
+
+    /// Returns the `answer` to a call that changes nothing, unless a manager within reach knows of a withdrawal.
+    pub(super) async fn unless_refused<T>(
+        &self,
+        context: &ManagerContext,
+        answer: impl Future<Output = T>,
+    ) -> Result<T, Diagnostic> {
+        let is_refused = AtomicBool::new(false);
+        let polled = std::pin::pin!(poll(context, self.check_own_log(context)?, &is_refused));
+        let (has_majority, answer) = match select(polled, std::pin::pin!(answer)).await {
+            Either::Left((polled, answer)) => (polled.is_ok(), answer.await),
+            Either::Right((answer, polled)) => {
+                (matches!(tokio::time::timeout(REFUSED_WITHIN, polled).await, Ok(Ok(()))), answer)
+            }
+        };
+        if !has_majority && is_refused.load(Ordering::Relaxed) {
+            return Err(self.withdrawn("another manager"));
+        }
+        // Entries may have arrived meanwhile, and be part of the answer.
+        self.check_applied(context).map(|()| answer)
+    }
+
+    /// Returns the question for the other managers, if this one's whole log permits the call.
+    fn check_own_log(&self, context: &ManagerContext) -> Result<v1::OperatorCheck, Diagnostic> {
+        let log = context.state.replay_log().map_err(|error| error.explain())?;
+        if !self.is_granted(&log.whole).map_err(|error| StateError::Store(error).explain())? {
+            return Err(self.withdrawn("this manager"));
+        }
+        Ok(v1::OperatorCheck {
+            node: self.node.to_string(),
+            cert: Some(cert_id_to_wire(self.cert)),
+            grant: self.grant.to_string(),
+            last_entry: log.last.into(),
+        })
+    }
+
+    fn withdrawn(&self, source: &str) -> Diagnostic {
+        let Access { node, grant, .. } = self;
+        let message = format!("{node} was revoked or has lost the grant {grant}, according to {source}");
+        Diagnostic::new(error_code::PERMISSION_DENIED, message)
+            .hint("ask an admin, who sees why in: certus cluster audit")
+    }
+}
+
+/// Asks until a majority permits the call. Sets `is_refused` as soon as one manager does not.
+async fn poll(
+    context: &ManagerContext,
+    check: v1::OperatorCheck,
+    is_refused: &AtomicBool,
+) -> Result<(), StateError> {
+    let request = v1::RollCallRequest { operator: Some(check), ..Default::default() };
+    let permits = |manager: &Present| {
+        is_refused.fetch_or(manager.refuses_operator, Ordering::Relaxed);
+        // A manager that has answered with an error reports no version.
+        !manager.refuses_operator && !manager.version.is_empty()
+    };
+    context.managers.require_majority_for(request, permits).await
+}
+
+/// Answers another manager's question. An older log may lack the operator's admission, and so refuses nobody.
+pub(in crate::api) fn refuses(
+    context: &ManagerContext,
+    check: &v1::OperatorCheck,
+) -> Result<bool, Diagnostic> {
+    let parse = || {
+        Ok(Access {
+            node: parsed("node", &check.node)?,
+            cert: cert_id(check.cert.as_ref())?,
+            grant: parsed("grant", &check.grant)?,
+        })
+    };
+    let access = parse().map_err(|error: certus_wire::Malformed| error.explain())?;
+    let log = context.state.replay_log().map_err(|error| error.explain())?;
+    let is_granted = access.is_granted(&log.whole).map_err(|error| StateError::Store(error).explain())?;
+    Ok(!is_granted && log.last[..] > check.last_entry[..])
+}
