@@ -239,8 +239,13 @@ impl CallAttempts<'_> {
             return Attempt::Failed(self.errors.error(self.call.limit, self.connections.all()));
         };
         self.call.outcome().connection = Some(connection.clone());
-        let waits =
-            if self.repeat == Repeat::Never { self.call.left() } else { self.call.attempt_limit(managers) };
+        let polls_others = request.uri().path().starts_with("/certus.v1.Cluster/") && !self.is_hurried;
+        let waits = match self.repeat {
+            Repeat::Never => self.call.left(),
+            // A healthy manager waits up to twice 2 s for a silent one. With equal shares, none of five would answer in time.
+            _ if polls_others => self.call.attempt_limit(managers.min(2)),
+            _ => self.call.attempt_limit(managers),
+        };
         let sent = tokio::time::timeout(waits, async {
             let answer = connection.send(request).await?;
             if self.repeat == Repeat::Stream {

@@ -54,3 +54,14 @@ fn a_manager_without_a_majority_does_not_deny_that_a_node_exists() {
         assert!(said.contains("may be outdated"), "{line}: {said}");
     }
 }
+
+#[test]
+fn five_managers_answer_while_one_of_them_hangs() {
+    let group = Group::of(5, None, &[]);
+    let at_all = format!("--manager {}", group.addresses());
+    group.world.line("cluster operators create --data-dir m1 --id ann --home ann").ok();
+    group.daemon(&group.follower()).signal(Signal::STOP);
+    for line in ["cluster status", "node list", "cert revoke ann --wait --timeout 2s"] {
+        group.world.line(&format!("{line} {at_all}")).ok();
+    }
+}
