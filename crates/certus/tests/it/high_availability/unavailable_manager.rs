@@ -43,12 +43,20 @@ fn a_manager_cannot_leave_if_the_others_would_lose_quorum() {
     group.voters(2);
 }
 
+/// Waits for the record: a manager writes the file of its next issuer before that.
+fn wait_for_next_issuers(group: &Group) {
+    let are_recorded = || {
+        let status = group.world.line("cluster status").ok().stdout;
+        ["m1", "m2", "m3"].iter().all(|id| status.matches(&format!("CN=prod issuer {id},")).count() == 2)
+    };
+    until("all have issuers ahead", are_recorded, || group.logs());
+}
+
 #[test]
 fn the_root_stays_online_while_an_offline_manager_has_the_data_key() {
     let mut group = Group::of_three();
     group.world.write("pass", "correct horse\n");
-    let ahead = |id: &&str| group.world.path(id).join("manager/issuer-next.crt").exists();
-    until("all have issuers ahead", || ["m1", "m2", "m3"].iter().all(ahead), || group.logs());
+    wait_for_next_issuers(&group);
     group.kill("m3");
     let take =
         ["cluster", "root", "take-offline", "root.key", "--data-dir", "m1", "--passphrase-file", "pass"];
@@ -76,8 +84,7 @@ fn the_root_stays_online_while_an_offline_manager_has_the_data_key() {
 fn a_removal_says_whether_the_disk_may_still_decrypt_an_offline_root() {
     let mut group = Group::of_three();
     group.world.write("pass", "correct horse\n");
-    let ahead = |id: &&str| group.world.path(id).join("manager/issuer-next.crt").exists();
-    until("all have issuers ahead", || ["m1", "m2", "m3"].iter().all(ahead), || group.logs());
+    wait_for_next_issuers(&group);
     group.kill("m3");
     let world = &group.world;
     world
