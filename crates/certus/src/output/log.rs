@@ -11,9 +11,9 @@ use standard_error::StandardError;
 
 /// The default filter of a daemon: information from Certus' own crates, warnings from others.
 /// openraft repeats an error while a manager is unreachable; `server` logs it once.
+/// h2 warns of each connection that resets too many streams, so strangers could fill the log.
 /// Audit events have their own file, and each failure has a log line too.
-const DAEMON: &str =
-    "warn,certus=info,certus_node=info,certus_server=info,certus_tls=info,openraft=off,certus::audit=off";
+const DAEMON: &str = "warn,certus=info,certus_node=info,certus_server=info,certus_tls=info,openraft=off,h2=error,certus::audit=off";
 
 /// The default filter of a command.
 const COMMAND: &str = "error,certus=warn,certus_node=warn,certus_server=warn,certus_tls=warn";

@@ -103,6 +103,7 @@ impl Besieged {
         );
         assert!(memory < self.memory + GROWTH_MAX, "{siege}: {} KiB before, {memory} after", self.memory);
         assert!(lines < LINES_MAX, "{siege}: {lines} lines:\n{}", self.manager.log());
+        assert!(!self.manager.log().contains("recv_reset"), "{siege}: h2 logs without a limit");
         assert_eq!(self.index_now(), self.index, "{siege}: a stranger wrote to the cluster's log (I6)");
     }
 }
