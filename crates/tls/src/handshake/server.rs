@@ -197,7 +197,8 @@ impl Server {
             Err(error) => return Err(error),
         };
         // Boxed: the task would otherwise hold the memory of the future for as long as the connection lives.
-        let handshake = Box::pin(error::with_timeout(self.handshake(config, challenges, ReadAhead::new(io))));
+        // Inside the timeout, because each `async fn` that takes a future has room for another copy of it.
+        let handshake = error::with_timeout(Box::pin(self.handshake(config, challenges, ReadAhead::new(io))));
         let (outcome, notes) = with_notes(handshake).await;
         let tls = match outcome {
             Ok(tls) => tls,
