@@ -62,7 +62,7 @@ pub(crate) use jwt::{JwtCommand, JwtCreate, JwtKeysArgs, JwtVerify};
 pub(crate) use key::{ChangePassphrase, KeyCommand, KeyInspect, KeyNew};
 pub(crate) use kubernetes::{KubernetesCommand, KubernetesInject, KubernetesManager, KubernetesPublish};
 pub(crate) use login::{Approve, Login};
-pub(crate) use manager::{Join, ManagerCommand, Remove};
+pub(crate) use manager::{AllowReads, Join, ManagerCommand, Remove};
 pub(crate) use node::deliver::Deliver;
 pub(crate) use node::start::{
     AgentCommand, DaemonArgs, ProxyArgs, StartAgent, StartManager, StartWorker, WorkerCommand,

@@ -117,6 +117,7 @@ async fn dispatch(context: &Context, command: Command) -> Result<Exit, Diagnosti
         Command::Node(NodeCommand::Strict(node)) => node::connections::strict(context, node).await,
         Command::Node(NodeCommand::Shadow(shadow)) => node::connections::shadow(context, shadow).await,
         Command::Manager(ManagerCommand::Join(join)) => manager::join::run(context, *join).await,
+        Command::Manager(ManagerCommand::AllowReads(args)) => manager::allow_reads::run(context, args).await,
         Command::Manager(ManagerCommand::List) => manager::list::run(context).await,
         Command::Manager(ManagerCommand::Promote { id }) => manager::promote::run(context, &id).await,
         Command::Manager(ManagerCommand::Remove(remove)) => manager::remove::run(context, remove).await,

@@ -2,6 +2,7 @@
 //! embedding API.
 
 mod admission;
+mod allow_reads;
 mod assembly;
 pub(crate) mod audit_export;
 mod autolock;
@@ -393,6 +394,7 @@ async fn serve_admin(
     };
     let router = admin::router(admin)
         .merge(operator_token::router(context.clone()))
+        .merge(allow_reads::router(context.clone()))
         .merge(leave::router(context.removal.clone(), leaving))
         .merge(autolock::router(autolock))
         .merge(offline::routes::router(context.offline_root.clone()))

@@ -2568,6 +2568,9 @@ pub struct OperatorCheck {
     /// The term, leader and index of the last entry in the asking manager's log.
     #[prost(uint64, repeated, tag = "4")]
     pub last_entry: ::prost::alloc::vec::Vec<u64>,
+    /// The voters according to that log, in ascending order.
+    #[prost(uint64, repeated, tag = "5")]
+    pub voters: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RollCallReply {

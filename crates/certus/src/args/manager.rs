@@ -8,6 +8,7 @@ use certus_pki::{KeyType, Lifetime, NodeId, defaults};
 use clap::{Args, Subcommand};
 
 use super::node::MtlsFlag;
+use super::options::keys::LocalManagerArgs;
 use super::options::public_port::PublicPort;
 
 /// The commands of `certus manager`.
@@ -48,6 +49,36 @@ Examples:
         #[arg(long)]
         dry_run: bool,
     },
+    /// Let an operator read the records of the manager on this machine while it has no majority
+    AllowReads(AllowReads),
+}
+
+/// `certus manager allow-reads`.
+#[derive(Args)]
+#[command(
+    after_help = "A manager without a majority cannot know whether the others have removed an operator, so it
+shows its records to nobody. Name only an operator whose access you know to be intact. She then
+gets the full status, lists, dry runs and the dashboard from this manager, and can change nothing.
+
+The permission also ends when the manager has a majority again, or restarts.
+Run it as the manager's user on the manager's machine.
+
+Examples:
+  certus manager allow-reads ann --data-dir m1
+  certus manager allow-reads ann --data-dir m1 --end"
+)]
+pub(crate) struct AllowReads {
+    /// Id of the operator
+    #[arg(value_name = "ID")]
+    pub(crate) id: NodeId,
+    #[command(flatten)]
+    pub(crate) manager: LocalManagerArgs,
+    /// How long she may read, at most 24h
+    #[arg(long = "for", value_name = "TIME", default_value = "1h")]
+    pub(crate) period: Lifetime,
+    /// End the permission now
+    #[arg(long, conflicts_with = "period")]
+    pub(crate) end: bool,
 }
 
 /// `certus manager join`.

@@ -145,6 +145,10 @@ pub(super) fn status<'a>(
         Some(Err(why)) if why.code == error_code::PERMISSION_DENIED => {
             Err(Check::skipped(name, "needs an operator's identity"))
         }
+        // The check `quorum` reports it.
+        Some(Err(why)) if why.code == error_code::QUORUM && !replies.managers().is_empty() => {
+            Err(Check::skipped(name, "needs a majority of the managers"))
+        }
         Some(Err(why)) => {
             Err(Check::of(name, "the managers did not return the status", vec![failure(why.clone())]))
         }
@@ -280,7 +284,10 @@ pub(super) fn quorum(replies: &ManagerReplies) -> Check {
     };
     let is_away = |voter: &&&v1::Manager| called(voter).unwrap_or(voter.away || voter.away_since.is_some());
     let away: Vec<String> = voters.iter().filter(is_away).map(|voter| short_id(voter)).collect();
-    let undecided = status.and_then(|status| status.undecided.clone()).and_then(explanation_from_wire);
+    let undecided = match &replies.status {
+        Some(Err(why)) if why.code == error_code::QUORUM => Some(why.clone()),
+        _ => status.and_then(|status| status.undecided.clone()).and_then(explanation_from_wire),
+    };
     let mut findings = Vec::new();
     match undecided {
         Some(why) => findings.push(failure(why)),

@@ -4,6 +4,8 @@
 //! Works below the generated clients, so that every call has it. Never repeats a call that `retry_policy`
 //! forbids to repeat, unless the manager says that it has changed nothing.
 
+mod messages;
+
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -11,20 +13,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use certus_pki::backoff::Backoff;
 use certus_pki::defaults;
 use certus_runtime::clock::{duration, jitter};
-use certus_wire::{MESSAGE_BYTES_MAX, OUTDATED_HEADER};
-use http::request::Parts;
 use http::{Request, Response};
-use http_body_util::{BodyExt, Collected, Full, Limited};
-use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::body::Body;
 use tonic::{Code, Status};
 
+use self::messages::{StoredRequest, code_of, is_outdated, lacks_majority, read_response};
 use super::connections::Connections;
 use super::dial::{Connection, FailedCall};
 use super::error::{ApiError, Cause, Tried, of_status};
@@ -40,8 +38,6 @@ const HURRIED_DIAL_FOR_NEWER: Duration = Duration::from_millis(250);
 const KEPT_FOR_OUTDATED: Duration = Duration::from_millis(200);
 /// Pause before managers that elect a leader are called again.
 pub(super) const ELECTION: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
-/// A request or an answer is one message with a few bytes of framing.
-const BODY_BYTES_MAX: usize = MESSAGE_BYTES_MAX + 1024;
 
 /// The transport of the generated clients.
 #[derive(Clone)]
@@ -132,6 +128,7 @@ impl tower::Service<Request<Body>> for Failover {
                 errors: AttemptErrors::default(),
             };
             let answer = attempts.answer().await;
+            call.outcome().may_be_done &= repeat != Repeat::Read;
             saw_outdated.fetch_or(answer.as_ref().is_ok_and(is_outdated), Ordering::Relaxed);
             answer.map_err(|error| {
                 call.outcome().error = Some(error);
@@ -151,7 +148,7 @@ struct CallAttempts<'a> {
     /// Connections of earlier rounds. They are reused, instead of connecting again to managers that elect a
     /// leader.
     kept: Vec<Arc<Connection>>,
-    /// The first answer with [`OUTDATED_HEADER`]. It counts if no other manager knows better.
+    /// The first answer with [`certus_wire::OUTDATED_HEADER`]. It counts if no other manager knows better.
     outdated: Option<(Arc<Connection>, Response<Body>)>,
     errors: AttemptErrors,
 }
@@ -175,7 +172,9 @@ impl CallAttempts<'_> {
             self.errors.alive = false;
             while !order.is_empty() && !self.call.left().is_zero() {
                 let limit = match (&self.outdated, self.repeat) {
-                    (Some(_), Repeat::Freely) => self.call.left().saturating_sub(KEPT_FOR_OUTDATED),
+                    (Some(_), Repeat::Freely | Repeat::Read) => {
+                        self.call.left().saturating_sub(KEPT_FOR_OUTDATED)
+                    }
                     _ => Duration::MAX,
                 };
                 match tokio::time::timeout(limit, self.attempt(&mut order, &mut called)).await {
@@ -266,6 +265,7 @@ impl CallAttempts<'_> {
             Ok(Ok(answer)) if is_outdated(&answer) && self.repeat != Repeat::Stream => {
                 // A command makes several calls, and only the first waits for managers that hang.
                 order.retain(|address| !self.connections.book.has_failed_within(address, self.call.limit));
+                self.outdated.take_if(|(_, first)| lacks_majority(first) && !lacks_majority(&answer));
                 self.outdated.get_or_insert((connection, answer));
                 Attempt::TryNext
             }
@@ -294,8 +294,7 @@ impl CallAttempts<'_> {
     /// Returns true if another manager may be able to answer: this manager has no leader, or does not know
     /// whether the command was committed.
     fn another_may_answer(&self, answer: &Response<Body>) -> bool {
-        let may_repeat =
-            self.repeat == Repeat::Freely || (self.repeat == Repeat::Never && is_outdated(answer));
+        let may_repeat = self.repeat.is_free() || (self.repeat == Repeat::Never && is_outdated(answer));
         may_repeat && self.connections.order().len() > 1 && code_of(answer) == Code::Unavailable
     }
 
@@ -305,7 +304,7 @@ impl CallAttempts<'_> {
         if let Cause::Handshake(error) = cause {
             // If one manager says that the certificate is revoked, the others need not be tried.
             let error = ApiError::Handshake { address: address.to_owned(), error };
-            let is_final = error.says_revoked() || self.repeat != Repeat::Freely;
+            let is_final = error.says_revoked() || !self.repeat.is_free();
             return if is_final { Attempt::Failed(error) } else { Attempt::TryNext };
         }
         self.errors.alive = true;
@@ -315,7 +314,7 @@ impl CallAttempts<'_> {
         }
         self.call.outcome().may_be_done = true;
         match self.repeat {
-            Repeat::Freely => Attempt::TryNext,
+            Repeat::Freely | Repeat::Read => Attempt::TryNext,
             Repeat::Never | Repeat::Stream => {
                 // An earlier manager's refusal says nothing of this attempt.
                 self.errors.refused = None;
@@ -323,14 +322,6 @@ impl CallAttempts<'_> {
             }
         }
     }
-}
-
-fn is_outdated(answer: &Response<Body>) -> bool {
-    answer.headers().contains_key(OUTDATED_HEADER)
-}
-
-fn code_of(answer: &Response<Body>) -> Code {
-    Status::from_header_map(answer.headers()).map_or(Code::Ok, |status| status.code())
 }
 
 /// The errors of the managers that were tried.
@@ -375,52 +366,4 @@ impl AttemptErrors {
             None => ApiError::Unreachable { tried: self.tried.clone() },
         }
     }
-}
-
-/// The request, stored for repeated attempts.
-struct StoredRequest {
-    repeatable: Option<(Parts, Bytes)>,
-    once: Option<Request<Body>>,
-}
-
-impl StoredRequest {
-    async fn of(request: Request<Body>, repeat: Repeat) -> Result<StoredRequest, Status> {
-        if repeat == Repeat::Stream {
-            return Ok(StoredRequest { repeatable: None, once: Some(request) });
-        }
-        let (parts, body) = request.into_parts();
-        let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
-        let body = body.map_err(|_| Status::out_of_range("the request is too large"))?.to_bytes();
-        Ok(StoredRequest { repeatable: Some((parts, body)), once: None })
-    }
-
-    fn next(&mut self) -> Option<Request<Body>> {
-        if let Some((parts, body)) = &self.repeatable {
-            return Some(Request::from_parts(parts.clone(), Body::new(Full::new(body.clone()))));
-        }
-        self.once.take()
-    }
-
-    fn give_back(&mut self, request: Request<Body>) {
-        if self.repeatable.is_none() {
-            self.once = Some(request);
-        }
-    }
-}
-
-/// Reads the whole answer, with its status moved to the headers. An incomplete answer is an error.
-async fn read_response(
-    connection: &Connection,
-    answer: Response<Incoming>,
-) -> Result<Response<Body>, FailedCall> {
-    let (mut parts, body) = answer.into_parts();
-    let body = Limited::new(body, BODY_BYTES_MAX).collect().await;
-    let body: Collected<Bytes> =
-        body.map_err(|error| FailedCall { cause: connection.cause(&*error), request: None })?;
-    let trailers = body.trailers().cloned().unwrap_or_default();
-    // Only for an error status: with any status in the headers, tonic would treat the answer as empty.
-    if Status::from_header_map(&trailers).is_some_and(|status| status.code() != Code::Ok) {
-        parts.headers.extend(trailers);
-    }
-    Ok(Response::from_parts(parts, Body::new(body)))
 }

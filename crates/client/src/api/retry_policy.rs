@@ -8,10 +8,18 @@
 pub(super) enum Repeat {
     /// Call another manager.
     Freely,
+    /// As `Freely`, and the call changes nothing, so its outcome is never in doubt.
+    Read,
     /// Fail. Another manager is called only if the request was certainly not sent.
     Never,
     /// As `Never`, and the answer is a stream, which is not read to its end first.
     Stream,
+}
+
+impl Repeat {
+    pub(super) fn is_free(self) -> bool {
+        matches!(self, Repeat::Freely | Repeat::Read)
+    }
 }
 
 /// Every call, in the order of the protocol.
@@ -36,29 +44,29 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Node/Certify", Repeat::Freely),
     // What is on record already is skipped.
     ("/certus.v1.Node/ReturnJournal", Repeat::Freely),
-    ("/certus.v1.Cluster/Status", Repeat::Freely),
-    ("/certus.v1.Cluster/Bundle", Repeat::Freely),
+    ("/certus.v1.Cluster/Status", Repeat::Read),
+    ("/certus.v1.Cluster/Bundle", Repeat::Read),
     // A token whose answer was lost is useless and expires by itself.
     ("/certus.v1.Cluster/CreateToken", Repeat::Freely),
-    ("/certus.v1.Cluster/ListTokens", Repeat::Freely),
+    ("/certus.v1.Cluster/ListTokens", Repeat::Read),
     // A repeated call reports that it was revoked before: see `ApiError::RefusedAgain`.
     ("/certus.v1.Cluster/RevokeToken", Repeat::Freely),
-    ("/certus.v1.Cluster/ListNodes", Repeat::Freely),
-    ("/certus.v1.Cluster/GetNode", Repeat::Freely),
-    ("/certus.v1.Cluster/ListCerts", Repeat::Freely),
-    ("/certus.v1.Cluster/GetCert", Repeat::Freely),
+    ("/certus.v1.Cluster/ListNodes", Repeat::Read),
+    ("/certus.v1.Cluster/GetNode", Repeat::Read),
+    ("/certus.v1.Cluster/ListCerts", Repeat::Read),
+    ("/certus.v1.Cluster/GetCert", Repeat::Read),
     // A repeated call reports that it was revoked before.
     ("/certus.v1.Cluster/Revoke", Repeat::Freely),
-    ("/certus.v1.Cluster/Enforcement", Repeat::Freely),
+    ("/certus.v1.Cluster/Enforcement", Repeat::Read),
     // A node that gets the directive twice renews twice, and still has one certificate.
     ("/certus.v1.Cluster/Rotate", Repeat::Freely),
     ("/certus.v1.Cluster/RotateRoot", Repeat::Never),
-    ("/certus.v1.Cluster/ListManagers", Repeat::Freely),
+    ("/certus.v1.Cluster/ListManagers", Repeat::Read),
     // Operators change the managers' membership step by step, and check before they repeat.
     ("/certus.v1.Cluster/PromoteManager", Repeat::Never),
     ("/certus.v1.Cluster/RemoveManager", Repeat::Never),
-    ("/certus.v1.Cluster/ListAudit", Repeat::Freely),
-    ("/certus.v1.Cluster/ListWaiting", Repeat::Freely),
+    ("/certus.v1.Cluster/ListAudit", Repeat::Read),
+    ("/certus.v1.Cluster/ListWaiting", Repeat::Read),
     // A repeated call reports that it was approved before, and by whom.
     ("/certus.v1.Cluster/Approve", Repeat::Never),
     // The same policy, settings, terms or grant again changes nothing.
@@ -66,36 +74,36 @@ const TABLE: &[(&str, Repeat)] = &[
     ("/certus.v1.Cluster/SetSettings", Repeat::Freely),
     ("/certus.v1.Cluster/SetTerms", Repeat::Freely),
     ("/certus.v1.Cluster/SetGrant", Repeat::Freely),
-    ("/certus.v1.Cluster/RevocationLists", Repeat::Freely),
+    ("/certus.v1.Cluster/RevocationLists", Repeat::Read),
     ("/certus.v1.Cluster/AddRevocationLists", Repeat::Freely),
     ("/certus.v1.Cluster/ReturnRevocationLists", Repeat::Freely),
     // As with `CreateToken`, the first one is useless.
     ("/certus.v1.Cluster/CreateServiceToken", Repeat::Freely),
-    ("/certus.v1.Cluster/ListAccounts", Repeat::Freely),
+    ("/certus.v1.Cluster/ListAccounts", Repeat::Read),
     // A repeated call reports that the account is deactivated.
     ("/certus.v1.Cluster/DeactivateAccount", Repeat::Never),
-    ("/certus.v1.Cluster/Preview", Repeat::Freely),
+    ("/certus.v1.Cluster/Preview", Repeat::Read),
     // A repeated call would report no effects.
     ("/certus.v1.Cluster/CarryOut", Repeat::Never),
-    ("/certus.v1.Cluster/ListRestored", Repeat::Freely),
+    ("/certus.v1.Cluster/ListRestored", Repeat::Read),
     // The second certificate replaces the first, which nobody has received.
     ("/certus.v1.Cluster/Sign", Repeat::Freely),
     ("/certus.v1.Cluster/AllowWorkload", Repeat::Freely),
     // A repeated call would report that there is no rule.
     ("/certus.v1.Cluster/ForbidWorkload", Repeat::Never),
-    ("/certus.v1.Cluster/ListWorkloads", Repeat::Freely),
-    ("/certus.v1.Cluster/ListFlows", Repeat::Freely),
-    ("/certus.v1.Cluster/GetReport", Repeat::Freely),
-    ("/certus.v1.Cluster/Outlook", Repeat::Freely),
+    ("/certus.v1.Cluster/ListWorkloads", Repeat::Read),
+    ("/certus.v1.Cluster/ListFlows", Repeat::Read),
+    ("/certus.v1.Cluster/GetReport", Repeat::Read),
+    ("/certus.v1.Cluster/Outlook", Repeat::Read),
     // The second secret replaces the first, which nobody has received.
     ("/certus.v1.Cluster/SetWebhook", Repeat::Freely),
     ("/certus.v1.Cluster/AcceptClocks", Repeat::Freely),
     ("/certus.v1.Cluster/EndStep", Repeat::Freely),
     ("/certus.v1.Cluster/SetRule", Repeat::Freely),
-    ("/certus.v1.Cluster/ListRules", Repeat::Freely),
-    ("/certus.v1.Cluster/TestRules", Repeat::Freely),
+    ("/certus.v1.Cluster/ListRules", Repeat::Read),
+    ("/certus.v1.Cluster/TestRules", Repeat::Read),
     ("/certus.v1.Cluster/CompanyRoot", Repeat::Freely),
-    ("/certus.v1.Cluster/ListBlocks", Repeat::Freely),
+    ("/certus.v1.Cluster/ListBlocks", Repeat::Read),
     // Managers call each other over their own channels (`manager_channel`).
     ("/certus.v1.Quorum/Replicate", Repeat::Never),
     ("/certus.v1.Quorum/Snapshot", Repeat::Never),

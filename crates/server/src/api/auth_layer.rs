@@ -165,7 +165,7 @@ async fn decide_again<T>(
     let decided = match (decide(context, call, Some(caller)), Access::of(call, caller)) {
         (Ok(()), Some(access)) if is_current => access.check_applied(context),
         (Ok(()), Some(access)) if reads_outdated => {
-            return (access.unless_refused(context, answer).await, true);
+            return (access.read(context, answer).await, true);
         }
         (Ok(()), Some(access)) => access.require_majority(context).await,
         (decided, _) => decided,

@@ -141,7 +141,7 @@ pub(super) fn only_reads(call: &str) -> bool {
 /// The handling of a call at a manager that may lack committed entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum IfOutdated {
-    /// It changes nothing, and answers from the local state.
+    /// It changes nothing, and answers from the local state once the caller's grant is confirmed.
     Reads,
     /// It may be needed to get a leader, so the logs of a majority decide instead.
     Repairs,

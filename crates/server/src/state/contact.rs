@@ -1,8 +1,9 @@
 //! Tracks this manager's last contact with a majority of the managers.
 
+use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use certus_pki::{Lifetime, UnixTime};
+use certus_pki::{Lifetime, SpiffeId, UnixTime};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -24,11 +25,28 @@ pub(crate) struct Contact {
     last: Mutex<Option<Instant>>,
     /// The time since which no contact was lost.
     unbroken_since: Mutex<Option<UnixTime>>,
+    /// The operators who may read until the next contact, each with a deadline.
+    readers: Mutex<HashMap<SpiffeId, Instant>>,
 }
 
 impl Contact {
     pub(crate) fn new() -> Contact {
-        Contact { started: Instant::now(), last: Mutex::default(), unbroken_since: Mutex::default() }
+        Contact {
+            started: Instant::now(),
+            last: Mutex::default(),
+            unbroken_since: Mutex::default(),
+            readers: Mutex::default(),
+        }
+    }
+
+    /// Lets `operator` read until the next contact, at most for `period`. Replaces an earlier period.
+    pub(crate) fn allow_reads(&self, operator: SpiffeId, period: Duration) {
+        self.readers.lock().insert(operator, Instant::now() + period);
+    }
+
+    /// Returns true if `operator` may read without the consent of a majority.
+    pub(crate) fn allows_reads(&self, operator: &SpiffeId) -> bool {
+        self.readers.lock().get(operator).is_some_and(|until| Instant::now() < *until)
     }
 
     /// Returns how long this manager has had no contact with a majority, if that is longer than
@@ -65,6 +83,7 @@ impl Contact {
                     *self.unbroken_since.lock() = Some(managers.state.now());
                 }
                 *self.last.lock() = Some(Instant::now());
+                self.readers.lock().clear();
                 if std::mem::take(&mut lost) {
                     info!("in contact with a majority of the managers again");
                 }

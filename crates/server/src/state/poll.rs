@@ -22,6 +22,9 @@ const REPLY_WITHIN: Duration = Duration::from_secs(2);
 /// A follower without contact for this many seconds is away: the leader sends three messages a second.
 const AWAY_AFTER: i64 = 5;
 
+pub(crate) const NO_MAJORITY: &str =
+    "no majority of the managers answers: nothing is issued, renewed or revoked";
+
 /// The result of a poll: all managers on record except the polling manager.
 #[derive(Debug, Default)]
 pub(crate) struct ManagerPoll {
@@ -214,8 +217,8 @@ impl Managers {
         let mut managers = self.on_record()?;
         let status = self.state.replica.status();
         let mut away: Vec<MemberId> = Vec::new();
-        let contacts = match status.leader {
-            _ if status.leading => {
+        let contacts = match status.leader.filter(|_| !self.state.fails_to_catch_up()) {
+            Some(_) if status.leading => {
                 away = self.silent_voters();
                 self.last_contacts()
             }
@@ -293,8 +296,7 @@ impl Managers {
     /// Explains why the managers cannot decide anything now, as far as this manager knows. All outputs share
     /// this text.
     pub(crate) fn undecided(&self, poll: &ManagerPoll) -> Option<Diagnostic> {
-        let message = "no majority of the managers answers: nothing is issued, renewed or revoked";
-        self.lacks_majority(poll, |_| true, message).or_else(|| {
+        self.lacks_majority(poll, |_| true, NO_MAJORITY).or_else(|| {
             (!self.state.replica.has_leader()).then(|| {
                 let message = "no manager leads: nothing is issued, renewed or revoked until one is elected";
                 Diagnostic::new(error_code::QUORUM, message).hint(

@@ -1,11 +1,12 @@
 //! `certus cluster status`: shows the managers, the issuers and the health of the cluster.
 
 mod keys;
+mod no_majority;
 mod outstanding;
 mod programs;
 mod rotation;
 
-use certus_pki::{Diagnostic, Lifetime, UnixTime};
+use certus_pki::{Diagnostic, Lifetime, UnixTime, error_code};
 use certus_wire::v1;
 use serde::Serialize;
 
@@ -166,7 +167,10 @@ const NAMED_MAX: usize = 20;
 
 pub(crate) async fn run(context: &Context) -> Result<Exit, Diagnostic> {
     let managers = context.managers().await?;
-    let status = managers.status().await?;
+    let status = match managers.status().await {
+        Err(why) if why.code == error_code::QUORUM => return no_majority::run(context, &managers, why).await,
+        status => status?,
+    };
     let former = status.rotation.as_ref().and_then(|rotation| Some(&rotation.replaced.as_ref()?.key_hash));
     let root = status.roots.iter().find(|root| Some(&root.key_hash) != former);
     let root = root.and_then(|root| format::full_hash(&root.key_hash));

@@ -53,6 +53,7 @@ fn a_leader_without_quorum_reports_it() {
     assert!(lost.iter().all(|id| said.stdout.contains(id)), "{}", said.stdout);
     let status = group.world.run(&["cluster", "status", "--json"]).json();
     assert_eq!((&status["can_decide"], &status["leader"]), (&Value::from(false), &Value::Null), "{status:#}");
+    assert_eq!(status["away"].as_array().unwrap().len(), 2, "{status:#}");
     let check = quorum(&group.world);
     assert_eq!(
         (&check["state"], &check["findings"][0]["code"]),

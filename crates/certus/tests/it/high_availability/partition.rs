@@ -119,7 +119,9 @@ fn i4_i5_i10_nothing_is_lost_when_the_leader_is_cut_off() {
     renew_all(&group, members);
     drop(worker);
     group.world.line("cluster operators create --data-dir m1 --id ann --home ann").ok();
+    group.world.line("cluster operators create --data-dir m1 --id eve --home eve").ok();
     commands_pass_over_an_isolated_manager(&group);
+    a_removed_operator_reads_nothing_at_the_isolated_manager(&group);
     a_manager_without_its_leader_asks_the_others_about_an_operator(&group);
     drop(group);
     drop(net);
@@ -134,6 +136,8 @@ fn commands_pass_over_an_isolated_manager(group: &Group) {
     let (isolated, all) = (&group.place("m1").address, group.addresses());
     until("it knows", || run("token create", isolated).stderr.contains("CT-3305"), || group.logs());
     run("token create --id after-the-cut", &all).ok();
+    run("token list", isolated).failed(1, "CT-3305");
+    group.allow_reads("m1");
     for (managers, is_current) in [(&all, true), (isolated, false)] {
         let said = run("token list", managers).ok();
         assert_eq!(said.stdout.contains("after-the-cut"), is_current, "{}", said.stdout);
@@ -144,6 +148,25 @@ fn commands_pass_over_an_isolated_manager(group: &Group) {
     run("cluster root rotate --dry-run", &all).ok();
     // Its call is never repeated after an unknown outcome.
     run("block add web-1 --yes", &all).ok();
+}
+
+fn a_removed_operator_reads_nothing_at_the_isolated_manager(group: &Group) {
+    group.world.line("cluster operators remove eve").ok();
+    let by_eve =
+        |line: &str| group.world.line(&format!("{line} --home eve --manager {}", group.place("m1").address));
+    for line in [
+        "node list",
+        "node info web-1",
+        "cert list",
+        "token list",
+        "cluster audit",
+        "cluster root rotate --dry-run",
+    ] {
+        assert_eq!(by_eve(line).failed(1, "CT-3305").stdout, "", "{line}");
+    }
+    let said = by_eve("cluster status --json");
+    assert_eq!((said.code, &said.json()["can_decide"]), (3, &false.into()));
+    assert!(said.json().get("nodes").is_none() && !said.stdout.contains("web-1"), "{}", said.stdout);
 }
 
 /// The first manager is still isolated, and has never heard that an admin has lost her rights.
@@ -162,6 +185,8 @@ fn a_manager_without_its_leader_asks_the_others_about_an_operator(group: &Group)
     by_ann("node list").ok();
     group.world.line("cert revoke ann").ok();
     assert!(is_refused("node list") && is_refused("cluster status"));
+    group.world.line("manager allow-reads ann --data-dir m1").ok();
+    assert!(is_refused("node list"), "a known withdrawal outweighs the permission");
     at_first("node list").ok();
     assert!(!group.logs().contains("has accepted the managers' clocks"));
 }

@@ -3,6 +3,7 @@
 use rustix::process::Signal;
 
 use crate::support::cluster::Group;
+use crate::support::harness::until;
 
 #[test]
 fn a_resumed_manager_knows_what_the_others_have_committed() {
@@ -45,7 +46,9 @@ fn a_resumed_manager_knows_what_the_others_have_committed() {
 fn a_manager_without_a_majority_does_not_deny_that_a_node_exists() {
     let mut group = Group::of(2, None, &[]);
     group.kill(&group.follower());
-    let address = &group.places.iter().find(|place| place.daemon.is_some()).unwrap().address;
+    let left = group.places.iter().find(|place| place.daemon.is_some()).unwrap();
+    let address = &left.address;
+    group.allow_reads(&left.id);
     let run = |line: &str| group.world.line(&format!("{line} --manager {address}"));
     run("node info web-1").failed(1, "CT-2212");
     run("cert revoke web-1").failed(1, "CT-3305");
@@ -53,6 +56,39 @@ fn a_manager_without_a_majority_does_not_deny_that_a_node_exists() {
         let said = run(line).ok().stderr;
         assert!(said.contains("may be outdated"), "{line}: {said}");
     }
+}
+
+#[test]
+fn i10_without_a_majority_only_a_named_operator_reads_and_only_in_that_outage() {
+    let mut group = Group::of(4, None, &[]);
+    group.world.line("cluster operators create --data-dir m1 --id ann --home ann").ok();
+    // She is named at the second manager that she calls.
+    let managers = format!("{},{}", group.place("m1").address, group.place("m2").address);
+    let list = |group: &Group| group.world.line(&format!("token list --home ann --manager {managers}"));
+    let allow =
+        |group: &Group, words: &str| group.world.line(&format!("manager allow-reads {words} --data-dir m2"));
+    assert!(allow(&group, "ann").stderr.contains("has a majority"));
+    group.kill("m3");
+    group.kill("m4");
+    assert!(list(&group).failed(1, "CT-3305").stderr.contains("certus manager allow-reads ann"));
+    assert!(allow(&group, "nobody").stderr.contains("no active operator"));
+    assert!(allow(&group, "ann --for 25h").stderr.contains("too long"));
+
+    allow(&group, "ann").ok();
+    assert!(list(&group).ok().stderr.contains("may be outdated"));
+    group.world.line(&format!("token list --manager {managers}")).failed(1, "CT-3305");
+    group.world.line(&format!("token create --home ann --manager {managers}")).failed(1, "CT-3305");
+    allow(&group, "ann --end").ok();
+    list(&group).failed(1, "CT-3305");
+    allow(&group, "ann --for 1s").ok();
+    until("her time is over", || list(&group).stderr.contains("CT-3305"), || group.logs());
+
+    allow(&group, "ann").ok();
+    group.daemon("m2").wait_for_log("no contact with a majority");
+    group.start("m3");
+    group.daemon("m2").wait_for_log("in contact with a majority of the managers again");
+    group.kill("m3");
+    list(&group).failed(1, "CT-3305");
 }
 
 #[test]

@@ -144,7 +144,11 @@ fn i10_a_revocation_at_the_end_of_the_log_holds_without_a_majority_and_in_the_ba
     group.kill(left);
     group.kill(leader);
     group.start_with(left, &[]);
-    until("it answers", || group.world.line(&format!("token list {at_left}")).code == 0, || group.logs());
+    until("it answers", || group.world.line(&format!("manager list {at_left}")).code == 0, || group.logs());
+    group.allow_reads(left);
+    group.world.line(&format!("token list {at_left}")).ok();
+    let refused = group.world.line(&format!("manager allow-reads ann --data-dir {left}"));
+    assert!(refused.stderr.contains("no active operator"), "{}", refused.stderr);
     let refused = group.world.line(&read);
     assert!(refused.code != 0 && refused.stderr.contains("revoked"), "{}", refused.stderr);
 

@@ -145,6 +145,8 @@ fn the_dashboard_warns_of_an_outdated_list_until_the_majority_is_back() {
         _ => None,
     };
     group.kill("m2");
+    until("it refuses", || dashboard.get("/tokens").1.contains("allow-reads"), || group.logs());
+    group.allow_reads("m1");
     until("it warns", || warns() == Some(true), || group.logs());
     group.start("m2");
     until("the warning ends", || warns() == Some(false), || group.logs());

@@ -283,6 +283,17 @@ impl Group {
         self.join_at(id, &address, &self.addresses(), &["--replace"]);
         self.voters(before);
     }
+
+    /// Lets the first operator read at the manager `id`, which has no majority, by the command that its refusal names.
+    pub(crate) fn allow_reads(&self, id: &str) {
+        let refusal = self
+            .world
+            .line(&format!("token list --manager {}", self.place(id).address))
+            .failed(1, "CT-3305")
+            .stderr;
+        let operator = refusal.split_once("allow-reads").unwrap().1.split_whitespace().next().unwrap();
+        self.world.line(&format!("manager allow-reads {operator} --data-dir {id}")).ok();
+    }
 }
 
 /// Returns the same command with another program.

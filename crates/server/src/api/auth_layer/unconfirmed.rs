@@ -1,7 +1,8 @@
 //! Checks an operator's grant at a manager whose state no leader confirms.
 //!
 //! An acknowledged withdrawal is in the logs of a majority, even where it is not applied. So the manager reads its whole
-//! log, and asks the others about theirs. Any majority includes one that has the withdrawal.
+//! log, and asks the others about theirs. Any majority includes one that has the withdrawal. Without a majority it refuses,
+//! except the reads of an operator who was named at its admin socket.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,13 +10,14 @@ use std::time::Duration;
 use certus_ca::NodeState;
 use certus_ca::store::{StoreError, View};
 use certus_pki::{CertId, Diagnostic, Explain, Grant, Role, SpiffeId, error_code};
+use certus_raft::MemberId;
 use certus_wire::{cert_id, cert_id_to_wire, parsed, v1};
 use futures_util::future::{Either, select};
 
 use crate::api::Caller;
 use crate::api::authorise::{Requirement, requirement};
 use crate::context::ManagerContext;
-use crate::state::poll::Present;
+use crate::state::poll::{NO_MAJORITY, Present};
 use crate::state::replicated_state::StateError;
 
 /// How long a finished answer waits for managers that are silent. One that has contributed to it was asked before.
@@ -58,8 +60,43 @@ impl Access {
         }
     }
 
-    /// Returns the `answer` to a call that changes nothing, unless a manager within reach knows of a withdrawal.
-    pub(super) async fn unless_refused<T>(
+    /// Returns the `answer` to a call that changes nothing.
+    pub(super) async fn read<T>(
+        &self,
+        context: &ManagerContext,
+        answer: impl Future<Output = T>,
+    ) -> Result<T, Diagnostic> {
+        let answer = if context.contact.allows_reads(&self.node) {
+            self.unless_refused(context, answer).await?
+        } else {
+            self.require_majority(context).await.map_err(|why| self.explain_unread(context, why))?;
+            answer.await
+        };
+        // Entries may have arrived meanwhile, and be part of the answer.
+        self.check_applied(context).map(|()| answer)
+    }
+
+    /// Adds to the error for a missing majority how the operator can read nevertheless.
+    fn explain_unread(&self, context: &ManagerContext, why: Diagnostic) -> Diagnostic {
+        if why.code != error_code::QUORUM {
+            return why;
+        }
+        let (manager, operator) = (&context.identity.id, &self.node.id);
+        // Only a preview is sure to come before the command's change.
+        let message = if self.grant == Grant::Read { NO_MAJORITY.to_owned() } else { why.message };
+        Diagnostic { message, ..why }
+            .fact(
+                "records",
+                format!("not shown, because {manager} cannot confirm that {operator} still has access"),
+            )
+            .fact(
+                "to read",
+                format!("run on the machine of {manager}: certus manager allow-reads {operator}"),
+            )
+    }
+
+    /// Returns the `answer`, unless a manager within reach knows of a withdrawal.
+    async fn unless_refused<T>(
         &self,
         context: &ManagerContext,
         answer: impl Future<Output = T>,
@@ -75,8 +112,7 @@ impl Access {
         if !has_majority && is_refused.load(Ordering::Relaxed) {
             return Err(self.withdrawn("another manager"));
         }
-        // Entries may have arrived meanwhile, and be part of the answer.
-        self.check_applied(context).map(|()| answer)
+        Ok(answer)
     }
 
     /// Returns the question for the other managers, if this one's whole log permits the call.
@@ -90,6 +126,7 @@ impl Access {
             cert: Some(cert_id_to_wire(self.cert)),
             grant: self.grant.to_string(),
             last_entry: log.last.into(),
+            voters: voters(context),
         })
     }
 
@@ -116,7 +153,7 @@ async fn poll(
     context.managers.require_majority_for(request, permits).await
 }
 
-/// Answers another manager's question. An older log may lack the operator's admission, and so refuses nobody.
+/// Answers another manager's question.
 pub(in crate::api) fn refuses(
     context: &ManagerContext,
     check: &v1::OperatorCheck,
@@ -131,5 +168,41 @@ pub(in crate::api) fn refuses(
     let access = parse().map_err(|error: certus_wire::Malformed| error.explain())?;
     let log = context.state.replay_log().map_err(|error| error.explain())?;
     let is_granted = access.is_granted(&log.whole).map_err(|error| StateError::Store(error).explain())?;
-    Ok(!is_granted && log.last[..] > check.last_entry[..])
+    verdict(check, is_granted, &log.last, &voters(context)).ok_or_else(|| StateError::Behind.explain())
+}
+
+fn voters(context: &ManagerContext) -> Vec<MemberId> {
+    context.state.replica.members().iter().filter(|member| member.voter).map(|member| member.id).collect()
+}
+
+/// Returns true if a log that ends at `last_entry` refuses the operator; `None` if its consent must not be counted.
+fn verdict(
+    check: &v1::OperatorCheck,
+    is_granted: bool,
+    last_entry: &[u64],
+    voters: &[MemberId],
+) -> Option<bool> {
+    // An older log may lack the operator's admission.
+    if *last_entry <= check.last_entry[..] {
+        return Some(false);
+    }
+    // A majority of former voters need not overlap the one that has committed a withdrawal.
+    (!is_granted || voters == check.voters).then_some(!is_granted)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn i10_a_newer_log_consents_only_with_the_grant_and_the_same_voters() {
+        let check =
+            v1::OperatorCheck { last_entry: vec![2, 1, 9], voters: vec![1, 2, 3], ..Default::default() };
+        let (older, newer) = ([1, 1, 12], [3, 2, 8]);
+        assert_eq!(verdict(&check, false, &older, &[1, 2]), Some(false));
+        assert_eq!(verdict(&check, true, &newer, &[1, 2, 3]), Some(false));
+        assert_eq!(verdict(&check, false, &newer, &[1, 2, 3]), Some(true));
+        assert_eq!(verdict(&check, true, &newer, &[1, 2, 3, 4, 5]), None);
+        assert_eq!(verdict(&check, false, &newer, &[1, 2, 3, 4, 5]), Some(true));
+    }
 }

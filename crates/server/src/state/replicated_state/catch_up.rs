@@ -78,6 +78,11 @@ impl ReplicatedState {
         !(self.replica.leads() && self.replica.is_alone())
     }
 
+    /// Returns true if the last attempt to catch up has failed.
+    pub(crate) fn fails_to_catch_up(&self) -> bool {
+        self.read_rounds.failing_since.lock().is_some()
+    }
+
     /// Waits until everything is applied here that was committed at the time of the call; false if that cannot be
     /// known. Waits for an election, but not for a majority that has been lost for longer.
     pub(crate) async fn catch_up(&self) -> bool {

@@ -1,0 +1,33 @@
+//! `certus manager allow-reads`: lets an operator read at the manager on this machine while it has no majority.
+
+use certus_pki::Diagnostic;
+use serde::{Deserialize, Serialize};
+
+use crate::args::AllowReads;
+use crate::context::Context;
+use crate::local::manager::LocalManager;
+use crate::output::format::short_node;
+use crate::output::terminal::Exit;
+
+#[derive(Deserialize, Serialize)]
+struct Report {
+    manager: String,
+    operator: String,
+    /// `None` if the permission has ended.
+    until: Option<String>,
+}
+
+pub(crate) async fn run(context: &Context, args: AllowReads) -> Result<Exit, Diagnostic> {
+    let AllowReads { id, manager, period, end } = args;
+    let route = format!("/allow-reads/{id}/{}", if end { 0 } else { period.secs() });
+    let report: Report = LocalManager::of(context, manager)?.post(&route, String::new()).await?;
+    let manager = short_node(&report.manager);
+    context.terminal.report(&report, || match &report.until {
+        Some(until) => format!(
+            "allowed   {id} reads the records of {manager}, even if the other managers have withdrawn that right\n\
+             until     {until}, or until {manager} has a majority or restarts"
+        ),
+        None => format!("ended     {id} reads the records of {manager} only while it has a majority"),
+    });
+    Ok(Exit::Done)
+}
