@@ -513,6 +513,9 @@ pub struct WatchUpdate {
     /// its own.
     #[prost(string, repeated, tag = "8")]
     pub understands: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// In a heartbeat: the new `heard_at` of the node's journal.
+    #[prost(int64, optional, tag = "11")]
+    pub complete_at: ::core::option::Option<i64>,
     #[prost(oneof = "watch_update::Kind", tags = "1, 2, 3, 4, 7, 9, 10")]
     pub kind: ::core::option::Option<watch_update::Kind>,
 }
@@ -3616,7 +3619,7 @@ pub struct Journal {
     /// It has every withdrawal after this epoch.
     #[prost(message, optional, tag = "3")]
     pub complete_from: ::core::option::Option<Epoch>,
-    /// The time at which it last heard from a manager, by that manager's clock.
+    /// It has the withdrawals from before this time, by its manager's clock.
     #[prost(int64, tag = "4")]
     pub heard_at: i64,
     /// The withdrawals.

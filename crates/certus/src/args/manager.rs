@@ -58,9 +58,9 @@ Examples:
 #[command(
     after_help = "A manager without a majority cannot know whether the others have removed an operator, so it
 shows its records to nobody. Name only an operator whose access you know to be intact. She then
-gets the full status, lists, dry runs and the dashboard from this manager, and can change nothing.
+gets the full status, lists, most dry runs and the dashboard from it, and can change nothing.
 
-The permission also ends when the manager has a majority again, or restarts.
+The permission also ends when the manager reaches a leader, hears of her removal, or restarts.
 Run it as the manager's user on the manager's machine.
 
 Examples:

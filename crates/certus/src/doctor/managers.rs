@@ -144,8 +144,11 @@ impl ManagerReplies {
 
     /// Returns the most complete list of managers: only the leader knows how far the others are behind.
     pub(super) fn managers(&self) -> &[v1::Manager] {
-        let known =
-            |answer: &&ManagerReply| answer.managers.iter().filter(|one| one.behind.is_some()).count();
+        let known = |answer: &&ManagerReply| {
+            // A former leader that is cut off still has its last figures.
+            let has_leader = answer.managers.iter().any(|one| one.leader);
+            (has_leader, answer.managers.iter().filter(|one| one.behind.is_some()).count())
+        };
         let best = self.answers.iter().filter(|answer| !answer.managers.is_empty()).max_by_key(known);
         best.map_or(&[], |answer| &answer.managers)
     }

@@ -105,7 +105,16 @@ impl LocalManager {
                 .fact("manager", self.data_dir.display())
                 .fact("because", error)
         };
-        if (200..300).contains(&status.into()) {
+        let status: u16 = status.into();
+        if status == 404 && answer.is_empty() {
+            return Err(Diagnostic::new(
+                error_code::BAD_MESSAGE,
+                "the running manager does not know this request",
+            )
+            .fact("manager", self.data_dir.display())
+            .hint("restart it with this version of certus"));
+        }
+        if (200..300).contains(&status) {
             return serde_json::from_str(&answer).map_err(not_understood);
         }
         let refusal: Refusal = serde_json::from_str(&answer).map_err(not_understood)?;

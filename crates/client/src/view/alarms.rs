@@ -171,7 +171,10 @@ impl Found<'_> {
                     "if it has been down since that went offline, its disk still decrypts it",
                 );
             }
-            let hint = format!("start it. If it is lost for good: `certus manager remove {id}`");
+            let hint = match status.undecided {
+                Some(_) => "start it. It cannot be removed without a majority".to_owned(),
+                None => format!("start it. If it is lost for good: `certus manager remove {id}`"),
+            };
             self.add(Kind::ManagerAway, vec![id], true, why.hint(hint));
         }
         for manager in &status.manager_states {

@@ -132,7 +132,7 @@ pub fn knowledge(restore: &v1::RestoreState) -> String {
     let until = at(best.heard_at.max(restore.data_at));
     match best.is_complete {
         true => format!(
-            "the withdrawals until {until}, from {}. If you withdrew something later, repeat that",
+            "the withdrawals until {until}, from {}. If you withdrew something since, repeat that",
             named(&nodes)
         ),
         false => format!(

@@ -49,7 +49,7 @@ impl Journal {
         })
     }
 
-    /// Notes that a manager had sent all its entries at this time.
+    /// Notes that a manager has sent all entries from before this time.
     pub(crate) fn heard(&mut self, at: i64) {
         self.journal.heard_at = at;
     }

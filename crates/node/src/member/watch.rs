@@ -325,10 +325,10 @@ async fn watch_once(
                                 }
                                 continue;
                             }
-                            // The first heartbeat precedes what the node has missed.
-                            Some(v1::watch_update::Kind::Heartbeat(_)) if update.understands.is_empty() => journal.heard(update.now),
-                            Some(v1::watch_update::Kind::Delta(_)) => journal.heard(update.now),
                             _ => {}
+                        }
+                        if let Some(at) = update.complete_at {
+                            journal.heard(at);
                         }
                         parse_update(&update)
                     }

@@ -437,7 +437,11 @@ impl Cluster {
     async fn catch_up_for(&self, name: &str) -> Result<(), Status> {
         let state = &self.context.state;
         if state.may_lag() && self.find(name).is_err() && !state.catch_up().await {
-            return Err(refuse(&StateError::Behind));
+            let message = format!("this manager does not know `{name}`, and has no majority to ask");
+            return Err(match self.context.managers.require_majority().await {
+                Err(StateError::Explained(why)) => refuse(&Diagnostic { message, ..why }),
+                _ => refuse(&StateError::Behind),
+            });
         }
         Ok(())
     }

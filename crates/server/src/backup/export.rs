@@ -191,7 +191,7 @@ impl Export {
 
 /// Returns the state after the whole log, which may hold the only copy of an acknowledged entry.
 fn whole_log(context: &ManagerContext) -> Result<(StateView, Unconfirmed), BackupError> {
-    let last_contact = context.contact.known_at(context.state.now()).unwrap_or_default();
+    let last_contact = context.contact.confirmed_at(&context.state).unwrap_or_default();
     let log = context.state.replay_log().map_err(BackupError::StateError)?;
     let after = certus_ca::revision(&log.committed).map_err(BackupError::Store)?;
     let since = log.whole.at().map_err(BackupError::Storage)?.max(last_contact.secs());

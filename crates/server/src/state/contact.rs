@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
 use crate::state::group::Managers;
+use crate::state::replicated_state::ReplicatedState;
 
 /// How often a manager requests the commit index.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
@@ -25,6 +26,8 @@ pub(crate) struct Contact {
     last: Mutex<Option<Instant>>,
     /// The time since which no contact was lost.
     unbroken_since: Mutex<Option<UnixTime>>,
+    /// The time just before the last contact.
+    confirmed_at: Mutex<Option<UnixTime>>,
     /// The operators who may read until the next contact, each with a deadline.
     readers: Mutex<HashMap<SpiffeId, Instant>>,
 }
@@ -35,6 +38,7 @@ impl Contact {
             started: Instant::now(),
             last: Mutex::default(),
             unbroken_since: Mutex::default(),
+            confirmed_at: Mutex::default(),
             readers: Mutex::default(),
         }
     }
@@ -73,12 +77,20 @@ impl Contact {
         Some(now.minus(Lifetime::from_secs(secs)))
     }
 
+    /// Returns a time before which every commit is applied here.
+    pub(crate) fn confirmed_at(&self, state: &ReplicatedState) -> Option<UnixTime> {
+        let now = state.now();
+        if state.may_lag() { self.confirmed_at.lock().map(|at| at.min(now)) } else { Some(now) }
+    }
+
     /// Checks the contact regularly. Ends and cancels `removed` if another manager says that this one was
     /// removed.
     pub(crate) async fn watch(&self, managers: &Managers, removed: &CancellationToken) {
         let mut lost = false;
         loop {
+            let asked_at = managers.state.now();
             if managers.state.catch_up().await {
+                *self.confirmed_at.lock() = Some(asked_at);
                 if !self.is_current() {
                     *self.unbroken_since.lock() = Some(managers.state.now());
                 }

@@ -81,7 +81,7 @@ impl Away {
         let id = &self.node.id;
         match self.last_contact {
             Some(last) => format!("{id} (last contact {last}, {})", last.relative_to(now)),
-            None => format!("{id} (no contact since the others started)"),
+            None => format!("{id} (last contact unknown)"),
         }
     }
 }
@@ -337,8 +337,8 @@ impl Managers {
             .fact("there", answering.join(", "))
             .fact("away", poll.away_text(self.state.now()));
         Some(why.hint(
-            "start the managers that are away. If they are lost for good, stop the one manager that shall \
-             be left, and run on its machine: certus cluster recover",
+            "start the managers that are away. If they run, this one may be cut off: ask them with --manager. If they \
+             are lost for good, stop the one manager that shall be left, and run on its machine: certus cluster recover",
         ))
     }
 

@@ -102,7 +102,7 @@ pub(crate) struct Restore {
 /// `certus cluster recover`.
 #[derive(Args)]
 #[command(after_help = "For a cluster that permanently lost half of its managers or more. Stop the remaining
-managers and run this on one of them: on the one with the highest last log entry. The cluster
+managers and run this on the one with the highest term, then log entry (--dry-run). The cluster
 continues with what this manager knows; entries that only the lost managers had are gone. The lost
 managers must never start again, or there would be two clusters with one name, so the command
 refuses while one of them answers. If a lost machine may boot again, run `systemctl disable --now

@@ -24,8 +24,8 @@ pub(crate) async fn run(context: &Context, args: AllowReads) -> Result<Exit, Dia
     let manager = short_node(&report.manager);
     context.terminal.report(&report, || match &report.until {
         Some(until) => format!(
-            "allowed   {id} reads the records of {manager}, even if the other managers have withdrawn that right\n\
-             until     {until}, or until {manager} has a majority or restarts"
+            "allowed   {id} reads the records of {manager}, unless a manager within its reach knows of her removal\n\
+             until     {until}, or until {manager} reaches a leader or restarts"
         ),
         None => format!("ended     {id} reads the records of {manager} only while it has a majority"),
     });

@@ -144,7 +144,10 @@ fn commands_pass_over_an_isolated_manager(group: &Group) {
         assert_eq!(said.stderr.contains("may be outdated"), !is_current, "{}", said.stderr);
     }
     let said = run("doctor", &all).stdout;
-    assert!(said.contains("quorum") && !said.contains("no majority"), "{said}");
+    assert!(
+        said.contains("quorum") && !said.contains("no majority") && !said.contains("no leader"),
+        "{said}"
+    );
     run("cluster root rotate --dry-run", &all).ok();
     // Its call is never repeated after an unknown outcome.
     run("block add web-1 --yes", &all).ok();
@@ -188,5 +191,7 @@ fn a_manager_without_its_leader_asks_the_others_about_an_operator(group: &Group)
     group.world.line("manager allow-reads ann --data-dir m1").ok();
     assert!(is_refused("node list"), "a known withdrawal outweighs the permission");
     at_first("node list").ok();
+    tool(&["ip", "-n", &named("n", "m1"), "route", "add", "blackhole", &follower]);
+    by_ann("node list").failed(1, "CT-3305");
     assert!(!group.logs().contains("has accepted the managers' clocks"));
 }

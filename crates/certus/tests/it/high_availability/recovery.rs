@@ -215,3 +215,28 @@ fn i10_a_recovered_leader_gets_back_the_withdrawal_that_replaced_its_undecided_o
     until("the worker has returned it", || is_revoked(&group, "bob"), || group.logs());
     assert!(is_revoked(&group, "ann"));
 }
+
+#[test]
+fn a_restore_claims_no_knowledge_of_the_time_without_a_majority() {
+    let mut group = Group::of(2, None, &[]);
+    let worker = group.worker("web-1");
+    group.world.write_secret("pass", "a passphrase of the backup");
+    group.world.line("cluster backup b --data-dir m1 --passphrase-file pass").ok();
+    let now = || certus_node::system_clock()().to_string();
+    let blocked_at = now();
+    group.world.line("block add worker/web-2 --yes").ok();
+    group.kill("m2");
+    let lost_at = now();
+    // Until then, the worker gets heartbeats.
+    group.daemon("m1").wait_for_log("no contact with a majority");
+    group.kill("m1");
+    std::fs::remove_dir_all(group.world.path("m1")).unwrap();
+    group.world.line("cluster restore b --data-dir m1 --passphrase-file pass").ok();
+    group.start("m1");
+    let known = || {
+        group.world.line("cluster status --json").json()["restore"]["known_until"].as_str().map(str::to_owned)
+    };
+    until("the worker has returned its journal", || known().is_some(), || worker.log());
+    let known = known().unwrap();
+    assert!(blocked_at <= known && known <= lost_at, "{blocked_at}, {known}, {lost_at}");
+}

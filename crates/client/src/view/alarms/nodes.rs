@@ -162,9 +162,13 @@ impl Found<'_> {
         }
         let away = conditions.ids(NodeState::Away);
         let sentences = ["worker {} is connected to no manager", "{} workers are connected to no manager"];
-        let mut why = own(Kind::Away, sentence(sentences, &away, away.len() as u64, cut.offline)).hint(
-            "a worker that is away learns of no revocation and of no new root. Start it, or remove it: `certus node remove ID`",
-        );
+        let hint = match status.undecided {
+            Some(_) => "a manager without a majority sends its workers away. They return with the majority",
+            None => {
+                "a worker that is away learns of no revocation and of no new root. Start it, or remove it: `certus node remove ID`"
+            }
+        };
+        let mut why = own(Kind::Away, sentence(sentences, &away, away.len() as u64, cut.offline)).hint(hint);
         why.message.extend(missed_rotation(status).map(|text| format!("; {text}")));
         self.add(Kind::Away, away, !cut.offline, why);
     }

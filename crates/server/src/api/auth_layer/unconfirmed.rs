@@ -110,6 +110,8 @@ impl Access {
             }
         };
         if !has_majority && is_refused.load(Ordering::Relaxed) {
+            // The manager that knows may be out of reach at her next call.
+            context.contact.allow_reads(self.node.clone(), Duration::ZERO);
             return Err(self.withdrawn("another manager"));
         }
         Ok(answer)

@@ -206,6 +206,8 @@ pub(super) struct Sent {
     /// The node has the entries until this revision; `None` if it has none.
     revision: Option<u64>,
     receipts: BTreeSet<CertId>,
+    /// The node has every withdrawal from before this time. It stands still at a manager without a majority.
+    pub(super) complete_at: Option<i64>,
 }
 
 impl Sent {
@@ -234,7 +236,7 @@ impl Sent {
                 }
             }
         }
-        Ok(Sent { revision, receipts: BTreeSet::new() })
+        Ok(Sent { revision, receipts: BTreeSet::new(), complete_at: None })
     }
 
     /// Returns the update with the entries that the node lacks, and the receipts for those of `certs` that it lacks.
@@ -245,6 +247,10 @@ impl Sent {
         certs: &[CertId],
     ) -> Result<Option<v1::Journal>, Diagnostic> {
         let seal = seal(context)?;
+        // Before the view is opened, so that the view has all that was confirmed.
+        let confirmed_at =
+            context.contact.confirmed_at(&context.state).map(UnixTime::secs).max(self.complete_at);
+        let now = context.state.now().secs();
         let view = context.state.replica.view().map_err(|error| StateError::Storage(error).explain())?;
         let sealed = seal.entries_after(&view, self.revision.unwrap_or(0))?;
         let Some(SealedJournal { complete_from, cluster, entries }) = &*sealed else { return Ok(None) };
@@ -254,15 +260,17 @@ impl Sent {
             receipts.extend(receipt.map_err(|error| StateError::Store(error).explain())?);
         }
         if self.revision.is_some() && entries.is_empty() && receipts.is_empty() {
+            self.complete_at = confirmed_at.map(|at| at.min(now));
             return Ok(None);
         }
+        let changed_at = view.at().map_err(|error| StateError::Storage(error).explain())?;
         let (mut reached, to) = (cluster.epoch, Recipient { node, salts: cluster.salts() });
         reached.revision = reached.revision.max(self.revision.unwrap_or(0));
         let update = v1::Journal {
             cluster: seal.id.clone(),
             reached: Some(epoch_to_wire(reached)),
             complete_from: Some(epoch_to_wire(*complete_from)),
-            heard_at: context.state.now().secs(),
+            heard_at: confirmed_at.unwrap_or(0).max(changed_at).min(now),
             entries: entries
                 .iter()
                 .map(|entry| seal.tag_entry(entry, to))
@@ -275,6 +283,7 @@ impl Sent {
                 .map_err(|error| error.explain())?,
         };
         self.revision = Some(reached.revision);
+        self.complete_at = Some(update.heard_at);
         if !receipts.is_empty() {
             let current: BTreeSet<&CertId> = certs.iter().collect();
             self.receipts.retain(|cert| current.contains(cert));

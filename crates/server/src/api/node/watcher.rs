@@ -378,7 +378,11 @@ impl Watcher<'_> {
 
     /// Sends a heartbeat. With `report`, the node has to answer.
     async fn send_heartbeat(&self, sent: Epoch, report: bool) -> Result<(), Ended> {
-        self.queue(v1::WatchUpdate { report, ..self.heartbeat(sent) }).await.or(Err(DISCONNECTED))
+        self.send_journal(&[]).await.or(Err(DISCONNECTED))?;
+        let complete_at = self.journal.lock().complete_at;
+        self.queue(v1::WatchUpdate { report, complete_at, ..self.heartbeat(sent) })
+            .await
+            .or(Err(DISCONNECTED))
     }
 
     fn send(&self, kind: Kind) -> impl Future<Output = Result<(), WatchError>> {
