@@ -3731,7 +3731,7 @@ pub struct RestoreState {
     /// The admission rules whose admins wait in the same way.
     #[prost(message, optional, tag = "21")]
     pub held_rules: ::core::option::Option<Names>,
-    /// The time from which an earlier restore may have lost withdrawals, if it still waited for workers.
+    /// The time from which an earlier restore may have lost withdrawals, if it was not finished.
     #[prost(int64, optional, tag = "22")]
     pub earlier_gap: ::core::option::Option<i64>,
     /// The lost revocations and issuers that came on record from journals since the last approval. `recovered` counts the issuers.

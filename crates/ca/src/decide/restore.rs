@@ -12,7 +12,7 @@ use crate::plan::Abort;
 use crate::read;
 use crate::record::meta::Counters;
 use crate::record::{
-    CertRecord, Event, Hold, IssueReason, ManagerRecord, NodeState, Restore, Since, TokenRecord,
+    CertRecord, Event, Hold, IssueReason, ManagerRecord, NodeState, Restore, Since, Task, TokenRecord,
 };
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
@@ -99,7 +99,11 @@ fn inherited_hold(change_set: &ChangeSet<'_>, before: &Restore) -> Result<Option
     let Some(hold) = &before.hold else { return Ok(None) };
     let best = before.witnesses.first().filter(|best| best.is_complete);
     let is_recent = change_set.at <= hold.since.plus(change_set.cluster.longest_lifetime());
-    let has_gap = best.is_none() || !read::journal::not_returned(change_set.view, before)?.is_empty();
+    // Even with all workers back, the time after their last contact is left to an admin.
+    let is_unrepeated = before.is_pending
+        || read::open_tasks(change_set.view)?.iter().any(|open| open.task == Task::RepeatLost);
+    let has_gap =
+        is_unrepeated || best.is_none() || !read::journal::not_returned(change_set.view, before)?.is_empty();
     let known = best.map_or(before.data_at, |best| best.heard_at.max(before.data_at));
     let earlier_gap = hold.earlier_gap.or(has_gap.then_some(known)).filter(|_| is_recent);
     Ok(Some(Hold { earlier_gap, ..hold.clone() }))

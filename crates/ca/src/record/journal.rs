@@ -409,7 +409,7 @@ pub struct Hold {
     pub since: UnixTime,
     /// The operator who had the backup and its passphrase, and does not wait.
     pub restored_by: Option<SpiffeId>,
-    /// The time from which withdrawals may be lost, if workers were still away at a later restore or recovery.
+    /// The time from which withdrawals may be lost, if workers were still away, or lost changes not repeated, at a later restore or recovery.
     pub earlier_gap: Option<UnixTime>,
     /// The admins whose grant an admin has confirmed.
     pub confirmed: Vec<SpiffeId>,

@@ -147,6 +147,15 @@ fn i10_a_second_restore_holds_admins_again_and_names_the_gap_of_the_first() {
 }
 
 #[test]
+fn i10_an_unfinished_restore_leaves_its_gap_even_if_all_workers_have_returned() {
+    let mut world = restored(&["a"]);
+    let known = world.now;
+    returns(&mut world, "a", true);
+    restore(&mut world);
+    assert_eq!(journal::last_restore(&world.store).unwrap().unwrap().hold.unwrap().earlier_gap, Some(known));
+}
+
+#[test]
 fn i10_a_confirmation_cancels_no_withdrawal_and_one_by_a_removed_admin_is_only_undone() {
     let mut world = world();
     for (secret, id) in (1..).zip(["ann", "bob"]) {

@@ -134,7 +134,10 @@ pub(super) fn known(state: &v1::RestoreState) -> Vec<String> {
         ));
         lines.push(line(if state.witnesses.is_empty() { "unknown" } else { "known" }, knowledge(state)));
         lines.extend(state.earlier_gap.map(|since| {
-            let gap = format!("the withdrawals from {} until an earlier restore, which still waited for workers. Repeat those too", format::at(since));
+            let gap = format!(
+                "the withdrawals from {} until an earlier restore, which was not finished. Repeat those too",
+                format::at(since)
+            );
             line("unknown", gap)
         }));
     }
