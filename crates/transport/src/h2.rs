@@ -8,11 +8,11 @@
 //! each unread stream, and [`SEND_BUFFER`] for each whose peer does not read. An idle connection needs
 //! neither.
 
-mod activity;
 mod client;
 mod error;
 mod keep_alive;
 mod server;
+mod socket;
 mod stream;
 
 #[cfg(test)]

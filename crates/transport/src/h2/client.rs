@@ -15,9 +15,9 @@ use http::{HeaderMap, Method, Request, StatusCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
-use super::activity::{Activity, ActivityStream};
 use super::error::{H2Error, OpenError};
 use super::keep_alive::KeepAlive;
+use super::socket::{Activity, Socket};
 use super::stream::{ClientConnection, H2Stream};
 use super::{Ask, Limits};
 use crate::{BearerToken, handshake_limit, header_text};
@@ -56,7 +56,7 @@ where
         .max_local_error_reset_streams(Some(super::RESETS_OF_FAULTS_MAX));
     let limit = handshake_limit();
     let activity = Activity::default();
-    let io = ActivityStream { io, activity: activity.clone() };
+    let io = Socket::new(io, activity.clone());
     let connected = timeout(limit, builder.handshake(io)).await.map_err(|_| H2Error::Late { limit })?;
     let (requests, connection) = connected.map_err(|error| H2Error::of(&error))?;
     Ok((H2Client { requests, streams: Arc::default() }, drive(connection, activity, limits)))

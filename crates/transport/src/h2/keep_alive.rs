@@ -8,8 +8,8 @@ use h2::{Ping, PingPong};
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::Limits;
-use super::activity::Activity;
 use super::error::H2Error;
+use super::socket::Activity;
 
 /// The ping timer. It must be polled together with the connection, which sends the pings.
 pub(super) struct KeepAlive {

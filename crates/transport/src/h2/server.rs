@@ -12,16 +12,16 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-use super::activity::{Activity, ActivityStream};
 use super::error::H2Error;
 use super::keep_alive::KeepAlive;
+use super::socket::{Activity, Socket};
 use super::stream::H2Stream;
 use super::{Ask, Limits};
 use crate::{bearer, handshake_limit, header_text};
 
 /// A connection on which the peer opens streams.
 pub struct H2Server<IO> {
-    connection: Connection<ActivityStream<IO>, Bytes>,
+    connection: Connection<Socket<IO>, Bytes>,
     keep_alive: KeepAlive,
 }
 
@@ -46,7 +46,7 @@ where
         .max_local_error_reset_streams(Some(super::RESETS_OF_FAULTS_MAX));
     let limit = handshake_limit();
     let activity = Activity::default();
-    let io = ActivityStream { io, activity: activity.clone() };
+    let io = Socket::new(io, activity.clone());
     let connected = timeout(limit, builder.handshake(io)).await.map_err(|_| H2Error::Late { limit })?;
     let mut connection = connected.map_err(|error| H2Error::of(&error))?;
     let keep_alive = KeepAlive::new(connection.ping_pong(), activity, &limits);

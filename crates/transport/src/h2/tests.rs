@@ -32,9 +32,10 @@ struct Pair {
     server: JoinHandle<Result<(), H2Error>>,
 }
 
-async fn pair<IO>((near, far): (IO, IO), limits: Limits) -> Pair
+async fn pair<Near, Far>((near, far): (Near, Far), limits: Limits) -> Pair
 where
-    IO: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
+    Near: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
+    Far: tokio::io::AsyncRead + tokio::io::AsyncWrite + Unpin + Send + 'static,
 {
     // Both run from the start, because the first frames may not fit into the pipe.
     let (connection, accepted) = soon(async {
@@ -293,6 +294,27 @@ async fn goaway_lets_live_streams_finish_and_accepts_no_new_ones() {
     both_ways(near, far, 200_000, 3_000).await;
     assert_eq!(soon(pair.server).await.unwrap(), Ok(()));
     soon(pair.driver).await.unwrap().unwrap();
+}
+
+#[tokio::test]
+async fn the_last_response_arrives_whole_after_goaway() {
+    let limits = Limits { stream_window: 256 << 10, ..Limits::default() };
+    // A slow network: the client updates its window while the end of the response is in the server's socket.
+    let (near, mut network) = duplex(64);
+    let (mut tcp, far) = tcp().await;
+    tokio::spawn(async move { tokio::io::copy_bidirectional(&mut network, &mut tcp).await });
+    let mut pair = pair((near, far), limits).await;
+    let (mut near, mut far) = pair.stream().await;
+    near.shutdown().await.unwrap();
+    pair.orders.send(Order::Graceful).await.unwrap();
+    let length = 1_000_000;
+    tokio::spawn(async move {
+        far.read_to_end(&mut Vec::new()).await.unwrap();
+        far.write_all(&vec![7; length]).await.unwrap();
+        far.shutdown().await.unwrap();
+    });
+    assert_eq!(soon(near.read_to_end(&mut Vec::new())).await.unwrap(), length);
+    assert_eq!(soon(pair.server).await.unwrap(), Ok(()));
 }
 
 #[tokio::test]
