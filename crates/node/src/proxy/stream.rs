@@ -20,3 +20,4 @@ pub(crate) mod quic_stream;
 pub mod sniff;
 pub(crate) mod socket;
 pub(crate) mod vanished_peer;
+mod when_woken;

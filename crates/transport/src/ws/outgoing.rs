@@ -1,6 +1,6 @@
 //! The sending side: complete frames, at most one with data at a time.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -11,6 +11,8 @@ use super::frame::{self, Kind};
 
 /// Shorter frames get their own memory, so that a few bytes for a slow reader do not hold a large buffer.
 const LONG_BYTES: usize = 16 << 10;
+/// The number of masks that are drawn together.
+const MASKS_AT_ONCE: usize = 64;
 
 thread_local! {
     /// The buffer of the last long frame on this thread, for reuse.
@@ -103,8 +105,30 @@ impl Outgoing {
 
 /// Returns a new random mask for each frame (RFC 6455 5.3).
 fn mask() -> [u8; 4] {
-    let mut mask = [0; 4];
-    // Without random numbers there is no TLS either, and in plaintext a mask protects nothing.
-    let _ = aws_lc_rs::rand::fill(&mut mask);
-    mask
+    thread_local! {
+        /// Unused masks. One call of the generator costs about the same for all of them as for one.
+        static MASKS: RefCell<Vec<[u8; 4]>> = const { RefCell::new(Vec::new()) };
+    }
+    MASKS.with_borrow_mut(|masks| {
+        if masks.is_empty() {
+            masks.resize(MASKS_AT_ONCE, [0; 4]);
+            // Without random numbers there is no TLS either, and in plaintext a mask protects nothing.
+            let _ = aws_lc_rs::rand::fill(masks.as_flattened_mut());
+        }
+        masks.pop().unwrap_or_default()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+
+    use super::*;
+
+    #[test]
+    fn masks_are_not_reused() {
+        let masks: HashSet<_> = (0..4 * MASKS_AT_ONCE).map(|_| mask()).collect();
+        // Two random ones may be equal.
+        assert!(masks.len() >= 4 * MASKS_AT_ONCE - 1, "{} different masks", masks.len());
+    }
 }

@@ -160,7 +160,11 @@ impl Dialer {
             Transport::H2 => {
                 let opened = self.h2.open(early_data, || self.connect_h2()).await;
                 let (connection, stream, counted) = opened.map_err(|why| self.count_refusal(why))?;
-                (TransportStream::H2(stream, Some(counted)), connection.exporter, connection.admission)
+                (
+                    TransportStream::H2(Box::new(stream), Some(counted)),
+                    connection.exporter,
+                    connection.admission,
+                )
             }
             Transport::Quic => {
                 let opened = self.quic.open(early_data, || self.connect_quic()).await;
@@ -289,7 +293,7 @@ impl Dialer {
         let tcp = Peeked::whole(tcp).with_watch();
         if self.spec.plaintext {
             let admission = self.client.admit_unknown().map_err(|rejection| rejection.explain())?;
-            return Ok((SocketStream::Plain(tcp), admission));
+            return Ok((SocketStream::Plain(Box::new(tcp)), admission));
         }
         let began = Instant::now();
         let outcome = self.client.connect(tcp).await;

@@ -26,13 +26,13 @@ pub(crate) async fn serve(
     let mut limits = h2::Limits::for_streams(inbound.spec.limits.streams);
     let header_list_bytes = inbound.head_bytes_max(h2::HEADER_LIST_BYTES_MAX as usize);
     limits.header_list_bytes = u32::try_from(header_list_bytes).unwrap_or(u32::MAX);
-    let accepted = tokio::select! {
-        () = shutdown.ending.cancelled() => return,
-        accepted = h2::accept(outer.without_cut_errors(), limits) => accepted,
-    };
-    let mut server = match accepted {
-        Ok(server) => server,
-        Err(error) => return inbound.failed(addresses.from, &admission.peer_name(), error.explain()),
+    // Boxed, because this future must fit into the task of a `tcp` connection.
+    let accepting =
+        Box::pin(async move { h2::accept(outer.without_cut_errors(), limits).await.map(Box::new) });
+    let mut server = match shutdown.ending.run_until_cancelled(accepting).await {
+        Some(Ok(server)) => server,
+        Some(Err(error)) => return inbound.failed(addresses.from, &admission.peer_name(), error.explain()),
+        None => return,
     };
     let cut = admission.cancelled();
     let draining = admission.draining();
@@ -97,9 +97,7 @@ fn serve_stream(
         else {
             return;
         };
-        inbound
-            .serve(TransportStream::H2(stream, None), is_e2e, exporter, &admission, addresses, &shutdown)
-            .await;
+        inbound.serve(stream, is_e2e, exporter, &admission, &addresses, &shutdown).await;
     });
 }
 
@@ -109,7 +107,7 @@ async fn admit(
     incoming: h2::Incoming,
     admission: Admission,
     addresses: Addresses,
-) -> Option<(h2::H2Stream, Admission)> {
+) -> Option<(TransportStream, Admission)> {
     let token = incoming.token.as_ref().map(|token| token.as_str());
     let is_e2e = incoming.ask.e2e;
     match inbound.admit_stream(token, is_e2e, &admission).await {
@@ -117,7 +115,7 @@ async fn admit(
             let accepted = incoming
                 .accept()
                 .inspect_err(|error| tracing::debug!(%error, "the client cancelled a stream"));
-            Some((accepted.ok()?, admission))
+            Some((TransportStream::H2(Box::new(accepted.ok()?), None), admission))
         }
         Err(Refusal { why, peer }) => {
             let is_token = why.code == error_code::BEARER_REJECTED;

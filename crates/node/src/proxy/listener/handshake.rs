@@ -143,7 +143,7 @@ impl Inbound {
                 }
             }
             let admission = self.server.admit_unknown().map_err(|rejection| rejection.explain())?;
-            let outer = SocketStream::Plain(Peeked::whole(tcp).with_watch());
+            let outer = SocketStream::Plain(Box::new(Peeked::whole(tcp).with_watch()));
             return Ok(Some(AuthenticatedConnection::new(outer, admission, *addresses)));
         }
         if self.spec.transport == Transport::Postgres {
@@ -319,7 +319,7 @@ impl Inbound {
             None => peeked,
         };
         AuthenticatedConnection {
-            outer: SocketStream::Plain(peeked),
+            outer: SocketStream::Plain(Box::new(peeked)),
             admission,
             addresses,
             plaintext,

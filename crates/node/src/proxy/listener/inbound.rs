@@ -281,7 +281,7 @@ impl Inbound {
         is_e2e: bool,
         exporter: Option<[u8; 32]>,
         admission: &Admission,
-        addresses: Addresses,
+        addresses: &Addresses,
         shutdown: &ShutdownSignal,
     ) {
         let authorized = tokio::select! {
@@ -298,7 +298,7 @@ impl Inbound {
         &self,
         tunnel: TransportStream,
         admission: &Admission,
-        addresses: Addresses,
+        addresses: &Addresses,
         shutdown: &ShutdownSignal,
     ) {
         let peer = admission.peer_name();
@@ -307,7 +307,7 @@ impl Inbound {
         };
         let connected = tokio::select! {
             () = shutdown.ending.cancelled() => return Box::pin(tunnel.abort(&node_stops())).await,
-            connected = self.connect_backend(backend, admission, addresses) => connected,
+            connected = self.connect_backend(backend, admission, *addresses) => connected,
         };
         let backend = match connected {
             Ok(backend) => backend,
@@ -327,7 +327,7 @@ impl Inbound {
         tunnel: TransportStream,
         backend: BackendStream,
         admission: &Admission,
-        addresses: Addresses,
+        addresses: &Addresses,
         shutdown: &ShutdownSignal,
     ) {
         let name = self.spec.name.as_str();

@@ -175,45 +175,41 @@ impl Port {
             .map(|bound| SocketAddr::new(incoming.local_ip().unwrap_or_else(|| bound.ip()), bound.port()));
         let addresses = Addresses { from, to, tls: Some("1.3") };
         let (shutdown, live) = self.connections.accepted();
+        // Boxed, so that an open connection reserves no memory for its handshake.
+        let incoming = Box::new(incoming);
         shutdown.tasks.clone().spawn(live.track_future(async move {
-            handshake(&inbound, incoming, addresses, &slot, &shutdown).await;
+            let accepted = Box::pin(handshake(&inbound, incoming, from, &slot, &shutdown)).await;
+            let Some(quic) = accepted else { return };
+            slot.authenticated();
+            serve_streams(&inbound, quic, addresses, &shutdown).await;
         }));
     }
 }
 
+/// Authenticates a client, or records why that failed.
 async fn handshake(
-    inbound: &Arc<Inbound>,
-    incoming: Incoming,
-    addresses: Addresses,
+    inbound: &Inbound,
+    incoming: Box<Incoming>,
+    from: SocketAddr,
     slot: &ConnectionSlot,
     shutdown: &ShutdownSignal,
-) {
-    let from = addresses.from;
+) -> Option<QuicConnection> {
     let streams = inbound.spec.limits.streams;
     let began = Instant::now();
     let mut refused = None;
     let handshake = async {
         let handshake = inbound.handshakes.reserve().await?;
-        handshake.run(inbound.server.accept_quic_naming(incoming, streams, &mut refused)).await
+        handshake.run(inbound.server.accept_quic_naming(*incoming, streams, &mut refused)).await
     };
     let outcome = tokio::select! {
-        () = shutdown.ending.cancelled() => return,
-        () = slot.evicted() => return inbound.failed(from, "", ConnectionSlot::eviction()),
+        () = shutdown.ending.cancelled() => return None,
+        () = slot.evicted() => Err(ConnectionSlot::eviction()),
         outcome = handshake => outcome,
     };
-    let outcome = match outcome {
-        Ok(outcome) => outcome,
-        Err(why) => return inbound.failed(from, "", why),
-    };
+    let outcome = outcome.map_err(|why| inbound.failed(from, "", why)).ok()?;
     inbound.context.metrics.time_handshake(Side::Server, began, &outcome);
     inbound.context.metrics.handshake(Side::Server, outcome.as_ref().map(drop));
-    match outcome {
-        Ok(quic) => {
-            slot.authenticated();
-            serve_streams(inbound, quic, addresses, shutdown).await;
-        }
-        Err(error) => inbound.failed(from, &refused.unwrap_or_default(), error.explain()),
-    }
+    outcome.map_err(|error| inbound.failed(from, &refused.unwrap_or_default(), error.explain())).ok()
 }
 
 /// Serves the streams of one connection until it ends.
@@ -325,7 +321,7 @@ async fn serve_stream(
     }
     let exporter = quic.exporter(e2e::EXPORTER_LABEL, b"");
     let tunnel = TransportStream::Quic(Box::new(stream));
-    inbound.serve(tunnel, kind == SEALED, exporter, &admission, addresses, shutdown).await;
+    inbound.serve(tunnel, kind == SEALED, exporter, &admission, &addresses, shutdown).await;
 }
 
 /// Reads the first byte of a stream, and the bearer token if one follows.

@@ -1,11 +1,13 @@
 //! Serves accepted TCP connections by the listener's transport.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 
 use certus_pki::diagnostic::Diagnostic;
 use certus_runtime::net::listen::ConnectionSlot;
 use certus_runtime::net::yield_first::YieldFirst;
+use certus_tls::Admission;
 use certus_transport::{HEAD_BYTES_MAX, e2e, ws};
 use tokio::net::TcpStream;
 
@@ -43,30 +45,42 @@ impl ConnectionHandler for Inbound {
         let Some(mut connection) = authenticating.await else { return };
         let _plaintext = connection.plaintext.take();
         match self.spec.transport {
-            Transport::H2 => YieldFirst::new(Box::pin(h2::serve(&self, connection, &shutdown))).await,
-            Transport::Ws => Box::pin(self.serve_websocket(connection, &shutdown)).await,
+            Transport::H2 => {
+                let serving = pin!(h2::serve(&self, connection, &shutdown));
+                YieldFirst::new(serving).await;
+            }
+            Transport::Ws => {
+                let addresses = connection.addresses;
+                let exporter = connection.outer.exporter(e2e::EXPORTER_LABEL);
+                let accepted = Box::pin(self.accept_websocket(connection, &shutdown)).await;
+                let Some((tunnel, is_e2e, admission)) = accepted else { return };
+                self.serve(tunnel, is_e2e, exporter, &admission, &addresses, &shutdown).await;
+            }
             Transport::Tcp | Transport::Quic | Transport::Postgres => {
                 let AuthenticatedConnection { outer, admission, addresses, backend, .. } = connection;
                 if let Some(backend) = backend {
                     let tunnel = TransportStream::Tcp(outer);
-                    return self.relay(tunnel, backend, &admission, addresses, &shutdown).await;
+                    return self.relay(tunnel, backend, &admission, &addresses, &shutdown).await;
                 }
                 let exporter = outer.exporter(e2e::EXPORTER_LABEL);
                 // Without TLS here there is no ALPN, so a session is expected.
                 let expects_e2e = self.spec.plaintext && self.spec.e2e == E2e::Auto;
                 let is_e2e = expects_e2e || outer.alpn() == Some(ALPN_E2E);
                 let tunnel = TransportStream::Tcp(outer);
-                self.serve(tunnel, is_e2e, exporter, &admission, addresses, &shutdown).await;
+                self.serve(tunnel, is_e2e, exporter, &admission, &addresses, &shutdown).await;
             }
         }
     }
 }
 
 impl Inbound {
-    /// Accepts a WebSocket and serves its one stream.
-    async fn serve_websocket(&self, connection: AuthenticatedConnection, shutdown: &ShutdownSignal) {
+    /// Accepts a WebSocket. Returns its stream, whether that has an end-to-end session, and the caller.
+    async fn accept_websocket(
+        &self,
+        connection: AuthenticatedConnection,
+        shutdown: &ShutdownSignal,
+    ) -> Option<(TransportStream, bool, Admission)> {
         let AuthenticatedConnection { outer, admission, addresses, .. } = connection;
-        let exporter = outer.exporter(e2e::EXPORTER_LABEL);
         let supported = [ws::Subprotocol::EndToEnd, ws::Subprotocol::Plain];
         // An unsupported subprotocol is refused with a message.
         let supported = if self.spec.e2e == E2e::Never { &supported[1..] } else { &supported[..] };
@@ -85,19 +99,20 @@ impl Inbound {
             request.answer(refused.as_ref().map_or(Ok(()), |refusal| Err(refusal.why.message.clone()))).await
         };
         let accepted = tokio::select! {
-            () = shutdown.ending.cancelled() => return,
+            () = shutdown.ending.cancelled() => return None,
             accepted = accept => accepted,
         };
         match accepted {
             Ok(accepted) => {
                 let is_e2e = accepted.subprotocol == ws::Subprotocol::EndToEnd;
                 let tunnel = TransportStream::Ws(Box::new(accepted.stream));
-                self.serve(tunnel, is_e2e, exporter, &admission, addresses, shutdown).await;
+                Some((tunnel, is_e2e, admission))
             }
             Err(error) => {
                 let Refusal { why, peer } = refused
                     .unwrap_or_else(|| Refusal { why: root_cause(&error), peer: admission.peer_name() });
                 self.failed(addresses.from, &peer, why);
+                None
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Relays one proxied connection, and ends both of its sides.
 
 use std::io;
+use std::pin::pin;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{defaults, error_code};
@@ -18,6 +19,7 @@ use crate::proxy::stream::idle_close::{Activity, Direction, IdleTimeout};
 use crate::proxy::stream::relay::{RelayEnd, RelayError, Transferred, relay};
 use crate::proxy::stream::socket::Reset;
 use crate::proxy::stream::transport_stream::TransportStream;
+use crate::proxy::stream::when_woken::when_woken;
 use crate::spec::{CloseNotify, Times};
 
 /// Relays until both directions have ended, either side breaks, a peer loses trust, or the node shuts down.
@@ -49,11 +51,12 @@ where
     let mut tunnel = split(tunnel);
     let mut plain = split(plain);
     let mut transferred = Transferred::default();
+    let ending = pin!(shutdown.ending.cancelled());
     let ended = tokio::select! {
         biased;
         // Also wakes this task while both directions wait for the plain side.
         () = cut.cancelled() => None,
-        () = shutdown.ending.cancelled() => None,
+        () = when_woken(ending) => None,
         ended = relay(&mut tunnel, &mut plain, early_data, &mut transferred, &activity) => Some(ended),
     };
     // The futures that end a connection are boxed, so that open connections reserve no memory for them.

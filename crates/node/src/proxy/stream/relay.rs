@@ -12,12 +12,13 @@ use tokio::sync::Notify;
 use crate::proxy::stream::early_data::EarlyData;
 use crate::proxy::stream::errors::explain_tunnel_error;
 use crate::proxy::stream::idle_close::{Activity, Direction, IdleTimeout};
+use crate::proxy::stream::when_woken::when_woken;
 
 /// The most that is copied at once: four TLS records. Connections that wait for data hold no buffer.
 const BUFFER_BYTES: usize = 64 << 10;
-/// Room for the headers that a transport, an end-to-end session or both put before data from the plain side.
-/// With them the data fills four TLS records, without a few bytes in a fifth.
-const HEADERS_BYTES: usize = 64;
+/// Room for the headers that a transport, an end-to-end session, TLS, TCP and IP put before data from the plain
+/// side. With them the data fills one GSO packet of 64 KiB, without a few bytes in a second.
+const HEADERS_BYTES: usize = 640;
 /// The most that a TLS record holds (RFC 8446 5.1). Behind a full record there often is another.
 const RECORD_BYTES: usize = 16 << 10;
 /// Unwritten data up to this length is moved into a buffer of its own size. That takes a microsecond, while a
@@ -173,7 +174,7 @@ async fn relay_both_ways(
     let Transferred { to_service, to_client } = transferred;
     let response_ended = Notify::new();
     let requests = async {
-        let mut drained = pin!(activity.drained());
+        let drained = pin!(activity.drained());
         if !early_data.bytes.is_empty() {
             activity.request_read();
             let written = early_data.write_to(service.1).await;
@@ -192,7 +193,7 @@ async fn relay_both_ways(
         tokio::select! {
             biased;
             copied = copied => return copied.map(|()| RelayEnd::Complete),
-            () = &mut drained => {}
+            () = when_woken(drained) => {}
         }
         // All data of the client was written, or the connection would not be idle.
         service.1.flush().await.map_err(|error| service_side.write_error(error))?;

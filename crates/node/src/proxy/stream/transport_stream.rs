@@ -29,7 +29,7 @@ const SENT_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) enum SocketStream {
     Tls(Box<TlsStream<Peeked<TcpStream>>>),
     /// Without TLS, or with TLS that a proxy ends.
-    Plain(Peeked<TcpStream>),
+    Plain(Box<Peeked<TcpStream>>),
 }
 
 impl SocketStream {
@@ -66,13 +66,14 @@ impl SocketStream {
     }
 }
 
-/// The stream of a tunnel.
+/// The stream of a tunnel. The streams are boxed, because the futures of a connection reserve space for several
+/// copies of this type.
 pub(crate) enum TransportStream {
     /// A socket of its own.
     Tcp(SocketStream),
     /// One of many in HTTP/2. The dialing side counts its streams.
     H2(
-        H2Stream,
+        Box<H2Stream>,
         #[expect(dead_code, reason = "counts the stream until it is dropped")] Option<CountedStream>,
     ),
     /// A WebSocket of its own.
