@@ -215,7 +215,10 @@ async fn drive() -> Result<(), Failure> {
     let (took, cuts) =
         answer.split_once(' ').ok_or_else(|| format!("unexpected output of the server: {answer}"))?;
     println!("the root of all of them removed: {cuts} cut in {:.0} ms", took.parse::<f64>()? / 1e3);
-    Ok(())
+    match scene.left().await {
+        (0, _) => Ok(()),
+        (open, _) => Err(format!("{open} connections still work without their root").into()),
+    }
 }
 
 async fn connect(
@@ -332,6 +335,15 @@ impl Scene {
             of(1.0),
             quantile(publishing, 0.5)
         );
+        let readmitted = victims.len() - refused as usize;
+        if otherwise > 0 || readmitted > 0 || broken > 0 {
+            return Err(format!(
+                "{}: {otherwise} connections were not cut as expected, {readmitted} clients connected again, \
+                 {broken} other connections broke",
+                ending.name()
+            )
+            .into());
+        }
         // Otherwise the last policy would still reject the last client.
         self.server.order("refuse nobody")?;
         for victim in victims {

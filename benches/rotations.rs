@@ -73,6 +73,12 @@ async fn drive() -> Result<(), Failure> {
         .at_most(0.0)
         .being(all as f64, made)
         .print();
+    if all == 0 {
+        return Err("nothing was measured; the transports are tcp, h2, ws and quic".into());
+    }
+    if bad > 0 {
+        return Err(format!("{bad} {made} failed, or saw a certificate that was not current").into());
+    }
     Ok(())
 }
 
