@@ -1,5 +1,5 @@
 //! Tunnel pairs: the CPU time of the two processes of a pair. Compares our pair on every transport with a
-//! bare rustls pair, bare pairs over `h2` and `quinn`, a plain relay, and pairs of nginx, haproxy, stunnel and Envoy
+//! bare rustls pair, bare pairs over `h2` and `quinn`, a plain relay, and pairs of nginx, HAProxy, stunnel and Envoy
 //! if they are installed.
 //!
 //! Measures four things for each pair in every round: bulk data over 1 stream and over 16, one connection for
@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use aws_lc_rs::aead;
 use tokio::task::JoinSet;
 
 use crate::common;
@@ -20,6 +21,8 @@ use crate::common::{Failure, authority, carriers, long, number_of, quantile, ser
 
 /// The number of concurrent streams or connections.
 const MANY: usize = 16;
+/// The most that a TLS record holds.
+const RECORD_BYTES: usize = 16 << 10;
 /// Work after the last response, such as closing connections, is counted too.
 const SETTLE: Duration = Duration::from_millis(100);
 
@@ -88,8 +91,6 @@ fn pairs(dir: &Path, backend: SocketAddr) -> Result<Vec<Pair>, Failure> {
         if program.is_here() {
             let ends = program.pair(dir, backend)?;
             pairs.push(Pair { name: program.name().to_owned(), ends, rounds: Vec::new() });
-        } else {
-            println!("{} is not installed: omitted", program.name());
         }
     }
     Ok(pairs)
@@ -122,35 +123,75 @@ async fn drive() -> Result<(), Failure> {
         }
     }
     print(&pairs);
+    print_floors(&pairs)
+}
+
+/// Prints what bulk data would cost if TLS added nothing to the relays but its cipher.
+fn print_floors(pairs: &[Pair]) -> Result<(), Failure> {
+    let bulk = |name: &str| {
+        let pair = pairs.iter().find(|pair| pair.name == name)?;
+        Some(quantile(pair.rounds.iter().map(|row| row.bulk), QUARTILE))
+    };
+    let Some((relay, bare)) = bulk("relay").zip(bulk("bare")) else { return Ok(()) };
+    let with_tls = relay + cipher_seconds(&aead::AES_128_GCM)?;
+    let with_session = with_tls + cipher_seconds(&aead::CHACHA20_POLY1305)?;
+    for (ciphers, floor) in [("the cipher of TLS", with_tls), ("both ciphers of `tcp+e2e`", with_session)] {
+        Figure::ratio(
+            format!("floor: bulk through relays without TLS plus {ciphers}, over a bare pair"),
+            floor / bare,
+        )
+        .print();
+    }
     Ok(())
+}
+
+/// Returns the seconds for encrypting and decrypting a GB in TLS records.
+fn cipher_seconds(cipher: &'static aead::Algorithm) -> Result<f64, Failure> {
+    let key = aead::LessSafeKey::new(aead::UnboundKey::new(cipher, &vec![0; cipher.key_len()])?);
+    let nonce = || aead::Nonce::assume_unique_for_key([0; aead::NONCE_LEN]);
+    let mut record = vec![0; RECORD_BYTES];
+    let mut times = Vec::new();
+    for _ in 0..20_000 {
+        let begin = Instant::now();
+        key.seal_in_place_append_tag(nonce(), aead::Aad::empty(), &mut record)?;
+        key.open_in_place(nonce(), aead::Aad::empty(), &mut record)?;
+        times.push(begin.elapsed().as_secs_f64());
+        record.truncate(RECORD_BYTES);
+    }
+    Ok(quantile(times, QUARTILE) * 1e9 / RECORD_BYTES as f64)
 }
 
 /// Other load on the machine only increases the figures, so the lower quartile is reported, not the median.
 const QUARTILE: f64 = 0.25;
 
 /// The rows of the manual: our pair, the column, the baseline, and the aim.
-const FIGURES: [(&str, usize, &str, f64); 21] = [
-    ("tcp", 0, "bare", 0.8),
-    ("tcp", 1, "bare", 0.8),
-    ("h2", 0, "bare", 0.9),
-    ("h2", 1, "bare", 0.9),
-    ("ws", 0, "bare", 0.9),
-    ("ws", 1, "bare", 0.9),
-    ("quic", 0, "bare", 1.4),
-    ("quic", 1, "bare", 1.4),
-    ("tcp+e2e", 0, "bare", 1.3),
-    ("tcp+e2e", 1, "bare", 1.3),
-    ("tcp", 4, "bare", 1.0),
-    ("h2", 4, "bare", 1.15),
-    ("ws", 4, "bare", 1.0),
-    ("quic", 4, "bare-quic", 1.15),
-    ("tcp", 2, "nginx", 0.5),
-    ("h2", 3, "relay", 1.3),
-    ("quic", 3, "relay", 1.3),
-    ("tcp", 0, "Envoy", 1.0),
-    ("tcp", 1, "Envoy", 1.0),
-    ("tcp", 2, "Envoy", 1.0),
-    ("tcp", 4, "Envoy", 1.0),
+const FIGURES: &[(&str, usize, &str, Option<f64>)] = &[
+    ("tcp", 0, "bare", Some(0.8)),
+    ("tcp", 1, "bare", Some(0.8)),
+    ("h2", 0, "bare", Some(0.9)),
+    ("h2", 1, "bare", Some(0.9)),
+    ("ws", 0, "bare", Some(0.9)),
+    ("ws", 1, "bare", Some(0.9)),
+    ("quic", 0, "nginx", Some(1.0)),
+    ("quic", 1, "nginx", Some(1.0)),
+    ("quic", 0, "bare-quic", Some(0.9)),
+    ("tcp+e2e", 0, "bare", Some(1.3)),
+    ("tcp+e2e", 1, "bare", Some(1.3)),
+    ("tcp", 4, "bare", Some(1.0)),
+    ("h2", 4, "bare", Some(1.15)),
+    ("ws", 4, "bare", Some(1.0)),
+    ("quic", 4, "bare-quic", Some(1.15)),
+    ("tcp", 2, "nginx", Some(0.5)),
+    ("h2", 3, "relay", Some(1.3)),
+    ("quic", 3, "relay", Some(1.3)),
+    ("tcp", 0, "nginx", None),
+    ("tcp", 4, "nginx", None),
+    ("tcp", 0, "HAProxy", None),
+    ("tcp", 4, "HAProxy", None),
+    ("tcp", 0, "Envoy", Some(1.0)),
+    ("tcp", 1, "Envoy", Some(1.0)),
+    ("tcp", 2, "Envoy", Some(1.0)),
+    ("tcp", 4, "Envoy", Some(1.0)),
 ];
 
 fn print(pairs: &[Pair]) {
@@ -175,7 +216,7 @@ fn print(pairs: &[Pair]) {
         }
         println!();
     }
-    for (name, column, over, aim) in FIGURES {
+    for &(name, column, over, aim) in FIGURES {
         let value = |name: &str| {
             pairs.iter().find(|pair| pair.name == name).map_or(f64::NAN, |pair| of(pair, column))
         };

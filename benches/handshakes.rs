@@ -1,5 +1,5 @@
-//! Full and resumed mutual TLS 1.3 handshakes, each with a request and a response: the server's CPU time,
-//! compared with bare tokio-rustls, and with nginx, haproxy, stunnel and Envoy if they are installed.
+//! Full and resumed mutual TLS 1.3 handshakes at a proxy, which then forwards a request and a response: its CPU
+//! time, compared with bare tokio-rustls, and with nginx, HAProxy, stunnel and Envoy if they are installed.
 //!
 //! Each server is a separate process with one thread, on the first core if `taskset` is installed. One client
 //! program, bare rustls, connects to all of them in turn. It offers X25519 only, because some servers have no
@@ -13,18 +13,16 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use certus_pki::{AcceptPolicy, Allow};
-use certus_tls::{Server, ServerOptions};
 use rustls::{ClientConfig, HandshakeKind};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tokio_rustls::TlsConnector;
 
 use crate::common;
 use crate::common::child::{self, Child};
 use crate::common::figure::Figure;
 use crate::common::foreign::Program;
-use crate::common::{Failure, authority, bare, has, long, median, quantile};
+use crate::common::{Failure, authority, bare, carriers, has, long, median, quantile};
 
 /// Concurrent clients.
 const CLIENTS: usize = 8;
@@ -39,47 +37,13 @@ const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\nConnection: clos
 pub(crate) fn main() -> Result<(), Failure> {
     let runtime = common::runtime()?;
     match child::role() {
-        Some(role) => runtime.block_on(serve(&role)),
+        Some(role) => runtime.block_on(carriers::run(&role)),
         None => runtime.block_on(drive()),
     }
 }
 
-async fn serve(role: &[String]) -> Result<(), Failure> {
-    let [kind, dir] = role else { return Err("a child process needs two arguments".into()) };
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?;
-    if kind == "certus" {
-        let publisher = authority::read_publisher(Path::new(dir), "server")?;
-        let allow = Allow::Id(format!("spiffe://{}/worker/*", authority::CLUSTER).parse()?);
-        let server =
-            Arc::new(Server::new(publisher.credentials(), ServerOptions::new(AcceptPolicy::new(allow))));
-        tokio::spawn(async move {
-            let _publisher = publisher;
-            while let Ok((tcp, _)) = listener.accept().await {
-                let server = server.clone();
-                tokio::spawn(async move {
-                    tcp.set_nodelay(true)?;
-                    answer(server.accept(tcp).await.map_err(std::io::Error::other)?).await
-                });
-            }
-        });
-    } else {
-        let acceptor = TlsAcceptor::from(bare::server_config(Path::new(dir), "server")?);
-        tokio::spawn(async move {
-            while let Ok((tcp, _)) = listener.accept().await {
-                let acceptor = acceptor.clone();
-                tokio::spawn(async move {
-                    tcp.set_nodelay(true)?;
-                    answer(acceptor.accept(tcp).await?).await
-                });
-            }
-        });
-    }
-    child::serve(address).await
-}
-
 /// Answers one request.
-async fn answer<IO: AsyncRead + AsyncWrite + Unpin>(mut io: IO) -> std::io::Result<()> {
+async fn answer(mut io: TcpStream) -> std::io::Result<()> {
     let mut request = [0; 512];
     let mut count = 0;
     while !request[..count].ends_with(b"\r\n\r\n") {
@@ -92,7 +56,7 @@ async fn answer<IO: AsyncRead + AsyncWrite + Unpin>(mut io: IO) -> std::io::Resu
     io.shutdown().await
 }
 
-/// The HTTP service behind stunnel. It runs in this process, so it is not counted.
+/// The HTTP service behind the proxies. It runs in this process, so it is not counted.
 async fn plain() -> Result<SocketAddr, Failure> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
@@ -119,17 +83,10 @@ type Configs = Arc<Vec<Arc<ClientConfig>>>;
 async fn servers(dir: &Path) -> Result<Vec<Measured>, Failure> {
     let place = dir.to_str().ok_or("the temporary directory's name is not text")?;
     let backend = plain().await?;
-    let mut servers =
-        vec![("bare", Child::pinned(&["bare", place])?), ("certus", Child::pinned(&["certus", place])?)];
-    for program in Program::ALL {
-        if has("--hybrid") {
-            break;
-        }
-        if program.is_here() {
-            servers.push((program.name(), program.server(dir, backend)?));
-        } else {
-            println!("{} is not installed: omitted", program.name());
-        }
+    let listener = |kind| Child::pinned(&["listener", kind, place, &backend.to_string()]);
+    let mut servers = vec![("bare", listener("bare")?), ("certus", listener("tcp")?)];
+    for program in Program::ALL.into_iter().filter(|program| !has("--hybrid") && program.is_here()) {
+        servers.push((program.name(), program.listener(dir, backend)?));
     }
     let measured = servers.into_iter().map(|(name, server)| {
         let resuming = Arc::new(vec![bare::client_config_of(dir, "client", true, has("--hybrid"))?]);

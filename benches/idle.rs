@@ -1,17 +1,19 @@
 //! Memory of an idle mutual TLS connection: how much the process grows for each one, after a message of 64
 //! bytes in each direction.
 //!
-//! Bare rustls and our `Server` hold only the connection itself. Proxies also hold the connection to the
-//! service; over h2 and quic, a stream is measured on a connection that has no others. `--connections N`
-//! (1000), `--only "tcp listener"` for one row.
+//! Servers hold only the connection itself, so those with the bare libraries are the floor. Proxies also hold
+//! the connection to the service; over h2 and quic, a stream is measured on a connection that has no others.
+//! `--connections N` (1000), `--only "tcp listener"` for one row.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use certus_node::transports::h2;
 use certus_pki::{AcceptPolicy, Allow};
 use certus_tls::{Server, ServerOptions};
+use quinn::crypto::rustls::QuicServerConfig;
 use rustls::ClientConfig;
 use tokio::io::AsyncReadExt;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
@@ -25,6 +27,9 @@ use crate::common::figure::Figure;
 use crate::common::foreign::Program;
 use crate::common::{Failure, authority, bare, carriers, number_of, service, value_of};
 
+/// The servers that are measured, each with the libraries whose floor it shows.
+const SERVERS: [(&str, Option<&str>); 4] =
+    [("bare", Some("rustls")), ("certus", None), ("h2", Some("rustls and h2")), ("quic", Some("quinn"))];
 /// The proxies that are measured.
 const KINDS: [&str; 5] = ["bare", "tcp", "h2", "ws", "quic"];
 /// Connections before the first measurement, so that one-time allocations are not counted.
@@ -46,6 +51,9 @@ pub(crate) fn main() -> Result<(), Failure> {
 /// A TLS server that echoes data itself.
 async fn serve(role: &[String]) -> Result<(), Failure> {
     let [_, kind, dir] = role else { return Err("a child process needs three arguments".into()) };
+    if kind == "quic" {
+        return serve_quic(Path::new(dir)).await;
+    }
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     if kind == "certus" {
@@ -62,6 +70,23 @@ async fn serve(role: &[String]) -> Result<(), Failure> {
                 );
             }
         });
+    } else if kind == "h2" {
+        let acceptor = TlsAcceptor::from(Arc::new(with_alpn(Path::new(dir), b"h2")?));
+        tokio::spawn(async move {
+            while let Ok((tcp, _)) = listener.accept().await {
+                let handshake = acceptor.accept(tcp);
+                let handshake = Box::pin(async move {
+                    Ok::<_, Failure>(h2::accept(handshake.await?, h2::Limits::default()).await?)
+                });
+                tokio::spawn(async move {
+                    let mut server = handshake.await?;
+                    while let Some(incoming) = server.next().await {
+                        tokio::spawn(echo(incoming?.accept()?));
+                    }
+                    Ok::<_, Failure>(())
+                });
+            }
+        });
     } else {
         let acceptor = TlsAcceptor::from(bare::server_config(Path::new(dir), "server")?);
         tokio::spawn(async move {
@@ -71,6 +96,34 @@ async fn serve(role: &[String]) -> Result<(), Failure> {
             }
         });
     }
+    child::serve(address).await
+}
+
+fn with_alpn(dir: &Path, protocol: &[u8]) -> Result<rustls::ServerConfig, Failure> {
+    let mut config = Arc::unwrap_or_clone(bare::server_config(dir, "server")?);
+    config.alpn_protocols = vec![protocol.to_vec()];
+    Ok(config)
+}
+
+/// A quinn server that accepts one stream as our listener does, and echoes its data.
+async fn serve_quic(dir: &Path) -> Result<(), Failure> {
+    let crypto = QuicServerConfig::try_from(with_alpn(dir, b"certus/1")?)?;
+    let mut config = quinn::ServerConfig::with_crypto(Arc::new(crypto));
+    let mut transport = quinn::TransportConfig::default();
+    transport.max_concurrent_uni_streams(0_u8.into());
+    config.transport_config(Arc::new(transport));
+    let endpoint = quinn::Endpoint::server(config, "127.0.0.1:0".parse()?)?;
+    let address = endpoint.local_addr()?;
+    tokio::spawn(async move {
+        while let Some(incoming) = endpoint.accept().await {
+            tokio::spawn(async move {
+                let (mut send, mut receive) = incoming.await?.accept_bi().await?;
+                receive.read_u8().await?;
+                send.write_u16(0).await?;
+                echo(tokio::io::join(receive, send)).await
+            });
+        }
+    });
     child::serve(address).await
 }
 
@@ -123,36 +176,46 @@ async fn drive() -> Result<(), Failure> {
     println!("{:<24} {:>8} {:>8} {:>14}", "", "before", "after", "each");
     let only = value_of("--only");
     let wanted = |name: String| only.as_deref().is_none_or(|only| only == name);
-    for kind in ["bare", "certus"].into_iter().filter(|kind| wanted(format!("{kind} server"))) {
+    let dialer = |kind: &str, to| match carriers::transport_of(kind) {
+        Ok(transport) => Direct::new(client.credentials(), transport, to).map(Box::new).map(Dialer::Ours),
+        Err(_) => Ok(Dialer::Bare(config.clone(), to)),
+    };
+    for (kind, floor_of) in SERVERS.into_iter().filter(|(kind, _)| wanted(format!("{kind} server"))) {
         let server = Child::start(&["server", kind, place])?;
-        let dialer = Dialer::Bare(config.clone(), server.address);
-        measure(&format!("{kind} server"), &server, dialer, count).await?;
+        let each = measure(&format!("{kind} server"), &server, dialer(kind, server.address)?, count).await?;
+        if let Some(library) = floor_of {
+            Figure::new(format!("floor: memory of an idle connection in {library} alone"), each, "KiB")
+                .print();
+        }
     }
     let mut on_tcp = f64::NAN;
     for kind in KINDS.into_iter().filter(|kind| wanted(format!("{kind} listener"))) {
         let listener = Child::start(&["listener", kind, place, &backend.to_string()])?;
-        let dialer = match kind {
-            "bare" => Dialer::Bare(config.clone(), listener.address),
-            _ => {
-                let transport = carriers::transport_of(kind)?;
-                Dialer::Ours(Box::new(Direct::new(client.credentials(), transport, listener.address)?))
-            }
-        };
-        let each = measure(&format!("{kind} listener"), &listener, dialer, count).await?;
+        let each =
+            measure(&format!("{kind} listener"), &listener, dialer(kind, listener.address)?, count).await?;
         if kind == "tcp" {
             on_tcp = each;
         }
         if kind != "bare" {
             Figure::new(format!("memory of an idle connection on `{kind}`"), each, "KiB")
-                .at_most((kind != "ws").then_some(if kind == "tcp" { 16.0 } else { 32.0 }))
+                .at_most(match kind {
+                    "tcp" => Some(16.0),
+                    "h2" => Some(32.0),
+                    _ => None,
+                })
                 .print();
         }
     }
-    if only.is_none() && Program::Envoy.is_here() {
-        let ends = Program::Envoy.pair(dir.path(), backend)?;
-        let each = measure("Envoy listener", &ends[0], Dialer::Bare(config, ends[0].address), count).await?;
-        Figure::ratio("memory of an idle connection, over Envoy", on_tcp / each)
-            .at_most(1.0)
+    for program in [Program::Nginx, Program::Haproxy, Program::Envoy] {
+        if only.is_some() || !program.is_here() {
+            continue;
+        }
+        let name = program.name();
+        let listener = program.listener(dir.path(), backend)?;
+        let each =
+            measure(&format!("{name} listener"), &listener, dialer(name, listener.address)?, count).await?;
+        Figure::ratio(format!("memory of an idle connection on `tcp`, over {name}"), on_tcp / each)
+            .at_most((program == Program::Envoy).then_some(1.0))
             .being(on_tcp, "KiB")
             .print();
     }

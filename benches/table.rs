@@ -1,6 +1,9 @@
 //! Runs the benchmarks, and writes their figures into `docs/internals/performance.md`, the README and its chart.
 //!
-//! `table NAME…` runs only these, and keeps the rows of the others. `table none` only writes the files again.
+//! `table NAME…` runs only these, and keeps the rows of the others. The manual names the commit and the machine
+//! of each run. `table none` only writes the README and its chart again.
+
+mod chart;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -8,6 +11,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::common::Failure;
+use crate::common::child::is_installed;
 
 const MANUAL: &str = "docs/internals/performance.md";
 const CHART: &str = "docs/performance.svg";
@@ -45,46 +49,115 @@ const SECTIONS: [(&str, &[&str]); 4] = [
     ("Waits and idle memory", &["failover", "revocation", "workloads", "weight", "programs"]),
 ];
 
-/// The rows that the README repeats.
-const HEADLINES: [&str; 4] = [
-    "10000 nodes: a revocation reaches all, p99",
-    "certificates issued durably by three managers",
-    "no commit after the leader is killed, median",
-    "no commit while the leader shuts down, median",
-];
+/// The baselines. A benchmark omits the rows of one that is not installed.
+const PROGRAMS: [&str; 10] =
+    ["nginx", "haproxy", "stunnel", "envoy", "cfssl", "bao", "pebble", "caddy", "softhsm2-util", "python3"];
 
-/// The ratios in the chart.
-const BARS: [&str; 5] = [
-    "full handshake, over Envoy",
-    "bulk on `tcp`, over Envoy",
-    "small request on `tcp`, over Envoy",
-    "memory of an idle connection, over Envoy",
-    "a certificate, 16 at a time, over OpenBao",
+/// Variables with which the benchmarks measure something other than this checkout's release build.
+const OVERRIDES: [&str; 3] = ["CERTUS_BIN", "CERTUS_BASELINE", "CERTUS_BENCH_UNDER"];
+
+/// The paths that the figures depend on.
+const CODE: [&str; 5] = ["crates", "benches", ".cargo", "Cargo.toml", "Cargo.lock"];
+
+/// The rows that the README repeats, and their names there.
+const HEADLINES: [(&str, &str); 3] = [
+    ("10000 nodes: a revocation reaches all, p99", "a revocation reaches 10,000 nodes, p99"),
+    (
+        "certificates issued durably by three managers",
+        "certificates issued by three managers, replicated and on disk",
+    ),
+    ("no commit after the leader is killed, median", "failover after the leader is killed, median"),
 ];
 
 pub(crate) fn main() -> Result<(), Failure> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let chosen: Vec<String> = std::env::args().skip(2).filter(|word| !word.starts_with('-')).collect();
-    let runs = SECTIONS.iter().flat_map(|(_, runs)| *runs);
-    for run in
-        runs.filter(|run| chosen.is_empty() || chosen.iter().any(|name| run.split(' ').next() == Some(name)))
-    {
-        // After each run, so that a failure loses no earlier one.
-        write_manual(&root.join(MANUAL), run, &measure(run)?)?;
+    std::env::set_current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))?;
+    // Cargo adds `--bench`.
+    let names: Vec<String> = std::env::args().skip(2).filter(|word| word != "--bench").collect();
+    if names == ["none"] {
+        return write_readme();
     }
-    let manual = std::fs::read_to_string(root.join(MANUAL))?;
-    let headlines =
-        HEADLINES.iter().filter_map(|what| Some(format!("| {what} | {} |\n", figure_of(&manual, what)?)));
-    replace(
-        &root.join("README.md"),
-        &format!("| what | figure |\n|---|---|\n{}\n", headlines.collect::<String>()),
-    )?;
-    Ok(std::fs::write(root.join(CHART), chart(&manual))?)
+    let chosen = choose(&names)?;
+    check_environment()?;
+    let origin = origin()?;
+    build_release()?;
+    let mut failed = Vec::new();
+    for (number, run) in (1..).zip(&chosen) {
+        println!("== {run} ({number} of {})", chosen.len());
+        match measure(run) {
+            // After each run, so that an interruption loses no earlier one.
+            Ok(rows) => {
+                write_manual(run, &rows, &origin)?;
+                // Fails while a later run has yet to write a row. The last call reports that.
+                let _ = write_readme();
+            }
+            Err(error) => failed.push(format!("`{run}` keeps its earlier rows: {error}")),
+        }
+    }
+    failed.extend(write_readme().err().map(|error| error.to_string()));
+    if failed.is_empty() { Ok(()) } else { Err(failed.join("; ").into()) }
+}
+
+fn runs() -> impl Iterator<Item = &'static str> {
+    SECTIONS.iter().flat_map(|(_, runs)| *runs).copied()
+}
+
+/// Returns the runs with these names, or all. A name is that of a benchmark, or a run with its options.
+fn choose(names: &[String]) -> Result<Vec<&'static str>, Failure> {
+    let is_named = |run: &str, name: &str| run == name || run.split(' ').next() == Some(name);
+    if let Some(unknown) = names.iter().find(|name| !runs().any(|run| is_named(run, name))) {
+        let known = runs().collect::<Vec<_>>().join("', '");
+        return Err(format!("no run is called '{unknown}'; the runs are '{known}'").into());
+    }
+    Ok(runs().filter(|run| names.is_empty() || names.iter().any(|name| is_named(run, name))).collect())
+}
+
+fn check_environment() -> Result<(), Failure> {
+    if cfg!(debug_assertions) {
+        return Err("the figures need a release build: cargo bench -p certus-benches -- table".into());
+    }
+    if let Some(variable) = OVERRIDES.iter().find(|variable| std::env::var_os(variable).is_some()) {
+        return Err(format!("unset {variable}: the figures must be those of this checkout").into());
+    }
+    let missing: Vec<&str> = PROGRAMS.into_iter().filter(|program| !is_installed(program)).collect();
+    if !missing.is_empty() {
+        return Err(format!("not installed: {}; run .ci/run --install-only", missing.join(", ")).into());
+    }
+    Ok(())
+}
+
+/// Builds the binary that the benchmarks start. `cargo bench` would leave an older one in place.
+fn build_release() -> Result<(), Failure> {
+    let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // Cargo has set these for this process. Build scripts that watch them would run again.
+    for (name, _) in std::env::vars_os() {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+            cargo.env_remove(name);
+        }
+    }
+    let own = std::env::current_exe()?;
+    let target = own.ancestors().nth(3).ok_or("this program is not in Cargo's target directory")?;
+    let built = cargo.args(["build", "--release", "--target-dir"]).arg(target).status()?;
+    if built.success() { Ok(()) } else { Err("cargo build --release failed".into()) }
+}
+
+/// Describes the code that is measured, and this machine.
+fn origin() -> Result<String, Failure> {
+    let git = |arguments: &[&str]| {
+        let output = Command::new("git").args(arguments).arg("--").args(CODE).output().ok();
+        let output =
+            output.filter(|output| output.status.success()).ok_or("the figures need a Git checkout")?;
+        Ok::<_, Failure>(String::from_utf8(output.stdout)?.trim().to_owned())
+    };
+    let commit = git(&["log", "-1", "--format=%h"])?;
+    let changes = if git(&["status", "--porcelain"])?.is_empty() { "" } else { " with uncommitted changes" };
+    let cpus = std::fs::read_to_string("/proc/cpuinfo")?;
+    let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split(": ").nth(1));
+    let cores = std::thread::available_parallelism()?;
+    Ok(format!("Commit {commit}{changes}, {cores} cores ({})", model.unwrap_or(std::env::consts::ARCH)))
 }
 
 /// Runs a benchmark, shows its output, and returns its rows.
 fn measure(run: &str) -> Result<String, Failure> {
-    println!("== {run}");
     let mut bench =
         Command::new(std::env::current_exe()?).args(run.split(' ')).stdout(Stdio::piped()).spawn()?;
     let mut rows = String::new();
@@ -95,19 +168,27 @@ fn measure(run: &str) -> Result<String, Failure> {
             rows += &format!("{line} `{run}` |\n");
         }
     }
-    if bench.wait()?.success() { Ok(rows) } else { Err(format!("`{run}` failed").into()) }
+    match bench.wait()? {
+        status if !status.success() => Err(status.to_string().into()),
+        _ if rows.is_empty() => Err("it printed no figure".into()),
+        _ => Ok(rows),
+    }
 }
 
-fn write_manual(path: &Path, measured: &str, rows: &str) -> Result<(), Failure> {
-    let whole = std::fs::read_to_string(path)?;
-    // Rows after the mark are not this program's.
-    let former = whole.split(END).next().unwrap_or_default();
-    let cpus = std::fs::read_to_string("/proc/cpuinfo")?;
-    let model = cpus.lines().find_map(|line| line.strip_prefix("model name")?.split(": ").nth(1));
-    let cores = std::thread::available_parallelism()?;
-    let machine = format!("{cores} cores ({})", model.unwrap_or(std::env::consts::ARCH));
-    let machines = machines(former, measured, &machine);
-    let mut text = format!("Release builds on Linux. The cores are shared with the clients.\n\n{machines}\n");
+fn write_readme() -> Result<(), Failure> {
+    let manual = std::fs::read_to_string(MANUAL)?;
+    let mut table = "| what | figure |\n|---|---|\n".to_owned();
+    for (what, name) in HEADLINES {
+        table += &format!("| {name} | {} |\n", cells_of(&manual, what)?.0);
+    }
+    std::fs::write(CHART, chart::draw(&manual)?)?;
+    replace("README.md", &(table + "\n"))
+}
+
+fn write_manual(measured: &str, rows: &str, origin: &str) -> Result<(), Failure> {
+    let former = &std::fs::read_to_string(MANUAL)?;
+    let origins = origins(former, measured, origin);
+    let mut text = format!("Release builds on Linux. The cores are shared with the clients.\n\n{origins}\n");
     for (heading, runs) in SECTIONS {
         text += &format!(
             "## {heading}\n\n| what | aim | figure | Certus itself | bench |\n|---|---|---|---|---|\n"
@@ -120,53 +201,37 @@ fn write_manual(path: &Path, measured: &str, rows: &str) -> Result<(), Failure> 
         }
         text.push('\n');
     }
-    replace(path, &text)
+    replace(MANUAL, &text)
 }
 
-/// Returns the list of machines with their runs. Only the run `measured` moves to `machine`.
-fn machines(former: &str, measured: &str, machine: &str) -> String {
-    let mut runs_by_machine = BTreeMap::<&str, Vec<String>>::new();
-    for run in SECTIONS.iter().flat_map(|(_, runs)| *runs) {
+/// Returns the list of commits and machines, each with its runs. Only the run `measured` moves to `origin`.
+fn origins(former: &str, measured: &str, origin: &str) -> String {
+    let mut runs_by_origin = BTreeMap::<&str, Vec<String>>::new();
+    for run in runs() {
         let name = format!("`{run}`");
-        let mut items = former.lines().filter_map(|line| line.strip_prefix("- ")?.split_once(": "));
-        let before = items.find(|(_, runs)| runs.contains(&name)).map(|(machine, _)| machine);
-        if let Some(machine) = if *run == measured { Some(machine) } else { before } {
-            runs_by_machine.entry(machine).or_default().push(name);
+        let lines = former.lines().take_while(|line| *line != END);
+        let mut items = lines.filter_map(|line| line.strip_prefix("- ")?.split_once(": "));
+        let before = items.find(|(_, runs)| runs.contains(&name)).map(|(origin, _)| origin);
+        if let Some(origin) = if run == measured { Some(origin) } else { before } {
+            runs_by_origin.entry(origin).or_default().push(name);
         }
     }
-    runs_by_machine.iter().map(|(machine, runs)| format!("- {machine}: {}\n", runs.join(", "))).collect()
+    runs_by_origin.iter().map(|(origin, runs)| format!("- {origin}: {}\n", runs.join(", "))).collect()
 }
 
 /// Replaces the text between the two marks of a file.
-fn replace(path: &Path, text: &str) -> Result<(), Failure> {
+fn replace(path: &str, text: &str) -> Result<(), Failure> {
     let whole = std::fs::read_to_string(path)?;
     let ((before, _), (_, after)) = whole
         .split_once(BEGIN)
         .zip(whole.split_once(END))
-        .ok_or_else(|| format!("{} lacks its marks", path.display()))?;
+        .ok_or_else(|| format!("{path} lacks its marks"))?;
     Ok(std::fs::write(path, format!("{before}{BEGIN}\n{text}{END}{after}"))?)
 }
 
-fn figure_of<'a>(manual: &'a str, what: &str) -> Option<&'a str> {
-    let cells = manual.lines().find_map(|line| line.strip_prefix(&format!("| {what} |")))?;
-    Some(cells.split('|').nth(1)?.trim_matches([' ', '*']))
-}
-
-/// Draws each ratio as a bar, in front of a bar of length 1.
-fn chart(manual: &str) -> String {
-    let height = 12 + 24 * BARS.len();
-    let mut svg = format!(
-        "<svg xmlns='http://www.w3.org/2000/svg' width='640' height='{height}' font-family='sans-serif' font-size='13'>\n<rect width='640' height='{height}' fill='#fff'/>\n"
-    );
-    for (top, what) in (10..).step_by(24).zip(BARS) {
-        let Some(ratio) = figure_of(manual, what).and_then(|figure| figure.parse::<f64>().ok()) else {
-            continue;
-        };
-        let (label, base, width) = (what.replace('`', ""), top + 13, ratio * 280.0);
-        svg += &format!("<text x='10' y='{base}'>{label}</text><text x='600' y='{base}'>{ratio:.2}</text>\n");
-        svg += &format!(
-            "<path d='M310 {top}h280v16H310' fill='#ddd'/><path d='M310 {top}h{width:.0}v16H310' fill='#1b6ec2'/>\n"
-        );
-    }
-    svg + "</svg>\n"
+/// Returns the figure of a row, and the absolute value beside it.
+fn cells_of<'a>(manual: &'a str, what: &str) -> Result<(&'a str, &'a str), Failure> {
+    let row = manual.lines().find_map(|line| line.strip_prefix(&format!("| {what} |")));
+    let mut cells = row.unwrap_or_default().split('|').skip(1).map(|cell| cell.trim_matches([' ', '*']));
+    Ok(cells.next().zip(cells.next()).ok_or_else(|| format!("{MANUAL} lacks the row '{what}'"))?)
 }

@@ -1,13 +1,15 @@
-//! nginx, haproxy, stunnel and Envoy with the same certificates, as servers and as tunnel pairs.
+//! nginx, HAProxy, stunnel and Envoy as TCP proxies, with the same certificates as Certus.
 //!
-//! Each is one process with one thread (stunnel: one for each connection), configured for TLS 1.3 with client
-//! certificates, with default settings otherwise. Programs that are not installed are omitted.
+//! Each is one process with one worker thread (stunnel: one for each connection), configured for TLS 1.3 with
+//! client certificates, with default settings otherwise. Envoy also matches the SPIFFE ID of its peer, as Certus
+//! does. None of them checks revocation.
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
 use super::Failure;
+use super::authority::CLUSTER;
 use super::child::{Child, free_port, is_installed, on_first_core};
 
 /// Debian has this module in a separate package.
@@ -25,8 +27,6 @@ pub(crate) enum Program {
 /// What it does.
 #[derive(Clone, Copy)]
 enum Job {
-    /// Responds to HTTP over TLS with an empty 200.
-    Serve,
     /// Terminates TLS and forwards.
     Listen(SocketAddr),
     /// Accepts plaintext and connects with TLS.
@@ -39,20 +39,24 @@ impl Program {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Program::Nginx => "nginx",
-            Program::Haproxy => "haproxy",
+            Program::Haproxy => "HAProxy",
             Program::Stunnel => "stunnel",
             Program::Envoy => "Envoy",
         }
     }
 
+    /// Returns whether the program is installed, and prints a line if it is not.
     pub(crate) fn is_here(self) -> bool {
-        is_installed(&self.name().to_lowercase())
+        let is_here = is_installed(&self.name().to_lowercase());
+        if !is_here {
+            println!("{} is not installed: omitted", self.name());
+        }
+        is_here
     }
 
-    /// An HTTPS server. stunnel forwards the requests to `backend`.
-    pub(crate) fn server(self, dir: &Path, backend: SocketAddr) -> Result<Child, Failure> {
-        let job = if self == Program::Stunnel { Job::Listen(backend) } else { Job::Serve };
-        self.start(dir, job, true)
+    /// A listener in front of `backend`, on the first core.
+    pub(crate) fn listener(self, dir: &Path, backend: SocketAddr) -> Result<Child, Failure> {
+        self.start(dir, Job::Listen(backend), true)
     }
 
     /// A tunnel pair to `backend`: listener, then dialer.
@@ -104,9 +108,6 @@ fn nginx(dir: &Path, place: &Path, address: SocketAddr, job: Job) -> String {
         String::new()
     };
     match job {
-        Job::Serve => {
-            format!("{head} http {{ access_log off; server {{ {ends_tls} location / {{ return 200; }} }} }}")
-        }
         Job::Listen(backend) => {
             format!("{load}{head} stream {{ server {{ {ends_tls} proxy_pass {backend}; }} }}")
         }
@@ -121,16 +122,12 @@ fn nginx(dir: &Path, place: &Path, address: SocketAddr, job: Job) -> String {
 
 fn haproxy(dir: &Path, address: SocketAddr, job: Job) -> String {
     let dir = dir.display();
-    let mode = if matches!(job, Job::Serve) { "http" } else { "tcp" };
-    let head = format!(
-        "global\n nbthread 1\n maxconn 8000\ndefaults\n mode {mode}\n timeout connect 10s
- timeout client 100s\n timeout server 100s\nfrontend f\n"
-    );
+    let head = "global\n nbthread 1\n maxconn 8000\ndefaults\n mode tcp\n timeout connect 10s
+ timeout client 100s\n timeout server 100s\nfrontend f\n";
     let ends_tls = format!(
         " bind {address} ssl crt {dir}/server.both.pem ca-file {dir}/root.pem verify required ssl-min-ver TLSv1.3\n"
     );
     match job {
-        Job::Serve => format!("{head}{ends_tls} http-request return status 200\n"),
         Job::Listen(backend) => {
             format!("{head}{ends_tls} default_backend b\nbackend b\n server s {backend}\n")
         }
@@ -147,7 +144,6 @@ fn stunnel(dir: &Path, address: SocketAddr, job: Job) -> String {
     let (client, name, to) = match job {
         Job::Listen(to) => ("no\nrequireCert = yes", "server", to),
         Job::Dial(to) => ("yes\ncheckHost = localhost", "client", to),
-        Job::Serve => ("no\nrequireCert = yes", "server", address),
     };
     format!(
         "foreground = yes\npid =\ndebug = 2\n[s]\naccept = {address}\nconnect = {to}\n\
@@ -166,9 +162,10 @@ fn envoy(dir: &Path, address: SocketAddr, job: Job) -> String {
     let socket = |at: SocketAddr| {
         format!("address: {{socket_address: {{address: {}, port_value: {}}}}}", at.ip(), at.port())
     };
-    let tls = |side: &str, name: &str, field: &str| {
+    let tls = |side: &str, name: &str, peer: &str, field: &str| {
         let fields = format!(
-            "{field}, common_tls_context: {{validation_context: {{trusted_ca: {{filename: {dir}/root.pem}}}},
+            "{field}, common_tls_context: {{validation_context: {{trusted_ca: {{filename: {dir}/root.pem}},
+                 match_typed_subject_alt_names: [{{san_type: URI, matcher: {{{peer}}}}}]}},
              tls_params: {{tls_minimum_protocol_version: TLSv1_3, tls_maximum_protocol_version: TLSv1_3}},
              tls_certificates: [{{certificate_chain: {{filename: {dir}/{name}.chain.pem}},
                                   private_key: {{filename: {dir}/{name}.key.pem}}}}]}}"
@@ -178,21 +175,16 @@ fn envoy(dir: &Path, address: SocketAddr, job: Job) -> String {
             typed(&format!("transport_sockets.tls.v3.{side}TlsContext"), &fields)
         )
     };
-    let ends_tls = tls("Downstream", "server", "require_client_certificate: true");
+    let any_worker = format!("prefix: 'spiffe://{CLUSTER}/worker/'");
+    let the_server = format!("exact: 'spiffe://{CLUSTER}/worker/server'");
+    let ends_tls = tls("Downstream", "server", &any_worker, "require_client_certificate: true");
     let forward = typed("filters.network.tcp_proxy.v3.TcpProxy", "stat_prefix: x, cluster: x");
-    let respond = format!(
-        "stat_prefix: x, http_filters: [{}], delayed_close_timeout: 0s, route_config: {{virtual_hosts: [{{name: x,
-         domains: ['*'], routes: [{{match: {{prefix: /}}, direct_response: {{status: 200}}}}]}}]}}",
-        typed("filters.http.router.v3.Router", "")
-    );
-    let respond = typed("filters.network.http_connection_manager.v3.HttpConnectionManager", &respond);
-    let (near, filter, far, to) = match job {
-        Job::Serve => (ends_tls, respond, String::new(), address),
-        Job::Listen(to) => (ends_tls, forward, String::new(), to),
-        Job::Dial(to) => (String::new(), forward, tls("Upstream", "client", "sni: localhost"), to),
+    let (near, far, to) = match job {
+        Job::Listen(to) => (ends_tls, String::new(), to),
+        Job::Dial(to) => (String::new(), tls("Upstream", "client", &the_server, "sni: localhost"), to),
     };
     format!(
-        "{{static_resources: {{listeners: [{{{}, filter_chains: [{{{near} filters: [{filter}]}}]}}],
+        "{{static_resources: {{listeners: [{{{}, filter_chains: [{{{near} filters: [{forward}]}}]}}],
          clusters: [{{name: x, {far} circuit_breakers: {{thresholds: [{{max_connections: 20000}}]}},
          load_assignment: {{cluster_name: x, endpoints: [{{lb_endpoints: [{{endpoint: {{{}}}}}]}}]}}}}]}}}}",
         socket(address),
