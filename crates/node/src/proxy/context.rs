@@ -13,6 +13,7 @@ use certus_runtime::net::listen::{Socket, bound_at, open_all};
 use certus_tls::{Admission, Credentials, explain_source};
 use certus_transport::e2e::AgentKey;
 use parking_lot::RwLock;
+use tokio_util::task::TaskTracker;
 
 use crate::proxy::credentials::credential_store::CredentialStore;
 use crate::proxy::credentials::crls::Crls;
@@ -54,6 +55,8 @@ pub struct ProxyContext {
     pub(crate) crls: Arc<Crls>,
     /// The counts for the reports to the managers.
     pub(crate) links: Arc<Links>,
+    /// The tasks of dialed HTTP/2 connections, which still send data after their streams have ended.
+    pub(crate) h2_drivers: TaskTracker,
 }
 
 impl ProxyContext {
@@ -75,6 +78,7 @@ impl ProxyContext {
             bearer_keys: SharedKeys::default(),
             crls: Arc::default(),
             links: Arc::default(),
+            h2_drivers: TaskTracker::new(),
         }
     }
 

@@ -115,6 +115,8 @@ impl Proxy {
         self.shutdown.closing.cancel();
         self.shutdown.tasks.close();
         let began = Instant::now();
+        let limits: Vec<_> = limits.collect();
+        let deadline = began + limits.last().map_or(Duration::ZERO, |(limit, _)| *limit);
         for (limit, shutdown) in limits {
             if tokio::time::timeout_at(began + limit, self.shutdown.tasks.wait()).await.is_ok() {
                 break;
@@ -126,6 +128,8 @@ impl Proxy {
         for peer in &self.peers {
             peer.current.get().dialer.close().await;
         }
+        self.context.h2_drivers.close();
+        let _ = tokio::time::timeout_at(deadline, self.context.h2_drivers.wait()).await;
         self.context.wallet.stop();
     }
 }

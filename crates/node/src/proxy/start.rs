@@ -10,6 +10,7 @@ use certus_tls::Credentials;
 use futures_util::future::join_all;
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
+use tokio_util::task::TaskTracker;
 
 use crate::proxy::accept::{AcceptLoop, ConnectionHandler};
 use crate::proxy::context::{Current, ProxyContext};
@@ -127,6 +128,8 @@ impl Proxy {
         peers: Vec<PeerSpec>,
     ) -> Result<Proxy, ProxyError> {
         relay::keep_freed_memory();
+        // Another proxy may have a clone of this context.
+        let context = ProxyContext { h2_drivers: TaskTracker::new(), ..context };
         let shutdown = ShutdownSignal::new(idle_close::IDLE_TIME);
         let wanted_credentials = wanted_credentials(&listeners, &peers, &context.crls);
         let mut bound_listeners = Vec::new();

@@ -213,7 +213,8 @@ impl Dialer {
         }
         let exporter = self.exporter(&outer);
         let request = Ask { authority: self.spec.name.clone(), e2e: uses_e2e(&self.spec) };
-        H2Connection::new(outer, admission, exporter, request, self.token.clone()).await
+        H2Connection::new(outer, admission, exporter, request, self.token.clone(), &self.context.h2_drivers)
+            .await
     }
 
     /// Explains why the peer could not be reached, or closed the connection at once. Returns `why` unless

@@ -11,6 +11,7 @@ use certus_runtime::net::yield_first::YieldFirst;
 use certus_tls::{Admission, explain_source};
 use certus_transport::h2::{self, Ask, H2Client, H2Stream, OpenError};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio_util::task::TaskTracker;
 
 use crate::proxy::bearer::TokenFile;
 use crate::proxy::dialer::pool::{Opened, SharedConnection, Usage};
@@ -37,6 +38,7 @@ impl H2Connection {
         exporter: Option<[u8; 32]>,
         request: Ask,
         token: Option<Arc<TokenFile>>,
+        drivers: &TaskTracker,
     ) -> Result<H2Connection, Diagnostic> {
         let cause = Arc::default();
         let outer = ErrorRecorder { outer: outer.without_cut_errors(), cause: Arc::clone(&cause) };
@@ -44,7 +46,7 @@ impl H2Connection {
         let (client, driver) = connected.map_err(|error| error.explain())?;
         let cut = admission.cancelled();
         let kept = admission.clone();
-        tokio::spawn(YieldFirst::new(Box::pin(async move {
+        drivers.spawn(YieldFirst::new(Box::pin(async move {
             tokio::select! {
                 // Dropping the driver closes the connection.
                 () = cut.cancelled() => {}

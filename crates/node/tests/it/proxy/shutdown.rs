@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 
 use crate::support::authority::Authority;
 use crate::support::soon;
-use crate::support::world::{carried, echo, is_reset, pair, ping, service};
+use crate::support::world::{carried, echo, is_reset, pair, ping, reaching, service, serving};
 
 const LONG: Duration = Duration::from_secs(60);
 
@@ -94,5 +94,43 @@ async fn a_dialler_finishes_what_it_carries() {
         ping(&mut live).await.unwrap();
         drop(live);
         soon(&format!("{transport}: the drain"), ending).await.unwrap();
+    }
+}
+
+/// After a service has half-closed, the stream ends as soon as the last data of the client is queued.
+#[tokio::test]
+async fn an_upload_arrives_whole_if_the_process_exits_after_the_shutdown() {
+    const LENGTH: usize = 700_000;
+    let authority = std::sync::Arc::new(Authority::new("prod"));
+    for transport in [Transport::Tcp, Transport::H2] {
+        let (sender, mut received) = tokio::sync::mpsc::channel(1);
+        let counting = service(move |mut tcp| {
+            let sender = sender.clone();
+            async move {
+                tcp.shutdown().await?;
+                sender.send(tcp.read_to_end(&mut Vec::new()).await.ok()).await.map_err(std::io::Error::other)
+            }
+        });
+        let listener = serving(&authority, transport, counting.await).await;
+        let port = listener.port();
+        let slow_network = service(move |mut near| async move {
+            let mut far = TcpStream::connect(port).await?;
+            tokio::io::copy_bidirectional_with_sizes(&mut near, &mut far, 16, 4_096).await.map(drop)
+        })
+        .await;
+        let authority = authority.clone();
+        // The end of this runtime stands for the exit.
+        let process = tokio::task::spawn_blocking(move || {
+            tokio::runtime::Runtime::new().unwrap().block_on(async {
+                let dialer = reaching(&authority, transport, "worker/two", slow_network).await;
+                let mut client = TcpStream::connect(dialer.port()).await.unwrap();
+                soon("the service's end", client.read_to_end(&mut Vec::new())).await.unwrap();
+                client.write_all(&vec![7; LENGTH]).await.unwrap();
+                drop(client);
+                soon("the shutdown", dialer.carrier.shutdown_within(LONG)).await;
+            });
+        });
+        process.await.unwrap();
+        assert_eq!(soon("the upload", received.recv()).await, Some(Some(LENGTH)), "{transport}");
     }
 }
