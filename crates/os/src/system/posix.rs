@@ -206,6 +206,19 @@ pub fn shut_down_writing(tcp: impl AsFd) -> io::Result<()> {
     Ok(rustix::net::shutdown(tcp, Shutdown::Write)?)
 }
 
+/// Gives the send buffer of a socket its minimum size, if the socket is still writable then. Returns whether it is.
+pub fn minimize_send_buffer(socket: impl AsFd) -> io::Result<bool> {
+    use rustix::event::{PollFd, PollFlags, Timespec, poll};
+    let before = sockopt::socket_send_buffer_size(&socket)?;
+    sockopt::set_socket_send_buffer_size(&socket, SEND_BUFFER_BYTES_MIN)?;
+    let is_writable = poll(&mut [PollFd::new(&socket, PollFlags::OUT)], Some(&Timespec::default())) == Ok(1);
+    if !is_writable {
+        // Linux doubles the value (socket(7)).
+        sockopt::set_socket_send_buffer_size(&socket, before / 2)?;
+    }
+    Ok(is_writable)
+}
+
 /// Makes the send buffer of a socket smaller by a quarter or more. Returns false if it has its minimum size.
 pub fn shrink_send_buffer(socket: impl AsFd) -> io::Result<bool> {
     let before = sockopt::socket_send_buffer_size(&socket)?;

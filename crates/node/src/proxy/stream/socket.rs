@@ -40,14 +40,13 @@ impl Reset for TcpStream {
 pub(crate) async fn acknowledged(tcp: &TcpStream, stall_timeout: Duration) -> io::Result<()> {
     // The socket is not writable while it holds unsent data.
     system::limit_unsent(tcp, 1)?;
-    loop {
-        let has_shrunk = system::shrink_send_buffer(tcp)?;
+    // Most queues are empty already, and the steps cost more than a resumed handshake.
+    let mut can_shrink = !system::minimize_send_buffer(tcp)?;
+    while can_shrink {
+        can_shrink = system::shrink_send_buffer(tcp)?;
         // tokio caches whether a socket is writable; a new registration asks the system again.
         let duplicate: StdTcpStream = tcp.as_fd().try_clone_to_owned()?.into();
         timeout(stall_timeout, TcpStream::from_std(duplicate)?.writable()).await??;
-        if !has_shrunk {
-            break;
-        }
     }
     // Without that limit, the last segment may not even be sent.
     if !system::LIMITS_UNSENT || !tcp.peer_addr()?.ip().to_canonical().is_loopback() {
@@ -84,6 +83,14 @@ mod tests {
             let (received, ()) = tokio::join!(reading, ending);
             assert_eq!(received, (MUCH + tail, true));
         }
+    }
+
+    #[tokio::test]
+    async fn an_empty_queue_needs_no_wait() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let sender = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let at_once = futures_util::FutureExt::now_or_never(acknowledged(&sender, Duration::from_secs(30)));
+        assert_eq!(matches!(at_once, Some(Ok(()))), system::LIMITS_UNSENT);
     }
 
     #[tokio::test]
