@@ -2,8 +2,8 @@
 //! time, compared with bare tokio-rustls, and with nginx, HAProxy, stunnel and Envoy if they are installed.
 //!
 //! Each server is a separate process with one thread, on the first core if `taskset` is installed. One client
-//! program, bare rustls, connects to all of them in turn. It offers X25519 only, because some servers have no
-//! more; with `--hybrid` it offers X25519MLKEM768 first to the servers that use rustls. `--long` runs more
+//! program, bare rustls, connects to all of them in turn. It offers X25519 and AES-128 only, so that all do the
+//! same; with `--hybrid` it offers X25519MLKEM768 first to the servers that use rustls. `--long` runs more
 //! and longer rounds.
 //!
 //! The last lines are wall time: one client at a time, from its TCP connect to the end of the response.

@@ -49,9 +49,11 @@ const SECTIONS: [(&str, &[&str]); 4] = [
     ("Waits and idle memory", &["failover", "revocation", "workloads", "weight", "programs"]),
 ];
 
+/// The benchmarks that run the proxy's code in this program. They need neither the binary nor other CAs.
+const OF_THE_PROXY: [&str; 7] = ["handshakes", "carry", "idle", "latency", "grpc", "live", "rotations"];
 /// The baselines. A benchmark omits the rows of one that is not installed.
-const PROGRAMS: [&str; 10] =
-    ["nginx", "haproxy", "stunnel", "envoy", "cfssl", "bao", "pebble", "caddy", "softhsm2-util", "python3"];
+const PROXIES: [&str; 4] = ["nginx", "haproxy", "stunnel", "envoy"];
+const ISSUERS: [&str; 6] = ["cfssl", "bao", "pebble", "caddy", "softhsm2-util", "python3"];
 
 /// Variables with which the benchmarks measure something other than this checkout's release build.
 const OVERRIDES: [&str; 3] = ["CERTUS_BIN", "CERTUS_BASELINE", "CERTUS_BENCH_UNDER"];
@@ -79,7 +81,11 @@ pub(crate) fn main() -> Result<(), Failure> {
     let chosen = choose(&names)?;
     check_environment()?;
     let origin = origin()?;
-    build_release()?;
+    require(&PROXIES)?;
+    if chosen.iter().any(|run| !OF_THE_PROXY.iter().any(|name| run.starts_with(name))) {
+        require(&ISSUERS)?;
+        build_release()?;
+    }
     let mut failed = Vec::new();
     for (number, run) in (1..).zip(&chosen) {
         println!("== {run} ({number} of {})", chosen.len());
@@ -118,7 +124,11 @@ fn check_environment() -> Result<(), Failure> {
     if let Some(variable) = OVERRIDES.iter().find(|variable| std::env::var_os(variable).is_some()) {
         return Err(format!("unset {variable}: the figures must be those of this checkout").into());
     }
-    let missing: Vec<&str> = PROGRAMS.into_iter().filter(|program| !is_installed(program)).collect();
+    Ok(())
+}
+
+fn require(programs: &[&str]) -> Result<(), Failure> {
+    let missing: Vec<&str> = programs.iter().copied().filter(|program| !is_installed(program)).collect();
     if !missing.is_empty() {
         return Err(format!("not installed: {}; run .ci/run --install-only", missing.join(", ")).into());
     }
@@ -233,5 +243,8 @@ fn replace(path: &str, text: &str) -> Result<(), Failure> {
 fn cells_of<'a>(manual: &'a str, what: &str) -> Result<(&'a str, &'a str), Failure> {
     let row = manual.lines().find_map(|line| line.strip_prefix(&format!("| {what} |")));
     let mut cells = row.unwrap_or_default().split('|').skip(1).map(|cell| cell.trim_matches([' ', '*']));
-    Ok(cells.next().zip(cells.next()).ok_or_else(|| format!("{MANUAL} lacks the row '{what}'"))?)
+    Ok(cells
+        .next()
+        .zip(cells.next())
+        .ok_or_else(|| format!("{MANUAL} lacks the row '{what}' for the README; run `table`"))?)
 }

@@ -45,7 +45,7 @@ pub(crate) fn client_config(dir: &Path, name: &str, resume: bool) -> Result<Arc<
     client_config_of(dir, name, resume, true)
 }
 
-/// The same. Without `hybrid` it offers X25519 only, which all servers support.
+/// The same. Without `hybrid` it offers X25519 and AES-128 only, which all servers support.
 pub(crate) fn client_config_of(
     dir: &Path,
     name: &str,
@@ -56,6 +56,7 @@ pub(crate) fn client_config_of(
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
     if !hybrid {
         provider.kx_groups = vec![rustls::crypto::aws_lc_rs::kx_group::X25519];
+        provider.cipher_suites = vec![rustls::crypto::aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256];
     }
     let mut config = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_protocol_versions(&[&rustls::version::TLS13])?

@@ -15,6 +15,9 @@ use super::child::{Child, free_port, is_installed, on_first_core};
 /// Debian has this module in a separate package.
 const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
 
+/// The first suite of Certus and Envoy. OpenSSL prefers a slower one.
+const SUITE: &str = "TLS_AES_128_GCM_SHA256";
+
 /// A third-party program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Program {
@@ -96,7 +99,7 @@ fn nginx(dir: &Path, place: &Path, address: SocketAddr, job: Job) -> String {
         "listen {address} ssl; ssl_certificate {dir}/server.chain.pem;
          ssl_certificate_key {dir}/server.key.pem; ssl_client_certificate {dir}/root.pem;
          ssl_verify_client on; ssl_verify_depth 3; ssl_protocols TLSv1.3;
-         ssl_session_cache shared:S:10m;"
+         ssl_session_cache shared:S:10m; ssl_conf_command Ciphersuites {SUITE};"
     );
     let head = format!(
         "daemon off; master_process off; pid {place}/pid; error_log stderr crit;
@@ -125,7 +128,8 @@ fn haproxy(dir: &Path, address: SocketAddr, job: Job) -> String {
     let head = "global\n nbthread 1\n maxconn 8000\ndefaults\n mode tcp\n timeout connect 10s
  timeout client 100s\n timeout server 100s\nfrontend f\n";
     let ends_tls = format!(
-        " bind {address} ssl crt {dir}/server.both.pem ca-file {dir}/root.pem verify required ssl-min-ver TLSv1.3\n"
+        " bind {address} ssl crt {dir}/server.both.pem ca-file {dir}/root.pem verify required ssl-min-ver TLSv1.3 \
+         ciphersuites {SUITE}\n"
     );
     match job {
         Job::Listen(backend) => {
@@ -148,7 +152,7 @@ fn stunnel(dir: &Path, address: SocketAddr, job: Job) -> String {
     format!(
         "foreground = yes\npid =\ndebug = 2\n[s]\naccept = {address}\nconnect = {to}\n\
          client = {client}\ncert = {dir}/{name}.both.pem\nCAfile = {dir}/root.pem\n\
-         verifyChain = yes\nsslVersionMin = TLSv1.3\n"
+         verifyChain = yes\nsslVersionMin = TLSv1.3\nciphersuites = {SUITE}\n"
     )
 }
 

@@ -24,6 +24,9 @@ pub(super) fn draw(manual: &str) -> Result<String, Failure> {
         let mut bars = vec![("Certus", 1.0, row(PEERS[0])?.1.to_owned(), "#1b6ec2")];
         for peer in PEERS {
             let multiple = row(peer)?.0.parse::<f64>()?.recip();
+            if !multiple.is_finite() {
+                return Err(format!("the figure of '{what}, over {peer}' cannot be drawn").into());
+            }
             bars.push((peer, multiple, format!("{multiple:.1}×"), "#b4bac2"));
         }
         let longest = bars.iter().map(|bar| bar.1).fold(0.0, f64::max);
