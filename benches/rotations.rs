@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use certus_node::{Metrics, Proxy, ProxyContext, Transport};
-use certus_pki::PrivateKey;
+use certus_pki::{Certificate, PrivateKey};
 use certus_tls::{Identity, Publisher, Snapshot};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
@@ -250,17 +250,20 @@ impl Ends {
     }
 
     /// Adds a new root, renews the certificates of both ends under it, and removes the old root when no
-    /// connection
-    /// attempt is left that started with it.
+    /// connection attempt is left that started with it.
     async fn root(&mut self, shared: &Shared) -> Result<(), Failure> {
         let new = Authority::new()?;
-        self.trust(&[&self.authority, &new])?;
+        // The intermediates stay as long as their root: an attempt may have started before `cluster_root`.
+        self.trust(
+            &[&self.authority, &new],
+            self.server.current().bundle().trusted_roots().intermediates.clone(),
+        )?;
         self.revision += 1;
         self.authority = new;
         self.server(shared)?;
         self.client()?;
         shared.wait_for_those_under_way().await;
-        self.trust(&[&self.authority])?;
+        self.trust(&[&self.authority], Vec::new())?;
         self.revision += 1;
         Ok(())
     }
@@ -276,8 +279,9 @@ impl Ends {
         Ok(())
     }
 
-    fn trust(&self, authorities: &[&Authority]) -> Result<(), Failure> {
+    fn trust(&self, authorities: &[&Authority], intermediates: Vec<Certificate>) -> Result<(), Failure> {
         let trust = bundle(self.revision + 1, authorities, &[])?;
+        let trust = Arc::new(Arc::unwrap_or_clone(trust).with_intermediates(intermediates));
         self.server.publish_bundle(trust.clone())?;
         self.client.publish_bundle(trust)?;
         Ok(())
