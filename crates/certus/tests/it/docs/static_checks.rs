@@ -116,6 +116,33 @@ fn the_first_screen_has_the_two_commands_and_the_words_that_people_search_for() 
     }
 }
 
+#[test]
+fn generated_figures_name_their_origin_and_the_readme_repeats_only_these() {
+    let read = |name| fs::read_to_string(repository().join(name)).unwrap();
+    let rows = |text: &str| -> Vec<Vec<String>> {
+        let lines = text.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| what |"));
+        lines
+            .map(|line| line.split('|').map(|cell| cell.trim_matches([' ', '*']).to_owned()).collect())
+            .collect()
+    };
+    let manual = read("docs/internals/performance.md");
+    let manual = manual.split("<!--").nth(1).unwrap();
+    let figures = rows(manual);
+    let origins: String = manual.lines().filter(|line| line.starts_with("- ")).collect();
+    assert!(!origins.contains("uncommitted"), "commit the code, then run the bench `table` again");
+    for row in &figures {
+        assert!(
+            row[5].starts_with('`') && origins.contains(&row[5]),
+            "not written by the bench `table`: {row:?}"
+        );
+    }
+    let repeated = rows(read("README.md").split("<!--").nth(1).unwrap());
+    assert!(!repeated.is_empty());
+    for row in repeated {
+        assert!(figures.iter().any(|figure| figure[3] == row[2]), "run the bench `table none`: {row:?}");
+    }
+}
+
 /// Reads the tour's source, because a second tour would compete with the tests of `dev` for its ports.
 #[test]
 fn the_readme_shows_the_steps_of_the_tour() {
