@@ -196,7 +196,9 @@ fn write_readme() -> Result<(), Failure> {
 }
 
 fn write_manual(measured: &str, rows: &str, origin: &str) -> Result<(), Failure> {
-    let former = &std::fs::read_to_string(MANUAL)?;
+    let whole = std::fs::read_to_string(MANUAL)?;
+    // Rows after the mark are not this program's.
+    let former = whole.split(END).next().unwrap_or_default();
     let origins = origins(former, measured, origin);
     let mut text = format!("Release builds on Linux. The cores are shared with the clients.\n\n{origins}\n");
     for (heading, runs) in SECTIONS {
@@ -219,8 +221,7 @@ fn origins(former: &str, measured: &str, origin: &str) -> String {
     let mut runs_by_origin = BTreeMap::<&str, Vec<String>>::new();
     for run in runs() {
         let name = format!("`{run}`");
-        let lines = former.lines().take_while(|line| *line != END);
-        let mut items = lines.filter_map(|line| line.strip_prefix("- ")?.split_once(": "));
+        let mut items = former.lines().filter_map(|line| line.strip_prefix("- ")?.split_once(": "));
         let before = items.find(|(_, runs)| runs.contains(&name)).map(|(origin, _)| origin);
         if let Some(origin) = if run == measured { Some(origin) } else { before } {
             runs_by_origin.entry(origin).or_default().push(name);
