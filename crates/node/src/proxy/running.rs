@@ -125,11 +125,19 @@ impl Proxy {
         }
         // The remaining tasks only notify their peers, with a time limit of their own.
         self.shutdown.tasks.wait().await;
+        // Those that were cut at the deadline have reported it.
+        let have_streams_finished = Instant::now() < deadline;
         for peer in &self.peers {
             peer.current.get().dialer.close().await;
         }
         self.context.h2_drivers.close();
-        let _ = tokio::time::timeout_at(deadline, self.context.h2_drivers.wait()).await;
+        let is_late = tokio::time::timeout_at(deadline, self.context.h2_drivers.wait()).await.is_err();
+        if is_late && have_streams_finished {
+            tracing::warn!(
+                connections = self.context.h2_drivers.len(),
+                "`h2` peers did not close their connections within `drain_timeout`, and may lack the last data"
+            );
+        }
         self.context.wallet.stop();
     }
 }
