@@ -8,6 +8,7 @@ pub(crate) mod relay;
 pub(crate) mod transport_stream;
 
 pub(crate) mod early_data;
+pub(crate) mod h2_socket;
 pub(crate) mod idle_close;
 pub(crate) mod link;
 pub(crate) mod open_streams;

@@ -1,20 +1,17 @@
 //! Dials HTTP/2 connections, which carry one stream for each proxied connection.
 
-use std::io;
-use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
-use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_runtime::net::yield_first::YieldFirst;
-use certus_tls::{Admission, explain_source};
+use certus_tls::Admission;
 use certus_transport::h2::{self, Ask, H2Client, H2Stream, OpenError};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::task::TaskTracker;
 
 use crate::proxy::bearer::TokenFile;
 use crate::proxy::dialer::pool::{Opened, SharedConnection, Usage};
+use crate::proxy::stream::h2_socket::H2Socket;
 use crate::proxy::stream::transport_stream::SocketStream;
 
 /// A dialed connection.
@@ -40,8 +37,8 @@ impl H2Connection {
         token: Option<Arc<TokenFile>>,
         drivers: &TaskTracker,
     ) -> Result<H2Connection, Diagnostic> {
-        let cause = Arc::default();
-        let outer = ErrorRecorder { outer: outer.without_cut_errors(), cause: Arc::clone(&cause) };
+        let outer = H2Socket::new(outer, admission.clone());
+        let cause = outer.cause.clone();
         let connected = h2::connect(outer, h2::Limits::default()).await;
         let (client, driver) = connected.map_err(|error| error.explain())?;
         let cut = admission.cancelled();
@@ -98,65 +95,5 @@ impl SharedConnection for H2Connection {
 
     fn retire(&self) {
         self.admission.end();
-    }
-}
-
-/// Records why the stream below failed: the `h2` crate does not keep the error's source.
-struct ErrorRecorder {
-    outer: SocketStream,
-    cause: Arc<OnceLock<Diagnostic>>,
-}
-
-impl ErrorRecorder {
-    fn record<T>(&self, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
-        if let Poll::Ready(Err(error)) = &polled
-            && let Some(why) = explain_source(error)
-        {
-            // Later errors follow from the first.
-            let _ = self.cause.set(why);
-        }
-        polled
-    }
-}
-
-impl AsyncRead for ErrorRecorder {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let polled = Pin::new(&mut self.outer).poll_read(cx, buf);
-        self.record(polled)
-    }
-}
-
-impl AsyncWrite for ErrorRecorder {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        let polled = Pin::new(&mut self.outer).poll_write(cx, buf);
-        self.record(polled)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let polled = Pin::new(&mut self.outer).poll_write_vectored(cx, bufs);
-        self.record(polled)
-    }
-
-    /// Delegates to the stream below: otherwise a frame's header would get a TLS record of its own.
-    fn is_write_vectored(&self) -> bool {
-        self.outer.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polled = Pin::new(&mut self.outer).poll_flush(cx);
-        self.record(polled)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let polled = Pin::new(&mut self.outer).poll_shutdown(cx);
-        self.record(polled)
     }
 }

@@ -13,7 +13,8 @@ use crate::proxy::listener::handshake::AuthenticatedConnection;
 use crate::proxy::listener::inbound::{Inbound, Refusal};
 use crate::proxy::listener::proxy_header::Addresses;
 use crate::proxy::shutdown::ShutdownSignal;
-use crate::proxy::stream::transport_stream::{SocketStream, TransportStream};
+use crate::proxy::stream::h2_socket::H2Socket;
+use crate::proxy::stream::transport_stream::TransportStream;
 
 /// Serves the streams of one connection until it ends.
 pub(crate) async fn serve(
@@ -26,9 +27,9 @@ pub(crate) async fn serve(
     let mut limits = h2::Limits::for_streams(inbound.spec.limits.streams);
     let header_list_bytes = inbound.head_bytes_max(h2::HEADER_LIST_BYTES_MAX as usize);
     limits.header_list_bytes = u32::try_from(header_list_bytes).unwrap_or(u32::MAX);
+    let outer = H2Socket::new(outer, admission.clone());
     // Boxed, because this future must fit into the task of a `tcp` connection.
-    let accepting =
-        Box::pin(async move { h2::accept(outer.without_cut_errors(), limits).await.map(Box::new) });
+    let accepting = Box::pin(async move { h2::accept(outer, limits).await.map(Box::new) });
     let mut server = match shutdown.ending.run_until_cancelled(accepting).await {
         Some(Ok(server)) => server,
         Some(Err(error)) => return inbound.failed(addresses.from, &admission.peer_name(), error.explain()),
@@ -128,13 +129,13 @@ async fn admit(
 }
 
 /// Closes a connection and notifies the peer.
-async fn close(server: &mut h2::H2Server<SocketStream>, reason: ::h2::Reason) {
+async fn close(server: &mut h2::H2Server<H2Socket>, reason: ::h2::Reason) {
     server.abrupt(reason);
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, finish(server)).await;
 }
 
 /// Sends the last frames of a closing connection.
-async fn finish(server: &mut h2::H2Server<SocketStream>) {
+async fn finish(server: &mut h2::H2Server<H2Socket>) {
     while let Some(Ok(incoming)) = server.next().await {
         drop(incoming);
     }

@@ -30,6 +30,14 @@ impl Reset for TcpStream {
     }
 }
 
+/// Makes the following close a reset if data is still queued. After a normal close, the system would go on
+/// sending it. A last small frame with the reason for the close is not worth a reset, which could overtake it.
+pub(crate) fn discard_backlog(tcp: &TcpStream) {
+    if !system::minimize_send_buffer(tcp).unwrap_or(false) {
+        tcp.reset();
+    }
+}
+
 /// Waits until the peer's system has acknowledged all that was written.
 ///
 /// Without `unsafe` code there is no SIOCOUTQ. But a socket is writable only while its send buffer has room,

@@ -19,7 +19,7 @@ use crate::proxy::context::CLOSE_TIMEOUT;
 use crate::proxy::stream::open_streams::CountedStream;
 use crate::proxy::stream::quic_stream::QuicStream;
 use crate::proxy::stream::sniff::Peeked;
-use crate::proxy::stream::socket::{Reset, acknowledged};
+use crate::proxy::stream::socket::{Reset, acknowledged, discard_backlog};
 
 /// The send buffer of an HTTP/2 stream is small and waits only for the connection. If the peer's window is
 /// smaller than the buffer, nothing reports when it is empty.
@@ -49,7 +49,7 @@ impl SocketStream {
         }
     }
 
-    fn tcp(&self) -> &TcpStream {
+    pub(super) fn tcp(&self) -> &TcpStream {
         match self {
             SocketStream::Tls(tls) => tls.get_ref().inner(),
             SocketStream::Plain(tcp) => tcp.inner(),
@@ -163,6 +163,7 @@ impl TransportStream {
                 let closing = socket.close(code, &why.message);
                 // The peer may not read it.
                 let _ = timeout(CLOSE_TIMEOUT, closing).await;
+                discard_backlog(socket.inner().tcp());
             }
             TransportStream::Quic(mut stream) => stream.abort(),
             TransportStream::Sealed(sealed) => Box::pin(sealed.into_inner().abort(why)).await,

@@ -8,13 +8,14 @@ use std::time::Duration;
 use certus_node::{Transport, transports};
 use certus_pki::{Bundle, Change, Epoch, Lifetime, Root, error_code};
 use certus_tls::{Action, Client, ClientOptions, sweep_each_second};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::TcpStream;
 
 use crate::support::authority::{Authority, delta};
 use crate::support::soon;
 use crate::support::world::{
-    End, allow, carried, echo, is_refused, is_reset, listener, pair, ping, reaching, serving, tcp, to,
+    End, allow, carried, echo, is_refused, is_reset, listener, pair, ping, reaching, service, serving, tcp,
+    to,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -213,4 +214,49 @@ async fn an_http2_connection_is_ended_with_goaway() {
     soon("the end", stream.read_u8()).await.unwrap_err();
     let ended = soon("the connection's end", driver).await.unwrap().unwrap_err();
     let transports::h2::H2Error::Closed { is_goaway: true, .. } = &ended else { panic!("{ended:?}") };
+}
+
+/// After a normal close, the system would go on sending its queue to the revoked peer.
+#[tokio::test]
+async fn a_cut_drops_the_data_that_waits_for_a_slow_network() {
+    for transport in [Transport::Tcp, Transport::H2, Transport::Ws] {
+        for is_upload in [true, false] {
+            let what = format!("{transport}, upload: {is_upload}");
+            let authority = Authority::new("prod");
+            let endless = service(move |tcp| send_or_discard(tcp, !is_upload));
+            let one = serving(&authority, transport, endless.await).await;
+            let small_window = || {
+                let socket = tokio::net::TcpSocket::new_v4().unwrap();
+                socket.set_recv_buffer_size(4 << 10).unwrap();
+                socket
+            };
+            let network = small_window();
+            network.bind(([127, 0, 0, 1], 0).into()).unwrap();
+            let network = network.listen(1).unwrap();
+            let two = reaching(&authority, transport, "worker/web-2", network.local_addr().unwrap()).await;
+            tokio::spawn(send_or_discard(TcpStream::connect(two.port()).await.unwrap(), is_upload));
+            let near = soon(&what, network.accept()).await.unwrap().0;
+            let far = small_window().connect(one.port()).await.unwrap();
+            let (sender, revoked, mut from, mut to) =
+                if is_upload { (&two, &one, near, far) } else { (&one, &two, far, near) };
+
+            // The network stalls in the middle of the transfer.
+            let ((sent, mut back), (mut answers, mut onwards)) = (from.split(), to.split());
+            let mut sent = sent.take(100_000);
+            tokio::select! {
+                copied = soon(&what, tokio::io::copy(&mut sent, &mut onwards)) => assert_eq!(copied.unwrap(), 100_000),
+                ended = tokio::io::copy(&mut answers, &mut back) => panic!("{what}: {ended:?}"),
+            }
+            let leaf = revoked.publisher.current().identity().unwrap().leaf().clone();
+            sender.publisher.apply(&delta(2, vec![Change::Revoked(authority.revocation(&leaf))])).unwrap();
+            soon(&format!("{what}: the reset"), from.ready(Interest::ERROR)).await.unwrap();
+        }
+    }
+}
+
+async fn send_or_discard(mut tcp: TcpStream, sends: bool) -> std::io::Result<()> {
+    if sends {
+        tokio::io::copy(&mut tokio::io::repeat(7), &mut tcp).await?;
+    }
+    tokio::io::copy(&mut tcp, &mut tokio::io::sink()).await.map(drop)
 }
