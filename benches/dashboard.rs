@@ -141,7 +141,10 @@ async fn populate(cluster: &Arc<Cluster>, count: usize, certs: usize) -> Result<
         "{count} nodes, {} certificates; a report: {kib:.2} KiB (at most 4), {micros:.0} µs of CPU",
         count * certs
     );
-    Figure::new("a manager's memory for a report of ten rows", kib, "KiB").at_most(4.0).print();
+    // That run has too few nodes for this figure.
+    if !has("--hanging") {
+        Figure::new("a manager's memory for a report of ten rows", kib, "KiB").at_most(4.0).print();
+    }
     Ok(())
 }
 
