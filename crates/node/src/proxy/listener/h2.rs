@@ -45,7 +45,10 @@ pub(crate) async fn serve(
             () = shutdown.ending.cancelled() => {
                 // Give the streams time to notify their peers before the connection closes.
                 server.graceful_shutdown();
-                let _ = tokio::time::timeout(CLOSE_TIMEOUT, finish(&mut server)).await;
+                if tokio::time::timeout(CLOSE_TIMEOUT, finish(&mut server)).await.is_err() {
+                    tracing::warn!(name = inbound.spec.name, from = %addresses.from,
+                        "an `h2` peer did not close its connection within `drain_timeout`, and may lack the last data");
+                }
                 break close(&mut server, ::h2::Reason::NO_ERROR).await;
             }
             () = draining.cancelled(), if !finishing => {

@@ -2,12 +2,15 @@
 
 use std::io;
 use std::pin::pin;
+use std::time::Duration;
 
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{defaults, error_code};
 use certus_runtime::clock::duration;
 use certus_tls::Admission;
 use tokio::io::{AsyncRead, AsyncWrite, split};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use crate::proxy::context::node_stops;
@@ -17,10 +20,13 @@ use crate::proxy::stream::early_data::EarlyData;
 use crate::proxy::stream::errors::explain_tunnel_error;
 use crate::proxy::stream::idle_close::{Activity, Direction, IdleTimeout};
 use crate::proxy::stream::relay::{RelayEnd, RelayError, Transferred, relay};
-use crate::proxy::stream::socket::Reset;
+use crate::proxy::stream::socket::{Reset, closed};
 use crate::proxy::stream::transport_stream::TransportStream;
 use crate::proxy::stream::when_woken::when_woken;
 use crate::spec::{CloseNotify, Times};
+
+/// TCP sends this much without waiting for the peer (RFC 6928).
+const INITIAL_WINDOW_BYTES: u64 = 14_600;
 
 /// Relays until both directions have ended, either side breaks, a peer loses trust, or the node shuts down.
 /// Returns how the connection ended, or why it broke; then neither side takes what it received for complete.
@@ -82,6 +88,8 @@ where
         // Its time to finish is over.
         (None, None) => Err(node_stops()),
     };
+    let stall_timeout = duration(times.half_closed.unwrap_or(defaults::HALF_CLOSED_TIMEOUT));
+    let sent = if is_client_plain { transferred.to_service } else { transferred.to_client };
     if let Err(why) = &outcome {
         let to_service = activity.has_sent_end(Direction::ToService);
         let to_client = activity.has_sent_end(Direction::ToClient);
@@ -96,10 +104,32 @@ where
                 () = shutdown.ending.cancelled() => {}
             }
         };
-        let stall_timeout = duration(times.half_closed.unwrap_or(defaults::HALF_CLOSED_TIMEOUT));
         Box::pin(broken_end::end(tunnel, plain.0.unsplit(plain.1), ended, why, stall_timeout, at_once)).await;
+    } else if let Some(tcp) = tunnel.tcp().filter(|_| sent > INITIAL_WINDOW_BYTES) {
+        drop(plain);
+        let delivered = Box::pin(deliver_unless_cut(tcp, stall_timeout, admission, shutdown)).await;
+        return (transferred, delivered.and(outcome));
     }
     (transferred, outcome)
+}
+
+/// Keeps a complete connection until its send queue is empty, so that a cut can still drop the queue. After
+/// `limit`, or at a shutdown, the system sends the rest.
+async fn deliver_unless_cut(
+    tcp: &TcpStream,
+    limit: Duration,
+    admission: &Admission,
+    shutdown: &ShutdownSignal,
+) -> Result<(), Diagnostic> {
+    tokio::select! {
+        biased;
+        _ = timeout(limit, closed(tcp)) => return Ok(()),
+        () = admission.cancelled().cancelled_owned() => {}
+        () = shutdown.closing.cancelled() => {}
+    }
+    let Some(cut) = admission.cut() else { return Ok(()) };
+    tcp.reset();
+    Err(cut.explain())
 }
 
 fn explain(error: RelayError) -> Diagnostic {

@@ -63,6 +63,17 @@ pub(crate) async fn acknowledged(tcp: &TcpStream, stall_timeout: Duration) -> io
     Ok(())
 }
 
+/// Sends a FIN, and waits until the peer has acknowledged it and has sent its own. No event reports that, but the
+/// socket has no peer afterwards.
+pub(crate) async fn closed(tcp: &TcpStream) {
+    let _ = system::shut_down_writing(tcp);
+    let mut pause = Duration::from_millis(1);
+    while tcp.peer_addr().is_ok() {
+        sleep(pause).await;
+        pause = (pause * 2).min(Duration::from_secs(1));
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use certus_node::{Transport, transports};
 use certus_pki::{Bundle, Change, Epoch, Lifetime, Root, error_code};
 use certus_tls::{Action, Client, ClientOptions, sweep_each_second};
-use tokio::io::{AsyncReadExt, Interest};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 
 use crate::support::authority::{Authority, delta};
@@ -216,14 +216,15 @@ async fn an_http2_connection_is_ended_with_goaway() {
     let transports::h2::H2Error::Closed { is_goaway: true, .. } = &ended else { panic!("{ended:?}") };
 }
 
-/// After a normal close, the system would go on sending its queue to the revoked peer.
+/// After a normal close, the system would go on sending its queue to the revoked peer. The short transfers
+/// fit into that queue, so both directions have ended before the revocation.
 #[tokio::test]
 async fn a_cut_drops_the_data_that_waits_for_a_slow_network() {
     for transport in [Transport::Tcp, Transport::H2, Transport::Ws] {
-        for is_upload in [true, false] {
-            let what = format!("{transport}, upload: {is_upload}");
+        for (is_upload, bytes) in [(true, u64::MAX), (false, u64::MAX), (true, 140_000), (false, 140_000)] {
+            let what = format!("{transport}, upload: {is_upload}, {bytes} bytes");
             let authority = Authority::new("prod");
-            let endless = service(move |tcp| send_or_discard(tcp, !is_upload));
+            let endless = service(move |tcp| transfer(tcp, if is_upload { 0 } else { bytes }));
             let one = serving(&authority, transport, endless.await).await;
             let small_window = || {
                 let socket = tokio::net::TcpSocket::new_v4().unwrap();
@@ -234,7 +235,10 @@ async fn a_cut_drops_the_data_that_waits_for_a_slow_network() {
             network.bind(([127, 0, 0, 1], 0).into()).unwrap();
             let network = network.listen(1).unwrap();
             let two = reaching(&authority, transport, "worker/web-2", network.local_addr().unwrap()).await;
-            tokio::spawn(send_or_discard(TcpStream::connect(two.port()).await.unwrap(), is_upload));
+            tokio::spawn(transfer(
+                TcpStream::connect(two.port()).await.unwrap(),
+                if is_upload { bytes } else { 0 },
+            ));
             let near = soon(&what, network.accept()).await.unwrap().0;
             let far = small_window().connect(one.port()).await.unwrap();
             let (sender, revoked, mut from, mut to) =
@@ -254,9 +258,9 @@ async fn a_cut_drops_the_data_that_waits_for_a_slow_network() {
     }
 }
 
-async fn send_or_discard(mut tcp: TcpStream, sends: bool) -> std::io::Result<()> {
-    if sends {
-        tokio::io::copy(&mut tokio::io::repeat(7), &mut tcp).await?;
-    }
+/// Sends `bytes`, half-closes, and reads to the end.
+async fn transfer(mut tcp: TcpStream, bytes: u64) -> std::io::Result<()> {
+    tokio::io::copy(&mut tokio::io::repeat(7).take(bytes), &mut tcp).await?;
+    tcp.shutdown().await?;
     tokio::io::copy(&mut tcp, &mut tokio::io::sink()).await.map(drop)
 }
