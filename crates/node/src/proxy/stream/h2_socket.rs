@@ -9,19 +9,21 @@ use certus_pki::diagnostic::Diagnostic;
 use certus_tls::{Admission, explain_source};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::proxy::stream::socket::discard_backlog;
+use crate::proxy::stream::socket::{Reset, discard_backlog};
 use crate::proxy::stream::transport_stream::SocketStream;
 
 pub(crate) struct H2Socket {
     outer: SocketStream,
     admission: Admission,
+    /// True if our side has ended without a cut. Its last data may still be queued.
+    has_finished: bool,
     /// The first error, if the peer or a policy is its cause. The `h2` crate does not keep an error's source.
     pub(crate) cause: Arc<OnceLock<Diagnostic>>,
 }
 
 impl H2Socket {
     pub(crate) fn new(outer: SocketStream, admission: Admission) -> H2Socket {
-        H2Socket { outer: outer.without_cut_errors(), admission, cause: Arc::default() }
+        H2Socket { outer: outer.without_cut_errors(), admission, has_finished: false, cause: Arc::default() }
     }
 
     fn record<T>(&self, polled: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
@@ -37,8 +39,10 @@ impl H2Socket {
 
 impl Drop for H2Socket {
     fn drop(&mut self) {
-        if self.admission.cut().is_some() {
-            discard_backlog(self.outer.tcp());
+        match self.admission.cut() {
+            Some(_) if self.has_finished => self.outer.tcp().reset(),
+            Some(_) => discard_backlog(self.outer.tcp()),
+            None => {}
         }
     }
 }
@@ -80,6 +84,10 @@ impl AsyncWrite for H2Socket {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.admission.cut() {
+            Some(_) => discard_backlog(self.outer.tcp()),
+            None => self.has_finished = true,
+        }
         let polled = Pin::new(&mut self.outer).poll_shutdown(cx);
         self.record(polled)
     }

@@ -32,6 +32,8 @@ impl Reset for TcpStream {
 
 /// Makes the following close a reset if data is still queued. After a normal close, the system would go on
 /// sending it. A last small frame with the reason for the close is not worth a reset, which could overtake it.
+///
+/// Call it before sending a FIN: afterwards the queue always seems empty.
 pub(crate) fn discard_backlog(tcp: &TcpStream) {
     if !system::minimize_send_buffer(tcp).unwrap_or(false) {
         tcp.reset();

@@ -160,6 +160,8 @@ impl TransportStream {
                     error_code::UNAVAILABLE => ws::CLOSE_GOING_AWAY,
                     _ => ws::CLOSE_BROKEN,
                 };
+                // The close may send a FIN, or may only add buffered data to the queue.
+                discard_backlog(socket.inner().tcp());
                 let closing = socket.close(code, &why.message);
                 // The peer may not read it.
                 let _ = timeout(CLOSE_TIMEOUT, closing).await;

@@ -249,7 +249,7 @@ async fn a_cut_drops_the_data_that_waits_for_a_slow_network() {
             let mut sent = sent.take(100_000);
             tokio::select! {
                 copied = soon(&what, tokio::io::copy(&mut sent, &mut onwards)) => assert_eq!(copied.unwrap(), 100_000),
-                ended = tokio::io::copy(&mut answers, &mut back) => panic!("{what}: {ended:?}"),
+                Err(error) = tokio::io::copy(&mut answers, &mut back) => panic!("{what}: {error}"),
             }
             let leaf = revoked.publisher.current().identity().unwrap().leaf().clone();
             sender.publisher.apply(&delta(2, vec![Change::Revoked(authority.revocation(&leaf))])).unwrap();
