@@ -24,6 +24,8 @@ use crate::transaction::Transaction;
 /// that the other process hangs.
 const LOCK_WAIT: Duration = Duration::from_secs(60);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// A dangling link fails like a directory that was just removed, but every time.
+const CREATE_ATTEMPTS: u32 = 10;
 
 /// An open CA directory. Other processes cannot change it until it is dropped.
 #[derive(Debug)]
@@ -257,10 +259,11 @@ impl Drop for CaDir {
 fn locked_ledger(dir: &Path, access: Access, is_new: bool, disk: &Disk) -> Result<Option<File>, CaDirError> {
     let path = dir.join(LEDGER);
     loop {
-        if is_new {
-            disk.make_dir(dir).map_err(|error| CaDirError::io("make", dir, error))?;
-        }
-        let opened = open_ledger(dir, access).map_err(|error| CaDirError::io("open", &path, error))?;
+        let opened = if is_new {
+            create_ledger(dir, access, disk)?
+        } else {
+            open_ledger(dir, access).map_err(|error| CaDirError::io("open", &path, error))?
+        };
         let Some(file) = opened else { return Ok(None) };
         lock(&file, dir, access)?;
         // While this process waited, another one removed the ledger that it had created and not used.
@@ -268,6 +271,25 @@ fn locked_ledger(dir: &Path, access: Access, is_new: bool, disk: &Disk) -> Resul
         if file.metadata().map(id).ok() == path.metadata().map(id).ok() {
             return Ok(Some(file));
         }
+    }
+}
+
+/// Creates the directory, and opens the ledger in it. Between the two, another process may remove the directories
+/// that it had created and not used.
+fn create_ledger(dir: &Path, access: Access, disk: &Disk) -> Result<Option<File>, CaDirError> {
+    let mut attempts = 1;
+    loop {
+        let (action, path, error) = match disk.make_dir(dir).map(|()| open_ledger(dir, access)) {
+            Ok(Ok(file)) => return Ok(file),
+            Ok(Err(error)) => ("open", dir.join(LEDGER), error),
+            Err(error) => ("make", dir.to_owned(), error),
+        };
+        let may_be_race = matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists);
+        if !may_be_race || attempts == CREATE_ATTEMPTS {
+            return Err(CaDirError::io(action, &path, error));
+        }
+        attempts += 1;
+        std::thread::sleep(LOCK_POLL_INTERVAL);
     }
 }
 
