@@ -91,13 +91,7 @@ where
     let stall_timeout = duration(times.half_closed.unwrap_or(defaults::HALF_CLOSED_TIMEOUT));
     let sent = if is_client_plain { transferred.to_service } else { transferred.to_client };
     if let Err(why) = &outcome {
-        let to_service = activity.has_sent_end(Direction::ToService);
-        let to_client = activity.has_sent_end(Direction::ToClient);
-        let (tunnel_ended, plain_ended) =
-            if is_client_plain { (to_service, to_client) } else { (to_client, to_service) };
-        // TLS answers invalid data with an alert, which a reset would overtake.
-        let has_alert = tls_error == Some(io::ErrorKind::InvalidData);
-        let ended = EndedSides { tunnel: tunnel_ended || has_alert, plain: plain_ended };
+        let ended = ended_sides(&activity, is_client_plain, tls_error);
         let at_once = async {
             tokio::select! {
                 () = cut.cancelled() => {}
@@ -111,6 +105,19 @@ where
         return (transferred, delivered.and(outcome));
     }
     (transferred, outcome)
+}
+
+/// Returns the sides of a broken connection that have been sent an end already.
+fn ended_sides(
+    activity: &Activity<'_>,
+    is_client_plain: bool,
+    tls_error: Option<io::ErrorKind>,
+) -> EndedSides {
+    let to_service = activity.has_sent_end(Direction::ToService);
+    let to_client = activity.has_sent_end(Direction::ToClient);
+    let (tunnel, plain) = if is_client_plain { (to_service, to_client) } else { (to_client, to_service) };
+    // TLS answers invalid data with an alert, which a reset would overtake.
+    EndedSides { tunnel: tunnel || tls_error == Some(io::ErrorKind::InvalidData), plain }
 }
 
 /// Keeps a complete connection until its send queue is empty, so that a cut can still drop the queue. After
