@@ -126,9 +126,9 @@ fn generated_figures_name_their_origin_and_the_readme_repeats_only_these() {
             .collect()
     };
     let manual = read("docs/internals/performance.md");
-    let manual = manual.split("<!--").nth(1).unwrap();
+    let manual = manual.split_once("## Running the benches").unwrap().0;
     let figures = rows(manual);
-    let origins: String = manual.lines().filter(|line| line.starts_with("- ")).collect();
+    let origins: String = manual.lines().filter(|line| line.starts_with("- Commit ")).collect();
     assert!(!origins.contains("uncommitted"), "commit the code, then run the bench `table` again");
     for row in &figures {
         assert!(
