@@ -37,6 +37,8 @@ pub struct Circumstances {
     pub is_root_in_token: bool,
     /// True if nodes report what a restore or a recovery has lost.
     pub has_reports: bool,
+    /// The new address of a restored manager, which records it only when it starts.
+    pub moved_to: Option<std::net::SocketAddr>,
 }
 
 /// Returns the remaining steps.
@@ -53,7 +55,13 @@ pub fn checklist(
         circumstances,
         tasks: read::open_tasks(view)?,
         managers: managers.iter().map(|manager| manager.node.id.to_string()).collect(),
-        address: managers.first().map_or_else(|| "HOST:PORT".to_owned(), |manager| manager.address.clone()),
+        address: match circumstances.moved_to {
+            Some(listen) if listen.ip().is_unspecified() => format!("HOST:{}", listen.port()),
+            Some(listen) => listen.to_string(),
+            None => {
+                managers.first().map_or_else(|| "HOST:PORT".to_owned(), |manager| manager.address.clone())
+            }
+        },
         steps: Vec::new(),
     };
     // The intruder is shut out first. Then what is down comes back, and the cluster regains its strength.

@@ -223,10 +223,9 @@ async fn build(
     let state = open_state(dir, clock).await?;
     let started = begin(&state, dir, options, by, backup).await;
     let closed = state.replica.shutdown().await;
-    let mut started = started?;
+    let started = started?;
     closed.map_err(BackupError::Storage)?;
     if let Some(listen) = options.listen {
-        started.has_moved = dir.listen().ok() != Some(listen);
         dir.write_listen(listen).map_err(BackupError::Keys)?;
         // A copy with the cluster's keys must not serve its ACME clients. A drill could take the port of a manager that restarts.
         let mut public = dir.public_port().map_err(BackupError::Keys)?;

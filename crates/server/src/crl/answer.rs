@@ -1,6 +1,6 @@
 //! Serves CRLs over gRPC: to other managers, to nodes, and to `certus cluster crl`.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ impl RevocationLists {
         lost: &[SpiffeId],
     ) -> Result<Vec<v1::UnlistedRevocations>, MaintenanceError> {
         let (catalogue, state) = (self.catalogue()?, &self.managers.state);
-        let mut all = BTreeMap::<&SpiffeId, (Vec<v1::Issuer>, Vec<String>, UnixTime)>::new();
+        let mut all = BTreeMap::<&SpiffeId, (Vec<v1::Issuer>, BTreeSet<String>, UnixTime)>::new();
         let reported = state.read(|view| certus_ca::journal::listed_by_report(view, state.now()));
         let reported = reported.map_err(MaintenanceError::State)?;
         for ca in self.outdated(&catalogue) {
@@ -90,7 +90,7 @@ impl RevocationLists {
                 if let Some(revocation) = revocation.filter(|one| state.now() <= one.not_after && !is_lost) {
                     let (issuers, holders, until) = all.entry(manager).or_default();
                     issuers.extend((!issuers.contains(&issuer)).then(|| issuer.clone()));
-                    holders.push(holder);
+                    holders.insert(holder);
                     *until = revocation.not_after.max(*until);
                 }
             }

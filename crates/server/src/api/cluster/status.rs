@@ -64,6 +64,7 @@ impl Cluster {
             .map_err(|error| refuse(&error))?;
         let kept = restored::count_kept(&restored.reports);
         let circumstances = Circumstances {
+            moved_to: None,
             is_root_in_token: root_state.as_ref().is_some_and(|root| !root.key_uri.is_empty()),
             has_reports: kept > 0 || !restored.certs.is_empty() || restore.as_ref().and_then(waits).is_some(),
         };

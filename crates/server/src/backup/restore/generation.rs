@@ -107,12 +107,13 @@ pub(super) async fn begin(
     let (waiting, services) = read.map_err(state_error)?;
     let operator = options.operator.as_ref().map(|own| state.read(|view| certus_ca::node(view, own)));
     let is_root_in_token = options.root_key.as_ref().is_some_and(|key| key.in_token().is_some());
-    let circumstances = certus_ca::Circumstances { is_root_in_token, has_reports: false };
+    let moved_to = options.listen.filter(|listen| manager_dir.listen().ok() != Some(*listen));
+    let circumstances = certus_ca::Circumstances { is_root_in_token, has_reports: false, moved_to };
     Ok(NewGeneration {
         operator: operator.transpose().map_err(state_error)?.flatten(),
         waiting,
         checklist: state.checklist(circumstances).map_err(state_error)?,
-        has_moved: false,
+        has_moved: moved_to.is_some(),
         had_journal,
         has_other_programs: services.iter().any(|cert| !matches!(cert.holder, ServiceHolder::Manager(_))),
         at,
