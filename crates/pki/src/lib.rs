@@ -83,7 +83,7 @@ pub use names::subject::Subject;
 pub use requests::csr::Csr;
 pub use requests::csr_policy::{Claims, NamePattern, NamePolicy, Request};
 pub use trust::accept::{AcceptPolicy, AgentProof, Allow, Caller, KeyPolicy, Verdict};
-pub use trust::bundle::{Bundle, Change, Delta, Directive, Epoch, IssuerRef, KeptTrust, Root};
+pub use trust::bundle::{Bundle, Change, Delta, Directive, Epoch, IssuerRef, KeptTrust, Lineage, Root};
 pub use trust::endpoint_url::EndpointUrl;
 pub use trust::token::{JoinToken, TokenId};
 pub use trust::trusted_roots::TrustedRoots;

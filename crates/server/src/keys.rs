@@ -353,9 +353,14 @@ impl IssuingKey {
 
 /// Generates a serial from 128 random bits.
 pub(crate) fn fresh_serial() -> Result<Serial, KeysError> {
+    serial_bits().map(Serial::from_random)
+}
+
+/// Generates the random bits for a serial.
+pub(crate) fn serial_bits() -> Result<[u8; 16], KeysError> {
     let mut random = [0; 16];
     fill(&mut random).map_err(|_| KeysError::Seal(SealError::NoRandomness))?;
-    Ok(Serial::from_random(random))
+    Ok(random)
 }
 
 /// A manager's secrets could not be written, read or used.

@@ -1,12 +1,14 @@
 //! The trust bundle of a node: roots, issuers, revocations, and an epoch that only grows.
 
 mod kept;
+mod lineage;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 pub use self::kept::KeptTrust;
+pub use self::lineage::Lineage;
 use crate::base::hash::Sha256;
 use crate::base::time::UnixTime;
 use crate::names::name::{ClusterName, SpiffeId};

@@ -162,10 +162,12 @@ impl<'a> PeerQuery<'a> {
         if barred {
             return Err(Rejection::IssuerNotActive { issuer: path.issuer });
         }
-        if let Some(revocation) = bundle.revocation(&cert) {
-            let at = revocation.at;
-            let reason = revocation.reason;
-            return Err(Rejection::Revoked { serial: leaf.serial, at, reason });
+        if let Some(revoked) = bundle.revocation(&cert).or_else(|| bundle.revoked_ancestor(&cert.serial)) {
+            return Err(Rejection::Revoked {
+                serial: revoked.cert.serial,
+                at: revoked.at,
+                reason: revoked.reason,
+            });
         }
         if let Some(lists) = bundle.lists().filter(|_| pinned.is_none()) {
             lists.check(leaf, &path.cas, now)?;

@@ -7,7 +7,7 @@ use crate::base::hash::{HexError, hex, unhex};
 
 /// A certificate's serial number: a positive integer of at most 20 bytes (RFC 5280 4.1.2.2).
 ///
-/// Certus uses 128 random bits. Other CAs use any number of that size.
+/// Certus uses 128 random bits, or a [`crate::Lineage`] after a restore. Other CAs use any number of that size.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Serial([u8; Serial::BYTES_MAX]);
 
@@ -19,6 +19,11 @@ impl Serial {
     pub fn from_random(random: [u8; 16]) -> Serial {
         let mut bytes = [0; Serial::BYTES_MAX];
         bytes[4..].copy_from_slice(&random);
+        Serial(bytes)
+    }
+
+    /// The inverse of [`Serial::as_bytes`].
+    pub(crate) const fn from_padded(bytes: [u8; Serial::BYTES_MAX]) -> Serial {
         Serial(bytes)
     }
 

@@ -3,7 +3,7 @@
 use certus_ca::{Refusal, ServiceHolder, ServiceProfile, ServiceRefusal, ServiceRequest};
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::escape::shorten;
-use certus_pki::{Feature, Lifetime, Peer, San, SpiffeId, Subject, UnixTime, error_code};
+use certus_pki::{Feature, Lifetime, Lineage, Peer, San, SpiffeId, Subject, UnixTime, error_code};
 use certus_wire::v1::certify_request::Holder;
 use certus_wire::{csr_of, parsed, v1};
 use tracing::{debug, info};
@@ -47,7 +47,10 @@ pub(super) async fn certify(
     let not_after =
         end(now, request.lifetime_secs).into_iter().chain(own_end.map_err(|error| error.explain())?).min();
     let request = service_request(holder, profile, &request.csr, &request.names, not_after)?;
-    let issued = issue(context, now, request.clone()).await;
+    // Nodes accept no certificate of a program.
+    let is_workload = matches!(request.holder, ServiceHolder::Workload { .. });
+    let lineage = is_workload.then_some(Lineage::workload(peer.cert.serial));
+    let issued = issue(context, now, request.clone(), lineage).await;
     if issued.as_ref().is_err_and(is_forbidden) {
         context.services.record_refusal(request).await;
     }
@@ -75,7 +78,7 @@ pub(super) async fn sign(
     let now = context.state.now();
     let not_after = end(now, request.lifetime_secs);
     let request = service_request(holder, profile(&request.profile)?, &request.csr, &names, not_after)?;
-    let chain = issue(context, now, request).await.map_err(|error| error.explain())?;
+    let chain = issue(context, now, request, None).await.map_err(|error| error.explain())?;
     Ok(v1::Certified { chain })
 }
 
@@ -146,9 +149,10 @@ async fn issue(
     context: &ManagerContext,
     now: UnixTime,
     request: ServiceRequest,
+    lineage: Option<Lineage>,
 ) -> Result<Vec<Vec<u8>>, IssueError> {
     let by = request.holder.requester().map(|by| by.id.to_string());
-    match context.services.issue_at(now, request).await {
+    match context.services.issue_at(now, request, lineage).await {
         Ok((cert, der)) => {
             debug!(by, serial = %cert.serial, "a certificate for another program was issued");
             context.services.chain_of(&cert, der)

@@ -9,13 +9,13 @@ use certus_ca::{
 };
 use certus_pki::cert::Certificate;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, LeafPlan, Role, SpiffeId, UnixTime};
+use certus_pki::{CertId, LeafPlan, Lineage, Role, Serial, SpiffeId, UnixTime};
 use certus_runtime::log_throttle::{LineLimits, LogThrottle};
 use parking_lot::RwLock;
 use tracing::debug;
 
 use crate::issuing::list_gate::ListGate;
-use crate::keys::{IssuingKey, KeysError, fresh_serial};
+use crate::keys::{IssuingKey, KeysError, fresh_serial, serial_bits};
 use crate::state::replicated_state::{ReplicatedState, StateError};
 
 /// Limits the audit records of cloned nodes that are refused a renewal. A clone retries every few minutes, so
@@ -53,7 +53,7 @@ impl Issuance {
         let planned_at = self.state.now();
         let plan = self.state.plan(|view| certus_ca::plan_join(view, planned_at, &request)).await?;
         let admit = |der| Command::Admit { request, planned_at, der };
-        self.issue(plan, admit).await
+        self.issue(plan, None, admit).await
     }
 
     /// Renews a node's certificate in the same way.
@@ -64,7 +64,7 @@ impl Issuance {
         let plan = self.state.plan(|view| certus_ca::plan_renew(view, planned_at, &request)).await;
         let renew = |der| Command::Renew { request, planned_at, der };
         match plan.map_err(IssueError::State) {
-            Ok(plan) => self.issue(plan, renew).await,
+            Ok(plan) => self.issue(plan, Some(from), renew).await,
             Err(refused) => {
                 if refused.is_by_copy() && self.copies.allow_key(from, Instant::now()).is_some() {
                     // Propose the refused command, so that the audit log records it. That needs no
@@ -85,15 +85,29 @@ impl Issuance {
         plan: IssueDecision,
         by: &SpiffeId,
     ) -> Result<Vec<Vec<u8>>, IssueError> {
-        self.issue(plan, |der| {
+        self.issue(plan, request.from, |der| {
             LifeCycleCommand::AdmitByRule { request, planned_at, der, by: by.clone() }.into()
         })
         .await
     }
 
+    /// Generates a serial. After a restore it has the `lineage`, because only nodes may know that the presented
+    /// certificate is revoked (I10).
+    pub(super) fn serial(&self, lineage: Option<Lineage>) -> Result<Serial, IssueError> {
+        let now = self.state.now();
+        if let Some(lineage) = lineage
+            && let Some(restore) =
+                self.state.read(|view| certus_ca::journal::recent_restores(view, now))?.pop()
+        {
+            return Ok(lineage.serial(restore.generation, serial_bits()?));
+        }
+        Ok(fresh_serial()?)
+    }
+
     async fn issue(
         &self,
         admission: IssueDecision,
+        renewed: Option<CertId>,
         command: impl FnOnce(Vec<u8>) -> Command,
     ) -> Result<Vec<Vec<u8>>, IssueError> {
         let plan: LeafPlan = match admission {
@@ -107,7 +121,9 @@ impl Issuance {
         }
         let issuer = issuing.issuer.clone().published_at(self.state.public_url()?);
         let form = self.state.read(|view| certus_ca::node_subject(view))?;
-        let serial = fresh_serial()?;
+        // Nodes must reach a restored manager, even one that was removed after its backup.
+        let renewed = renewed.filter(|_| plan.identity.role != Role::Manager);
+        let serial = self.serial(renewed.map(|cert| Lineage::renewal(cert.serial)))?;
         let der =
             issuing.key.sign_for_caller(move |key| issuer.sign_leaf_as(form, &plan, serial, key)).await?;
         let issued = match self.state.propose(&command(der.clone())).await? {

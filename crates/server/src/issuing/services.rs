@@ -13,7 +13,7 @@ use certus_ca::{
     ServiceReply, ServiceRequest,
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, CertPlan, Lifetime, Sha256, TokenId, UnixTime, error_code};
+use certus_pki::{CertId, CertPlan, Lifetime, Lineage, Sha256, TokenId, UnixTime, error_code};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 use zeroize::Zeroizing;
@@ -21,7 +21,7 @@ use zeroize::Zeroizing;
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::issuance::{Issuance, IssueError};
 use crate::issuing::issuer_keeper::IssuerKeeper;
-use crate::keys::{IssuingKey, KeysError, ManagerDir, fresh_serial};
+use crate::keys::{IssuingKey, KeysError, ManagerDir};
 use crate::state::group::Managers;
 use crate::state::memo::Memo;
 use crate::state::replicated_state::StateError;
@@ -87,7 +87,7 @@ impl ServiceIssuance {
 
     /// Issues a certificate: plans, signs, records, and only then returns it with its id (I4).
     pub(crate) async fn issue(&self, request: ServiceRequest) -> Result<(CertId, Vec<u8>), IssueError> {
-        self.issue_at(self.managers.state.now(), request).await
+        self.issue_at(self.managers.state.now(), request, None).await
     }
 
     /// Issues like `issue`, for a caller that has derived the certificate's expiry from `planned_at`.
@@ -95,6 +95,7 @@ impl ServiceIssuance {
         &self,
         planned_at: UnixTime,
         request: ServiceRequest,
+        lineage: Option<Lineage>,
     ) -> Result<(CertId, Vec<u8>), IssueError> {
         let state = &self.managers.state;
         state.check_clock()?;
@@ -120,7 +121,7 @@ impl ServiceIssuance {
         if matches!(request.holder, ServiceHolder::Manual { .. }) && issuer_ends < plan.validity.not_after {
             return Err(StateError::Explained(outlives_issuer(issuer_ends, planned_at)).into());
         }
-        let serial = fresh_serial()?;
+        let serial = self.nodes.serial(lineage)?;
         let issuer = issuing.issuer.clone().published_at(state.public_url()?);
         let public_key = request.public_key.clone();
         let der =

@@ -78,7 +78,7 @@ impl Manager {
             not_after: Some(now.minus(POD_BACKDATE).plus(lifetime.min(order.lifetime_max))),
             replaces: None,
         };
-        let (cert, der) = services.issue_at(now, request).await.map_err(|error| error.explain())?;
+        let (cert, der) = services.issue_at(now, request, None).await.map_err(|error| error.explain())?;
         let leaf = Certificate::from_der(&der).map_err(|error| error.explain())?;
         info!(pod, serial = %cert.serial, not_after = %leaf.not_after, "a pod gets a certificate");
         Ok(PodCertificate {

@@ -167,6 +167,56 @@ fn i10_nodes_keep_their_revocations_and_an_admin_confirms_them() {
 }
 
 #[test]
+fn i10_a_worker_that_cannot_reach_the_restored_manager_refuses_renewals_of_a_revoked_certificate() {
+    let world = World::new();
+    let manager = world.manager();
+    let (address, listen) = (world.manager_address(), port());
+    let listener = format!(
+        "listeners: [{{transport: tcp, address: '127.0.0.1:{listen}', forward: '127.0.0.1:{}', allow: \
+         ['spiffe://prod/worker/honest', 'spiffe://prod/worker/stolen']}}]",
+        service()
+    );
+    let server = worker(&world, "srv", &address, &listener);
+    let clients = [("honest", port()), ("stolen", port())];
+    for (id, local) in clients {
+        let peer = format!(
+            "peers: [{{transport: tcp, id: 'spiffe://prod/worker/srv', address: '127.0.0.1:{listen}', listen: \
+             '127.0.0.1:{local}'}}]"
+        );
+        let client = worker(&world, id, &address, &peer);
+        until("the service is reached", || is_reached(local), || client.log());
+        client.end_by(Signal::KILL);
+    }
+    backup(&world);
+    world.run(&["cert", "revoke", "stolen", "--reason", "key-compromise", "--wait"]).ok();
+    let moved = format!("127.0.0.1:{}", port());
+    let _manager = lose(&world, manager, &["--listen", &moved]);
+
+    for (id, local) in clients {
+        let config = format!("{id}.yaml");
+        let client =
+            world.daemon(&["worker", "start", "--data-dir", id, "--config", &config, "--manager", &moved]);
+        client.wait_for_log("watching the managers");
+        for _ in 0..2 {
+            world.run(&["cert", "rotate", "--data-dir", id]).ok();
+            assert_eq!(is_reached(local), id == "honest", "{id}: {}", server.log());
+        }
+    }
+    server.wait_for_log("CT-1105");
+}
+
+#[test]
+fn a_moved_manager_names_its_new_address_to_those_that_join() {
+    let world = World::new();
+    let _first = world.manager();
+    let _second = join(&world, "m2");
+    backup(&world);
+    let moved = format!("127.0.0.1:{}", port());
+    let steps = restore(&world, &["--data-dir", "moved", "--listen", &moved]).ok().stderr;
+    assert!(steps.contains(&format!("manager join --manager {moved} ")), "{steps}");
+}
+
+#[test]
 fn an_unrecorded_certificate_gives_no_grant_and_can_be_revoked() {
     let world = World::new();
     let manager = world.manager();
