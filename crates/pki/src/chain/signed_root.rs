@@ -3,6 +3,7 @@
 //! Nodes never use that certificate, so they would not notice a bad one. Each refusal says what to ask for.
 
 use const_oid::db::rfc5280;
+use der::{AnyRef, Decode};
 use x509_cert::ext::pkix::PolicyConstraints;
 use x509_cert::ext::pkix::name::GeneralName;
 
@@ -40,9 +41,11 @@ pub fn check_signed_root(
 ) -> Result<SignedRoot, Diagnostic> {
     let is_answer = |ca: &&Certificate| ca.public_key == root.public_key && ca.der != root.der;
     let answer = certificates.iter().filter(is_answer).max_by_key(|ca| ca.not_after).ok_or_else(|| {
-        refusal("no certificate of another CA is for the key of the cluster's current root")
-            .fact("root", format!("{}   {}", root.key_hash().short(), root.subject))
-            .hint("give the answer to a request of this root: certus cluster root request --output FILE")
+        refusal(
+            "the answer is not for the cluster's current root: it is for a former root, or for another key",
+        )
+        .fact("root", format!("{}   {}", root.key_hash().short(), root.subject))
+        .hint("give the answer to a request of this root: certus cluster root request --output FILE")
     })?;
     check_same_ca(root, answer)?;
     let (roots, others): (Vec<_>, Vec<_>) = certificates
@@ -63,6 +66,10 @@ pub fn check_signed_root(
     for ca in &path {
         check_usage(ca)?;
         check_kinds_of_constraints(ca)?;
+    }
+    for (ca, signer) in path.iter().zip(&path[1..]) {
+        check_authority(ca, signer)?;
+        check_policies(ca)?;
     }
     if path[0].key_usage.is_none_or(|usage| !(usage.key_cert_sign() && usage.crl_sign())) {
         return Err(refusal("the certificate may not sign both certificates and revocation lists")
@@ -139,6 +146,63 @@ fn check_usage(ca: &ParsedCertificate) -> Result<(), Diagnostic> {
     Ok(())
 }
 
+/// Checks that `ca` names its signer. OpenSSL, GnuTLS and Java look for the signer by this extension.
+fn check_authority(ca: &ParsedCertificate, signer: &ParsedCertificate) -> Result<(), Diagnostic> {
+    let serial = ca.authority.as_ref().and_then(|named| named.authority_cert_serial_number.as_ref());
+    let digits = |serial: String| serial.trim_start_matches('0').to_owned();
+    let has_key =
+        signer.cert.subject_key_id.is_none() || signer.cert.subject_key_id == ca.cert.authority_key_id;
+    if has_key
+        && serial
+            .is_none_or(|serial| digits(hex(serial.as_bytes())) == digits(signer.cert.serial.to_string()))
+    {
+        return Ok(());
+    }
+    let message = format!(
+        "the authority key identifier of {} is missing, or does not match {}",
+        ca.cert.subject, signer.cert.subject
+    );
+    Err(refusal(message)
+        .hint("ask for an authority key identifier that has only the signer's subject key identifier"))
+}
+
+/// Refuses the extensions for policies that Java or Go cannot process.
+fn check_policies(ca: &ParsedCertificate) -> Result<(), Diagnostic> {
+    // Each is an identifier, and perhaps qualifiers. Those of Active Directory can be too long for `ObjectIdentifier`.
+    let extension = ca.extensions().iter().find(|one| one.extn_id == rfc5280::ID_CE_CERTIFICATE_POLICIES);
+    let policies =
+        extension.map_or(Ok(Vec::new()), |one| Vec::<Vec<AnyRef<'_>>>::from_der(one.extn_value.as_bytes()));
+    let policies = policies.ok().filter(|all| all.iter().all(|one| one.first().is_some_and(has_small_arcs)));
+    let limits = [
+        rfc5280::ID_CE_INHIBIT_ANY_POLICY,
+        rfc5280::ID_CE_POLICY_CONSTRAINTS,
+        rfc5280::ID_CE_POLICY_MAPPINGS,
+    ];
+    let (problem, ask) = match policies {
+        None => ("a policy that Go cannot parse", "policy identifiers whose numbers have at most 31 bits"),
+        Some(all)
+            if ca.has_critical(rfc5280::ID_CE_CERTIFICATE_POLICIES)
+                && all.iter().any(|one| one.len() > 1) =>
+        {
+            (
+                "critical policies with qualifiers, which Java refuses",
+                "certificate policies that are not critical",
+            )
+        }
+        _ if limits.into_iter().any(|oid| ca.has_critical(oid)) => (
+            "a critical limit on policies, which older versions of Go refuse",
+            "no critical inhibitAnyPolicy, policyConstraints or policyMappings",
+        ),
+        _ => return Ok(()),
+    };
+    Err(refusal(format!("{} has {problem}", ca.cert.subject)).hint(format!("ask for {ask}")))
+}
+
+/// Returns true if no number of an object identifier has more than 31 bits. Each byte has seven.
+fn has_small_arcs(oid: &AnyRef<'_>) -> bool {
+    oid.value().split_inclusive(|byte| *byte < 0x80).all(|arc| (arc.len(), arc[0]) <= (5, 0x87))
+}
+
 /// Refuses name constraints that Go cannot process, or that the cluster's subjects cannot meet.
 fn check_kinds_of_constraints(ca: &ParsedCertificate) -> Result<(), Diagnostic> {
     use GeneralName::{DirectoryName, DnsName, IpAddress, Rfc822Name, UniformResourceIdentifier};
@@ -181,7 +245,11 @@ fn room_below(path: &[Certificate]) -> Result<u16, Diagnostic> {
                 ca.subject
             ))
             .compared(format!("{needed} or more"), path_len)
-            .hint("ask for a path length of 1 or more, from a CA whose own is 2 or more, or unlimited")
+            .hint(match index {
+                0 => "ask for a path length of 1 or more, from a CA whose own is 2 or more, or unlimited",
+                1 => "ask a CA whose own path length is 2 or more, or unlimited",
+                _ => "ask a CA that is nearer to the company's root",
+            })
         })?;
         room = room.min(spare);
     }
@@ -194,7 +262,9 @@ const ADD_ROOT: &str = "add --root FILE with the company's root and the intermed
 fn explain_path(why: Diagnostic) -> Diagnostic {
     match why.code {
         error_code::UNKNOWN_AUTHORITY => why.hint(ADD_ROOT),
-        _ => why.hint("ask for a certificate that is valid now, with SHA-256 or better, and without requireExplicitPolicy and unknown critical extensions"),
+        error_code::NOT_YET_VALID => why.hint("run the command again once it is valid, and check the clocks"),
+        error_code::EXPIRED => why.hint("ask for a new answer, with the company's current CA certificates"),
+        _ => why.hint("ask for a certificate with what is expected above, signed with SHA-256 or better, and without requireExplicitPolicy and unknown critical extensions"),
     }
 }
 
