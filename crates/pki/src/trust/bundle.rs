@@ -185,7 +185,7 @@ impl Bundle {
     ///
     /// - A compromised root was replaced. The new one signed the manager's issuer too.
     /// - The cluster was restored from a backup that is older than its root. The roots in the backup were trusted
-    ///   until a planned rotation replaced them.
+    ///   until a planned rotation replaced them. Another rotation may have begun since.
     pub fn may_replace_roots(
         &self,
         next: &TrustedRoots,

@@ -29,6 +29,13 @@ impl TrustedRoots {
         TrustedRoots { roots: self.roots.clone(), intermediates: live.cloned().collect() }
     }
 
+    /// Returns a copy without a company's certificates, so that chains lead to the former roots.
+    #[must_use]
+    pub fn without_company(&self) -> TrustedRoots {
+        let own = self.intermediates.iter().filter(|ca| !is_of_company(ca));
+        TrustedRoots { roots: self.roots.clone(), intermediates: own.cloned().collect() }
+    }
+
     /// Returns the chain that a node presents: the leaf, its issuer as the newest root signed it, and the
     /// cross-certificates that lead to former roots. `chain` begins with the leaf and contains its issuer.
     pub fn chain_for(&self, chain: &[Vec<u8>]) -> Vec<Vec<u8>> {
@@ -67,18 +74,25 @@ impl TrustedRoots {
     /// Returns the chain of a node that was given `issued` and has presented `presented` under other roots.
     ///
     /// After a restore the roots can be older than before. The chain then goes back to what the restored managers know,
-    /// because only that has revocation lists. If only a later root signed the issuer, the chain stays.
+    /// because only that has revocation lists. If only a later root signed the issuer, the chain stays, or becomes `issued`
+    /// again if it led to a company.
     pub fn chain_after(&self, issued: &[Vec<u8>], presented: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let next = self.chain_for(issued);
-        let is_below_root = |der: &Vec<u8>| {
-            let signer = Certificate::from_der(der).ok().and_then(|ca| ca.authority_key_id);
-            self.roots.iter().any(|root| signer.as_deref() == Some(root.key_id()))
-        };
-        let leads_to_root = |chain: &[Vec<u8>]| chain.iter().skip(1).any(is_below_root);
-        if next == presented || leads_to_root(&next) || !leads_to_root(presented) {
+        if (next == presented && next == issued) || self.reaches_root(&next) {
             return next;
         }
-        presented.to_vec()
+        [presented, issued].into_iter().find(|chain| self.reaches_root(chain)).map_or(next, <[_]>::to_vec)
+    }
+
+    /// Returns true if `chain` leads to the roots only through a root that a restore has lost, and so not to the company.
+    pub fn misses_company(&self, chain: &[Vec<u8>]) -> bool {
+        self.intermediates.iter().any(is_of_company) && !self.reaches_root(&self.chain_for(chain))
+    }
+
+    fn reaches_root(&self, chain: &[Vec<u8>]) -> bool {
+        let mut signers =
+            chain.iter().skip(1).filter_map(|der| Certificate::from_der(der).ok()?.authority_key_id);
+        signers.any(|signer| self.roots.iter().any(|root| signer == root.key_id()))
     }
 
     /// Returns the issuers with this name, DER. A verifier needs them for peers that still present an issuer
@@ -92,9 +106,8 @@ impl TrustedRoots {
     /// offline.
     pub fn for_joiners<'a>(&'a self, leaf: &'a Certificate, now: UnixTime) -> impl Iterator<Item = &'a [u8]> {
         let live = self.intermediates.iter().filter(move |ca| now <= ca.not_after);
-        // Only the cluster's own CAs have its URI. Those of a company would take their places in the chain.
-        let others =
-            live.filter(|ca| (ca.path_len.is_none() && !ca.uris.is_empty()) || leaf.names_issuer(ca));
+        // A company's CAs would take the places of the cluster's in the chain.
+        let others = live.filter(|ca| (ca.path_len.is_none() && !is_of_company(ca)) || leaf.names_issuer(ca));
         self.roots.iter().map(Root::der).chain(others.map(|ca| ca.der.as_slice()))
     }
 
@@ -127,9 +140,9 @@ impl TrustedRoots {
     }
 
     /// Returns true if one of `roots` is no longer trusted here, but signed one of the intermediates. Such a root is
-    /// older than the trusted ones.
+    /// older than the trusted ones. One that a planned rotation has replaced does not count: a restore may bring it back.
     pub(crate) fn have_abandoned(&self, roots: &[Root]) -> bool {
-        let others = roots.iter().filter(|root| !self.roots.contains(root));
+        let others = roots.iter().filter(|root| !self.have_replaced(std::slice::from_ref(root)));
         let mut others = others.filter_map(|root| Certificate::from_der(root.der()).ok());
         others.any(|root| {
             self.intermediates
@@ -177,6 +190,11 @@ impl TrustedRoots {
 /// Returns true for a root that another root signed. Issuers of leaves have the path length 0.
 fn is_cross(ca: &Certificate) -> bool {
     ca.path_len != Some(0) && !is_self_issued(ca)
+}
+
+/// Only the cluster's own roots and cross-certificates have its URI.
+fn is_of_company(ca: &Certificate) -> bool {
+    ca.path_len != Some(0) && !ca.uris.iter().any(|uri| uri.starts_with("spiffe://"))
 }
 
 fn is_self_issued(ca: &Certificate) -> bool {

@@ -106,10 +106,11 @@ impl TrustUpdates {
         }
     }
 
-    /// Returns the chain that a node presents now with a certificate that this manager issued.
+    /// Returns the chain that a node stores with a certificate of this manager. It leads to the former roots, which a restore
+    /// may bring back. The node takes the path to a company from its bundle.
     pub(crate) fn current_chain(&self, issued: &[Vec<u8>]) -> Vec<Vec<u8>> {
         let current = self.publisher.current();
-        current.bundle().trusted_roots().without_expired(self.state.now()).chain_for(issued)
+        current.bundle().trusted_roots().without_expired(self.state.now()).without_company().chain_for(issued)
     }
 
     /// Returns true if this manager is revoked according to its local state.

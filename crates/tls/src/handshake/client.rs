@@ -244,6 +244,11 @@ impl Client {
             Some(identity) => {
                 let trusted = snapshot.bundle().trusted_roots();
                 let now = (self.authorizer.clock())();
+                let identity = match self.options.issuers {
+                    // A restored manager may know only a former root.
+                    Issuers::AnyBelowRoot => identity.below(&trusted.without_company()),
+                    _ => identity.clone(),
+                };
                 let roots = trusted.for_joiners(identity.leaf(), now).filter(|_| self.options.send_roots);
                 let certified = identity.certified(roots, now);
                 builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certified)))

@@ -99,7 +99,7 @@ impl CredentialTask {
             }
         };
         let bundle = self.publisher.current().bundle().clone();
-        self.renew_if_issuer_distrusted(&bundle);
+        self.renew_if_refused(&bundle);
         let epoch = bundle.epoch();
         self.save_trust().await;
         self.update_metrics();
@@ -110,14 +110,17 @@ impl CredentialTask {
         });
     }
 
-    /// Renews at once if the issuer of the node's certificate is distrusted: only managers still accept it.
-    fn renew_if_issuer_distrusted(&mut self, bundle: &Bundle) {
+    /// Renews at once if the issuer of the node's certificate is distrusted, or if its chain cannot lead to the company.
+    fn renew_if_refused(&mut self, bundle: &Bundle) {
         let current = self.publisher.current();
         let Some(own) = current.identity().and_then(|own| own.leaf().authority_key_id.as_deref()) else {
             return;
         };
         if bundle.distrusted().any(|issuer| issuer.key_hash.as_bytes()[..20] == *own) {
             tracing::warn!("the issuer of this node's certificate is distrusted: renewing now");
+            self.schedule.request();
+        } else if current.identity().is_some_and(|own| bundle.trusted_roots().misses_company(own.chain())) {
+            tracing::warn!("a restore has lost the root above this node's certificate: renewing now");
             self.schedule.request();
         }
     }
