@@ -2926,7 +2926,7 @@ pub struct OutlookReply {
 /// The current certificates or the open tokens of one kind.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Expiries {
-    /// node, operator, service, program, manual, adopted, token, issuer or root. `worker` and `manager` divide `node`.
+    /// node, operator, service, program, manual, adopted, token, issuer, root or signature. `worker` and `manager` divide `node`.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// One for each period.

@@ -2,7 +2,7 @@
 
 use certus_client::view::alarms::{self, Severity};
 use certus_client::view::format::{at, count, short_hash, short_node, thousands};
-use certus_pki::{Diagnostic, Lifetime};
+use certus_pki::{Certificate, Diagnostic, Lifetime};
 use certus_wire::v1;
 
 use super::overview;
@@ -73,9 +73,15 @@ fn rotation(visit: &Visit, status: &v1::ClusterStatus) -> Vec<Message> {
                 "Root {} was replaced {began}; the rotation is due to finish {end}.",
                 short_hash(&former.key_hash)
             );
-            Message::new("under way", Tone::Warning, &text)
-                .detail(Some(following))
-                .detail(Some(format!("{}, or `--undo`", rotate("--finish"))))
+            Message::new("under way", Tone::Warning, &text).detail(Some(following)).detail(Some(
+                match company_of(status).map(|company| &company.state[..]) {
+                    Some("awaited") => {
+                        format!("It waits for the company's answer, or for {}", rotate("--undo"))
+                    }
+                    Some("signed") => rotate("--finish"),
+                    _ => format!("{}, or `--undo`", rotate("--finish")),
+                },
+            ))
         }
         None => Message::new("finished", Tone::Good, &format!("The last rotation began {began}."))
             .detail(Some(following)),
@@ -120,12 +126,34 @@ fn authorities(visit: &Visit, status: &v1::ClusterStatus) -> Table {
     };
     let rows = status.roots.iter().map(|root| row("root", root));
     let rows = rows.chain(status.adopted.iter().map(|root| row("adopted CA", root)));
+    let rows = rows.chain(company_of(status).and_then(|company| signature(visit, company)));
     let issuers =
         [("issuer for nodes", &status.issuers), ("issuer for services", &status.issuers_for_services)];
     let issuers = issuers.into_iter().flat_map(|(kind, all)| all.iter().map(move |issuer| (kind, issuer)));
     let issuers = issuers.filter(|(_, issuer)| visit.now <= at(issuer.not_after));
     let rows = rows.chain(issuers.map(|(kind, issuer)| row(kind, issuer))).collect();
     Table { rows, ..Table::new("Roots and issuers", &["Kind", "Key", "Subject", "State", "Expires"], "") }
+}
+
+fn company_of(status: &v1::ClusterStatus) -> Option<&v1::CompanySignature> {
+    status.root_state.as_ref()?.company.as_ref()
+}
+
+fn signature(visit: &Visit, company: &v1::CompanySignature) -> Option<Vec<Cell>> {
+    let signed = Certificate::from_der(company.path.first()?).ok()?;
+    let (state, tone) = match &company.state[..] {
+        "signed" => ("presented", if company.alert.is_some() { Tone::Warning } else { Tone::Good }),
+        "awaited" | "through_former_root" => ("of a former root", Tone::Warning),
+        "expired" => ("expired", Tone::Bad),
+        _ => ("not presented", Tone::Bad),
+    };
+    Some(vec![
+        Cell::new("company's signature"),
+        Cell::mono(signed.key_hash().short()),
+        Cell::prose(&signed.subject).below(format!("signed by {}", signed.issuer)),
+        Cell::badge(state, tone),
+        Cell::time(company.not_after, visit.now),
+    ])
 }
 
 fn settings(visit: &Visit, status: &v1::ClusterStatus) -> Vec<(&'static str, Cell)> {
@@ -146,6 +174,8 @@ fn settings(visit: &Visit, status: &v1::ClusterStatus) -> Vec<(&'static str, Cel
         let online = if root.key_uri.is_empty() { "in the cluster" } else { &root.key_uri };
         facts.push(("Root key", if root.offline { offline } else { online.to_owned() }));
     }
+    let outside = company_of(status).filter(|company| !company.outside.is_empty());
+    facts.extend(outside.map(|company| ("Names that the company excludes", company.outside.join(", "))));
     facts.push((
         "Last backup",
         match status.last_backup_at {

@@ -29,7 +29,7 @@ const PERIODS: [(&str, i64, &str); 11] = [
 pub(super) const EXPIRED_SERVICES: &str = "/certs?kind=services&show=all&expiring=1s";
 
 /// The lanes: the kind in the protocol, its label, its list, and whether that list has filters for the periods.
-const LANES: [(&str, &str, &str, bool); 12] = [
+const LANES: [(&str, &str, &str, bool); 13] = [
     ("expired", "Services, not renewed", EXPIRED_SERVICES, false),
     ("node", "Workers, managers", "/certs", false),
     ("worker", "Workers", "/certs?role=worker", true),
@@ -42,6 +42,7 @@ const LANES: [(&str, &str, &str, bool); 12] = [
     ("token", "Tokens", "/tokens", false),
     ("issuer", "Issuers", "/managers", false),
     ("root", "Roots", "/managers", false),
+    ("signature", "Company's signature", "/managers", false),
 ];
 
 pub(super) fn ends(visit: &Visit) -> Vec<i64> {

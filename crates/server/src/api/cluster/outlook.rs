@@ -88,6 +88,11 @@ pub(super) fn read(
             add("root", certificate.not_after, &|| root.key_hash.short());
         }
     }
+    if let Some(company) = certus_ca::company(view, now)? {
+        add("signature", crate::state::company::leads_until(&company, now), &|| {
+            company.signature.root.short()
+        });
+    }
     Ok(v1::OutlookReply { kinds: kinds.into_values().collect() })
 }
 
