@@ -103,7 +103,7 @@ pub const ADMISSION_RULES_MAX: usize = 1_000;
 /// How long after its expiry a token of a rule is still taken, and remembered. More than the leeway of its verification.
 pub const TOKEN_REMEMBERED: Lifetime = Lifetime::from_secs(180);
 
-/// The most certificates of a company on record: those of the roots that a chain reaches, and their renewals.
+/// The most installed signatures of a company on record, and the most that were renewed or removed.
 pub(crate) const ROOT_SIGNATURES_MAX: usize = 12;
 
 /// The longest message, subject or e-mail address of a block. A page of blocks must fit into one message.

@@ -15,9 +15,7 @@ use certus_pki::{CertId, Grant, LeafPlan, NodeId, PublicKey, Role, San, SpiffeId
 use crate::command::{IssueDecision, JoinRequest, RenewRequest};
 use crate::limits::CERTS_PER_NODE_MAX;
 use crate::read;
-use crate::record::{
-    Block, BlockTarget, CertRecord, ClusterState, NodeRecord, NodeState, Terms, TokenRecord,
-};
+use crate::record::{Block, BlockTarget, CertRecord, ClusterState, NodeRecord, NodeState, TokenRecord};
 use crate::refusal::{Refusal, RenewalDenied, RuleRefusal, ServiceRefusal};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, get_required, key};
@@ -177,7 +175,7 @@ pub(crate) fn join(
     check_key_not_revoked(view, &node, &request.public_key)?;
     let grant = if request.role == Role::Client { token.grant } else { Grant::None };
     let origin = origin.map_or(token.token, |origin| origin.token);
-    let (terms, sans) = terms_and_names(view, Some(origin), &token.sans)?;
+    let (terms, sans) = read::terms_and_names(view, Some(origin), &token.sans)?;
     let plan = cluster.plan(node, request.public_key.clone(), sans, &terms, planned_at);
     Ok(Join::New(Box::new(NewJoin { plan, token, origin, grant, replaces: holder, ends })))
 }
@@ -257,25 +255,9 @@ fn renew_with_proof(
         let actual = format!("already {}", node.window_count);
         return Err(Refusal::out_of_bounds("number of certificates for one node", allowed, actual).into());
     }
-    let (terms, sans) = terms_and_names(view, node.admitted_by, &node.sans)?;
+    let (terms, sans) = read::terms_and_names(view, node.admitted_by, &node.sans)?;
     let plan = cluster.plan(node.identity.clone(), request.public_key.clone(), sans, &terms, planned_at);
     Ok(Renewal::New(Box::new(NewRenewal { plan, node })))
-}
-
-/// Returns the terms of `token`, and its names if they can have been changed. Otherwise the names are
-/// `known`.
-fn terms_and_names(
-    view: &dyn View,
-    token: Option<TokenId>,
-    known: &[San],
-) -> Result<(Terms, Vec<San>), StoreError> {
-    if let Some(id) = token
-        && let Some(terms) = read::terms(view, &id)?
-        && let Some(token) = read::token(view, &id)?
-    {
-        return Ok((terms, token.sans));
-    }
-    Ok((Terms::default(), known.to_vec()))
 }
 
 /// Refuses a worker's expired certificate if a newer one was issued since, which is still valid. Managers are exempt:

@@ -47,6 +47,7 @@ pub use checklist::ends_urls;
 pub(crate) use checklist::open_tasks;
 pub(crate) use clock::{earliest_record_of, is_from_future};
 pub use clock::{had_expired, was_ahead_of};
+pub(crate) use credential::terms_and_names;
 pub use credential::{AnyToken, Permit, grant_to_admit, handed_over_to, open_tokens, permits, terms};
 pub(crate) use credential::{grant_of, origin, suspended_accounts, suspended_since};
 pub use crl::{ListingCa, active_issuers, issuer_chain, listing_cas, revocation};

@@ -36,6 +36,8 @@ pub(crate) const META_WEBHOOK: &[u8] = b"webhook";
 pub(crate) const META_ROLE_IN_SUBJECT: &[u8] = b"role in subject";
 /// A company's certificates for the roots.
 pub(crate) const META_ROOT_SIGNATURES: &[u8] = b"root signatures";
+/// Followed by the fingerprint of such a certificate that the company has revoked, by an admin's word.
+pub(crate) const META_REVOKED_SIGNATURE: &[u8] = b"revoked signature/";
 /// The PKCS#11 token of an offline root.
 pub(crate) const META_ROOT_PLACE: &[u8] = b"root place";
 /// Followed by the key of a distrusted issuer whose certificate was lost with a restore.
@@ -516,6 +518,15 @@ pub(crate) mod key {
     /// Returns the row key for the latest expiry of an issuer's certificates that outlive those of nodes.
     pub(crate) fn signed_until(issuer: &Sha256) -> Vec<u8> {
         [META_SIGNED_UNTIL, issuer.as_bytes()].concat()
+    }
+
+    /// Returns the row key that marks a company's signature whose expiry has changed the chains.
+    pub(crate) fn expired_signature(id: &Sha256) -> Vec<u8> {
+        [&b"expired signature/"[..], id.as_bytes()].concat()
+    }
+
+    pub(crate) fn revoked_signature(id: &Sha256) -> Vec<u8> {
+        [super::META_REVOKED_SIGNATURE, id.as_bytes()].concat()
     }
 
     /// Returns the row key that marks a new root whose CRL other programs have not loaded yet.

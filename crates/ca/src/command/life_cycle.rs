@@ -257,6 +257,11 @@ pub enum LifeCycleCommand {
         /// The manager.
         by: SpiffeId,
     },
+    /// Takes a company's expired signature out of the chains, or puts it back after the time was set back.
+    ExpireSignatures {
+        /// The leader.
+        by: SpiffeId,
+    },
     /// Keeps chains below the former root until other programs have the CRL of the new one, or ends that. The hold
     /// precedes the rotation.
     HoldRoot {
@@ -433,7 +438,9 @@ impl LifeCycleCommand {
             LifeCycleCommand::SetTermsAndRanges { .. } => Some(Feature::OtherPrograms),
             LifeCycleCommand::SetNodeSubject { .. } => Some(Feature::GrantedNames),
             LifeCycleCommand::SetWebhook { .. } => Some(Feature::Reports),
-            LifeCycleCommand::SetRootSignature { .. } => Some(Feature::CompanyRoot),
+            LifeCycleCommand::SetRootSignature { .. } | LifeCycleCommand::ExpireSignatures { .. } => {
+                Some(Feature::CompanyRoot)
+            }
             LifeCycleCommand::PlaceRoot { .. } | LifeCycleCommand::AbandonIssuer { .. } => {
                 Some(Feature::HardwareKeys)
             }
@@ -495,6 +502,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::ConfirmRules { by, .. }
             | LifeCycleCommand::AdmitByRule { by, .. }
             | LifeCycleCommand::SetRootSignature { by, .. }
+            | LifeCycleCommand::ExpireSignatures { by }
             | LifeCycleCommand::PlaceRoot { by, .. }
             | LifeCycleCommand::AbandonIssuer { by, .. }
             | LifeCycleCommand::HoldRoot { by, .. }

@@ -95,6 +95,13 @@ impl<'a> ChangeSet<'a> {
         self.rows.push(Write::Delete { table, key });
     }
 
+    /// Returns the state with the rows that the command has written so far.
+    pub(crate) fn after(&self) -> super::Overlay<'a> {
+        let mut after = super::Overlay::new(self.view);
+        after.write(self.rows.clone());
+        after
+    }
+
     /// Returns the writes so far.
     pub(crate) fn rows(&self) -> &[Write] {
         &self.rows

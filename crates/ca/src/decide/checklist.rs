@@ -7,18 +7,21 @@ use certus_pki::{Feature, Grant, NodeId, Reason, Role, SpiffeId, UnixTime};
 use super::{ChangeSet, withdraw};
 use crate::command::{Command, LifeCycleCommand, Reply, RotateRoot};
 use crate::plan::{Abort, require_grant};
+use crate::read::company::{self, unneeded_signatures};
 use crate::read::{self, HolderKind, ends_urls, open_tasks};
-use crate::record::{BlockTarget, Cause, Compromise, OpenTask, RootRotation, Task, Withdrawal};
+use crate::record::{
+    BlockTarget, Cause, Compromise, Event, LifeCycleEvent, OpenTask, RootRotation, Task, Withdrawal,
+};
 use crate::refusal::Refusal;
 use crate::store::Table;
-use crate::tables::META_TASK;
+use crate::tables::{META_TASK, key};
 
 /// Updates the tasks for a command that was carried out. Compromises do that themselves.
 pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Reply) -> Result<(), Abort> {
     match command {
         Command::RotateRoot(rotate) => root_replaced(change_set, rotate, reply),
         Command::FinishRootRotation { signing, .. } => {
-            open(change_set, &Cause::Rotation(*signing), [Task::Backup])
+            open(change_set, &Cause::Rotation(*signing), [Task::Backup, Task::RevokeSignatures])
         }
         Command::UndoRootRotation { signing, .. } => {
             let cause = Cause::Rotation(*signing);
@@ -35,6 +38,9 @@ pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Re
         Command::LifeCycle(command) => match command {
             LifeCycleCommand::BeginGeneration(begin) => {
                 generation_begun(change_set, begin.backup_made_at.is_some(), &begin.by)
+            }
+            LifeCycleCommand::SetRootSignature { .. } => {
+                open(change_set, &Cause::Signature, [Task::RevokeSignatures])
             }
             LifeCycleCommand::BeginDrill { .. } => close(change_set, |_| true),
             LifeCycleCommand::RecordBackup { .. } => backup_made(change_set),
@@ -70,6 +76,7 @@ pub(super) fn operator_compromised(
     traced: &BTreeSet<SpiffeId>,
 ) -> Result<(), Abort> {
     let mut tasks = vec![Task::Review, Task::Backup];
+    tasks.extend(doubt_revocations(change_set, |by| by == node || traced.contains(by))?);
     tasks.extend(
         read::webhook(change_set.view)?.filter(|hook| traced.contains(&hook.by)).map(|_| Task::Webhook),
     );
@@ -80,6 +87,31 @@ pub(super) fn operator_compromised(
         withdraw::backups(change_set)?;
     }
     open(change_set, &Cause::Operator(node.id.clone()), tasks)
+}
+
+/// Takes back that the company has revoked signatures, if a suspect has ended that step.
+fn doubt_revocations(
+    change_set: &mut ChangeSet<'_>,
+    is_suspect: impl Fn(&SpiffeId) -> bool,
+) -> Result<Option<Task>, Abort> {
+    let (view, task) = (change_set.view, Task::RevokeSignatures);
+    let (all, mut has_ended) = (company::on_record(view)?, false);
+    if all.iter().next().is_some() {
+        read::each_change(view, |record| {
+            has_ended |= record.by.as_ref().is_some_and(&is_suspect)
+                && matches!(record.event, Event::LifeCycle(LifeCycleEvent::StepEnded { name, .. }) if name == task.name());
+        })?;
+    }
+    for signature in all.iter().filter(|_| has_ended) {
+        // Only a restore brings back the root of such a signature.
+        let is_back = all.is_installed(&signature.id())
+            && read::root(view, &signature.root)?.is_some_and(|root| root.active);
+        let is_listed = company::adopted_signer(view, signature)?.is_some_and(|ca| !ca.key_sealed.is_empty());
+        if !is_back && !is_listed && company::is_revoked(view, &signature.id())? {
+            change_set.delete(Table::Meta, key::revoked_signature(&signature.id()));
+        }
+    }
+    Ok(has_ended.then_some(task))
 }
 
 /// Opens the tasks of a compromise again, if a node has returned it after the restore at `lost_at`.
@@ -102,6 +134,9 @@ pub(super) fn withdrawal_returned(
         }
         // The entry for its manager's block is gone if the id has joined again.
         Withdrawal::Issuer { .. } => Cause::Restore,
+        Withdrawal::Signature { .. } | Withdrawal::SignatureRevoked { .. } | Withdrawal::RootEnded { .. } => {
+            return open(change_set, &Cause::Restore, [Task::RevokeSignatures]);
+        }
         _ => return Ok(()),
     };
     let is_new = |rotation: RootRotation| rotation.began_at > lost_at && rotation.replaced.is_none();
@@ -118,7 +153,8 @@ pub(super) fn withdrawal_returned(
 /// Returns the tasks that each stolen manager leaves. `had_root`: it was there while a trusted root was.
 fn after_theft_of_keys(change_set: &ChangeSet<'_>, had_root: bool) -> Result<Vec<Task>, Abort> {
     let view = change_set.view;
-    let mut tasks = vec![Task::CheckManagers, Task::Review, Task::Backup, Task::OldBackups];
+    let mut tasks =
+        vec![Task::CheckManagers, Task::Review, Task::Backup, Task::OldBackups, Task::RevokeSignatures];
     if read::signing_root(view)?.is_some_and(|root| root.is_offline()) {
         tasks.extend(had_root.then_some(Task::JudgeRoot));
         tasks.push(Task::SignList);
@@ -169,6 +205,13 @@ pub(super) fn end(
         let allowed = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
         return Err(Refusal::out_of_bounds("step that an admin can end", allowed, name).into());
     }
+    if name == Task::RevokeSignatures.name() && !skip {
+        for signature in unneeded_signatures(change_set.view, change_set.at)? {
+            change_set.mark(Table::Meta, key::revoked_signature(&signature.id()));
+        }
+        // The CRL of an adopted CA may have grown.
+        change_set.wake_watchers();
+    }
     close(change_set, |open| open.task.name() == name)
 }
 
@@ -186,7 +229,7 @@ fn root_replaced(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot, reply: &Re
         return open(change_set, &Cause::Rotation(signing), tasks);
     }
     close(change_set, |open| matches!(open.task, Task::ReplaceRoot | Task::JudgeRoot | Task::SignList))?;
-    tasks.push(Task::OldBackups);
+    tasks.extend([Task::OldBackups, Task::RevokeSignatures]);
     tasks.extend((tokens > 0).then_some(Task::Tokens));
     tasks.extend(pods(change_set)?);
     open(change_set, &Cause::Root, tasks)
@@ -238,6 +281,12 @@ fn open(
 ) -> Result<(), Abort> {
     if read::uses(change_set.view, Feature::Checklist)? {
         for task in tasks {
+            if task == Task::RevokeSignatures
+                && unneeded_signatures(&change_set.after(), change_set.at)?.is_empty()
+            {
+                close(change_set, |open| open.task == task)?;
+                continue;
+            }
             let open = OpenTask { task, cause: cause.clone(), since: change_set.at };
             change_set.put(Table::Meta, row_of(&open), &open);
         }

@@ -1,219 +1,27 @@
 //! Writes the journal of withdrawals. It compares the rows that give rights before and after a command, so no command
 //! has to name its own.
 
+mod rights;
+
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_pki::{
-    CertId, Epoch, IssuerRef, NodeId, NodeSubject, Revocation, Role, Sha256, SpiffeId, TokenId, UnixTime,
-};
+use certus_pki::{CertId, Epoch, NodeId, Revocation, Role, SpiffeId};
 
+pub(super) use self::rights::allowance;
+use self::rights::{Rights, after_deletion};
 use super::{ChangeSet, Overlay, Write};
 use crate::format::Document;
 use crate::limits::{
     JOURNAL_BYTES_MAX, JOURNAL_ENTRY_BYTES_MAX, JOURNAL_ENTRY_OVERHEAD, JOURNAL_REVOCATION_SLOTS,
     JOURNAL_REVOCATIONS_PER_SLOT,
 };
-use crate::read::{self, AnyToken, Credential, journal};
+use crate::read::{self, company, journal};
 use crate::record::{
-    AdmissionRule, Allowance, Block, BlockTarget, CertRecord, IssuerEnd, JournalEntry, JournalHead,
-    JournalRow, LostId, NodeRecord, NodeState, Remainder, RuleRecord, ServiceAccount, Withdrawal,
-    WorkloadRule,
+    Block, BlockTarget, CertRecord, JournalEntry, JournalHead, JournalRow, NodeRecord, NodeState,
+    RootSignatures, Withdrawal,
 };
 use crate::store::{StoreError, Table, View};
-use crate::tables::{
-    META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_ISSUER_END, META_JOURNAL_HEAD,
-    META_LIFE_CYCLE, META_LOST_ID, META_NAME_SOURCE, META_POLICY, META_ROLE_IN_SUBJECT, META_ROOT_ROTATION,
-    META_SERVICE_ACCOUNT, META_SERVICE_TOKEN, META_SUSPENSION, META_TERMS, META_TOKEN_OPTIONS,
-    META_UNRECORDED_DISTRUSTED, META_WORKLOAD_RULE, decode, get, key,
-};
-
-/// The rows that together hold the rights of one subject.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Rights {
-    Block(Vec<u8>),
-    Id(Vec<u8>),
-    UserNames(Vec<u8>),
-    Grant(Vec<u8>),
-    AdmissionRule(Vec<u8>),
-    WorkloadRule(Vec<u8>),
-    Account(Vec<u8>),
-    Token([u8; 6]),
-    Settings,
-    AdoptedCa,
-    Root,
-    RootEnded([u8; 32]),
-    Issuer([u8; 32]),
-}
-
-impl Rights {
-    /// Returns the rights that a row belongs to.
-    fn of(table: Table, row: &[u8]) -> Option<Rights> {
-        let token = || row.last_chunk().copied().map(Rights::Token);
-        let has = |prefix: &[u8]| row.starts_with(prefix);
-        match table {
-            Table::Nodes if has(&key::role(Role::Client)) => Some(Rights::Grant(row.to_vec())),
-            Table::Tokens => token(),
-            Table::Roots => row.last_chunk().copied().map(Rights::RootEnded),
-            Table::Meta if has(META_ISSUER_END) || has(META_UNRECORDED_DISTRUSTED) => {
-                row.last_chunk().copied().map(Rights::Issuer)
-            }
-            Table::Meta if has(META_SUSPENSION) => Rights::of(
-                table,
-                row.get(META_SUSPENSION.len()..row.len().checked_sub(1 + size_of::<u64>())?)?,
-            ),
-            Table::Meta if has(META_BLOCK) => Some(Rights::Block(row.to_vec())),
-            Table::Meta if has(META_LOST_ID) => Some(Rights::Id(row.to_vec())),
-            Table::Meta if has(META_NAME_SOURCE) => Some(Rights::UserNames(row.to_vec())),
-            Table::Meta if has(META_ADMISSION_RULE) => Some(Rights::AdmissionRule(row.to_vec())),
-            Table::Meta if has(META_WORKLOAD_RULE) => Some(Rights::WorkloadRule(row.to_vec())),
-            Table::Meta if has(META_SERVICE_ACCOUNT) => Some(Rights::Account(row.to_vec())),
-            Table::Meta if has(META_SERVICE_TOKEN) || has(META_TERMS) || has(META_TOKEN_OPTIONS) => token(),
-            Table::Meta
-                if [META_CONSTANTS, META_LIFE_CYCLE, META_POLICY, META_ROLE_IN_SUBJECT].contains(&row) =>
-            {
-                Some(Rights::Settings)
-            }
-            Table::Meta if row == META_ADOPTED_CA => Some(Rights::AdoptedCa),
-            Table::Meta if row == META_ROOT_ROTATION => Some(Rights::Root),
-            _ => None,
-        }
-    }
-
-    /// Returns what the subject may do in `view`; `None` if it does not exist there.
-    fn read(&self, view: &dyn View) -> Result<Option<Withdrawal>, StoreError> {
-        Ok(match self {
-            Rights::Block(row) => get::<Block>(view, Table::Meta, row)?
-                .map(|block| Withdrawal::Block { target: block.target.clone(), block: Some(block) }),
-            Rights::Id(row) => get(view, Table::Meta, row)?.map(|LostId { node, subject }| Withdrawal::Id {
-                node,
-                subject,
-                is_lost: true,
-            }),
-            Rights::UserNames(row) => {
-                get(view, Table::Meta, row)?.map(|source| Withdrawal::UserNames { source })
-            }
-            Rights::Grant(row) => get::<NodeRecord>(view, Table::Nodes, row)?
-                .map(|record| Withdrawal::Grant { node: record.identity, grant: record.grant }),
-            Rights::AdmissionRule(row) => {
-                let Some(RuleRecord { rule, .. }) = get(view, Table::Meta, row)? else { return Ok(None) };
-                let left = remainder(
-                    view,
-                    Credential::Admission(AdmissionRule::id_of(&rule.name)),
-                    Some(rule.content()),
-                )?;
-                Some(Withdrawal::AdmissionRule { name: rule.name, left: Some(left) })
-            }
-            Rights::WorkloadRule(row) => {
-                let Some(rule) = get::<WorkloadRule>(view, Table::Meta, row)? else { return Ok(None) };
-                let left = Some(remainder(view, Credential::Rule(rule.id()), None)?);
-                Some(Withdrawal::WorkloadRule { workload: rule.workload, nodes: rule.nodes, left })
-            }
-            Rights::Account(row) => {
-                let Some(account) = get::<ServiceAccount>(view, Table::Meta, row)? else { return Ok(None) };
-                let left = remainder(view, Credential::Account(account.id), Some(account.public_key.hash()))?;
-                Some(Withdrawal::Account {
-                    account: account.id,
-                    left: account.deactivated_at.is_none().then_some(left),
-                })
-            }
-            Rights::Token(id) => {
-                let Some(token) = AnyToken::read(view, &TokenId::from_bytes(*id))? else { return Ok(None) };
-                let (revoked_at, used) = match &token {
-                    AnyToken::Node(token) => (token.revoked_at, token.used),
-                    AnyToken::Service(token) => (token.revoked_at, token.used),
-                };
-                // The terms of a token that has admitted nobody concern nobody.
-                let is_revoked = revoked_at.is_some();
-                (is_revoked || used > 0).then_some(Withdrawal::Token {
-                    token: token.id(),
-                    is_revoked,
-                    gives: allowance(view, token)?,
-                })
-            }
-            Rights::Settings => {
-                let Some(cluster) = read::cluster(view)? else { return Ok(None) };
-                Some(Withdrawal::Settings {
-                    leaf_lifetime: cluster.settings.leaf_lifetime,
-                    operator_lifetime: cluster.lifetime_of(Role::Client),
-                    recover_within: read::policy(view)?.recover_within,
-                    has_role: read::node_subject(view)? != NodeSubject::Id,
-                })
-            }
-            Rights::AdoptedCa => read::adopted_ca(view)?
-                .map(|ca| Withdrawal::AdoptedCa { root: Some(Sha256::of(&ca.root_der)) }),
-            Rights::RootEnded(root) => {
-                let root = Sha256::from_bytes(*root);
-                let is_stolen = view.get(Table::Meta, &key::former_root(&root))?.is_none();
-                read::root(view, &root)?
-                    .filter(|record| !record.active)
-                    .map(|_| Withdrawal::RootEnded { root, is_stolen })
-            }
-            Rights::Issuer(issuer) => {
-                let key_hash = Sha256::from_bytes(*issuer);
-                let mut issuer = get(view, Table::Meta, &key::unrecorded_distrusted(&key_hash))?;
-                if get::<IssuerEnd>(view, Table::Meta, &key::issuer_end(&key_hash))?
-                    .is_some_and(|end| end.distrusted)
-                {
-                    let own = read::all_issuers(view, UnixTime::default())?
-                        .into_iter()
-                        .find(|own| own.key_hash == key_hash);
-                    issuer = Some(IssuerRef {
-                        key_hash,
-                        not_after: own.map(|own| own.not_after).unwrap_or_default(),
-                    });
-                }
-                issuer.map(|issuer| Withdrawal::Issuer { issuer })
-            }
-            Rights::Root => read::signing_root(view)?.map(|root| Withdrawal::Root { signing: root.key_hash }),
-        })
-    }
-}
-
-pub(super) fn allowance(view: &dyn View, token: AnyToken) -> Result<Allowance, StoreError> {
-    let terms = read::terms(view, &token.id())?.unwrap_or_default();
-    Ok(match token {
-        AnyToken::Node(token) => Allowance { terms, names: token.sans, ranges: Vec::new() },
-        AnyToken::Service(token) => {
-            Allowance { terms, ranges: read::token_options(view, &token.token)?.ranges, names: token.names }
-        }
-    })
-}
-
-fn remainder(
-    view: &dyn View,
-    credential: Credential,
-    content: Option<Sha256>,
-) -> Result<Remainder, StoreError> {
-    let open = read::open_incidents(view, credential)?;
-    let all = if open.is_empty() { Vec::new() } else { read::incidents(view)? };
-    let incidents =
-        all.into_iter().filter(|one| open.contains(&one.number)).map(|one| (one.name, one.at)).collect();
-    Ok(Remainder { content, incidents })
-}
-
-/// Returns the entry for a subject whose rows were deleted; `None` if other entries say that.
-fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
-    match before {
-        Withdrawal::Block { target, .. } => Some(Withdrawal::Block { target, block: None }),
-        Withdrawal::Id { node, subject, .. } => Some(Withdrawal::Id { node, subject, is_lost: false }),
-        Withdrawal::AdmissionRule { name, .. } => Some(Withdrawal::AdmissionRule { name, left: None }),
-        Withdrawal::WorkloadRule { workload, nodes, .. } => {
-            Some(Withdrawal::WorkloadRule { workload, nodes, left: None })
-        }
-        Withdrawal::AdoptedCa { .. } => Some(Withdrawal::AdoptedCa { root: None }),
-        Withdrawal::Keys { .. }
-        | Withdrawal::UserNames { .. }
-        | Withdrawal::Grant { .. }
-        | Withdrawal::Account { .. }
-        | Withdrawal::Token { .. }
-        | Withdrawal::Settings { .. }
-        | Withdrawal::RootEnded { .. }
-        | Withdrawal::Issuer { .. }
-        | Withdrawal::Revocations { .. }
-        | Withdrawal::Report { .. }
-        | Withdrawal::Root { .. } => None,
-    }
-}
+use crate::tables::{META_BLOCK, META_JOURNAL_HEAD, META_ROOT_SIGNATURES, decode, get, key};
 
 /// Adds the withdrawals of the command to the journal, if the cluster keeps one.
 pub(super) fn note_withdrawals(change_set: &mut ChangeSet<'_>) -> Result<(), StoreError> {
@@ -249,6 +57,7 @@ pub(super) fn withdrawals(
     for write in change_set.rows() {
         let (Write::Put { table, key, .. } | Write::Delete { table, key }) = write;
         changed.extend(Rights::of(*table, key));
+        changed.extend(signatures_in(view, write)?);
         found.extend(ended_keys(view, write, &nodes)?.map(|keys| (keys.subject(), keys)));
     }
     let mut after = Overlay::new(view);
@@ -273,6 +82,8 @@ pub(super) fn withdrawals(
                         | Withdrawal::Token { is_revoked: true, .. }
                         | Withdrawal::RootEnded { .. }
                         | Withdrawal::Issuer { .. }
+                        | Withdrawal::Signature { .. }
+                        | Withdrawal::SignatureRevoked { .. }
                 ) || journal::row(view, &new.subject(), generation)?.is_some();
                 counts.then_some(new)
             }
@@ -289,6 +100,17 @@ pub(super) fn withdrawals(
         .chain(revocations)
         .map(|withdrawal| JournalEntry { epoch, at, withdrawal })
         .collect())
+}
+
+/// Returns the company's signatures before and after `write`. They share one row.
+fn signatures_in(view: &dyn View, write: &Write) -> Result<Vec<Rights>, StoreError> {
+    let after: RootSignatures = match write {
+        Write::Put { table: Table::Meta, key, value } if key == META_ROOT_SIGNATURES => {
+            decode(Table::Meta, value)?
+        }
+        _ => return Ok(Vec::new()),
+    };
+    Ok(company::on_record(view)?.iter().chain(after.iter()).map(|one| Rights::Signature(one.id())).collect())
 }
 
 /// Returns true if the command has taken nothing from an admission rule. An entry would remove the rule after a restore.

@@ -151,6 +151,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::AbandonIssuer { issuer, signs_lists, .. } => {
             abandon_issuer(change_set, issuer, *signs_lists, by)?
         }
+        LifeCycleCommand::ExpireSignatures { .. } => company::expire(change_set, by)?,
         LifeCycleCommand::HoldRoot { root, is_held, .. } => {
             root_rotation::hold(change_set, root, *is_held, by)?
         }
@@ -230,6 +231,7 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
         },
         Command::SetWebhook { sealed, .. } => LifeCycleEvent::WebhookChanged { is_set: sealed.is_some() },
         Command::SetRootSignature { signature, .. } => company::event(signature.as_ref()),
+        Command::ExpireSignatures { .. } => LifeCycleEvent::SignatureValidityChanged,
         Command::PlaceRoot { place, .. } => LifeCycleEvent::RootPlaced { place },
         Command::AbandonIssuer { issuer, .. } => LifeCycleEvent::IssuerAbandoned { issuer },
         Command::HoldRoot { root, is_held, .. } => LifeCycleEvent::RootHeld { root, is_held },

@@ -23,6 +23,8 @@ persist_enum!(Withdrawal, "withdrawal" {
     14 = Report { slot, report };
     15 = Id { node, subject, is_lost };
     16 = UserNames { source };
+    17 = Signature { signature, is_installed };
+    18 = SignatureRevoked { id, is_revoked };
 });
 
 persist_enum!(CertOrigin, "origin of a certificate" {

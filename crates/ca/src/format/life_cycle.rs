@@ -42,6 +42,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     50 = SetRootSignature { signature, by };
     51 = PlaceRoot { place, by };
     52 = AbandonIssuer { issuer, signs_lists, by };
+    53 = ExpireSignatures { by };
     70 = HoldRoot { root, is_held, by };
     71 = RecordFollowers { root, workers, by };
     80 = Block { target, reason, message, by };
@@ -95,6 +96,7 @@ persist_enum!(LifeCycleEvent, "event of the life cycle" {
     51 = RootSignatureRemoved;
     52 = RootPlaced { place };
     53 = IssuerAbandoned { issuer };
+    54 = SignatureValidityChanged;
     70 = RootHeld { root, is_held };
     71 = RootFollowed { root, workers };
     80 = Blocked { target, reason, message };
@@ -123,6 +125,7 @@ persist_enum!(Cause, "cause of a task" {
     5 = Restore;
     6 = Recovery;
     7 = Clock;
+    8 = Signature;
 });
 
 persist_enum!(Task, "task" {
@@ -144,6 +147,7 @@ persist_enum!(Task, "task" {
     16 = TakeOffline;
     17 = Backup;
     18 = OldBackups;
+    19 = RevokeSignatures;
 });
 
 persist_enum!(Selection, "selection" { 1 = Token(token); 2 = Account(account); 3 = Services; });
@@ -168,7 +172,7 @@ persist_struct! {
     UsedToken { cert }
     LostId { node, subject }
     RootSignature { root, path, not_after, room, limits_names }
-    RootSignatures { all, removed }
+    RootSignatures { installed, removed }
     RootPlace { root, uri }
     RuleRequest { rule, subject, token, token_expires_at, node, names, public_key, from }
     Addresses { subject, all }

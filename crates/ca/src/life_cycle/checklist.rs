@@ -2,12 +2,14 @@
 //!
 //! A step follows from an open task, or from the state itself. The status, the dashboard and each event print this list.
 
+mod company;
+
 use certus_pki::UnixTime;
 
 use super::outstanding::Outstanding;
 use crate::read::company::CompanyState;
 use crate::read::{self, journal};
-use crate::record::{Cause, OpenTask, Task};
+use crate::record::{Cause, OpenTask, RootSignature, Task};
 use crate::store::{StoreError, View};
 
 /// The most names in the text of a step.
@@ -62,6 +64,8 @@ pub fn checklist(
                 managers.first().map_or_else(|| "HOST:PORT".to_owned(), |manager| manager.address.clone())
             }
         },
+        company: read::company::company(view, now)?.map(|company| company.state),
+        unneeded: read::company::unneeded_signatures(view, now)?,
         steps: Vec::new(),
     };
     // The intruder is shut out first. Then what is down comes back, and the cluster regains its strength.
@@ -69,12 +73,14 @@ pub fn checklist(
     list.add_restore()?;
     list.add_tasks(|task| *task == Task::CheckManagers);
     list.add_root_key()?;
+    list.add_revocation(false)?;
     // A confirmed rule would serve the intruder's nodes too.
     list.add_tasks(|task| *task == Task::Review);
     list.add_confirmations(outstanding);
-    list.add_company(now)?;
     list.add_tasks(|task| matches!(task, Task::RootFiles | Task::Urls));
+    list.add_request()?;
     list.add_services(outstanding);
+    list.add_chains(outstanding);
     list.add_tasks(|task| *task == Task::Pods);
     list.add_tasks(|task| matches!(task, Task::RepeatLost | Task::RepeatMistimed));
     list.add_tasks(|task| matches!(task, Task::Rejoin { .. }));
@@ -82,7 +88,8 @@ pub fn checklist(
     list.add_tasks(|task| *task == Task::TakeOffline);
     list.add_tasks(|task| *task == Task::Backup);
     list.add_tasks(|task| *task == Task::OldBackups);
-    // This one may wait for weeks.
+    // These may wait for weeks.
+    list.add_revocation(true)?;
     list.add_rotation(outstanding);
     Ok(list.steps)
 }
@@ -94,6 +101,9 @@ struct List<'a> {
     /// The ids of the present managers, and the address of one.
     managers: Vec<String>,
     address: String,
+    company: Option<CompanyState>,
+    /// The signatures that the company should revoke.
+    unneeded: Vec<RootSignature>,
     steps: Vec<Step>,
 }
 
@@ -219,24 +229,6 @@ impl List<'_> {
         }
     }
 
-    fn add_company(&mut self, now: UnixTime) -> Result<(), StoreError> {
-        let state = read::company::company(self.view, now)?.map(|company| company.state);
-        let until_then = match state {
-            Some(CompanyState::Awaited) => "chains stay below the former root. Afterwards there is no --undo",
-            Some(CompanyState::Missing | CompanyState::Expired) => {
-                "programs with only the company's root refuse the cluster"
-            }
-            _ => return Ok(()),
-        };
-        let commands = ["certus cluster root request --output FILE", "certus cluster root complete ANSWER"];
-        if let Some(step) =
-            self.add("company", format!("have the company sign the root. Until then {until_then}"), &commands)
-        {
-            step.is_planned = state == Some(CompanyState::Awaited);
-        }
-        Ok(())
-    }
-
     fn add_services(&mut self, outstanding: &Outstanding) {
         if !outstanding.refused_services.is_empty() {
             let text = format!(
@@ -254,8 +246,9 @@ impl List<'_> {
             true => String::new(),
             false => format!("renew what is below the former root ({}), then ", named(&waits_for)),
         };
+        let undo = if self.company == Some(CompanyState::Signed) { "" } else { ". --undo takes it back" };
         let text = format!(
-            "{renew}finish the rotation, or wait until it finishes by itself after {finish_at}. --undo takes it back"
+            "{renew}finish the rotation, or wait until it finishes by itself after {finish_at}{undo}"
         );
         if let Some(step) = self.add("finish", text, &["certus cluster root rotate --finish"]) {
             step.is_planned = true;
@@ -313,6 +306,11 @@ impl List<'_> {
             Task::RepeatMistimed => (
                 "repeat what you did while the clocks were ahead: tokens and certificates by hand from then are useless, and tokens that seemed to have expired stay closed. Nodes that are `untrusted` are refused until they have connected and renewed".to_owned(),
                 vec!["certus cluster audit --all --since PERIOD".to_owned(), "certus node list".to_owned()],
+            ),
+            Task::RevokeSignatures => step(&self.revocation_text(cause), ""),
+            Task::RootFiles if cause.is_planned() && self.company.is_some() => step(
+                "give the current roots to the other programs that have neither the company's root nor a file that a worker keeps. No chain leads to a former root once the company has signed a new one",
+                "certus cluster bundle --output ca.crt --force",
             ),
             Task::RootFiles if cause.is_planned() => step(
                 "give the current roots to the other programs whose file no worker keeps. They need a new root before the former one expires",

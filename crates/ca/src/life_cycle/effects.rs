@@ -2,6 +2,7 @@
 
 mod adopted;
 mod leftovers;
+mod roots;
 mod withdrawals;
 
 use std::collections::BTreeSet;
@@ -210,6 +211,7 @@ impl Comparison<'_> {
         let before = Standings::read(self.before, self.now)?;
         let after = Standings::read(self.after, self.now)?;
         let confirmed = self.confirmed_admins()?;
+        let has_new_chains = self.after.written(Table::Meta, META_ROOT_SIGNATURES).next().is_some();
         let has_new_roots = self.after.written(Table::Roots, &[]).next().is_some();
         let is_about_roots = self.after.written(Table::Meta, META_ROOT_ROTATION).next().is_some();
         let ends_adopted =
@@ -233,7 +235,7 @@ impl Comparison<'_> {
                     Some(Outcome::GrantChanged)
                 }
                 _ if directed.is_some_and(|selection| holder.is_selected(selection)) => Some(Outcome::Renews),
-                (None, Holder::Node(..), _) if has_new_roots => Some(Outcome::Follows),
+                (None, Holder::Node(..), _) if has_new_roots || has_new_chains => Some(Outcome::Follows),
                 _ if is_about_roots && is.needs_former_root && is.acceptance == Acceptance::Accepted => {
                     Some(Outcome::BelowFormerRoot)
                 }
@@ -457,9 +459,8 @@ impl Comparison<'_> {
                 None => Some(Outcome::NoList),
             });
         }
-        verifiers.extend(self.after_new_roots()?);
-        self.lost_roots()?;
-        if verifiers.is_empty() && concerns_all && !ends_adopted {
+        let has_other_roots = self.roots(suspects)?;
+        if verifiers.is_empty() && concerns_all && !ends_adopted && !has_other_roots {
             verifiers.insert(Outcome::Unchanged);
         }
         verifiers.into_iter().for_each(|outcome| self.report.note(Subject::Verifier, outcome));
@@ -478,47 +479,6 @@ impl Comparison<'_> {
             outcomes.push(Outcome::ReplacesFormerRoot);
         }
         Ok(outcomes)
-    }
-
-    /// Reports the roots from which no chain leads to the current root any more, after a planned step.
-    fn lost_roots(&mut self) -> Result<(), StoreError> {
-        let now = self.now;
-        let leading = |view: &dyn View| {
-            let trusted = read::company::current_roots(view, now)?.without_expired(now);
-
-            // From each trusted root, because a preview has no real cross-certificate for the new one.
-            let mut names: Vec<String> = Vec::new();
-            for root in &trusted.roots {
-                names.extend(trusted.crosses_above(root).into_iter().map(|cross| cross.issuer.clone()));
-                names.extend(certus_pki::Certificate::from_der(root.der()).ok().map(|root| root.subject));
-            }
-            names.sort();
-            names.dedup();
-            Ok::<_, StoreError>(names)
-        };
-        let has_other_signature = self.after.written(Table::Meta, META_ROOT_SIGNATURES).next().is_some();
-        if has_other_signature || self.after_new_roots()? == Some(Outcome::Follows) {
-            let remaining = leading(self.after)?;
-            for root in leading(self.before)?.into_iter().filter(|root| !remaining.contains(root)) {
-                self.report.add(Subject::Verifier, Outcome::LosesRoot, root, now);
-            }
-        }
-        Ok(())
-    }
-
-    fn after_new_roots(&self) -> Result<Option<Outcome>, StoreError> {
-        let (Some(was), Some(is)) = (read::signing_root(self.before)?, read::root_rotation(self.after)?)
-        else {
-            return Ok(None);
-        };
-        let is_known = read::root(self.before, &is.signing)?.is_some();
-        Ok(match self.after.written(Table::Roots, &[]).next() {
-            None => None,
-            Some(_) if is.replaced.is_none() && !is_known && is.signing != was.key_hash => {
-                Some(Outcome::ReplacesRoot)
-            }
-            Some(_) => Some(Outcome::Follows),
-        })
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use certus_pki::{Lifetime, UnixTime};
 
 use super::finishing::{Usage, finish_waits_for};
-use super::standing::{Acceptance, Standings};
+use super::standing::{Acceptance, RenewReason, Standings};
 use crate::read::{self, Credential, Holder, Permit};
 use crate::record::{AccountId, ServiceCert, ServiceHolder, WorkloadRule};
 use crate::store::{StoreError, View};
@@ -25,6 +25,8 @@ pub struct Outstanding {
     pub overdue_services: Vec<Holder>,
     /// The names of the certificates by ACME or by hand that are no longer trusted, and have no successor.
     pub refused_services: Vec<String>,
+    /// The names of the certificates by hand that outlive the company's signature in their chain.
+    pub outdated_chains: Vec<String>,
     /// The accounts that wait for a confirmation.
     pub suspended_accounts: Vec<AccountId>,
     /// The certificates that a person must renew: they expire soon, or their issuer has ended. In the same order.
@@ -66,6 +68,11 @@ pub fn outstanding(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Outs
         let standing = standings.of(&holder)?;
         if standing.acceptance == Acceptance::Untrusted && cert.is_live(now) {
             found.refused_services.push(holder.name());
+        }
+        if matches!(cert.holder, ServiceHolder::Manual { .. })
+            && standing.renew_now == Some(RenewReason::Requested)
+        {
+            found.outdated_chains.push(holder.name());
         }
         // No list can take its revocation, and only a person can replace it.
         let is_stranded = standing.issuer_retires && matches!(cert.holder, ServiceHolder::Manual { .. });

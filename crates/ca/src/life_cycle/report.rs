@@ -144,6 +144,8 @@ pub enum Outcome {
     ReplacesRoot,
     /// A verifier that trusts one of these roots only refuses the cluster.
     LosesRoot,
+    /// A verifier that trusts the company accepts stolen keys, until the company revokes these signatures.
+    TrustsSignature,
     /// A verifier that trusts a former root only must replace its file: that root's list cannot grow.
     ReplacesFormerRoot,
     /// A verifier accepts a distrusted issuer below a trusted root, until that root is replaced.
@@ -217,6 +219,7 @@ impl Outcome {
             Outcome::Unrecorded => "unrecorded",
             Outcome::ReplacesRoot => "replaces_root",
             Outcome::LosesRoot => "loses_root",
+            Outcome::TrustsSignature => "trusts_signature",
             Outcome::ReplacesFormerRoot => "replaces_former_root",
             Outcome::NeedsNewRoot => "needs_new_root",
             Outcome::RootOffline => "root_offline",

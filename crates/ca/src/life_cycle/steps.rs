@@ -45,6 +45,9 @@ pub fn next_steps(view: &dyn View, presence: &Presence, now: UnixTime) -> Result
             steps.push(LifeCycleCommand::RetireIssuer { issuer: issuer.key_hash, by: by() }.into());
         }
     }
+    if !read::company::unnoticed_expiries(view, now.max(cluster.last_at))?.is_empty() {
+        steps.push(LifeCycleCommand::ExpireSignatures { by: by() }.into());
+    }
     if let Some(rotation) = read::root_rotation(view)?
         && rotation.replaced.is_some()
         && read::company::held_root(view, now)?.is_none()

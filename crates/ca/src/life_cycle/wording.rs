@@ -93,7 +93,7 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
         (Outcome::Renews, Operator | JoiningManager) => ("valid; renew when they are used", None),
         (Outcome::Renews, Service) => ("valid; ARI says now", None),
         (Outcome::Renews, Manual) => (
-            "valid until they expire, below a CA whose list can take no further revocation",
+            "valid, but a CA in their chain is replaced: it may expire first, or its list may take no further revocation",
             Some(SIGN_AGAIN),
         ),
         (Outcome::Renews, PodCertificate | Adopted) => ("valid until they expire", None),
@@ -137,7 +137,7 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
         ),
         (Outcome::GrantChanged, _) => ("have another grant", None),
         (Outcome::Follows, Operator) => (
-            "follow at their next command; until then their files lead to the former root only, which other programs may no longer trust",
+            "follow at their next command; until then their files have the former chain, which other programs may refuse",
             None,
         ),
         (Outcome::Follows, _) => ("follow, also when they are back; connections stay", None),
@@ -179,6 +179,10 @@ fn describe_verifier(outcome: Outcome) -> Description {
         Outcome::LosesRoot => {
             ("refuse the cluster if they have only one of these roots", Some(NEW_ROOT_FILE))
         }
+        Outcome::TrustsSignature => (
+            "accept the stolen keys if they trust the company, until it revokes its signatures",
+            Some("have the company revoke all its certificates for the roots that have ended"),
+        ),
         Outcome::NoList => (
             "are not told: the cluster lacks the key that signs the list",
             Some(

@@ -5,7 +5,7 @@ use certus_pki::defaults::{MANUAL_LIFETIME_MAX, WORKLOAD_LIFETIME};
 use certus_pki::escape::is_unprintable;
 use certus_pki::{Feature, Grant, Lifetime, Role, San, SpiffeId, Subject, UnixTime};
 
-use super::{Abort, require_grant, terms_and_names};
+use super::{Abort, require_grant};
 use crate::command::ServiceRequest;
 use crate::limits::{DEPENDENTS_A_DAY_MAX, DEPENDENTS_LIVE_MAX, ENTRY_BYTES_MAX};
 use crate::read::{self, Permit};
@@ -78,7 +78,7 @@ fn check_not_withdrawn(view: &dyn View, worker: &NodeRecord, request: &ServiceRe
     {
         return Err(ServiceRefusal::WorkloadWithdrawn { workload: workload.clone(), node }.into());
     }
-    let (_, granted) = terms_and_names(view, worker.admitted_by, &worker.sans)?;
+    let (_, granted) = read::terms_and_names(view, worker.admitted_by, &worker.sans)?;
     let had = |name: &San| {
         is_for(&worker.sans, name) || last.as_ref().is_some_and(|last| last.names.contains(name))
     };

@@ -2,10 +2,11 @@
 //!
 //! The record of a rotation never contains a company's certificates. They are added to the roots that nodes get.
 
-use certus_pki::{AltName, Certificate, NameConstraints, Role, San, Sha256, TrustedRoots, UnixTime};
+use certus_pki::{AltName, CertId, Certificate, NameConstraints, Role, San, Sha256, TrustedRoots, UnixTime};
 
-use super::{Holder, HolderKind, holders, issuer, root_rotation, trusted_roots};
-use crate::record::{RootRotation, RootSignature, RootSignatures};
+use super::{Holder, HolderKind, holders, issuer, root_rotation, signing_root, trusted_roots};
+use crate::limits::CROSS_CERTIFICATES_MAX;
+use crate::record::{AdoptedIssuer, RootRotation, RootSignature, RootSignatures, Withdrawal};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_ROOT_SIGNATURES, get, key};
@@ -28,7 +29,7 @@ pub enum CompanyState {
     Awaited,
     /// Cross-certificates lead to a former root that the company has signed.
     ThroughFormerRoot,
-    /// No chain leads there: the company has signed only other roots.
+    /// No chain leads there: the company has signed only other roots, or has revoked its signature.
     Missing,
     /// No chain leads there: the signature has expired.
     Expired,
@@ -41,48 +42,127 @@ impl Company {
     }
 
     /// Selects the signature for the roots of `rotation`; `None` if there is no signature.
-    pub(crate) fn select(
+    fn select(
+        view: &dyn View,
         signatures: &[RootSignature],
         rotation: Option<&RootRotation>,
         now: UnixTime,
-    ) -> Option<Company> {
-        let newest = signatures.first()?;
-        let of = |root: Sha256| signatures.iter().find(|signature| signature.root == root);
-        let found = |state, signature: &RootSignature| {
-            let state = if signature.not_after < now { CompanyState::Expired } else { state };
-            Some(Company { state, signature: signature.clone() })
+    ) -> Result<Option<Company>, StoreError> {
+        let Some(newest) = signatures.first() else { return Ok(None) };
+        let usable = unrevoked(view, signatures.iter())?;
+        let of = |root: Option<Sha256>| usable.iter().find(|signature| Some(signature.root) == root);
+        let signing = match rotation {
+            Some(rotation) => Some(rotation.signing),
+            None => signing_root(view)?.map(|root| root.key_hash),
         };
-        let Some(rotation) = rotation else { return found(CompanyState::Signed, newest) };
-        if let Some(signature) = of(rotation.signing) {
-            return found(CompanyState::Signed, signature);
-        }
-        if let Some(signature) = rotation.replaced.and_then(of) {
-            return found(CompanyState::Awaited, signature);
-        }
-        let trusted = rotation.trusted.without_expired(now);
-        for (depth, cross) in (1..).zip(trusted.crosses_above(trusted.roots.first()?)) {
-            let is_above = |signature: &&RootSignature| {
-                signature.certificates().first().is_some_and(|ca| ca.subject_key_id == cross.authority_key_id)
-            };
-            if let Some(signature) =
-                signatures.iter().find(is_above).filter(|signature| signature.room >= depth)
-            {
-                return found(CompanyState::ThroughFormerRoot, signature);
-            }
-        }
-        found(CompanyState::Missing, newest)
+        let (state, signature) = of(signing)
+            .map(|own| (CompanyState::Signed, own))
+            .or_else(|| Some((CompanyState::Awaited, of(rotation?.replaced)?)))
+            .or_else(|| Some((CompanyState::ThroughFormerRoot, above(&usable, rotation?, now)?.1)))
+            .unwrap_or((CompanyState::Missing, newest));
+        let state = if signature.not_after < now { CompanyState::Expired } else { state };
+        Ok(Some(Company { state, signature: signature.clone() }))
     }
 }
 
-/// Returns all signatures on record, newest first.
-pub fn root_signatures(view: &dyn View) -> Result<Vec<RootSignature>, StoreError> {
-    Ok(get::<RootSignatures>(view, Table::Meta, META_ROOT_SIGNATURES)?.unwrap_or_default().all)
+/// Returns the nearest signature of a former root that has room for the cross-certificates below it, with their number.
+fn above<'a>(
+    signatures: &'a [RootSignature],
+    rotation: &RootRotation,
+    now: UnixTime,
+) -> Option<(u16, &'a RootSignature)> {
+    let trusted = rotation.trusted.without_expired(now);
+    (1..).zip(trusted.crosses_above(trusted.roots.first()?)).find_map(|(depth, cross)| {
+        let is_above = |signature: &&RootSignature| {
+            signature.certificate().is_some_and(|ca| ca.subject_key_id == cross.authority_key_id)
+        };
+        Some((depth, signatures.iter().find(is_above).filter(|signature| signature.room >= depth)?))
+    })
 }
 
-/// Returns the signatures that have not expired, also those that were removed.
+/// Returns true if chains lead to the company through former roots, and one more root would not fit.
+pub fn rotation_loses_company(view: &dyn View, now: UnixTime) -> Result<bool, StoreError> {
+    let company = company(view, now)?.filter(|company| company.state == CompanyState::ThroughFormerRoot);
+    let Some((company, rotation)) = company.zip(root_rotation(view)?) else { return Ok(false) };
+    Ok(above(&[company.signature], &rotation, now).is_some_and(|(depth, signature)| {
+        depth >= signature.room || usize::from(depth) >= CROSS_CERTIFICATES_MAX
+    }))
+}
+
+pub(crate) fn on_record(view: &dyn View) -> Result<RootSignatures, StoreError> {
+    Ok(get(view, Table::Meta, META_ROOT_SIGNATURES)?.unwrap_or_default())
+}
+
+/// Returns the installed signatures, newest first.
+pub fn root_signatures(view: &dyn View) -> Result<Vec<RootSignature>, StoreError> {
+    Ok(on_record(view)?.installed)
+}
+
+/// Returns true if an admin has said that the company revoked the certificate with this fingerprint.
+pub fn is_revoked(view: &dyn View, id: &Sha256) -> Result<bool, StoreError> {
+    Ok(view.get(Table::Meta, &key::revoked_signature(id))?.is_some())
+}
+
+/// Returns the certificates of the revoked signatures.
+pub(crate) fn revoked_certs(view: &dyn View) -> Result<Vec<CertId>, StoreError> {
+    let mut certs = Vec::new();
+    for signature in on_record(view)?.iter() {
+        certs.extend(is_revoked(view, &signature.id())?.then(|| signature.cert_id()).flatten());
+    }
+    Ok(certs)
+}
+
+/// Returns the adopted CA that has made this signature, if the managers publish its CRL.
+pub(crate) fn adopted_signer(
+    view: &dyn View,
+    signature: &RootSignature,
+) -> Result<Option<AdoptedIssuer>, StoreError> {
+    signature.cert_id().map_or(Ok(None), |cert| super::adopted_issuer(view, &cert.issuer))
+}
+
+fn unrevoked<'a>(
+    view: &dyn View,
+    all: impl Iterator<Item = &'a RootSignature>,
+) -> Result<Vec<RootSignature>, StoreError> {
+    let mut left = Vec::new();
+    for signature in all {
+        left.extend((!is_revoked(view, &signature.id())?).then(|| signature.clone()));
+    }
+    Ok(left)
+}
+
+/// Returns the signatures that the company's programs accept, also those that were renewed or removed.
 pub fn valid_signatures(view: &dyn View, now: UnixTime) -> Result<Vec<RootSignature>, StoreError> {
-    let RootSignatures { all, removed } = get(view, Table::Meta, META_ROOT_SIGNATURES)?.unwrap_or_default();
-    Ok(all.into_iter().chain(removed).filter(|signature| signature.not_after >= now).collect())
+    unrevoked(view, on_record(view)?.iter().filter(|signature| signature.is_live(now)))
+}
+
+/// Returns the valid signatures that the company should revoke: those of roots through which no chain leads to it.
+pub(crate) fn unneeded_signatures(view: &dyn View, now: UnixTime) -> Result<Vec<RootSignature>, StoreError> {
+    let mut all = valid_signatures(view, now)?;
+    if let Some(company) = company(view, now)? {
+        let active = super::roots(view)?.into_iter().filter(|root| root.active).map(|root| root.key_hash);
+        let needed = Vec::from_iter(active.chain(company.is_presented().then_some(company.signature.root)));
+        all.retain(|signature| !needed.contains(&signature.root));
+    }
+    Ok(all)
+}
+
+/// Returns the installed signatures whose expiry the chains do not reflect yet, each with true if it has expired.
+pub(crate) fn unnoticed_expiries(view: &dyn View, now: UnixTime) -> Result<Vec<(Sha256, bool)>, StoreError> {
+    let mut found = Vec::new();
+    for signature in root_signatures(view)? {
+        let (id, has_expired) = (signature.id(), signature.not_after < now);
+        let is_marked = view.get(Table::Meta, &key::expired_signature(&id))?.is_some();
+        found.extend((has_expired != is_marked).then_some((id, has_expired)));
+    }
+    Ok(found)
+}
+
+/// Returns the state of a signature, as the journal has it.
+pub(crate) fn journal_entry(view: &dyn View, id: &Sha256) -> Result<Option<Withdrawal>, StoreError> {
+    let all = on_record(view)?;
+    let signature = all.iter().find(|one| one.id() == *id).cloned();
+    Ok(signature.map(|signature| Withdrawal::Signature { signature, is_installed: all.is_installed(id) }))
 }
 
 /// Returns the state at `now`; `None` if the cluster is below no company.
@@ -91,7 +171,7 @@ pub fn company(view: &dyn View, now: UnixTime) -> Result<Option<Company>, StoreE
     if signatures.is_empty() {
         return Ok(None);
     }
-    Ok(Company::select(&signatures, root_rotation(view)?.as_ref(), now))
+    Company::select(view, &signatures, root_rotation(view)?.as_ref(), now)
 }
 
 /// Returns the new root of a rotation, until other programs have loaded its CRL.
@@ -144,7 +224,7 @@ pub(crate) fn roots_for_chains(
 ) -> Result<TrustedRoots, StoreError> {
     let mut trusted =
         rotation.map_or_else(|| trusted_roots(view), |rotation| Ok(rotation.trusted.clone()))?;
-    let company = Company::select(signatures, rotation, now).filter(Company::is_presented);
+    let company = Company::select(view, signatures, rotation, now)?.filter(Company::is_presented);
     let mut first = company.as_ref().map(|company| company.signature.presented()).unwrap_or_default();
     let is_held = awaits_lists || company.is_some_and(|company| company.state == CompanyState::Awaited);
     if let Some(before) = rotation.and_then(|rotation| rotation.before.as_ref()).filter(|_| is_held) {
@@ -212,7 +292,7 @@ pub fn name_limits(view: &dyn View, now: UnixTime) -> Result<NameLimits, StoreEr
     Ok(company.map(|company| NameLimits::of(&company.signature.certificates())).unwrap_or_default())
 }
 
-/// Returns each name of a worker or a service that `limits` exclude, with its holder.
+/// Returns each name of a worker or a service that `limits` exclude, with its holder. A worker's next certificate counts too.
 pub fn names_outside(
     view: &dyn View,
     limits: &NameLimits,
@@ -225,7 +305,11 @@ pub fn names_outside(
     for holder in holders(view, now)? {
         let names = match &holder {
             // Only nodes call the managers' API.
-            Holder::Node(_, node) if node.identity.role != Role::Manager => &node.sans,
+            Holder::Node(_, node) if node.identity.role != Role::Manager => {
+                let (_, mut next) = super::terms_and_names(view, node.admitted_by, &node.sans)?;
+                next.retain(|name| !node.sans.contains(name));
+                &[&node.sans[..], &next].concat()
+            }
             Holder::Service(cert) if cert.replaced_by.is_none() => &cert.names,
             _ => continue,
         };

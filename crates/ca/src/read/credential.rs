@@ -250,3 +250,19 @@ pub fn open_tokens(view: &dyn View, now: UnixTime) -> Result<Vec<AnyToken>, Stor
     }
     Ok(open)
 }
+
+/// Returns the terms of `token`, and its names if they can have been changed. Otherwise the names are
+/// `known`.
+pub(crate) fn terms_and_names(
+    view: &dyn View,
+    token: Option<TokenId>,
+    known: &[certus_pki::San],
+) -> Result<(Terms, Vec<certus_pki::San>), StoreError> {
+    if let Some(id) = token
+        && let Some(terms) = super::terms(view, &id)?
+        && let Some(token) = super::token(view, &id)?
+    {
+        return Ok((terms, token.sans));
+    }
+    Ok((Terms::default(), known.to_vec()))
+}

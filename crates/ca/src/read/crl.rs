@@ -114,10 +114,12 @@ fn adopted_cas(
     for issuer in adopted_issuers(view)? {
         let certificate = parse(Table::Meta, &issuer.der)?;
         let key_hash = certificate.key_hash();
-        let mut listed = Vec::new();
+        let (mut listed, signatures) = (Vec::new(), company::revoked_certs(view)?);
         for revocation in revocations.iter().filter(|one| one.cert.issuer == key_hash) {
-            // The cross-certificate has no record. It is revoked for nodes only: other programs build chains with it.
-            listed.extend(adopted_cert(view, &revocation.cert)?.map(|_| revocation));
+            // A certificate for the cluster's root is revoked for nodes only, while other programs build chains with it.
+            let is_listed =
+                adopted_cert(view, &revocation.cert)?.is_some() || signatures.contains(&revocation.cert);
+            listed.extend(is_listed.then_some(revocation));
         }
         cas.extend((certificate.not_after >= at).then(|| ListingCa {
             key_hash,

@@ -103,10 +103,13 @@ fn last_committed(view: &dyn View, restore: &Restore) -> Result<Epoch, StoreErro
 }
 
 /// Puts first the ids that workers have lost: a block of the former subject would otherwise revoke its successor.
+/// Installed signatures precede those that they renew, or chains would not lead to the company for a moment.
 pub fn sort_for_recovery(entries: &mut [JournalEntry]) {
-    entries.sort_by_key(
-        |entry| !matches!(&entry.withdrawal, Withdrawal::Id { node, .. } if node.role == Role::Worker),
-    );
+    entries.sort_by_key(|entry| match &entry.withdrawal {
+        Withdrawal::Id { node, .. } => node.role != Role::Worker,
+        Withdrawal::Signature { is_installed, .. } => !is_installed,
+        _ => true,
+    });
 }
 
 /// Returns the last epoch on record of each generation, for a node that has come as far as `reached`.

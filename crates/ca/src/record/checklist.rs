@@ -29,12 +29,14 @@ pub enum Cause {
     Recovery,
     /// The cluster's time was set back.
     Clock,
+    /// A company's signature was installed or removed.
+    Signature,
 }
 
 impl Cause {
     /// Returns true if nothing has gone wrong.
     pub fn is_planned(&self) -> bool {
-        matches!(self, Cause::Rotation(_))
+        matches!(self, Cause::Rotation(_) | Cause::Signature)
     }
 }
 
@@ -48,6 +50,7 @@ impl fmt::Display for Cause {
             Cause::Restore => f.write_str("the restore"),
             Cause::Recovery => f.write_str("the recovery"),
             Cause::Clock => f.write_str("the wrong clocks"),
+            Cause::Signature => f.write_str("the change of the company's signature"),
         }
     }
 }
@@ -91,6 +94,8 @@ pub(crate) enum Task {
     Backup,
     /// Destroy the backups that have stolen keys.
     OldBackups,
+    /// Have the company revoke the signatures that no chain needs.
+    RevokeSignatures,
 }
 
 impl Task {
@@ -115,6 +120,7 @@ impl Task {
             Task::TakeOffline => "root-offline",
             Task::Backup => "backup",
             Task::OldBackups => "old-backups",
+            Task::RevokeSignatures => "revoke-signatures",
         };
         name.to_owned()
     }

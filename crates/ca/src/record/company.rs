@@ -1,6 +1,8 @@
 //! A company's signatures of the cluster's roots.
 
-use certus_pki::{Certificate, Sha256, UnixTime};
+use certus_pki::{CertId, Certificate, Sha256, UnixTime};
+
+use crate::limits::ROOT_SIGNATURES_MAX;
 
 /// A company's certificate for one of the cluster's roots. Nodes present it, and never trust it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,6 +25,27 @@ impl RootSignature {
         self.path.iter().filter_map(|der| Certificate::from_der(der).ok()).collect()
     }
 
+    /// Returns the company's certificate for the root.
+    pub fn certificate(&self) -> Option<Certificate> {
+        Certificate::from_der(self.path.first()?).ok()
+    }
+
+    /// Returns the issuer and the serial of that certificate.
+    pub(crate) fn cert_id(&self) -> Option<CertId> {
+        let signer = Certificate::from_der(self.path.get(1)?).ok()?;
+        Some(CertId { issuer: signer.key_hash(), serial: self.certificate()?.serial })
+    }
+
+    /// Returns the fingerprint of that certificate.
+    pub(crate) fn id(&self) -> Sha256 {
+        Sha256::of(self.path.first().map_or(&[], Vec::as_slice))
+    }
+
+    /// Returns true until that certificate expires. A CA above it may expire earlier, and be renewed.
+    pub(crate) fn is_live(&self, now: UnixTime) -> bool {
+        self.certificate().is_some_and(|ca| now <= ca.not_after)
+    }
+
     /// Returns the part of the path that chains contain: all but the company's root.
     pub(crate) fn presented(&self) -> Vec<Certificate> {
         let mut path = self.certificates();
@@ -31,11 +54,48 @@ impl RootSignature {
     }
 }
 
-/// The signatures on record, newest first. Only the newest one of a root is presented. The company must revoke all
-/// of them if that root is compromised.
+impl std::fmt::Display for RootSignature {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Some(ca) = self.certificate() else { return Ok(()) };
+        write!(
+            f,
+            "serial {} of `{}` for root {}",
+            ca.serial,
+            certus_pki::escape::line(&ca.issuer),
+            self.root.short()
+        )
+    }
+}
+
+/// The signatures on record, newest first. Each stays valid until the company revokes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RootSignatures {
-    pub(crate) all: Vec<RootSignature>,
-    /// Those that an operator has removed. They stay valid until the company revokes them.
+    /// One for each root.
+    pub(crate) installed: Vec<RootSignature>,
+    /// Those that were renewed or removed.
     pub(crate) removed: Vec<RootSignature>,
+}
+
+impl RootSignatures {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &RootSignature> {
+        self.installed.iter().chain(&self.removed)
+    }
+
+    pub(crate) fn is_installed(&self, id: &Sha256) -> bool {
+        self.installed.iter().any(|one| one.id() == *id)
+    }
+
+    /// Replaces the signature of its root.
+    pub(crate) fn install(&mut self, signature: &RootSignature, now: UnixTime) {
+        self.remove(|earlier| earlier.root == signature.root || earlier.not_after < now, now);
+        self.removed.retain(|earlier| earlier.id() != signature.id());
+        self.installed.insert(0, signature.clone());
+        self.installed.truncate(ROOT_SIGNATURES_MAX);
+    }
+
+    pub(crate) fn remove(&mut self, matches: impl Fn(&RootSignature) -> bool, now: UnixTime) {
+        self.removed.splice(..0, self.installed.extract_if(.., |one| matches(one)));
+        self.removed.retain(|one| one.is_live(now));
+        self.removed.truncate(ROOT_SIGNATURES_MAX);
+    }
 }

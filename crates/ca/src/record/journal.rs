@@ -8,7 +8,8 @@ use certus_pki::{
 };
 
 use super::{
-    AccountId, Admission, Block, BlockTarget, IpRange, NameSource, Terms, TokenRecord, TokenSubject,
+    AccountId, Admission, Block, BlockTarget, IpRange, NameSource, RootSignature, Terms, TokenRecord,
+    TokenSubject,
 };
 
 /// The most that one subject may do after a command. A restored cluster lowers its own record to this, and never raises
@@ -109,6 +110,20 @@ pub enum Withdrawal {
         /// True if it was replaced as compromised.
         is_stolen: bool,
     },
+    /// A company's signature was installed, with its name constraints, or was renewed or removed. No node trusts it.
+    Signature {
+        /// The signature.
+        signature: RootSignature,
+        /// False if it was renewed or removed.
+        is_installed: bool,
+    },
+    /// The company has revoked a signature.
+    SignatureRevoked {
+        /// The fingerprint of its certificate.
+        id: Sha256,
+        /// False if the admin who said so was compromised.
+        is_revoked: bool,
+    },
     /// An issuer was distrusted.
     Issuer {
         /// The issuer.
@@ -151,6 +166,8 @@ impl Withdrawal {
             Withdrawal::AdoptedCa { .. } => "adopted CA".to_owned(),
             Withdrawal::Root { .. } => "root".to_owned(),
             Withdrawal::RootEnded { root, .. } => format!("root {root}"),
+            Withdrawal::Signature { signature, .. } => format!("signature {}", signature.id()),
+            Withdrawal::SignatureRevoked { id, .. } => format!("revoked signature {id}"),
             Withdrawal::Issuer { issuer } => format!("issuer {}", issuer.key_hash),
             Withdrawal::Revocations { slot, .. } => format!("revocations {slot}"),
             Withdrawal::Report { slot, .. } => return Report::subject(*slot),
@@ -220,6 +237,19 @@ impl fmt::Display for Withdrawal {
             }
             Withdrawal::RootEnded { root, .. } => {
                 write!(f, "the trust in the root {} was ended", root.short())
+            }
+            Withdrawal::Signature { signature, is_installed } => {
+                let change =
+                    if *is_installed { "earlier chains were replaced by" } else { "chains no longer have" };
+                write!(f, "{change} the company's signature with {signature}")
+            }
+            Withdrawal::SignatureRevoked { id, is_revoked } => {
+                let state = if *is_revoked { "was confirmed" } else { "is in doubt" };
+                write!(
+                    f,
+                    "the revocation of the company's signature with the fingerprint {} {state}",
+                    id.short()
+                )
             }
             Withdrawal::Issuer { issuer } => {
                 write!(f, "the issuer {} was distrusted", issuer.key_hash.short())

@@ -190,6 +190,8 @@ pub enum LifeCycleEvent {
     },
     /// The cluster no longer presents a company's certificate.
     RootSignatureRemoved,
+    /// A company's signature has expired, or is valid again.
+    SignatureValidityChanged,
     /// A root's key was put into a PKCS#11 token.
     RootPlaced {
         /// The root and the token.

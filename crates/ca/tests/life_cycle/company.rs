@@ -39,10 +39,11 @@ impl World {
         root("company", self.roots[0].0.issuer.certificate().not_before, Sha256::of(b"company"), 0)
     }
 
-    pub(crate) fn sign_root(&mut self) -> Checked {
+    /// Returns the company's answer for the root that signs.
+    pub(crate) fn answer(&mut self, lifetime: Lifetime) -> RootSignature {
         let (company, root) = (self.company(), self.root());
         let root = root.issuer.certificate();
-        let validity = Validity::starting(self.now(), Lifetime::from_days([50, 1000][self.below(2)]));
+        let validity = Validity::starting(self.now(), lifetime);
         let requested = Certificate { path_len: [Some(1), None][self.below(2)], ..root.clone() };
         let answer = company.issuer.cross_sign(&requested, validity, self.serial(), &*company.key).unwrap();
         let signed = check_signed_root(
@@ -53,9 +54,24 @@ impl World {
         .unwrap();
         let (not_after, room) = (signed.not_after, signed.room);
         let path = signed.path.into_iter().map(|ca| ca.der).collect();
-        let signature =
-            Some(RootSignature { root: root.key_hash(), path, not_after, room, limits_names: false });
-        let command = LifeCycleCommand::SetRootSignature { signature, by: admin() };
+        RootSignature { root: root.key_hash(), path, not_after, room, limits_names: false }
+    }
+
+    pub(crate) fn sign_root(&mut self) -> Checked {
+        let days = [50, 1000][self.below(2)];
+        self.sign_root_for(Lifetime::from_days(days))
+    }
+
+    pub(crate) fn expire_signature(&mut self) -> Checked {
+        self.sign_root_for(Lifetime::from_days(20))?;
+        self.settle()?;
+        self.pass_month()
+    }
+
+    fn sign_root_for(&mut self, lifetime: Lifetime) -> Checked {
+        let signature = self.answer(lifetime);
+        let (not_after, room) = (signature.not_after, signature.room);
+        let command = LifeCycleCommand::SetRootSignature { signature: Some(signature), by: admin() };
         let effects = self.commit(vec![command.into()], fact(|model| model.sign_root(not_after, room)))?;
         let is_called_revoked =
             effects.effects.iter().any(|effect| effect.outcome == certus_ca::Outcome::NoList);

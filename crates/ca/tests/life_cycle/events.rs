@@ -69,7 +69,14 @@ impl World {
         self.committed.clear();
         self.cause(event)?;
         let has_row = self.committed.contains(&event)
-            || matches!(event, Event::Outage | Event::Month | Event::RemoveOperator | Event::AwaitSignature);
+            || matches!(
+                event,
+                Event::Outage
+                    | Event::Month
+                    | Event::RemoveOperator
+                    | Event::AwaitSignature
+                    | Event::FinishUnsigned
+            );
         ensure!(has_row, "no command has this event as its row");
         self.check()?;
         self.settle()?;
@@ -120,6 +127,12 @@ impl World {
                 self.settle()?;
                 self.replace_root(false)
             }
+            Event::FinishUnsigned => {
+                self.cause(Event::AwaitSignature)?;
+                self.settle()?;
+                self.cause(Event::ForceFinish)
+            }
+            Event::ExpireSignature => self.expire_signature(),
             Event::RemoveSignature => self.remove_signature(),
             Event::Undo => {
                 // Managers refuse to undo a root that the company has signed.
@@ -203,9 +216,15 @@ impl World {
         Ok(())
     }
 
-    /// Makes a root that signs the issuers for nodes. The former root signs it, unless that one was stolen.
     pub(crate) fn replace_root(&mut self, is_stolen: bool) -> Checked {
         self.sign_lists();
+        let (command, finish_at) = (self.rotation(is_stolen), self.now().plus(ROOT_OVERLAP));
+        self.commit(vec![command], fact(|model| model.replace_root((!is_stolen).then_some(finish_at))))
+            .map(drop)
+    }
+
+    /// Makes a root that signs the issuers for nodes. The former root signs it, unless that one was stolen.
+    pub(crate) fn rotation(&mut self, is_stolen: bool) -> Command {
         let (former, new) = (self.root(), self.new_root());
         let sign = |of: &Ca, by: &Ca| {
             let plan =
@@ -234,8 +253,7 @@ impl World {
             by: admin(),
         });
         self.roots.push((new, cross));
-        self.commit(vec![command], fact(|model| model.replace_root((!is_stolen).then_some(finish_at))))
-            .map(drop)
+        command
     }
 
     /// Finishes an unfinished rotation. It must wait for the holders below the former root, until they have renewed.

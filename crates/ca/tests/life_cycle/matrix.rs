@@ -170,6 +170,9 @@ pub(crate) enum Event {
     SignRoot,
     /// A rotation begins below a company, and waits for its signature.
     AwaitSignature,
+    /// That rotation is finished without an answer. The path length decides whether chains still lead to the company.
+    FinishUnsigned,
+    ExpireSignature,
     RemoveSignature,
     /// Revokes a holder of each kind.
     Revoke,
@@ -188,7 +191,7 @@ pub(crate) enum Event {
 }
 
 impl Event {
-    pub(crate) const ALL: [Event; 23] = [
+    pub(crate) const ALL: [Event; 25] = [
         Event::JoinManager,
         Event::RemoveManager,
         Event::CompromiseManager,
@@ -201,6 +204,8 @@ impl Event {
         Event::RootOffline,
         Event::SignRoot,
         Event::AwaitSignature,
+        Event::FinishUnsigned,
+        Event::ExpireSignature,
         Event::RemoveSignature,
         Event::Revoke,
         Event::RevokeAll,

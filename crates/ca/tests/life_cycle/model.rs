@@ -68,6 +68,8 @@ pub(crate) struct Record {
     pub(crate) offline: BTreeSet<RootNumber>,
     /// For each root that the company has signed, the expiry and the room for cross-certificates.
     pub(crate) signatures: BTreeMap<RootNumber, (UnixTime, u16)>,
+    /// The roots of those whose expiry the leader has seen.
+    expired_signatures: BTreeSet<RootNumber>,
     pub(crate) lifetime: Option<Lifetime>,
 }
 

@@ -73,6 +73,8 @@ impl World {
                 (Subject::Holder(HolderKind::Manager), Outcome::Revoked) | (_, Outcome::LosesRoot) => {}
                 // A list of an adopted CA is a file of the managers, not a row. The tests of `cluster crl --add` try this remedy.
                 (Subject::Verifier, Outcome::NoList) => {}
+                // `withdrawal/company.rs` tries this remedy.
+                (Subject::Verifier, Outcome::TrustsSignature) => {}
                 // `finish` tries this remedy.
                 (Subject::Holder(HolderKind::Service | HolderKind::Manual), Outcome::BelowFormerRoot) => {}
                 (

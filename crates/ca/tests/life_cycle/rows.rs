@@ -174,6 +174,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
             LifeCycleCommand::SetRootSignature { signature: None, .. } => {
                 Place::Event(Event::RemoveSignature)
             }
+            LifeCycleCommand::ExpireSignatures { .. } => Place::Event(Event::ExpireSignature),
             LifeCycleCommand::PlaceRoot { .. } => Place::Event(Event::RootOffline),
             LifeCycleCommand::HoldRoot { .. } | LifeCycleCommand::RecordFollowers { .. } => PART,
             LifeCycleCommand::DisownIssuer { .. } | LifeCycleCommand::AbandonIssuer { .. } => PART,

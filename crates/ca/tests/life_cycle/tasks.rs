@@ -185,6 +185,7 @@ impl World {
         } else if !first.is_empty() {
             self.propose_steps(presence)?;
         }
+        self.model.expire_signatures();
         self.model.lead(now < self.leads_since.plus(Lifetime::from_hours(1)), &connected);
         self.follow()
     }

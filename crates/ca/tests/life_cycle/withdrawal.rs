@@ -4,6 +4,7 @@
 //! The oracle is the [`Ledger`], which knows only the arguments and the reports of commands. Few parties share many
 //! events, so that withdrawals meet holders in every state.
 
+mod company;
 mod doors;
 mod events;
 mod ledger;
@@ -42,8 +43,12 @@ fn i10_what_was_withdrawn_stays_out() {
     let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "sequences fail:{}", String::from_iter(failures));
     let seen = seen.into_inner().unwrap();
-    let missing: Vec<_> =
-        events::KINDS.iter().chain(&doors::KINDS).filter(|kind| !seen.contains(**kind)).collect();
+    let missing: Vec<_> = events::KINDS
+        .iter()
+        .chain(&doors::KINDS)
+        .chain(&company::STATES)
+        .filter(|kind| !seen.contains(**kind))
+        .collect();
     assert!(missing.is_empty(), "no sequence had a successful {missing:?}");
 }
 
@@ -53,6 +58,7 @@ struct Cluster {
     world: World,
     doors: Vec<Door>,
     ledger: Ledger,
+    company: company::Company,
     /// The certificates that rules have given.
     by_rule: BTreeSet<certus_pki::CertId>,
     /// The kinds of events that succeeded, and of doors that were open.
@@ -66,6 +72,7 @@ impl Cluster {
             world,
             doors: doors::of_rules(),
             ledger: Ledger::default(),
+            company: company::Company::default(),
             by_rule: BTreeSet::new(),
             seen: BTreeSet::new(),
         };
@@ -81,6 +88,7 @@ impl Cluster {
         let mut cluster = self.clone();
         for event in events {
             cluster.cause(*event);
+            cluster.check_company()?;
             let bundle = certus_ca::bundle(&cluster.world.store).unwrap().unwrap();
             for door in &cluster.doors {
                 let withdrawn = cluster.names_at(door).into_iter().find(|name| cluster.ledger.is_out(name));

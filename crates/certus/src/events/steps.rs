@@ -91,6 +91,7 @@ fn step_for(effect: &EffectReport) -> Option<&'static str> {
         (_, "distrusted") => "services",
         (_, "listed") | ("setting" | "block" | "token" | "service_token", "changed") => "review",
         (_, "suspended") => "confirm-",
+        (_, "trusts_signature") => "revoke-signatures",
         (_, "root_offline") => "root-online",
         (_, "replaces_root" | "replaces_former_root" | "loses_root") => "root-files",
         _ => return None,

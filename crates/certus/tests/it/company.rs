@@ -2,6 +2,8 @@
 
 mod answers;
 mod events;
+mod incidents;
+mod planned;
 
 use crate::support::harness::World;
 
@@ -38,4 +40,20 @@ fn company_accepts(world: &World, file: &str) -> bool {
 fn company_accepts_service(world: &World, name: &str) -> bool {
     world.line(&format!("cert issue --cluster --role server {name} -o .")).ok();
     company_accepts(world, &format!("{name}.crt"))
+}
+
+/// Lets the company sign the root, and returns the serial of its answer.
+fn have_signed(world: &World, extensions: &str, options: &str) -> String {
+    answer(world, extensions, options);
+    world.line(&format!("{COMPLETE} --yes --json")).ok().json()["company"]["serial"]
+        .as_str()
+        .unwrap()
+        .to_owned()
+}
+
+/// Returns the text of a step on the status.
+fn step(world: &World, name: &str) -> Option<String> {
+    let status = world.line("cluster status --json").json();
+    let step = status["steps"].as_array().unwrap().iter().find(|step| step["name"] == name)?;
+    Some(step["text"].as_str().unwrap().to_owned())
 }

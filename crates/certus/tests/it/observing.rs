@@ -1,6 +1,7 @@
 //! Seeing a cluster: reports of connections, `explain`, the dashboard and the webhook.
 
 mod browser;
+mod company;
 mod connections;
 mod dashboard;
 mod fixture;

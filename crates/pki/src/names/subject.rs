@@ -129,7 +129,7 @@ impl Subject {
     }
 
     /// Returns the emailAddress attributes, which are obsolete (RFC 5280 4.1.2.6).
-    pub(crate) fn email_addresses(&self) -> Vec<String> {
+    pub fn email_addresses(&self) -> Vec<String> {
         let relatives = self.relatives();
         let attributes = relatives.iter().flat_map(SetOfVec::iter);
         attributes.filter(|a| a.oid == text::EMAIL_ADDRESS).filter_map(|a| text::value_of(&a.value)).collect()

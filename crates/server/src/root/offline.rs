@@ -171,6 +171,13 @@ impl OfflineRoot {
         Ok(json!({ "root": root.key_hash.to_string(), "key": pem, "former_offline": former }))
     }
 
+    /// Checks what an operator must know before the key is copied.
+    async fn require_ready(&self, excepted: &[NodeId]) -> Result<(), Diagnostic> {
+        crate::state::company::require_root_can_leave(&self.managers.state)
+            .map_err(|error| error.explain())?;
+        self.require_all_present(excepted).await
+    }
+
     /// Fails if an unreachable manager is not in `excepted`: it would keep its root data key, so its disk
     /// could still decrypt the root's key.
     async fn require_all_present(&self, excepted: &[NodeId]) -> Result<(), Diagnostic> {
@@ -212,7 +219,7 @@ impl OfflineRoot {
         if record.key_hash != root {
             return Err(another_key(&record.key_hash, &root));
         }
-        self.require_all_present(excepted).await?;
+        self.require_ready(excepted).await?;
         self.issuers.sign_ahead(now).await.map_err(|error| error.explain())?;
         let by = self.managers.own.clone();
         let command = Command::TakeRootOffline { root, by: by.clone() };

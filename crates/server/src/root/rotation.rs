@@ -83,6 +83,9 @@ impl RootRotator {
             // While a manager is older, the new root has the former key identifier.
             let _ = use_feature(&self.managers, Feature::CompanyRoot).await;
         }
+        if matches!(request.step(), Step::Prepare | Step::Begin) {
+            company::require_room_for_root(&self.managers.state).map_err(|error| error.explain())?;
+        }
         if request.step() == Step::Prepare {
             return self.prepare(&request);
         }
@@ -104,7 +107,7 @@ impl RootRotator {
         let reply = self.carry_out(request, by).await?;
         Ok(v1::RotateRootReply {
             effects,
-            company: self.company().or_else(|| self.removed_signatures()),
+            company: self.company(),
             key_uri: key_uri(),
             former_key_uri,
             ..reply

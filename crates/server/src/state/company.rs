@@ -46,12 +46,9 @@ pub(crate) fn to_wire(
 }
 
 /// Returns the serials that the company must revoke if a root is compromised, also those of removed signatures.
-pub(crate) fn serials(view: &dyn View, now: UnixTime) -> Result<Vec<String>, StoreError> {
+fn serials(view: &dyn View, now: UnixTime) -> Result<Vec<String>, StoreError> {
     let valid = certus_ca::valid_signatures(view, now)?;
-    Ok(valid
-        .iter()
-        .filter_map(|signature| Some(signature.certificates().first()?.serial.to_string()))
-        .collect())
+    Ok(valid.iter().filter_map(|signature| Some(signature.certificate()?.serial.to_string())).collect())
 }
 
 /// Formats the first names with their holders.
@@ -99,7 +96,9 @@ pub(crate) fn alert_of_state(company: &Company, now: UnixTime) -> Option<Diagnos
     let end = company.signature.not_after;
     let refused = "programs with only the company's root refuse the cluster";
     let message = match company.state {
-        CompanyState::Missing => format!("the company has not signed the current root, so {refused}"),
+        CompanyState::Missing => {
+            format!("the current root has no valid signature of the company, so {refused}")
+        }
         CompanyState::Expired => {
             format!("the company's signature expired {}, so {refused}", end.relative_to(now))
         }
@@ -114,12 +113,46 @@ pub(crate) fn alert_of_state(company: &Company, now: UnixTime) -> Option<Diagnos
     } else {
         ". If no such program is left: certus cluster root remove-signature --yes"
     };
-    Some(Diagnostic::new(error_code::COMPANY_SIGNATURE, message).hint(format!("{REQUEST}{otherwise}")))
+    let path = company.signature.certificates();
+    let first = path
+        .iter()
+        .min_by_key(|ca| ca.not_after)
+        .filter(|ca| Some(*ca) != path.first() && end <= now.plus(COMPANY_SIGNATURE_ENDS_SOON));
+    let above = first.map_or_else(String::new, |ca| {
+        format!(" --root FILE, with the successor of `{}`, which ends first", ca.subject)
+    });
+    Some(Diagnostic::new(error_code::COMPANY_SIGNATURE, message).hint(format!("{REQUEST}{above}{otherwise}")))
 }
 
 /// Fails while a rotation waits for the company.
 pub(crate) fn require_answer(state: &ReplicatedState) -> Result<(), StateError> {
     refuse_if_awaited(state, |_| true, "To finish without it: certus cluster root rotate --finish --force")
+}
+
+/// Fails while a rotation waits for the company, and the new root must sign issuers for services after the answer.
+pub(crate) fn require_root_can_leave(state: &ReplicatedState) -> Result<(), StateError> {
+    let issuers = state.read(|view| certus_ca::all_issuers(view, state.now()))?;
+    if !issuers.iter().any(|one| one.purpose == IssuerPurpose::Services && one.state == IssuerState::Signing)
+    {
+        return Ok(());
+    }
+    refuse_if_awaited(
+        state,
+        |_| true,
+        "Then the root signs the issuers for services, and its key can go offline",
+    )
+}
+
+/// Fails if no chain would lead from another root to the company's.
+pub(crate) fn require_room_for_root(state: &ReplicatedState) -> Result<(), StateError> {
+    if !state.read(|view| certus_ca::rotation_loses_company(view, state.now()))? {
+        return Ok(());
+    }
+    let message = "the company has signed only a former root, and its path length has no room for another";
+    let hint = format!(
+        "first {REQUEST}. If no program needs the signature: certus cluster root remove-signature --yes"
+    );
+    Err(StateError::Explained(Diagnostic::new(error_code::COMPANY_SIGNATURE, message).hint(hint)))
 }
 
 /// Fails if a new issuer would be too far from the company's root.

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use certus_pki::{Feature, SpiffeId};
 
-use crate::decide::{ChangeSet, Overlay};
+use crate::decide::ChangeSet;
 use crate::plan::Abort;
 use crate::read;
 use crate::record::{Absence, Absences, AddressClaims, LoginClient, NameSource, NodeRecord};
-use crate::store::{Table, View};
+use crate::store::Table;
 use crate::tables::key;
 
 /// The people who may have a blocked address, as only a new source shows.
@@ -27,7 +27,7 @@ pub(in crate::decide) fn add_sources(
     new: &[NameSource],
     was_lost: bool,
 ) -> Result<Unproven, Abort> {
-    let view = &so_far(change_set);
+    let view = &change_set.after();
     let mut sources = read::name_sources(view)?;
     let known = sources.all.len();
     for source in new {
@@ -70,7 +70,7 @@ fn newly_unproven(
     was_lost: bool,
 ) -> Result<Unproven, Abort> {
     let (view, at) = (change_set.view, change_set.at);
-    let after = so_far(change_set);
+    let after = change_set.after();
     let (mut found, mut compared) = (Unproven::default(), Vec::new());
     for block in read::address_blocks(&after)? {
         if !block.required.overlaps(claims) || compared.contains(&block.required) {
@@ -97,7 +97,7 @@ pub(in crate::decide) fn record(change_set: &mut ChangeSet<'_>, sources: &[NameS
 /// While an address is blocked, records that each custom scope may have a user name, before and after this command.
 /// No login can tell otherwise: its account may be one without.
 pub(in crate::decide) fn keep_scopes(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
-    let (before, after) = (change_set.view, &so_far(change_set));
+    let (before, after) = (change_set.view, &change_set.after());
     if read::address_blocks(after)?.is_empty() || !read::uses(before, Feature::StrictBlocks)? {
         return Ok(());
     }
@@ -132,11 +132,4 @@ pub(super) fn expect_upn(change_set: &mut ChangeSet<'_>, required: AddressClaims
         change_set,
         &Vec::from_iter(unknown.map(|client| NameSource { client, claims, is_presumed: false })),
     )
-}
-
-/// Returns the state with the rows that the command has written.
-fn so_far<'a>(change_set: &ChangeSet<'a>) -> impl View + use<'a> {
-    let mut after = Overlay::new(change_set.view);
-    after.write(change_set.rows().to_vec());
-    after
 }

@@ -1,45 +1,154 @@
 //! Records or removes a company's signature of the root. No node trusts anything new by it.
 
 use certus_pki::chain::CHAIN_MAX;
-use certus_pki::{CertId, Certificate, Change, Reason, Revocation};
+use certus_pki::{Certificate, Change, Epoch, Reason, Revocation, Sha256, SpiffeId};
 
 use super::selected;
 use crate::decide::ChangeSet;
 use crate::decide::admit::parse_certificate;
-use crate::limits::ROOT_SIGNATURES_MAX;
 use crate::plan::Abort;
+use crate::read::company::CompanyState;
 use crate::read::{self, company};
-use crate::record::{LifeCycleEvent, RootSignature, RootSignatures, Selection};
+use crate::record::{LifeCycleEvent, RootSignature, Selection, ServiceCert, ServiceHolder, Withdrawal};
 use crate::refusal::Refusal;
 use crate::store::Table;
-use crate::tables::META_ROOT_SIGNATURES;
+use crate::tables::{META_ROOT_SIGNATURES, key};
 
 pub(super) fn set(change_set: &mut ChangeSet<'_>, signature: Option<&RootSignature>) -> Result<(), Abort> {
-    let view = change_set.view;
-    let at = change_set.at;
-    let mut all = Vec::new();
-    if let Some(signature) = signature {
-        accept(change_set, signature)?;
-        all = company::root_signatures(view)?;
-        all.retain(|earlier| earlier.not_after >= at && earlier.path.first() != signature.path.first());
-        all.insert(0, signature.clone());
-        all.truncate(ROOT_SIGNATURES_MAX);
+    let mut all = company::on_record(change_set.view)?;
+    match signature {
+        Some(signature) => {
+            accept(change_set, signature)?;
+            revoke_for_nodes(change_set, signature)?;
+            all.removed.extend(
+                of_adoption(change_set, signature)?.filter(|cross| all.iter().all(|known| known != cross)),
+            );
+            all.install(signature, change_set.at);
+        }
+        None => all.remove(|_| true, change_set.at),
     }
-    let roots = company::distributed_roots(view, &all, read::root_rotation(view)?.as_ref(), at)?;
+    change_set.put(Table::Meta, META_ROOT_SIGNATURES.to_vec(), &all);
+    publish(change_set)
+}
+
+/// Repeats a change from `epoch` that a restore has lost. After a later change, it only keeps the signature on record.
+pub(super) fn recover(
+    change_set: &mut ChangeSet<'_>,
+    signature: &RootSignature,
+    is_installed: bool,
+    epoch: Epoch,
+) -> Result<(), Abort> {
+    let (view, id) = (change_set.view, signature.id());
+    let mut all = company::on_record(view)?;
+    let mut is_outdated = false;
+    for other in all.iter().filter(|other| other.id() == id || is_installed && other.root == signature.root) {
+        is_outdated |=
+            has_later(change_set, &Withdrawal::Signature { signature: other.clone(), is_installed }, epoch)?;
+    }
+    if all.iter().all(|known| known.id() != id) {
+        all.removed.insert(0, signature.clone());
+    }
+    if is_installed && !is_outdated {
+        all.install(signature, change_set.at);
+    } else {
+        all.remove(|known| known.id() == id && !is_outdated, change_set.at);
+    }
+    revoke_for_nodes(change_set, signature)?;
+    change_set.put(Table::Meta, META_ROOT_SIGNATURES.to_vec(), &all);
+    publish(change_set)
+}
+
+/// Repeats that an admin has confirmed a revocation, or that her word no longer counts, unless a later entry differs.
+pub(super) fn recover_revocation(
+    change_set: &mut ChangeSet<'_>,
+    id: &Sha256,
+    is_revoked: bool,
+    epoch: Epoch,
+) -> Result<(), Abort> {
+    if has_later(change_set, &Withdrawal::SignatureRevoked { id: *id, is_revoked }, epoch)? {
+        return Ok(());
+    }
+    match is_revoked {
+        true => change_set.mark(Table::Meta, key::revoked_signature(id)),
+        false => change_set.delete(Table::Meta, key::revoked_signature(id)),
+    }
+    publish(change_set)
+}
+
+fn has_later(change_set: &ChangeSet<'_>, like: &Withdrawal, epoch: Epoch) -> Result<bool, Abort> {
+    Ok(read::journal::about(change_set.view, &like.subject())?.iter().any(|entry| entry.epoch > epoch))
+}
+
+/// Changes the chains after an expiry. Some verifiers refuse an expired certificate, even if they could do without it.
+pub(super) fn expire(change_set: &mut ChangeSet<'_>, by: &SpiffeId) -> Result<(), Abort> {
+    change_set.require_manager(by)?;
+    let (view, at) = (change_set.view, change_set.at);
+    let changed = company::unnoticed_expiries(view, at)?;
+    for (id, has_expired) in &changed {
+        match has_expired {
+            true => change_set.mark(Table::Meta, key::expired_signature(id)),
+            false => change_set.delete(Table::Meta, key::expired_signature(id)),
+        }
+    }
+    let is_presented = company::company(view, at)?.is_some_and(|company| company.is_presented());
+    if changed.iter().any(|(_, has_expired)| *has_expired != is_presented) {
+        selected::renew(change_set, Selection::Services)?;
+        change_set.change(Change::RootsReplaced(company::current_roots(view, at)?));
+    }
+    Ok(())
+}
+
+/// Returns the cross-certificate that a CA of this company has signed at its adoption. The company has no record of it.
+fn of_adoption(
+    change_set: &ChangeSet<'_>,
+    signature: &RootSignature,
+) -> Result<Option<RootSignature>, Abort> {
+    let crosses = read::root_rotation(change_set.view)?
+        .map(|rotation| rotation.trusted.intermediates)
+        .unwrap_or_default();
+    Ok(signature.certificates().into_iter().skip(1).find_map(|ca| {
+        let cross =
+            crosses.iter().find(|cross| cross.issuer_der == ca.subject_der && cross.verify_signed_by(&ca))?;
+        let path = vec![cross.der.clone(), ca.der];
+        Some(RootSignature {
+            root: cross.key_hash(),
+            path,
+            not_after: cross.not_after,
+            room: 0,
+            limits_names: false,
+        })
+    }))
+}
+
+/// Sends the changed chains to the nodes. Other holders present the chain that came with their certificate.
+fn publish(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
+    let (view, after, at) = (change_set.view, change_set.after(), change_set.at);
+    let roots = company::current_roots(&after, at)?;
     if roots != company::current_roots(view, at)? {
-        // Services present the chain that came with their certificate.
         selected::renew(change_set, Selection::Services)?;
     }
-    let mut removed = company::valid_signatures(view, at)?;
-    removed.retain(|earlier| all.iter().all(|kept| kept.path.first() != earlier.path.first()));
-    removed.truncate(ROOT_SIGNATURES_MAX);
-    change_set.put(Table::Meta, META_ROOT_SIGNATURES.to_vec(), &RootSignatures { all, removed });
     change_set.change(Change::RootsReplaced(roots));
+    let both = company::company(view, at)?.zip(company::company(&after, at)?);
+    let Some((was, is)) = both.filter(|(_, is)| is.state == CompanyState::Signed) else { return Ok(()) };
+    let ends = match was.state {
+        CompanyState::Signed | CompanyState::Expired => was.signature.not_after,
+        // The company is asked to revoke the former root's signature, or the chains have none.
+        CompanyState::ThroughFormerRoot | CompanyState::Missing => at,
+        // The rotation waits for these certificates.
+        CompanyState::Awaited => return Ok(()),
+    };
+    for cert in read::live_service_certs(view, at)? {
+        let is_by_hand = matches!(cert.holder, ServiceHolder::Manual { .. }) && cert.replaced_by.is_none();
+        if is_by_hand && ends < cert.not_after.min(is.signature.not_after) {
+            let record = ServiceCert { renewal_requested_at: Some(at), ..cert };
+            change_set.put(Table::Meta, key::service_cert(&record.cert), &record);
+        }
+    }
     Ok(())
 }
 
 /// Checks that the certificate is for the signing root, which may have been replaced since the manager looked.
-fn accept(change_set: &mut ChangeSet<'_>, signature: &RootSignature) -> Result<(), Abort> {
+fn accept(change_set: &ChangeSet<'_>, signature: &RootSignature) -> Result<(), Abort> {
     if !(2..CHAIN_MAX).contains(&signature.path.len()) {
         let allowed = format!("2 to {}", CHAIN_MAX - 1);
         return Err(
@@ -65,15 +174,19 @@ fn accept(change_set: &mut ChangeSet<'_>, signature: &RootSignature) -> Result<(
             return Err(Refusal::mismatch("company's chain", "CAs outside the cluster", &ca.subject).into());
         }
     }
-    // If nodes accept the company's certificates by name, a thief of the root's key could make such certificates, even
-    // after a rotation. So the signature is revoked for nodes, as the cross-certificate of an adoption is.
-    let cert = CertId { issuer: path[1].key_hash(), serial: path[0].serial };
+    Ok(())
+}
+
+/// If nodes accept the company's certificates by name, a thief of the root's key could make such certificates, even
+/// after a rotation. So the signature is revoked for nodes, as the cross-certificate of an adoption is.
+fn revoke_for_nodes(change_set: &mut ChangeSet<'_>, signature: &RootSignature) -> Result<(), Abort> {
+    let Some((cert, signed)) = signature.cert_id().zip(signature.certificate()) else { return Ok(()) };
     if read::adopted_ca(change_set.view)?.is_some() && read::revocation(change_set.view, &cert)?.is_none() {
         change_set.put_revocation(Revocation {
             cert,
             at: change_set.at,
             reason: Reason::Unspecified,
-            not_after: path[0].not_after,
+            not_after: signed.not_after,
         });
     }
     Ok(())
@@ -81,7 +194,6 @@ fn accept(change_set: &mut ChangeSet<'_>, signature: &RootSignature) -> Result<(
 
 pub(super) fn event(signature: Option<&RootSignature>) -> LifeCycleEvent {
     let Some(signature) = signature else { return LifeCycleEvent::RootSignatureRemoved };
-    let (signer, serial) =
-        signature.certificates().into_iter().next().map(|ca| (ca.issuer, ca.serial)).unzip();
+    let (signer, serial) = signature.certificate().map(|ca| (ca.issuer, ca.serial)).unzip();
     LifeCycleEvent::RootSigned { root: signature.root, signer: signer.unwrap_or_default(), serial }
 }

@@ -8,7 +8,7 @@ use certus_pki::{Grant, Lifetime, NodeSubject, Reason, Role, Sha256, SpiffeId, U
 
 use self::credentials::{account, admission_rule, token, workload_rule};
 use super::misuse::{ids_of, undo_changes};
-use super::{kept, restored, terms};
+use super::{company, kept, restored, terms};
 use crate::command::Settings;
 use crate::decide::block::hand_over;
 use crate::decide::block::user_names::{Unproven, add_sources};
@@ -96,6 +96,12 @@ pub(super) fn withdrawal(
             }
             _ => needs_admin = read::root(view, root)?.is_some_and(|root| root.active),
         },
+        Withdrawal::Signature { signature, is_installed } => {
+            company::recover(change_set, signature, *is_installed, entry.epoch)?
+        }
+        Withdrawal::SignatureRevoked { id, is_revoked } => {
+            company::recover_revocation(change_set, id, *is_revoked, entry.epoch)?
+        }
         Withdrawal::Revocations { revocations, .. } => kept::revoke(change_set, revocations, None)?,
         Withdrawal::Root { signing } => {
             needs_admin = read::root(view, signing)?.is_none_or(|root| !root.active)

@@ -1,11 +1,14 @@
 //! Golden bytes of the values of the features `company-root` and `hardware-keys`.
 
-use certus_pki::Sha256;
+use certus_pki::{Epoch, Sha256};
 
 use super::examples::AT;
 use super::rotation::{audit, checked};
 use crate::command::{Command, LifeCycleCommand};
-use crate::record::{Event, LifeCycleEvent, RootPlace, RootSignature, RootSignatures};
+use crate::record::{
+    Cause, Event, JournalEntry, LifeCycleEvent, OpenTask, RootPlace, RootSignature, RootSignatures, Task,
+    Withdrawal,
+};
 use crate::refusal::Refusal;
 use crate::tests::operator;
 
@@ -18,11 +21,15 @@ fn the_encodings_have_not_changed() {
     let signature = RootSignature { root, path, not_after: AT, room: 2, limits_names: true };
     let place = RootPlace { root, uri: "pkcs11:object=root".to_owned() };
     let event = |event| audit(Event::LifeCycle(event));
+    let entry = |withdrawal| JournalEntry { epoch: Epoch { generation: 1, revision: 2 }, at: AT, withdrawal };
     let today = [
-        checked("signatures", &RootSignatures { all: vec![signature.clone()], removed: Vec::new() }),
+        checked("signatures", &RootSignatures { installed: vec![signature.clone()], removed: Vec::new() }),
         checked(
             "sign",
-            &Command::from(LifeCycleCommand::SetRootSignature { signature: Some(signature), by: operator() }),
+            &Command::from(LifeCycleCommand::SetRootSignature {
+                signature: Some(signature.clone()),
+                by: operator(),
+            }),
         ),
         checked(
             "signed",
@@ -45,6 +52,11 @@ fn the_encodings_have_not_changed() {
             }),
         ),
         checked("abandoned", &event(LifeCycleEvent::IssuerAbandoned { issuer: root })),
+        checked("installed", &entry(Withdrawal::Signature { signature, is_installed: true })),
+        checked("revoked", &entry(Withdrawal::SignatureRevoked { id: root, is_revoked: true })),
+        checked("revoke", &OpenTask { task: Task::RevokeSignatures, cause: Cause::Signature, since: AT }),
+        checked("expire", &Command::from(LifeCycleCommand::ExpireSignatures { by: operator() })),
+        checked("expired", &event(LifeCycleEvent::SignatureValidityChanged)),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "company.hex would now be:\n{today}");

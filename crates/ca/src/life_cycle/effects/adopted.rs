@@ -33,9 +33,9 @@ impl Comparison<'_> {
         if self.after.written(Table::Meta, META_ROOT_SIGNATURES).next().is_none() {
             return Ok(false);
         }
-        Ok(read::company::root_signatures(self.after)?.iter().any(|signature| {
-            matches!(&signature.certificates()[..], [signed, signer, ..] if signed.serial == cert.serial && signer.key_hash() == cert.issuer)
-        }))
+        Ok(read::company::root_signatures(self.after)?
+            .iter()
+            .any(|signature| signature.cert_id() == Some(*cert)))
     }
 
     /// Returns true if the cluster has the key of this adopted CA.

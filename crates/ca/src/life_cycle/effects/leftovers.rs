@@ -10,7 +10,7 @@ use crate::life_cycle::report::{Outcome, Subject};
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};
 use crate::record::{
     AdmissionRule, Block, BlockTarget, CertRecord, Event, LifeCycleEvent, NodeRecord, NodeState, Restore,
-    ServiceAccount, ServiceCert, ServiceHolder,
+    ServiceAccount, ServiceCert, ServiceHolder, Task,
 };
 use crate::store::{StoreError, Table};
 use crate::tables::{META_BLOCK, META_SERVICE_ACCOUNT, META_SERVICE_CERT};
@@ -284,6 +284,12 @@ impl Comparison<'_> {
                 ) => settings.insert("the company's signature in `cluster status`", record.at),
                 Event::LifeCycle(LifeCycleEvent::NodeSubjectSet { .. }) => {
                     settings.insert("--node-subject", record.at)
+                }
+                Event::LifeCycle(LifeCycleEvent::StepEnded { name, .. })
+                    if name == Task::RevokeSignatures.name() =>
+                {
+                    settings
+                        .insert("the step revoke-signatures: ask the company what it has revoked", record.at)
                 }
                 Event::PublicUrlChanged { .. } => settings.insert("--url", record.at),
                 Event::LifeCycle(LifeCycleEvent::WebhookChanged { .. }) => {

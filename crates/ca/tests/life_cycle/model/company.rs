@@ -26,7 +26,21 @@ impl Model {
     /// The operator has confirmed that all programs have the root that signs.
     pub(crate) fn sign_root(&mut self, until: UnixTime, room: u16) {
         let signing = self.record.signing;
+        // A person must replace what outlives the signature in its chain. A rotation waits for that anyway.
+        if !self.record.signatures.is_empty() && self.held_root().is_none() {
+            let ends = self.record.signatures.get(&signing).map_or(self.now, |(ends, _)| *ends);
+            let by_hand = self
+                .record
+                .holders
+                .values()
+                .filter(|entry| entry.kind == Kind::Manual)
+                .map(|entry| entry.cert);
+            self.record
+                .requested
+                .extend(by_hand.filter(|cert| ends < self.certs[*cert].not_after.min(until)));
+        }
         self.record.signatures.retain(|_, (until, _)| self.now <= *until);
+        self.record.expired_signatures.remove(&signing);
         self.record.signatures.insert(signing, (until, room));
         self.replaced_files.extend((0..self.parents.len()).filter(|root| *root != signing));
         self.request_new_chains();
@@ -35,6 +49,16 @@ impl Model {
     pub(crate) fn remove_signatures(&mut self) {
         self.record.signatures.clear();
         self.request_new_chains();
+    }
+
+    /// Chains lose a signature that has expired.
+    pub(crate) fn expire_signatures(&mut self) {
+        let expired = self.record.signatures.iter().filter(|(_, (until, _))| *until < self.now);
+        if expired.filter(|(root, _)| self.record.expired_signatures.insert(**root)).count() > 0
+            && self.signed_root().is_none()
+        {
+            self.request_new_chains();
+        }
     }
 
     fn request_new_chains(&mut self) {

@@ -7,6 +7,7 @@ use certus_ca::{
 use certus_pki::{Grant, Lifetime, Reason, Role, SpiffeId, TokenId, defaults};
 
 use super::Cluster;
+use super::company::{RootEvent, interleave};
 use super::doors::{self, Door};
 use crate::world::{admin, identity, mix};
 
@@ -115,6 +116,7 @@ pub(super) enum Event {
     NarrowToken(usize),
     /// Gives a rule a shorter lifetime and a lower grant.
     NarrowRule(usize),
+    Root(RootEvent),
 }
 
 pub(super) const KINDS: [&str; 19] = [
@@ -188,7 +190,7 @@ pub(super) fn generate(seed: u64, length: usize) -> Vec<Event> {
             _ => Event::ConfirmAccount(any),
         }
     };
-    (0..length).map(event).collect()
+    interleave((0..length).map(event).collect(), seed)
 }
 
 impl Cluster {
@@ -231,6 +233,7 @@ impl Cluster {
         let command: Command = match event {
             Event::Enter(n) => return self.enter_all(|door| matches!(door, Door::Join(_, own) | Door::Rule(own) | Door::Renewal(own, _) | Door::Dependent(own, _) if *own == n)),
             Event::Order => return self.enter_all(|door| matches!(door, Door::NewAccount(_) | Door::Order(_))),
+            Event::Root(event) => return self.change_root(event),
             Event::Wait(time) => return self.wait(WAITS[time]),
             Event::Token(by, n) | Event::ReplaceToken(by, n) => {
                 let replace = matches!(event, Event::ReplaceToken(..));

@@ -96,6 +96,7 @@ enum Step {
 
 fn generate(seed: u64, length: usize) -> Vec<Step> {
     let mut steps: Vec<Step> = events::generate(seed, length).into_iter().map(Step::Both).collect();
+    let length = steps.len();
     let draw = |n: u64, limit: usize| (mix(seed ^ n) % limit as u64) as usize;
     let loss = length - draw(1, length / 3);
     if draw(2, 3) == 0 {
@@ -185,6 +186,7 @@ impl Worlds {
                 && certus_ca::revocation(&second.world.store, &one.cert).unwrap().is_some()
         });
         (second.world.store, second.world.model.now) = (store, self.first.world.now());
+        second.follow_root();
         let view = &second.world.store;
         self.unknown.extend(
             second
@@ -237,6 +239,7 @@ impl Worlds {
 
     fn compare(&self) -> Checked<Vec<&'static str>> {
         let Some(second) = &self.second else { return Ok(Vec::new()) };
+        second.check_company()?;
         ensure!(self.lost.is_empty(), "the journal lacks {:?}", self.lost);
         let bundle = |cluster: &Cluster| certus_ca::bundle(&cluster.world.store).unwrap().unwrap();
         let (in_first, in_second) = (bundle(&self.first), bundle(second));

@@ -13,10 +13,13 @@ use crate::args::{CompleteRoot, RemoveSignature, RequestRoot};
 use crate::context::{Context, with_yes};
 use crate::events::effects;
 use crate::events::enforcement::{EnforcementData, enforced, wait};
+use crate::events::steps::{self, StepData};
 use crate::files::{self, PUBLIC, secret};
 use crate::input::is_stdio;
 use crate::output::format;
 use crate::output::terminal::Exit;
+
+const FOR_GNUTLS: &str = "GnuTLS programs that have only the cluster's root refuse the longer chain, until their file has the company's root too";
 
 #[derive(Serialize)]
 struct Requested {
@@ -37,6 +40,7 @@ struct Changed {
     enforcement: Option<EnforcementData>,
     effects: Vec<EffectReport>,
     next: Vec<String>,
+    steps: Vec<StepData>,
 }
 
 /// A company's signature, as data.
@@ -78,15 +82,15 @@ impl CompanyData {
 pub(super) fn text(company: &v1::CompanySignature) -> Vec<(&'static str, String)> {
     let data = CompanyData::of(company);
     let end = format::at(company.not_after);
-    let which = if matches!(&*data.state, "signed" | "expired") { "the root" } else { "a former root" };
+    let which = match &*data.state {
+        "signed" => "has signed the root,",
+        "expired" => "had signed",
+        "missing" => "is in no chain; its last signature was issued",
+        _ => "has signed a former root,",
+    };
     let mut lines = vec![(
         "company",
-        format!(
-            "{} has signed {which}, until {} ({})",
-            data.root,
-            end.date(),
-            end.relative_to(format::now())
-        ),
+        format!("{} {which} until {} ({})", data.root, end.date(), end.relative_to(format::now())),
     )];
     for (words, list) in [
         ("permitted", &data.permitted),
@@ -111,7 +115,7 @@ pub(super) async fn request(context: &Context, args: RequestRoot) -> Result<Exit
         subject: root.subject.clone(),
         root_key_hash: root.key_hash().to_string(),
         ask_for: vec![
-            "a subordinate CA with a path length of 1 or more; 0 cannot work, because each manager has an issuer".to_owned(),
+            "a subordinate CA with a path length of 1 or more, marked critical; 0 cannot work, because each manager has an issuer".to_owned(),
             format!("the subject unchanged: {}", root.subject),
             format!("the subject key identifier {}", key_id.join(":")),
             "the key usages keyCertSign and cRLSign; no extended key usage, or both serverAuth and clientAuth".to_owned(),
@@ -128,7 +132,7 @@ pub(super) async fn request(context: &Context, args: RequestRoot) -> Result<Exit
         );
     }
     let advice = format!(
-        "ask for   {}\nnext      certus cluster root complete ANSWER --root COMPANY_ROOT",
+        "ask for   {}\nnote      if an intermediate signs, {FOR_GNUTLS}\nnext      certus cluster root complete ANSWER --root COMPANY_ROOT",
         report.ask_for.join("\n          ")
     );
     match &report.file {
@@ -165,33 +169,41 @@ pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Ex
     let mut request =
         v1::CompanyRootRequest { allow_other_names: args.allow_other_names, ..of_step(Step::Check) };
     for path in std::iter::once(&args.cert).chain(&args.root) {
-        request.certificates.extend(files::certificates(path)?.into_iter().map(|ca| ca.der));
+        let found = files::certificates(path).map_err(|why| match why.code {
+            error_code::BAD_KEY => why.hint("ask a CA whose whole chain has keys of these types"),
+            _ => why,
+        })?;
+        request.certificates.extend(found.into_iter().map(|ca| ca.der));
     }
     let managers = context.managers().await?;
     let checked = managers.company_root(request.clone()).await?;
     let lost = (!checked.unreachable_roots.is_empty()).then(|| {
         format!(
-            "programs that have only `{}` will refuse the cluster",
+            "programs that have only `{}` will refuse the cluster, and so will such nodes until they reach a manager",
             checked.unreachable_roots.join("` or `")
         )
     });
     let remedy = "give them the current root first: certus cluster bundle --output ca.crt";
-    let for_gnutls = checked.company.as_ref().filter(|company| company.path.len() > 2).map(|_| {
-"give GnuTLS programs that have only the cluster's root the company's too: they do not find a root in the middle of a chain".to_owned()
-});
+    let has_intermediate = checked.company.as_ref().is_some_and(|company| company.path.len() > 2);
+    let for_gnutls = has_intermediate.then(|| FOR_GNUTLS.to_owned());
     if args.dry_run {
         let next = lost.iter().map(|lost| format!("{lost}; {remedy}")).chain(for_gnutls).collect();
         return report(context, &managers, "checked", checked, args.timeout, next).await;
     }
-    if let Some(lost) = lost.filter(|_| !args.yes) {
-        let ask = || {
-            inquire::Confirm::new(&format!("{}. Go on?", lost.escape_debug()))
-                .with_default(false)
-                .prompt()
-                .unwrap_or(false)
-        };
-        if !(context.terminal.can_ask() && ask()) {
-            return Err(Diagnostic::new(error_code::USAGE, format!("nothing was changed: {lost}"))
+    let ask = |what: &str| {
+        inquire::Confirm::new(&format!("{}. Go on?", certus_pki::escape::line(what)))
+            .with_default(false)
+            .prompt()
+            .unwrap_or(false)
+    };
+    let can_ask = context.terminal.can_ask();
+    let questions = lost.map(|lost| (lost, remedy)).into_iter();
+    // Most companies sign with an intermediate, so that stops no script.
+    let questions =
+        questions.chain(for_gnutls.clone().filter(|_| can_ask).map(|what| (what, "add it there first")));
+    for (what, remedy) in questions.filter(|_| !args.yes) {
+        if !(can_ask && ask(&what)) {
+            return Err(Diagnostic::new(error_code::USAGE, format!("nothing was changed: {what}"))
                 .hint(format!("{remedy}. Then: {}", with_yes())));
         }
     }
@@ -214,7 +226,7 @@ pub(super) async fn remove_signature(context: &Context, args: &RemoveSignature) 
 }
 
 /// Returns the step that ends a signature, which the cluster cannot do.
-pub(super) fn revocation_step(company: &v1::CompanySignature) -> Option<String> {
+fn revocation_step(company: &v1::CompanySignature) -> Option<String> {
     (!company.serials.is_empty()).then(|| {
         format!(
             "have the company revoke its certificates for the cluster's roots: serial {}",
@@ -241,6 +253,7 @@ async fn report(
         managers.keep_trust(context.home()?, reply.epoch).await;
         enforcement = Some(wait(managers, epoch, Duration::from_secs(timeout.secs().into())).await?);
     }
+    let left = if enforcement.is_some() { steps::fetch(managers).await.steps } else { Vec::new() };
     let report = Changed {
         step,
         company: reply.company.as_ref().map(CompanyData::of),
@@ -248,13 +261,14 @@ async fn report(
         enforcement: enforcement.as_ref().map(EnforcementData::of),
         effects: effects::of(&reply.effects),
         next,
+        steps: steps::data(&left),
     };
     context.terminal.report(&report, || {
         let line = |(label, value): (&str, String)| format!("{label:<9} {value}");
-        let company = reply
-            .company
-            .as_ref()
-            .map_or_else(|| vec![("company", "none: chains end at the cluster's root".to_owned())], text);
+        let company = reply.company.as_ref().map_or_else(
+            || vec![("company", "none: chains have no signature from `root complete`".to_owned())],
+            text,
+        );
         let mut lines: Vec<String> = company.into_iter().map(line).collect();
         lines.push(match &enforcement {
             Some(enforcement) => enforced(enforcement, format::now()) + &effects::lines(&report.effects),
@@ -264,7 +278,7 @@ async fn report(
             None => "nothing was changed".to_owned(),
         });
         lines.extend(std::iter::once("next").chain(std::iter::repeat("")).zip(report.next.clone()).map(line));
-        lines.join("\n")
+        lines.join("\n") + &steps::lines(&left, 9)
     });
     Ok(if enforcement.is_none_or(|enforcement| enforcement.pending.is_empty()) {
         Exit::Done

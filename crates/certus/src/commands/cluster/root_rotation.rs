@@ -14,7 +14,6 @@ use certus_wire::v1::rotate_root_request::Step;
 use serde::{Deserialize, Serialize};
 
 use crate::args::{DistrustAdopted, RotateRoot};
-use crate::commands::cluster::company;
 use crate::context::Context;
 use crate::events::enforcement::{EnforcementData, enforced, wait};
 use crate::events::steps::{self, StepData};
@@ -211,6 +210,7 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
         let signs = match step {
             Step::DistrustAdopted => "still signs",
             _ if reply.is_held => lists::HELD,
+            _ if is_awaited(reply) => "waits for the company",
             _ => "signs from now on",
         };
         line("root", format!("{key}   {}, until {}; it {signs}", root.subject, end.date()));
@@ -222,8 +222,7 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
     if let Some(former) = former.as_ref().filter(|_| step == Step::Begin) {
         let end = format::at(reply.finish_at);
         let key = former.key_hash().short();
-        let is_awaited = reply.company.as_ref().is_some_and(|company| company.state == "awaited");
-        let and = if is_awaited { ", and until the company has signed the new root" } else { "" };
+        let and = if is_awaited(reply) { ", and until the company has signed the new root" } else { "" };
         line("former", format!("{key}   trusted until {} ({}){and}", end.date(), end.relative_to(now)));
     }
     if reply.waits_for > 0 {
@@ -241,6 +240,10 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
     lines.join("\n")
 }
 
+fn is_awaited(reply: &v1::RotateRootReply) -> bool {
+    reply.company.as_ref().is_some_and(|company| company.state == "awaited")
+}
+
 /// Returns what the operator should know after a step, beside the steps that the status keeps.
 fn notes(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
     let mut notes: Vec<String> = Vec::new();
@@ -255,6 +258,11 @@ fn notes(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
             add("after that it finishes by itself, once no certificate needs the former root")
         }
         Step::Begin => {
+            if is_awaited(reply) {
+                add(
+                    "renew nothing for the new root before `root complete`: until then, renewals stay below the former one",
+                );
+            }
             for root in &reply.unreachable_roots {
                 add(&format!(
                     "programs and sleeping nodes that have only `{root}` refuse the cluster from now on: give \
@@ -268,16 +276,9 @@ fn notes(step: Step, reply: &v1::RotateRootReply) -> Vec<String> {
             );
             add("to finish now and break them: certus cluster root rotate --finish --force");
         }
-        Step::Compromised => {
-            for step in reply.company.iter().filter_map(company::revocation_step) {
-                add(&format!("{step}. Until then a thief can deceive its programs"));
-            }
-            if reply.key_uri.is_empty() && !reply.former_key_uri.is_empty() {
-                add(
-                    "the new root's key is in the managers' files; move to a token again: certus cluster root rotate --new-root-key URI",
-                );
-            }
-        }
+        Step::Compromised if reply.key_uri.is_empty() && !reply.former_key_uri.is_empty() => add(
+            "the new root's key is in the managers' files; move to a token again: certus cluster root rotate --new-root-key URI",
+        ),
         _ => {}
     }
     notes

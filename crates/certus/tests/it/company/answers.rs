@@ -21,7 +21,13 @@ fn four_cas_sign_the_root_with_their_defaults() {
         world.line(&format!("cluster root complete {files} --yes")).ok();
         all_accept(&world, &verifiers, at, &[root, "own.pem"]);
     };
-    answer(&world, CA, "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest");
+    // The second policy has the form that Active Directory gives.
+    let policies = "certificatePolicies=2.5.29.32.0,1.3.6.1.4.1.311.21.8.16735801.13225390.15428932.11220301.12345678.201.14000001.15000002.1.402";
+    answer(
+        &world,
+        &format!("{CA}\n{policies}"),
+        "-sigopt rsa_padding_mode:pss -sigopt rsa_pss_saltlen:digest",
+    );
     world
         .shell("openssl crl2pkcs7 -nocrl -certfile company.pem -certfile prod.crt -outform DER -out all.p7b")
         .ok();
@@ -73,6 +79,15 @@ fn an_answer_that_a_verifier_would_refuse_is_refused_with_what_to_ask_for() {
         ("policyConstraints=critical,requireExplicitPolicy:1", "", "requireExplicitPolicy"),
         ("nameConstraints=excluded;URI:.other.test", "", "GnuTLS"),
         ("1.2.3.4=critical,DER:0500", "", "critical extensions"),
+        ("authorityKeyIdentifier=DER:3006800401020304", "", "signer's subject key identifier"),
+        ("authorityKeyIdentifier=none", "", "signer's subject key identifier"),
+        ("certificatePolicies=2.25.329800735698586629295641978511506172918", "", "31 bits"),
+        (
+            "certificatePolicies=critical,@p\n[p]\npolicyIdentifier=1.2.3.4\nCPS=http://example.org",
+            "",
+            "not critical",
+        ),
+        ("inhibitAnyPolicy=critical,0", "", "inhibitAnyPolicy"),
         ("", "-sha1", "SHA-256"),
     ] {
         sign(&world, &format!("{CA}\n{extension}"), options);
@@ -108,7 +123,7 @@ fn names_stay_within_the_constraints() {
     sign(
         &world,
         &format!(
-            "{CA}\nnameConstraints=critical,permitted;DNS:example.org,permitted;DNS:localhost,permitted;URI:prod"
+            "{CA}\nnameConstraints=critical,permitted;DNS:example.org,permitted;DNS:localhost,permitted;URI:prod,permitted;email:example.org"
         ),
         "",
     );
@@ -119,6 +134,8 @@ fn names_stay_within_the_constraints() {
     for line in [
         "token create --san a.other.test",
         "cert issue --cluster --role client first.last -o .",
+        "cert issue --cluster --role server 10.1.0.1 -o .",
+        "cert issue --cluster --role client --subject CN=ann,emailAddress=ann@other.test -o .",
         "token create --service --san a.other.test",
         "cert issue --cluster --role server a.other.test -o .",
         &join,
@@ -144,4 +161,21 @@ fn names_stay_within_the_constraints() {
              -d a.example.org --http --http.port 127.0.0.1:{} run", token["id"], token["hmac_key"], port())).ok();
     assert!(!world.line("cluster status").stdout.contains("localhost"));
     assert!(super::company_accepts(&world, ".lego/certificates/a.example.org.crt"));
+}
+
+#[test]
+fn a_name_that_a_worker_gets_at_its_renewal_is_in_use() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let _manager = world.manager();
+    let token = world.line("token create --san a.example.org --json").ok().json();
+    world.write_secret("token", token["token"].as_str().unwrap());
+    world
+        .start("a", &format!("worker start --manager {} --id a --token-file token", world.manager_address()))
+        .end();
+    world.line(&format!("token set {} --san a.other.test", token["id"].as_str().unwrap())).ok();
+    answer(&world, &format!("{CA}\nnameConstraints=critical,permitted;DNS:example.org"), "");
+    assert!(world.line(COMPLETE).failed(1, "CT-1211").stderr.contains("a.other.test (a)"));
 }

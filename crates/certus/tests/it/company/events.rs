@@ -7,7 +7,7 @@ use crate::support::harness::{Daemon, World, answers, is_reached, open, port, un
 use crate::support::verifiers::{OPENSSL, all_accept, verifiers, worker};
 
 /// Starts a worker that calls `web-1`. Returns the port of its peer entry.
-fn caller(world: &World, at: u16) -> (Daemon, u16) {
+pub(super) fn caller(world: &World, at: u16) -> (Daemon, u16) {
     let here = port();
     world.write(
         "app.yaml",
@@ -115,12 +115,14 @@ fn an_offline_root_is_signed_and_a_backup_keeps_the_signature_until_it_expires()
     let start =
         |world: &World, id: &str| world.start(id, &format!("worker start --id {id} --config {id}.yaml"));
     let web = start(&world, "web-1");
-    world.line("cluster root remove-signature --yes").ok();
-    until("the chain is short", || !OPENSSL.accepts(&world, at, "company.pem"), || web.log());
+    assert!(OPENSSL.accepts(&world, at, "company.pem"));
+    web.end();
     manager.end();
     world.line("cluster restore prod.backup --passphrase-file pass --data-dir m2").ok();
     let manager = world.start("m2", "manager start");
-    until("the chain is back", || OPENSSL.accepts(&world, at, "company.pem"), || web.log());
+    assert_eq!(state(&world), "signed");
+    let web = start(&world, "web-1");
+    until("the chain stays", || OPENSSL.accepts(&world, at, "company.pem"), || web.log());
 
     assert_eq!([web, app, manager].map(Daemon::end), [0; 3]);
     world.shift_clock(3 * 86_400);
@@ -152,4 +154,24 @@ fn what_needs_a_new_issuer_waits_for_the_company_and_a_removed_signature_is_reme
     assert!(world.line("cluster root remove-signature --yes --json").ok().stdout.contains("loses_root"));
     let serial = signed["company"]["serial"].as_str().unwrap();
     assert!(world.line("cluster root rotate --compromised --yes").ok().stdout.contains(serial));
+}
+
+#[test]
+fn delivered_files_lose_an_expired_signature() {
+    let mut world = World::new();
+    if !has_program("openssl") || !world.shift_clock(0) {
+        return;
+    }
+    let manager = world.manager();
+    super::have_signed(&world, CA, "-days 2");
+    world.token("token", &["--san", "a.example.org"]);
+    world.write("a.yaml", "certificates: [{names: a.example.org, dir: tls}]");
+    let line = "worker start --id a --config a.yaml";
+    let worker =
+        world.start("a", &format!("{line} --manager {} --token-file token", world.manager_address()));
+    until("the company accepts the files", || company_accepts(&world, "tls/tls.crt"), || worker.log());
+    assert_eq!([worker, manager].map(Daemon::end), [0; 2]);
+    world.shift_clock(3 * 86_400);
+    let (_manager, worker) = (world.start("m1", "manager start --accept-clock"), world.start("a", line));
+    until("the chain is short", || world.shell("grep -c BEGIN tls/tls.crt").stdout == "2\n", || worker.log());
 }

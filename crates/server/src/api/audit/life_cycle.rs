@@ -98,6 +98,7 @@ pub(super) fn describe(event: &LifeCycleEvent) -> (&'static str, Facts) {
             ("root_signed", facts)
         }
         LifeCycleEvent::RootSignatureRemoved => ("root_signature_removed", Vec::new()),
+        LifeCycleEvent::SignatureValidityChanged => ("root_signature_validity_changed", Vec::new()),
         LifeCycleEvent::RootPlaced { place } => {
             ("root_key_in_token", vec![("root", place.root.to_string()), ("uri", place.uri.clone())])
         }

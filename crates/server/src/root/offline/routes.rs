@@ -36,7 +36,7 @@ async fn export(State(root): State<Arc<OfflineRoot>>, body: Bytes) -> Response {
 }
 
 async fn ready_to_leave(State(root): State<Arc<OfflineRoot>>, excepted: String) -> Response {
-    let ready = async { root.require_all_present(&ids(excepted.lines())?).await };
+    let ready = async { root.require_ready(&ids(excepted.lines())?).await };
     answer(ready.await.map(|()| json!({})))
 }
 

@@ -73,6 +73,10 @@ impl RootRotator {
         self.require_followers(overlap).await?;
         let (cluster, former) = self.root_to_replace(&request.replaces)?;
         let is_planned = request.step() == Step::Begin;
+        if is_planned {
+            crate::state::company::require_room_for_root(&self.managers.state)
+                .map_err(|error| error.explain())?;
+        }
         if is_planned && former.is_offline() && request.cross.is_empty() {
             return Err(explain_offline(KeysError::RootOffline { root: former.key_hash }));
         }

@@ -60,14 +60,26 @@ impl RootRotator {
         state.scan(|view| company::status(view, state.now())).ok()?
     }
 
-    /// Returns the serials of signatures that were removed, and have not expired.
-    pub(super) fn removed_signatures(&self) -> Option<v1::CompanySignature> {
-        let state = &self.managers.state;
-        let serials = state
-            .read(|view| company::serials(view, state.now()))
-            .ok()
-            .filter(|serials| !serials.is_empty())?;
-        Some(v1::CompanySignature { state: "removed".to_owned(), serials, ..Default::default() })
+    /// Fails if the cluster cannot present a valid answer: it was revoked, or other programs lack its root's CRL.
+    fn require_usable(&self, answer: &Certificate) -> Result<(), Diagnostic> {
+        let is_revoked =
+            self.managers.state.read(|view| certus_ca::is_signature_revoked(view, &answer.fingerprint()));
+        if is_revoked.map_err(|error| error.explain())? {
+            return Err(Diagnostic::new(
+                error_code::COMPANY_ANSWER,
+                "an admin has confirmed that the company revoked this answer",
+            )
+            .fact("serial", answer.serial)
+            .hint("ask for a new one: certus cluster root request --output FILE"));
+        }
+        if self.is_held().map_err(|error| error.explain())? {
+            return Err(Diagnostic::new(
+                error_code::ROOT_ROTATION,
+                "the answer is valid, but other programs have not loaded the new root's revocation list yet",
+            )
+            .hint("try again in a minute; certus cluster status names the workers that the root waits for"));
+        }
+        Ok(())
     }
 
     fn check_answer(
@@ -111,6 +123,7 @@ impl RootRotator {
                 .fact("names", company::named(&outside).join(", "))
                 .hint("ask for constraints that permit them. If the company's programs need not accept these certificates, add --allow-other-names"));
         }
+        self.require_usable(&signed.path[0])?;
         Ok(RootSignature {
             root: root.key_hash(),
             path: signed.path.into_iter().map(|ca| ca.der).collect(),
@@ -139,6 +152,8 @@ impl RootRotator {
         for feature in [Feature::RootRotation, Feature::LifeCycle, Feature::CompanyRoot] {
             use_feature(&self.managers, feature).await.map_err(|error| error.explain())?;
         }
+        // An older manager only leaves out the steps.
+        let _ = use_feature(&self.managers, Feature::Checklist).await;
         let command = Command::from(LifeCycleCommand::SetRootSignature { signature, by });
         let effects = state.preview(std::slice::from_ref(&command)).await.unwrap_or_default();
         reply.epoch = self.answer(state.propose(&command).await.map_err(|error| error.explain())?)?.epoch;

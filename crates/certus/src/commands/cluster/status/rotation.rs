@@ -70,11 +70,11 @@ impl RotationData {
 pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static str, String)> {
     let Some(rotation) = &status.rotation else { return Vec::new() };
     let mut lines = Vec::new();
+    let company =
+        status.root_state.as_ref().and_then(|root| root.company.as_ref()).map(|company| &*company.state);
     if let Some(former) = &rotation.replaced {
         let key = format::short_hash(&former.key_hash);
         let end = format::at(rotation.finish_at);
-        let company =
-            status.root_state.as_ref().and_then(|root| root.company.as_ref()).map(|company| &*company.state);
         let is_awaited = company == Some("awaited");
         let until = match end > now {
             _ if is_awaited => "the company has signed the new root".to_owned(),
@@ -120,8 +120,14 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
             [] => "an earlier root".to_owned(),
             roots => format!("`{}`", roots.join("` or `")),
         };
-        let text = format!("other programs that have only {roots} accept the cluster until {}", until.date());
-        lines.push(("old files", text));
+        let until = match company {
+            Some("awaited" | "through_former_root") => "the company has signed the new root".to_owned(),
+            _ => until.date(),
+        };
+        lines.push((
+            "old files",
+            format!("other programs that have only {roots} accept the cluster until {until}"),
+        ));
     }
     lines
 }

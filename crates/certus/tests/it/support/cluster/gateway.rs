@@ -40,11 +40,34 @@ impl Drop for Nginx {
 struct Caller {
     dir: PathBuf,
     port: u16,
+    /// The options with which curl verifies nginx.
+    trust: &'static str,
 }
 
 impl Gateway {
     /// Starts the programs. Each reload of nginx first runs the shell command `before_reload`.
     pub(crate) fn start(group: &Group, before_reload: &str) -> Gateway {
+        let then = format!("test -s edge.pid || exit 0; {before_reload}");
+        Gateway::trusting(
+            group,
+            &then,
+            ["edge-tls/ca.crt", "edge-tls/crl.pem"],
+            "--cacert app-tls/ca.crt --crlfile app-tls/crl.pem",
+        )
+    }
+
+    /// Starts programs that have only the root `company.pem`. nginx also gets its list, `company.crl`.
+    pub(crate) fn of_company(group: &Group) -> Gateway {
+        let then = "cat edge-tls/crl.pem company.crl >next.crl && mv next.crl all.crl; test -s edge.pid || exit 0; true";
+        Gateway::trusting(group, then, ["company.pem", "all.crl"], "--cacert company.pem")
+    }
+
+    fn trusting(
+        group: &Group,
+        before_reload: &str,
+        [roots, lists]: [&str; 2],
+        trust: &'static str,
+    ) -> Gateway {
         let (world, port) = (&group.world, port());
         let worker = |id: &str, keys: &str| {
             world.token("gateway.token", &["--id", id, "--san", &format!("{id}.internal")]);
@@ -55,15 +78,16 @@ impl Gateway {
             worker
         };
         let app = worker("app", "profile: client, also: [pem]");
-        let then = format!("test -s edge.pid || exit 0; {before_reload} && kill -HUP `cat edge.pid`");
+        let then = format!("{before_reload} && kill -HUP `cat edge.pid`");
         let edge = worker("edge", &format!("then: '{then}', check: {{address: '127.0.0.1:{port}'}}"));
+        until("nginx has its lists", || world.path(lists).exists(), || edge.log());
         let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
             .map(|kind| format!("{kind}_temp_path edge-{kind};"));
         let config = format!(
             "daemon off; pid edge.pid; error_log stderr info; events {{}}
 http {{ {} access_log off; server {{
   listen 127.0.0.1:{port} ssl; ssl_certificate edge-tls/tls.crt; ssl_certificate_key edge-tls/tls.key;
-  ssl_client_certificate edge-tls/ca.crt; ssl_crl edge-tls/crl.pem; ssl_verify_client on; ssl_verify_depth 10;
+  ssl_client_certificate {roots}; ssl_crl {lists}; ssl_verify_client on; ssl_verify_depth 10;
   return 200;
 }} }}
 ",
@@ -73,7 +97,7 @@ http {{ {} access_log off; server {{
         let words = ["-e", "stderr", "-p", dir.to_str().unwrap(), "-c", config.to_str().unwrap()];
         let nginx = Nginx(Some(world.daemon_with(world.command_of(Path::new("nginx"), &words))));
         edge.wait_for_log("has its current files");
-        let caller = Caller { dir, port };
+        let caller = Caller { dir, port, trust };
         let accepts = || CALLERS.iter().all(|files| caller.call(*files) == Some(Ok(())));
         until("nginx accepts the callers", accepts, || world.everything_said());
         let (calling, stopped) = mpsc::channel();
@@ -120,9 +144,9 @@ impl Caller {
     /// Returns the verdict on the certificates. `None` if there is none: a reload has closed the connection, or the
     /// files have changed while curl read them.
     fn call(&self, [chain, key]: [&str; 2]) -> Option<Result<(), String>> {
-        let port = self.port;
+        let Caller { port, trust, .. } = self;
         let line = format!(
-            "-sS -m 20 --noproxy * -o /dev/null -w %{{http_code}} --cacert app-tls/ca.crt --crlfile app-tls/crl.pem \
+            "-sS -m 20 --noproxy * -o /dev/null -w %{{http_code}} {trust} \
              --cert {chain} --key {key} --resolve edge.internal:{port}:127.0.0.1 https://edge.internal:{port}/"
         );
         let said = Command::new("curl").current_dir(&self.dir).args(line.split(' ')).output().ok()?;

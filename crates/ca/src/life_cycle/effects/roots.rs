@@ -1,0 +1,79 @@
+//! The effects of an event on the programs that trust one root: the cluster's, a former one, or the company's.
+
+use certus_pki::{Certificate, UnixTime};
+
+use super::{Comparison, Suspects};
+use crate::life_cycle::report::{Outcome, Subject};
+use crate::read;
+use crate::read::company::{self, Company, CompanyState};
+use crate::store::{StoreError, Table, View};
+use crate::tables::META_ROOT_SIGNATURES;
+
+impl Comparison<'_> {
+    /// Reports these effects. Returns false if there are none.
+    pub(super) fn roots(&mut self, suspects: &Suspects) -> Result<bool, StoreError> {
+        let now = self.now;
+        let (was, is) = (company::company(self.before, now)?, company::company(self.after, now)?);
+        let outcome = self.after_new_roots()?;
+        let has_other_signature = self.after.written(Table::Meta, META_ROOT_SIGNATURES).next().is_some();
+        if has_other_signature || outcome == Some(Outcome::Follows) {
+            let remaining = reached(self.after, now)?;
+            for root in reached(self.before, now)?.into_iter().filter(|root| !remaining.contains(root)) {
+                self.report.add(Subject::Verifier, Outcome::LosesRoot, root, now);
+            }
+        } else if outcome.is_some() {
+            let root = was
+                .as_ref()
+                .filter(|was| was.is_presented())
+                .and_then(|was| was.signature.certificates().pop());
+            root.into_iter()
+                .for_each(|root| self.report.add(Subject::Verifier, Outcome::LosesRoot, root.subject, now));
+        }
+        if suspects.has_manager || outcome == Some(Outcome::ReplacesRoot) {
+            for signature in company::unneeded_signatures(self.after, now)? {
+                self.report.add(Subject::Verifier, Outcome::TrustsSignature, signature, now);
+            }
+        }
+        // Their files from before the rotation ended with the company's answer.
+        if let Some(outcome) = outcome.filter(|_| !(is_signed(was) && is_signed(is))) {
+            self.report.note(Subject::Verifier, outcome);
+        }
+        Ok(has_other_signature || outcome.is_some())
+    }
+
+    fn after_new_roots(&self) -> Result<Option<Outcome>, StoreError> {
+        let (Some(was), Some(is)) = (read::signing_root(self.before)?, read::root_rotation(self.after)?)
+        else {
+            return Ok(None);
+        };
+        let is_known = read::root(self.before, &is.signing)?.is_some();
+        Ok(match self.after.written(Table::Roots, &[]).next() {
+            None => None,
+            Some(_) if is.replaced.is_none() && !is_known && is.signing != was.key_hash => {
+                Some(Outcome::ReplacesRoot)
+            }
+            Some(_) => Some(Outcome::Follows),
+        })
+    }
+}
+
+fn is_signed(company: Option<Company>) -> bool {
+    company.is_some_and(|company| company.state == CompanyState::Signed)
+}
+
+/// Returns the subjects of the CAs to which chains lead.
+fn reached(view: &dyn View, now: UnixTime) -> Result<Vec<String>, StoreError> {
+    let mut trusted = company::current_roots(view, now)?.without_expired(now);
+    if is_signed(company::company(view, now)?) {
+        trusted.roots.truncate(1);
+    }
+    // From each trusted root, because a preview has no real cross-certificate for the new one.
+    let mut names: Vec<String> = Vec::new();
+    for root in &trusted.roots {
+        names.extend(trusted.crosses_above(root).into_iter().map(|cross| cross.issuer.clone()));
+        names.extend(Certificate::from_der(root.der()).ok().map(|root| root.subject));
+    }
+    names.sort();
+    names.dedup();
+    Ok(names)
+}
