@@ -21,6 +21,7 @@ pub struct Root {
     fingerprint: Sha256,
     key_hash: Sha256,
     key_id: Vec<u8>,
+    uris: Vec<String>,
     not_before: UnixTime,
     not_after: UnixTime,
 }
@@ -68,8 +69,14 @@ impl Root {
             not_before: certificate.not_before,
             not_after: certificate.not_after,
             subject_der: certificate.subject_der,
+            uris: certificate.uris,
             der: certificate.der,
         })
+    }
+
+    /// Returns the URIs among the alternative names.
+    pub(crate) fn uris(&self) -> &[String] {
+        &self.uris
     }
 
     /// Returns the name of a well-formed CA certificate that [`Root::from_der`] rejects, for example because

@@ -32,7 +32,7 @@ impl TrustedRoots {
     /// Returns a copy without a company's certificates, so that chains lead to the former roots.
     #[must_use]
     pub fn without_company(&self) -> TrustedRoots {
-        let own = self.intermediates.iter().filter(|ca| !is_of_company(ca));
+        let own = self.intermediates.iter().filter(|ca| !self.is_of_company(ca));
         TrustedRoots { roots: self.roots.clone(), intermediates: own.cloned().collect() }
     }
 
@@ -86,7 +86,23 @@ impl TrustedRoots {
 
     /// Returns true if `chain` leads to the roots only through a root that a restore has lost, and so not to the company.
     pub fn misses_company(&self, chain: &[Vec<u8>]) -> bool {
-        self.intermediates.iter().any(is_of_company) && !self.reaches_root(&self.chain_for(chain))
+        self.intermediates.iter().any(|ca| self.is_of_company(ca))
+            && !self.reaches_root(&self.chain_for(chain))
+    }
+
+    /// Returns true if a CA in `chain` names one of the roots as its signer, or one that a planned rotation has replaced. It
+    /// verifies no signature.
+    pub fn know_signer_in(&self, chain: &[Vec<u8>]) -> bool {
+        let former = self.intermediates.iter().filter(|ca| is_self_issued(ca));
+        let former = former.filter_map(|ca| Root::from_der(&ca.der).ok());
+        TrustedRoots { roots: self.roots.iter().cloned().chain(former).collect(), intermediates: Vec::new() }
+            .reaches_root(chain)
+    }
+
+    /// Only the cluster's own roots and cross-certificates have its URI: an answer with it is refused.
+    fn is_of_company(&self, ca: &Certificate) -> bool {
+        let is_own = |uri: &String| self.roots.iter().any(|root| root.uris().contains(uri));
+        ca.path_len != Some(0) && !ca.uris.iter().any(is_own)
     }
 
     fn reaches_root(&self, chain: &[Vec<u8>]) -> bool {
@@ -107,7 +123,8 @@ impl TrustedRoots {
     pub fn for_joiners<'a>(&'a self, leaf: &'a Certificate, now: UnixTime) -> impl Iterator<Item = &'a [u8]> {
         let live = self.intermediates.iter().filter(move |ca| now <= ca.not_after);
         // A company's CAs would take the places of the cluster's in the chain.
-        let others = live.filter(|ca| (ca.path_len.is_none() && !is_of_company(ca)) || leaf.names_issuer(ca));
+        let others =
+            live.filter(|ca| (ca.path_len.is_none() && !self.is_of_company(ca)) || leaf.names_issuer(ca));
         self.roots.iter().map(Root::der).chain(others.map(|ca| ca.der.as_slice()))
     }
 
@@ -190,11 +207,6 @@ impl TrustedRoots {
 /// Returns true for a root that another root signed. Issuers of leaves have the path length 0.
 fn is_cross(ca: &Certificate) -> bool {
     ca.path_len != Some(0) && !is_self_issued(ca)
-}
-
-/// Only the cluster's own roots and cross-certificates have its URI.
-fn is_of_company(ca: &Certificate) -> bool {
-    ca.path_len != Some(0) && !ca.uris.iter().any(|uri| uri.starts_with("spiffe://"))
 }
 
 fn is_self_issued(ca: &Certificate) -> bool {

@@ -252,12 +252,26 @@ impl Dependent {
         let answer = self.all.0.api.node(async |mut node| node.certify(request).await).await;
         let certified = answer
             .map_err(|error| certus_client::operator::explain_older(error.explain()))
-            .and_then(|answer| Certified::new(key, answer.chain));
+            .and_then(|answer| Certified::new(key, answer.chain))
+            .and_then(|certified| self.require_known_root(certified));
         // The managers never certify a key again that was revoked with a certificate whose answer was lost.
         if certified.as_ref().is_err_and(|why| why.code == error_code::REVOKED) {
             self.next_key = None;
         }
         certified
+    }
+
+    /// Refuses a certificate from managers whose roots this worker refuses: a restore may have brought back a stolen root.
+    fn require_known_root(&self, certified: Certified) -> Result<Certified, Diagnostic> {
+        if self.credentials.current().bundle().trusted_roots().know_signer_in(&certified.chain) {
+            return Ok(certified);
+        }
+        // It passes if the bundle with a new root is on its way.
+        Err(Diagnostic::new(
+            error_code::UNAVAILABLE,
+            "a manager sent a certificate below a root that is not trusted here",
+        )
+        .hint("if the cluster was restored from a backup that is older than its root, join with a new token"))
     }
 }
 
