@@ -26,8 +26,10 @@ impl World {
         for place in 0..self.managers.len() {
             let manager = self.managers[place].clone();
             let is_outdated = manager.for_services.root != self.model.record.signing;
+            let above = self.model.roots_above(manager.for_services.root);
+            let has_ended = !self.model.trusted().iter().any(|root| above.contains(root));
             if is_outdated
-                && self.model.held_root().is_none()
+                && (self.model.held_root().is_none() || has_ended)
                 && !self.is_root_offline()
                 && self.off.as_ref() != Some(&manager.name)
             {

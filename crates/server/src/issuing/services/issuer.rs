@@ -156,7 +156,7 @@ impl ServiceIssuance {
         let certificate = parsed.issuer.certificate();
         // While the root is offline or held back, the issuer signs for as long as it outlives a leaf. Then one that was
         // recorded ahead takes over.
-        if root.defers_issuers() {
+        if root.defers_issuers() && (root.is_offline() || self.leads_to_trusted_root(certificate, now)?) {
             let needed_until = now.plus(cluster.settings.leaf_lifetime);
             let can_sign = |ca: &Certificate| ca.not_before <= now && needed_until < ca.not_after;
             if can_sign(certificate) {
@@ -191,6 +191,17 @@ impl ServiceIssuance {
         Ok(match later.find(is_successor) {
             Some(next) => is_outdated.then(|| Step::HandOver { current, next: Box::new(next) }),
             None => Some(Step::Prepare),
+        })
+    }
+
+    /// Returns false if the root of `issuer` has ended while this manager was away. No program accepts its certificates.
+    fn leads_to_trusted_root(&self, issuer: &Certificate, now: UnixTime) -> Result<bool, StateError> {
+        self.managers.state.read(|view| {
+            let roots = certus_ca::current_roots(view, now)?.roots;
+            let chain = certus_ca::issuer_chain(view, &issuer.der)?;
+            let mut signers =
+                chain.iter().filter_map(|der| Certificate::from_der(der).ok()?.authority_key_id);
+            Ok(signers.any(|signer| roots.iter().any(|root| signer == root.key_id())))
         })
     }
 
