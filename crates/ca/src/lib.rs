@@ -48,9 +48,9 @@ pub use plan::{
     plan_renew, plan_service, plan_token, service_lifetime, unconfirmed,
 };
 pub use read::company::{
-    Company, CompanyState, NameLimits, company, current_roots, is_revoked as is_signature_revoked,
-    name_limits, names_outside, root_awaiting_lists, root_signatures, rotation_loses_company,
-    valid_signatures,
+    Company, CompanyState, NameLimits, company, current_roots, is_loopback,
+    is_revoked as is_signature_revoked, name_limits, names_outside, root_awaiting_lists, root_signatures,
+    rotation_loses_company, valid_signatures,
 };
 pub use read::journal;
 pub use read::{

@@ -455,7 +455,7 @@ impl Refusal {
             Refusal::AlreadyRevoked { since, .. } => new.fact("revoked", since),
             Refusal::OutOfBounds { allowed, actual, .. } => new.compared(allowed, actual),
             Refusal::OutsideCompany { name, expected } => new.compared(expected, name).hint(
-                "use another name (a common name can count as a DNS name), or ask the company for wider constraints. If its programs need not accept this \
+                "use another name (without a DNS name, the common name counts as one), or ask the company for wider constraints. If its programs need not accept this \
                  certificate: certus cluster root complete FILE --allow-other-names",
             ),
             Refusal::RotationState { expected, actual } => new

@@ -38,6 +38,8 @@ pub(crate) const META_ROLE_IN_SUBJECT: &[u8] = b"role in subject";
 pub(crate) const META_ROOT_SIGNATURES: &[u8] = b"root signatures";
 /// Followed by the fingerprint of such a certificate that the company has revoked, by an admin's word.
 pub(crate) const META_REVOKED_SIGNATURE: &[u8] = b"revoked signature/";
+/// The epoch in which an admin last removed all such certificates.
+pub(crate) const META_SIGNATURES_REMOVED: &[u8] = b"signatures removed";
 /// The PKCS#11 token of an offline root.
 pub(crate) const META_ROOT_PLACE: &[u8] = b"root place";
 /// Followed by the key of a distrusted issuer whose certificate was lost with a restore.

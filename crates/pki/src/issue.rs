@@ -19,6 +19,7 @@ pub use acme_challenge::{acme_challenge, check_acme_challenge};
 pub use error::IssueError;
 pub use holder::HolderError;
 pub use leaf::{IssuerPart, PlanMismatch};
+pub(crate) use offline::NO_HOST;
 pub use offline::{AuthorityPlan, CertPlan, Inherited, KeyUses, NotInherited};
 pub use plan::{CaPlan, LeafPlan};
 
@@ -60,15 +61,15 @@ impl Issuer {
     /// Creates a cluster's root that another CA can sign without changing its name or its key identifier. Most CAs
     /// compute the identifier with SHA-1, and those written in Go encode the name again, with PrintableStrings.
     ///
-    /// `subject` replaces the common name of `plan`.
+    /// `subject` replaces the common name of `plan`, and keeps its encoding.
     pub fn cluster_root(
         plan: &CaPlan,
         subject: Option<&Subject>,
         serial: Serial,
         key: &dyn Signer,
     ) -> Result<Issuer, IssueError> {
-        let subject = subject.cloned().map_or_else(|| Subject::common_name(&plan.common_name), Ok);
-        let subject = subject.and_then(|subject| subject.printable()).map_err(IssueError::Subject)?;
+        let usual = || Subject::common_name(&plan.common_name)?.printable();
+        let subject = subject.cloned().map_or_else(usual, Ok).map_err(IssueError::Subject)?;
         Issuer::root_of(subject.der(), &key.public_key().sha1_key_id(), plan, serial, key)
     }
 

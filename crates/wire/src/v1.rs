@@ -3542,6 +3542,9 @@ pub struct CompanySignature {
     /// The serials of all valid certificates of the company that are on record.
     #[prost(string, repeated, tag = "7")]
     pub serials: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// True while a rotation waits for the company, also if the former signature has expired.
+    #[prost(bool, tag = "8")]
+    pub is_awaited: bool,
 }
 /// A key in a PKCS#11 token. The URI is for people: no manager opens one that it has received.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

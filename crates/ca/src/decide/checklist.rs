@@ -134,7 +134,10 @@ pub(super) fn withdrawal_returned(
         }
         // The entry for its manager's block is gone if the id has joined again.
         Withdrawal::Issuer { .. } => Cause::Restore,
-        Withdrawal::Signature { .. } | Withdrawal::SignatureRevoked { .. } | Withdrawal::RootEnded { .. } => {
+        Withdrawal::Signature { .. }
+        | Withdrawal::SignaturesRemoved { .. }
+        | Withdrawal::SignatureRevoked { .. }
+        | Withdrawal::RootEnded { .. } => {
             return open(change_set, &Cause::Restore, [Task::RevokeSignatures]);
         }
         _ => return Ok(()),

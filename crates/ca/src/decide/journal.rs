@@ -83,6 +83,7 @@ pub(super) fn withdrawals(
                         | Withdrawal::RootEnded { .. }
                         | Withdrawal::Issuer { .. }
                         | Withdrawal::Signature { .. }
+                        | Withdrawal::SignaturesRemoved { .. }
                         | Withdrawal::SignatureRevoked { .. }
                 ) || journal::row(view, &new.subject(), generation)?.is_some();
                 counts.then_some(new)

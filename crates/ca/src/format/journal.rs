@@ -1,5 +1,7 @@
 //! The persisted encoding of the feature `journal`. Nodes keep entries and receipts across upgrades. Tags are never reused.
 
+use certus_pki::Epoch;
+
 use super::{documents, persist_enum, persist_struct};
 use crate::record::{
     Allowance, CertOrigin, Hold, JournalEntry, JournalHead, JournalRow, LastCommitted, Receipt, Remainder,
@@ -25,6 +27,7 @@ persist_enum!(Withdrawal, "withdrawal" {
     16 = UserNames { source };
     17 = Signature { signature, is_installed };
     18 = SignatureRevoked { id, is_revoked };
+    19 = SignaturesRemoved { epoch };
 });
 
 persist_enum!(CertOrigin, "origin of a certificate" {
@@ -55,6 +58,7 @@ documents! {
     Receipt = 0x68;
     Restore = 0x69;
     LastCommitted = 0x71;
+    Epoch = 0x72;
 }
 
 impl crate::record::AdmissionRule {

@@ -52,6 +52,12 @@ pub fn checklist(
 ) -> Result<Vec<Step>, StoreError> {
     let mut managers = read::managers(view)?;
     managers.retain(|manager| manager.removed_at.is_none());
+    let company = read::company::company(view, now)?;
+    let mut unneeded = Vec::new();
+    for signature in read::company::unneeded_signatures(view, now)? {
+        let is_stolen = read::company::is_stolen(view, &signature.root)?;
+        unneeded.push((signature, is_stolen));
+    }
     let mut list = List {
         view,
         circumstances,
@@ -64,8 +70,9 @@ pub fn checklist(
                 managers.first().map_or_else(|| "HOST:PORT".to_owned(), |manager| manager.address.clone())
             }
         },
-        company: read::company::company(view, now)?.map(|company| company.state),
-        unneeded: read::company::unneeded_signatures(view, now)?,
+        is_awaited: company.as_ref().is_some_and(|company| company.is_awaited),
+        company: company.map(|company| company.state),
+        unneeded,
         steps: Vec::new(),
     };
     // The intruder is shut out first. Then what is down comes back, and the cluster regains its strength.
@@ -102,8 +109,10 @@ struct List<'a> {
     managers: Vec<String>,
     address: String,
     company: Option<CompanyState>,
-    /// The signatures that the company should revoke.
-    unneeded: Vec<RootSignature>,
+    /// True while a rotation waits for the company.
+    is_awaited: bool,
+    /// The signatures that the company should revoke, each with true if its root was stolen.
+    unneeded: Vec<(RootSignature, bool)>,
     steps: Vec<Step>,
 }
 
@@ -241,14 +250,17 @@ impl List<'_> {
 
     fn add_rotation(&mut self, outstanding: &Outstanding) {
         let Some(finish_at) = outstanding.finish_at else { return };
-        let waits_for = Vec::from_iter(outstanding.finish_waits_for.iter().map(read::Holder::name));
+        let mut waits_for = Vec::from_iter(outstanding.finish_waits_for.iter().map(read::Holder::name));
+        waits_for.sort();
+        waits_for.dedup();
+        let after = if self.is_awaited { "after the company's answer, " } else { "" };
         let renew = match waits_for.is_empty() {
             true => String::new(),
             false => format!("renew what is below the former root ({}), then ", named(&waits_for)),
         };
         let undo = if self.company == Some(CompanyState::Signed) { "" } else { ". --undo takes it back" };
         let text = format!(
-            "{renew}finish the rotation, or wait until it finishes by itself after {finish_at}{undo}"
+            "{after}{renew}finish the rotation, or wait until it finishes by itself after {finish_at}{undo}"
         );
         if let Some(step) = self.add("finish", text, &["certus cluster root rotate --finish"]) {
             step.is_planned = true;

@@ -181,7 +181,7 @@ fn describe_verifier(outcome: Outcome) -> Description {
         }
         Outcome::TrustsSignature => (
             "accept the stolen keys if they trust the company, until it revokes its signatures",
-            Some("have the company revoke all its certificates for the roots that have ended"),
+            Some("once those roots have ended, have the company revoke all its certificates for them"),
         ),
         Outcome::NoList => (
             "are not told: the cluster lacks the key that signs the list",

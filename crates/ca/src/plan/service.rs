@@ -105,7 +105,7 @@ pub(crate) fn service(
         ServiceHolder::Manual { operator, .. } => {
             let subject = subject(cluster, request)?;
             let limits = read::company::name_limits(view, at)?;
-            names_in(&subject, request).try_for_each(|name| limits.check_alt_name(&name))?;
+            limits.check_subject(&subject, &request.names, request.profile != ServiceProfile::Client)?;
             longest = Some(programs::check_operator(view, cluster, operator, &subject, request, planned_at)?);
             Counted::Nothing
         }
@@ -154,19 +154,6 @@ fn emails(view: &dyn View, at: UnixTime, request: &ServiceRequest) -> Result<Vec
         names.push(name);
     }
     Ok(names)
-}
-
-/// Returns the parts of a subject that verifiers compare with name constraints: its e-mail addresses, and the common name of
-/// a certificate without a DNS name. OpenSSL takes that for a host if it has dots, even an IP address, and GnuTLS for servers.
-fn names_in(subject: &Subject, request: &ServiceRequest) -> impl Iterator<Item = AltName> {
-    let is_host = |name: &String| {
-        request.profile != ServiceProfile::Client || name.contains('.') && name.parse::<San>().is_ok()
-    };
-    let has_dns = request.names.iter().any(|name| matches!(name, San::Dns(_)));
-    let host = subject.first_common_name().filter(|name| !has_dns && is_host(name));
-    host.map(|name| AltName::Dns(name.to_lowercase()))
-        .into_iter()
-        .chain(subject.email_addresses().into_iter().map(AltName::Email))
 }
 
 /// Returns the validity period: the `usual` one, or that which the request names, up to the `longest`.

@@ -2,7 +2,9 @@
 //!
 //! The record of a rotation never contains a company's certificates. They are added to the roots that nodes get.
 
-use certus_pki::{AltName, CertId, Certificate, NameConstraints, Role, San, Sha256, TrustedRoots, UnixTime};
+use certus_pki::{
+    AltName, CertId, Certificate, NameConstraints, Role, San, Sha256, Subject, TrustedRoots, UnixTime,
+};
 
 use super::{Holder, HolderKind, holders, issuer, root_rotation, signing_root, trusted_roots};
 use crate::limits::CROSS_CERTIFICATES_MAX;
@@ -18,6 +20,8 @@ pub struct Company {
     pub state: CompanyState,
     /// The signature in use, or else the last one.
     pub signature: RootSignature,
+    /// True while a rotation waits for the company. An expiry does not end that: the clock may be wrong.
+    pub is_awaited: bool,
 }
 
 /// The way in which chains lead to the company's root.
@@ -60,8 +64,9 @@ impl Company {
             .or_else(|| Some((CompanyState::Awaited, of(rotation?.replaced)?)))
             .or_else(|| Some((CompanyState::ThroughFormerRoot, above(&usable, rotation?, now)?.1)))
             .unwrap_or((CompanyState::Missing, newest));
+        let is_awaited = state == CompanyState::Awaited;
         let state = if signature.not_after < now { CompanyState::Expired } else { state };
-        Ok(Some(Company { state, signature: signature.clone() }))
+        Ok(Some(Company { state, signature: signature.clone(), is_awaited }))
     }
 }
 
@@ -147,6 +152,14 @@ pub(crate) fn unneeded_signatures(view: &dyn View, now: UnixTime) -> Result<Vec<
     Ok(all)
 }
 
+/// Returns true if `root` was replaced as compromised, also in the time that a restore has lost.
+pub(crate) fn is_stolen(view: &dyn View, root: &Sha256) -> Result<bool, StoreError> {
+    let stolen = Withdrawal::RootEnded { root: *root, is_stolen: true };
+    let has_ended = super::root(view, root)?.is_some_and(|record| !record.active);
+    Ok(has_ended && view.get(Table::Meta, &key::former_root(root))?.is_none()
+        || super::journal::about(view, &stolen.subject())?.iter().any(|entry| entry.withdrawal == stolen))
+}
+
 /// Returns the installed signatures whose expiry the chains do not reflect yet, each with true if it has expired.
 pub(crate) fn unnoticed_expiries(view: &dyn View, now: UnixTime) -> Result<Vec<(Sha256, bool)>, StoreError> {
     let mut found = Vec::new();
@@ -192,9 +205,7 @@ pub(crate) fn held_root(view: &dyn View, now: UnixTime) -> Result<Option<Sha256>
     {
         return Ok(rotation.replaced);
     }
-    Ok(company(view, now)?
-        .filter(|company| company.state == CompanyState::Awaited)
-        .map(|company| company.signature.root))
+    Ok(company(view, now)?.filter(|company| company.is_awaited).map(|company| company.signature.root))
 }
 
 /// Returns the roots as nodes get them at `now`.
@@ -224,9 +235,10 @@ pub(crate) fn roots_for_chains(
 ) -> Result<TrustedRoots, StoreError> {
     let mut trusted =
         rotation.map_or_else(|| trusted_roots(view), |rotation| Ok(rotation.trusted.clone()))?;
-    let company = Company::select(view, signatures, rotation, now)?.filter(Company::is_presented);
-    let mut first = company.as_ref().map(|company| company.signature.presented()).unwrap_or_default();
-    let is_held = awaits_lists || company.is_some_and(|company| company.state == CompanyState::Awaited);
+    let company = Company::select(view, signatures, rotation, now)?;
+    let is_held = awaits_lists || company.as_ref().is_some_and(|company| company.is_awaited);
+    let company = company.filter(Company::is_presented);
+    let mut first = company.map(|company| company.signature.presented()).unwrap_or_default();
     if let Some(before) = rotation.and_then(|rotation| rotation.before.as_ref()).filter(|_| is_held) {
         for key in trusted.intermediates.iter().filter(|ca| ca.path_len == Some(0)).map(Certificate::key_hash)
         {
@@ -280,10 +292,35 @@ impl NameLimits {
         self.check_alt_name(&name.clone().into())
     }
 
+    /// Checks the parts of a subject that verifiers compare with name constraints: its e-mail addresses, and the common name.
+    pub(crate) fn check_subject(
+        &self,
+        subject: &Subject,
+        names: &[San],
+        is_server: bool,
+    ) -> Result<(), Refusal> {
+        let common_name = subject.first_common_name().filter(|name| counts_as_host(name, names, is_server));
+        let host = common_name.map(|name| AltName::Dns(name.to_lowercase()));
+        let emails = subject.email_addresses().into_iter().map(AltName::Email);
+        host.into_iter().chain(emails).try_for_each(|name| self.check_alt_name(&name))
+    }
+
     pub(crate) fn check_alt_name(&self, name: &AltName) -> Result<(), Refusal> {
         let checked = self.0.iter().try_for_each(|constraints| constraints.check(name));
         checked.map_err(|outside| Refusal::OutsideCompany { name: name.value(), expected: outside.expected })
     }
+}
+
+/// Returns true if verifiers take the common name of a certificate with `names` for a DNS name. GnuTLS does so for every server
+/// without one, OpenSSL if it has dots, and Java if it is a host name.
+fn counts_as_host(common_name: &str, names: &[San], is_server: bool) -> bool {
+    let is_host =
+        common_name.parse::<San>().is_ok() && (common_name.contains('.') || !common_name.contains('_'));
+    (is_server || is_host) && !has_dns(names)
+}
+
+fn has_dns(names: &[San]) -> bool {
+    names.iter().any(|name| matches!(name, San::Dns(_)))
 }
 
 /// Returns the constraints that new names must meet. They outlast the signature, because the next one will have them too.
@@ -302,15 +339,30 @@ pub fn names_outside(
     if limits.0.is_empty() {
         return Ok(outside);
     }
-    for holder in holders(view, now)? {
+    let holders = holders(view, now)?;
+    let ports = Vec::from_iter(holders.iter().filter_map(|holder| match holder {
+        Holder::Service(cert) if holder.kind() == HolderKind::ManagerPort => {
+            Some((cert.holder.clone(), cert.issued_at))
+        }
+        _ => None,
+    }));
+    for holder in holders {
         let names = match &holder {
+            // A port has lost the key of an earlier certificate.
+            Holder::Service(cert)
+                if ports.iter().any(|(port, at)| *port == cert.holder && *at > cert.issued_at) =>
+            {
+                continue;
+            }
             // Only nodes call the managers' API.
             Holder::Node(_, node) if node.identity.role != Role::Manager => {
                 let (_, mut next) = super::terms_and_names(view, node.admitted_by, &node.sans)?;
                 next.retain(|name| !node.sans.contains(name));
                 &[&node.sans[..], &next].concat()
             }
-            Holder::Service(cert) if cert.replaced_by.is_none() => &cert.names,
+            Holder::Service(cert) if cert.replaced_by.is_none() => {
+                &[&cert.names[..], host_in_subject(&cert.der, &cert.names).as_slice()].concat()
+            }
             _ => continue,
         };
         // No operator has asked for a port's loopback names, and it leaves them out if it has a permitted one.
@@ -326,7 +378,16 @@ pub fn names_outside(
     Ok(outside)
 }
 
-fn is_loopback(name: &San) -> bool {
+/// Returns the common name of a certificate with `names`, if it counts as a DNS name also for clients.
+fn host_in_subject(der: &[u8], names: &[San]) -> Option<San> {
+    // Most certificates have a DNS name, and need no parsing.
+    let certificate = (!has_dns(names)).then(|| Certificate::from_der(der).ok())??;
+    let name = Subject::from_der(&certificate.subject_der).ok()?.first_common_name()?;
+    name.parse().ok().filter(|host| counts_as_host(&name, names, false) && !names.contains(host))
+}
+
+/// Returns true for `localhost` and its addresses.
+pub fn is_loopback(name: &San) -> bool {
     match name {
         San::Dns(name) => name == "localhost",
         San::Ip(address) => address.is_loopback(),

@@ -36,7 +36,12 @@ impl RootSignature {
         Some(CertId { issuer: signer.key_hash(), serial: self.certificate()?.serial })
     }
 
-    /// Returns the fingerprint of that certificate.
+    /// Returns the key of the company's root.
+    pub(crate) fn company_key(&self) -> Option<Sha256> {
+        Some(Certificate::from_der(self.path.last()?).ok()?.key_hash())
+    }
+
+    /// Returns the fingerprint of the company's certificate for the root.
     pub(crate) fn id(&self) -> Sha256 {
         Sha256::of(self.path.first().map_or(&[], Vec::as_slice))
     }

@@ -117,6 +117,11 @@ pub enum Withdrawal {
         /// False if it was renewed or removed.
         is_installed: bool,
     },
+    /// All signatures were removed, also those that a restore had lost.
+    SignaturesRemoved {
+        /// The epoch of the removal.
+        epoch: Epoch,
+    },
     /// The company has revoked a signature.
     SignatureRevoked {
         /// The fingerprint of its certificate.
@@ -167,6 +172,7 @@ impl Withdrawal {
             Withdrawal::Root { .. } => "root".to_owned(),
             Withdrawal::RootEnded { root, .. } => format!("root {root}"),
             Withdrawal::Signature { signature, .. } => format!("signature {}", signature.id()),
+            Withdrawal::SignaturesRemoved { .. } => "signatures".to_owned(),
             Withdrawal::SignatureRevoked { id, .. } => format!("revoked signature {id}"),
             Withdrawal::Issuer { issuer } => format!("issuer {}", issuer.key_hash),
             Withdrawal::Revocations { slot, .. } => format!("revocations {slot}"),
@@ -243,6 +249,7 @@ impl fmt::Display for Withdrawal {
                     if *is_installed { "earlier chains were replaced by" } else { "chains no longer have" };
                 write!(f, "{change} the company's signature with {signature}")
             }
+            Withdrawal::SignaturesRemoved { .. } => f.write_str("the company's signatures were removed"),
             Withdrawal::SignatureRevoked { id, is_revoked } => {
                 let state = if *is_revoked { "was confirmed" } else { "is in doubt" };
                 write!(

@@ -46,6 +46,12 @@ impl ClusterState {
             .min(Lifetime::from_secs(self.settings.issuer_lifetime.secs() / ISSUER_OVER_LEAF))
     }
 
+    /// Returns the time at which an issuer for nodes that expires at `not_after` is replaced: two of its certificates'
+    /// lifetimes earlier.
+    pub fn issuer_due(&self, not_after: UnixTime) -> UnixTime {
+        UnixTime::from_secs(not_after.secs() - 2 * i64::from(self.signed_lifetime().secs()))
+    }
+
     /// Returns the key type of new issuers; `None` if they get that of the issuer that they replace.
     pub fn key_type(&self) -> Option<KeyType> {
         self.life_cycle.as_ref().and_then(|state| state.key_type)

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use certus_ca::{LifeCycleCommand, RootSignature};
 use certus_pki::chain::check_signed_root;
-use certus_pki::{Certificate, ChainQuery, Lifetime, Sha256, Validity, accept_chain};
+use certus_pki::issue::AuthorityPlan;
+use certus_pki::{ChainQuery, Lifetime, Sha256, Subject, Validity, accept_chain};
 
 use crate::Checked;
 use crate::events::fact;
@@ -44,8 +45,12 @@ impl World {
         let (company, root) = (self.company(), self.root());
         let root = root.issuer.certificate();
         let validity = Validity::starting(self.now(), lifetime);
-        let requested = Certificate { path_len: [Some(1), None][self.below(2)], ..root.clone() };
-        let answer = company.issuer.cross_sign(&requested, validity, self.serial(), &*company.key).unwrap();
+        let subject = Subject::from_der(&root.subject_der).unwrap();
+        let plan = AuthorityPlan::new(subject, [Some(1), None][self.below(2)], validity);
+        let answer = company
+            .issuer
+            .sign_authority_as(&plan, &root.public_key, &root.key_id(), self.serial(), &*company.key)
+            .unwrap();
         let signed = check_signed_root(
             root,
             &[answer.certificate().clone(), company.issuer.certificate().clone()],

@@ -74,11 +74,11 @@ fn rotation(visit: &Visit, status: &v1::ClusterStatus) -> Vec<Message> {
                 short_hash(&former.key_hash)
             );
             Message::new("under way", Tone::Warning, &text).detail(Some(following)).detail(Some(
-                match company_of(status).map(|company| &company.state[..]) {
-                    Some("awaited") => {
+                match company_of(status) {
+                    Some(company) if company.is_awaited => {
                         format!("It waits for the company's answer, or for {}", rotate("--undo"))
                     }
-                    Some("signed") => rotate("--finish"),
+                    Some(company) if company.state == "signed" => rotate("--finish"),
                     _ => format!("{}, or `--undo`", rotate("--finish")),
                 },
             ))

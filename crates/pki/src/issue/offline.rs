@@ -26,6 +26,7 @@ mod services;
 use extensions::{authority_extensions, cert_extensions, cross_extensions};
 pub use inherited::{Inherited, NotInherited};
 pub use plan::{AuthorityPlan, CertPlan, KeyUses};
+pub(crate) use services::NO_HOST;
 
 impl Validity {
     /// Limits the end of the validity to that of `issuer`. Callers do this only at the user's request.

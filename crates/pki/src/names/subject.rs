@@ -96,7 +96,7 @@ impl Subject {
     }
 
     /// Returns the same name with a PrintableString for each UTF8String that fits one.
-    pub(crate) fn printable(&self) -> Result<Subject, SubjectError> {
+    pub fn printable(&self) -> Result<Subject, SubjectError> {
         let convert = |mut attribute: AttributeTypeAndValue| {
             if attribute.value.tag() == Tag::Utf8String
                 && let Ok(text) = PrintableStringRef::new(attribute.value.value())

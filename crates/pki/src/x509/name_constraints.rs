@@ -42,6 +42,20 @@ impl Subtree {
         }
     }
 
+    /// Returns whether all names of `other` are in the set, or `None` if they are of another kind.
+    pub(crate) fn covers(&self, other: &Subtree) -> Option<bool> {
+        match (self, other) {
+            (Subtree::Dns(domain), Subtree::Dns(other)) => Some(dns_within(other, domain)),
+            (Subtree::Ip(network, bits), Subtree::Ip(other, other_bits)) => {
+                Some(bits <= other_bits && ip_within(*other, *network, *bits))
+            }
+            (Subtree::Email(set), Subtree::Email(other)) => {
+                Some(set == other || email_within(other, set) || host_within(other, set))
+            }
+            _ => None,
+        }
+    }
+
     /// Returns true if the set contains a name that `name` matches. A wildcard matches many.
     fn intersects(&self, name: &AltName) -> bool {
         let below = |domain: &str, parent: &str| {

@@ -31,9 +31,6 @@ const ISSUER_KNOWN_WITHIN: Duration = Duration::from_secs(30);
 /// How long a command waits for the issuer that a new setting needs. Its client waits ten seconds.
 pub(crate) const REPLACED_WITHIN: Duration = Duration::from_secs(4);
 const REPLACED_CHECK: Duration = Duration::from_millis(20);
-/// An issuer is replaced when less than this many lifetimes of the longest-lived certificates that it signs
-/// are left.
-const ISSUER_AHEAD: i64 = 2;
 
 /// Replaces this manager's issuer in time.
 pub(crate) struct Issuers {
@@ -289,6 +286,5 @@ impl Issuers {
 
 /// Returns the time at which `issuer` is due for replacement.
 fn issuer_due(issuer: &Issuer, cluster: &ClusterState) -> UnixTime {
-    let lifetime = i64::from(cluster.signed_lifetime().secs());
-    UnixTime::from_secs(issuer.certificate().not_after.secs() - ISSUER_AHEAD * lifetime)
+    cluster.issuer_due(issuer.certificate().not_after)
 }

@@ -101,6 +101,13 @@ impl PortCertificate {
     async fn issue(&self) -> Result<Issued, Diagnostic> {
         let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
         let names = self.permitted_names();
+        for name in self.names.iter().filter(|name| !names.contains(name) && !certus_ca::is_loopback(name)) {
+            let (code, hint) = (
+                error_code::OUTSIDE_CONSTRAINTS,
+                "if clients use this name, ask the company for wider constraints",
+            );
+            tracing::warn!(%code, %name, hint, "the certificate of the public port omits a name that the company's name constraints exclude");
+        }
         let request = ServiceRequest {
             holder: ServiceHolder::Manager(self.managers.own.clone()),
             names: names.clone(),

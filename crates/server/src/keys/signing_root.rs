@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{ClusterState, CompanyState, RootRecord};
+use certus_ca::{ClusterState, RootRecord};
 use certus_pki::Sha256;
 
 /// The record of the root that signs issuers, with what is needed to decrypt its key.
@@ -51,8 +51,7 @@ pub(crate) fn signing_root(view: &dyn View) -> Result<Option<(ClusterState, Sign
     let Some((cluster, mut root)) = certus_ca::cluster(view)?.zip(active_root(view)?) else {
         return Ok(None);
     };
-    root.is_awaited = certus_ca::company(view, cluster.last_at)?
-        .is_some_and(|company| company.state == CompanyState::Awaited);
+    root.is_awaited = certus_ca::company(view, cluster.last_at)?.is_some_and(|company| company.is_awaited);
     root.awaits_lists = certus_ca::root_awaiting_lists(view)?.is_some();
     Ok(Some((cluster, root)))
 }

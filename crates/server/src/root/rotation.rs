@@ -193,13 +193,18 @@ impl RootRotator {
     /// Returns the subjects of the roots whose cross-certificates lead to the current root. A chain has room
     /// for only a few.
     fn earlier_roots(&self) -> Result<Vec<String>, Diagnostic> {
+        Ok(self.crosses()?.into_iter().map(|ca| ca.issuer).collect())
+    }
+
+    /// Returns the certificates that chains have above the issuers.
+    fn crosses(&self) -> Result<Vec<Certificate>, Diagnostic> {
         let state = &self.managers.state;
         let trusted = state
             .read(|view| certus_ca::current_roots(view, state.now()))
             .map_err(|error| error.explain())?
             .without_expired(state.now());
         let crosses = trusted.roots.first().map_or_else(Vec::new, |root| trusted.crosses_above(root));
-        Ok(crosses.iter().map(|ca| ca.issuer.clone()).collect())
+        Ok(crosses.into_iter().cloned().collect())
     }
 
     /// Makes a new root for the operator to sign.

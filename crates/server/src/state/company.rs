@@ -3,9 +3,12 @@
 //! `docs/internals/decisions/0029-company-root.md` has the reasons.
 
 use certus_ca::store::{StoreError, View};
-use certus_ca::{Company, CompanyState, Holder, IssuerPurpose, IssuerState, NameLimits, RootSignature};
+use certus_ca::{
+    AnyToken, Company, CompanyState, Holder, IssuerPurpose, IssuerState, IssuerView, NameLimits,
+    RootSignature,
+};
 use certus_pki::defaults::COMPANY_SIGNATURE_ENDS_SOON;
-use certus_pki::{Certificate, Diagnostic, San, UnixTime, error_code};
+use certus_pki::{Certificate, Diagnostic, Role, San, UnixTime, error_code};
 use certus_wire::status::explanation_to_wire;
 use certus_wire::v1;
 
@@ -33,15 +36,18 @@ pub(crate) fn to_wire(
         CompanyState::Missing => "missing",
         CompanyState::Expired => "expired",
     };
-
+    let limits = NameLimits::of(&signature.certificates());
+    let mut outside = named(&certus_ca::names_outside(view, &limits, now)?);
+    outside.extend(in_open_tokens(view, &limits, now)?.into_iter().take(NAMED_MAX - outside.len()));
     Ok(v1::CompanySignature {
         state: state.to_owned(),
         path: signature.path.clone(),
         not_after: signature.not_after.secs(),
         limits_names: signature.limits_names,
-        outside: named(&certus_ca::names_outside(view, &NameLimits::of(&signature.certificates()), now)?),
+        outside,
         alert: alert(view, company, now)?.as_ref().map(explanation_to_wire),
         serials: serials(view, now)?,
+        is_awaited: company.is_awaited,
     })
 }
 
@@ -49,6 +55,24 @@ pub(crate) fn to_wire(
 fn serials(view: &dyn View, now: UnixTime) -> Result<Vec<String>, StoreError> {
     let valid = certus_ca::valid_signatures(view, now)?;
     Ok(valid.iter().filter_map(|signature| Some(signature.certificate()?.serial.to_string())).collect())
+}
+
+/// Returns the names of open tokens that `limits` exclude. They stop no answer, because no certificate may have them yet.
+fn in_open_tokens(view: &dyn View, limits: &NameLimits, now: UnixTime) -> Result<Vec<String>, StoreError> {
+    let mut found = Vec::new();
+    if limits.0.is_empty() {
+        return Ok(found);
+    }
+    for token in certus_ca::open_tokens(view, now)? {
+        let names = match &token {
+            AnyToken::Node(token) if token.role == Role::Manager => continue,
+            AnyToken::Node(token) => &token.sans,
+            AnyToken::Service(token) => &token.names,
+        };
+        let outside = names.iter().filter(|name| limits.check(name).is_err());
+        found.extend(outside.map(|name| format!("{name} (token {})", token.id())));
+    }
+    Ok(found)
 }
 
 /// Formats the first names with their holders.
@@ -69,11 +93,37 @@ pub(crate) fn leads_until(company: &Company, now: UnixTime) -> UnixTime {
 /// Returns a diagnostic if the company must sign again.
 fn alert(view: &dyn View, company: &Company, now: UnixTime) -> Result<Option<Diagnostic>, StoreError> {
     if !has_overlong_chain(view, company, now)? {
-        return Ok(alert_of_state(company, now));
+        let has_deadline = company.state == CompanyState::Awaited && company.signature.room == 0;
+        let deadline = if has_deadline { next_issuer_due(view, now)? } else { None };
+        return Ok(alert_of_state(company, now).map(|why| match deadline {
+            Some(due) => {
+                let by = format!("{} ({})", due.date(), due.relative_to(now));
+                let message =
+                    format!("{}; from {by}, new issuers exceed the former path length", why.message);
+                Diagnostic { message, ..why }
+            }
+            None => why,
+        }));
     }
     let message = "a new issuer exceeds the company's path length, so programs with only the company's root refuse its certificates";
     let first = if company.state == CompanyState::Awaited { "" } else { "certus cluster root rotate, then " };
     Ok(Some(Diagnostic::new(error_code::COMPANY_SIGNATURE, message).hint(format!("{first}{REQUEST}"))))
+}
+
+/// Returns the time at which the first manager needs an issuer that the signing root has not signed yet.
+fn next_issuer_due(view: &dyn View, now: UnixTime) -> Result<Option<UnixTime>, StoreError> {
+    let mut all = certus_ca::all_issuers(view, now)?;
+    all.retain(|issuer| issuer.state == IssuerState::Signing);
+    let last_of = |one: &IssuerView| {
+        let same = all.iter().filter(|other| other.manager == one.manager && other.purpose == one.purpose);
+        same.map(|other| other.not_after).max()
+    };
+    Ok(all
+        .iter()
+        .filter_map(last_of)
+        .min()
+        .zip(certus_ca::cluster(view)?)
+        .map(|(end, cluster)| cluster.issuer_due(end)))
 }
 
 /// Returns true if an issuer could not wait for the company's answer, because its predecessor ended or was lost.
@@ -159,20 +209,18 @@ pub(crate) fn require_room_for_root(state: &ReplicatedState) -> Result<(), State
 pub(crate) fn require_room_for_issuer(state: &ReplicatedState) -> Result<(), StateError> {
     refuse_if_awaited(
         state,
-        |room| room == 0,
+        |company| company.is_presented() && company.signature.room == 0,
         "This needs a new issuer, for which the path length has no room. If it cannot wait: certus cluster root rotate --undo",
     )
 }
 
 fn refuse_if_awaited(
     state: &ReplicatedState,
-    applies: fn(u16) -> bool,
+    applies: fn(&Company) -> bool,
     otherwise: &str,
 ) -> Result<(), StateError> {
     let company = state.read(|view| certus_ca::company(view, state.now()))?;
-    if !company
-        .is_some_and(|company| company.state == CompanyState::Awaited && applies(company.signature.room))
-    {
+    if !company.is_some_and(|company| company.is_awaited && applies(&company)) {
         return Ok(());
     }
     let why = Diagnostic::new(error_code::COMPANY_SIGNATURE, "the company has not signed the new root yet");

@@ -11,8 +11,8 @@ use crate::store::{StoreError, Table, View};
 use crate::tables::{
     META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_ISSUER_END, META_LIFE_CYCLE,
     META_LOST_ID, META_NAME_SOURCE, META_POLICY, META_REVOKED_SIGNATURE, META_ROLE_IN_SUBJECT,
-    META_ROOT_ROTATION, META_SERVICE_ACCOUNT, META_SERVICE_TOKEN, META_SUSPENSION, META_TERMS,
-    META_TOKEN_OPTIONS, META_UNRECORDED_DISTRUSTED, META_WORKLOAD_RULE, get, key,
+    META_ROOT_ROTATION, META_SERVICE_ACCOUNT, META_SERVICE_TOKEN, META_SIGNATURES_REMOVED, META_SUSPENSION,
+    META_TERMS, META_TOKEN_OPTIONS, META_UNRECORDED_DISTRUSTED, META_WORKLOAD_RULE, get, key,
 };
 
 /// The rows that together hold the rights of one subject.
@@ -32,6 +32,7 @@ pub(super) enum Rights {
     RootEnded([u8; 32]),
     Issuer([u8; 32]),
     Signature(Sha256),
+    SignaturesRemoved,
     SignatureRevoked(Sha256),
 }
 
@@ -65,6 +66,7 @@ impl Rights {
             }
             Table::Meta if row == META_ADOPTED_CA => Some(Rights::AdoptedCa),
             Table::Meta if row == META_ROOT_ROTATION => Some(Rights::Root),
+            Table::Meta if row == META_SIGNATURES_REMOVED => Some(Rights::SignaturesRemoved),
             Table::Meta if has(META_REVOKED_SIGNATURE) => {
                 row.last_chunk().copied().map(Sha256::from_bytes).map(Rights::SignatureRevoked)
             }
@@ -157,6 +159,8 @@ impl Rights {
                 }
                 issuer.map(|issuer| Withdrawal::Issuer { issuer })
             }
+            Rights::SignaturesRemoved => get(view, Table::Meta, META_SIGNATURES_REMOVED)?
+                .map(|epoch| Withdrawal::SignaturesRemoved { epoch }),
             Rights::Signature(id) => company::journal_entry(view, id)?,
             Rights::SignatureRevoked(id) => company::is_revoked(view, id)?
                 .then_some(Withdrawal::SignatureRevoked { id: *id, is_revoked: true }),
@@ -205,6 +209,7 @@ pub(super) fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
         }
         Withdrawal::Keys { .. }
         | Withdrawal::Signature { .. }
+        | Withdrawal::SignaturesRemoved { .. }
         | Withdrawal::UserNames { .. }
         | Withdrawal::Grant { .. }
         | Withdrawal::Account { .. }

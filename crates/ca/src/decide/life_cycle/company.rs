@@ -12,7 +12,7 @@ use crate::read::{self, company};
 use crate::record::{LifeCycleEvent, RootSignature, Selection, ServiceCert, ServiceHolder, Withdrawal};
 use crate::refusal::Refusal;
 use crate::store::Table;
-use crate::tables::{META_ROOT_SIGNATURES, key};
+use crate::tables::{META_ROOT_SIGNATURES, META_SIGNATURES_REMOVED, key};
 
 pub(super) fn set(change_set: &mut ChangeSet<'_>, signature: Option<&RootSignature>) -> Result<(), Abort> {
     let mut all = company::on_record(change_set.view)?;
@@ -25,7 +25,11 @@ pub(super) fn set(change_set: &mut ChangeSet<'_>, signature: Option<&RootSignatu
             );
             all.install(signature, change_set.at);
         }
-        None => all.remove(|_| true, change_set.at),
+        None => {
+            all.remove(|_| true, change_set.at);
+            let epoch = Epoch { revision: change_set.next_revision(), ..change_set.cluster.epoch };
+            change_set.put(Table::Meta, META_SIGNATURES_REMOVED.to_vec(), &epoch);
+        }
     }
     change_set.put(Table::Meta, META_ROOT_SIGNATURES.to_vec(), &all);
     publish(change_set)
@@ -40,7 +44,8 @@ pub(super) fn recover(
 ) -> Result<(), Abort> {
     let (view, id) = (change_set.view, signature.id());
     let mut all = company::on_record(view)?;
-    let mut is_outdated = false;
+    let mut is_outdated =
+        is_installed && has_later(change_set, &Withdrawal::SignaturesRemoved { epoch }, epoch)?;
     for other in all.iter().filter(|other| other.id() == id || is_installed && other.root == signature.root) {
         is_outdated |=
             has_later(change_set, &Withdrawal::Signature { signature: other.clone(), is_installed }, epoch)?;
@@ -54,6 +59,22 @@ pub(super) fn recover(
         all.remove(|known| known.id() == id && !is_outdated, change_set.at);
     }
     revoke_for_nodes(change_set, signature)?;
+    change_set.put(Table::Meta, META_ROOT_SIGNATURES.to_vec(), &all);
+    publish(change_set)
+}
+
+/// Repeats the removal in `epoch` of all signatures, except for those that were installed since.
+pub(super) fn recover_removal(change_set: &mut ChangeSet<'_>, epoch: Epoch) -> Result<(), Abort> {
+    let mut all = company::on_record(change_set.view)?;
+    let mut earlier = Vec::new();
+    for signature in &all.installed {
+        let installed = Withdrawal::Signature { signature: signature.clone(), is_installed: true };
+        earlier.extend((!has_later(change_set, &installed, epoch)?).then(|| signature.id()));
+    }
+    if earlier.is_empty() {
+        return Ok(());
+    }
+    all.remove(|known| earlier.contains(&known.id()), change_set.at);
     change_set.put(Table::Meta, META_ROOT_SIGNATURES.to_vec(), &all);
     publish(change_set)
 }
@@ -131,11 +152,12 @@ fn publish(change_set: &mut ChangeSet<'_>) -> Result<(), Abort> {
     let both = company::company(view, at)?.zip(company::company(&after, at)?);
     let Some((was, is)) = both.filter(|(_, is)| is.state == CompanyState::Signed) else { return Ok(()) };
     let ends = match was.state {
-        CompanyState::Signed | CompanyState::Expired => was.signature.not_after,
+        // The rotation waits for these certificates.
+        _ if was.is_awaited => return Ok(()),
+        _ if was.signature.company_key() != is.signature.company_key() => at,
+        CompanyState::Signed | CompanyState::Awaited | CompanyState::Expired => was.signature.not_after,
         // The company is asked to revoke the former root's signature, or the chains have none.
         CompanyState::ThroughFormerRoot | CompanyState::Missing => at,
-        // The rotation waits for these certificates.
-        CompanyState::Awaited => return Ok(()),
     };
     for cert in read::live_service_certs(view, at)? {
         let is_by_hand = matches!(cert.holder, ServiceHolder::Manual { .. }) && cert.replaced_by.is_none();

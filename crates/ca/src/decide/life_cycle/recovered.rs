@@ -99,6 +99,7 @@ pub(super) fn withdrawal(
         Withdrawal::Signature { signature, is_installed } => {
             company::recover(change_set, signature, *is_installed, entry.epoch)?
         }
+        Withdrawal::SignaturesRemoved { epoch } => company::recover_removal(change_set, *epoch)?,
         Withdrawal::SignatureRevoked { id, is_revoked } => {
             company::recover_revocation(change_set, id, *is_revoked, entry.epoch)?
         }

@@ -57,6 +57,11 @@ fn the_encodings_have_not_changed() {
         checked("revoke", &OpenTask { task: Task::RevokeSignatures, cause: Cause::Signature, since: AT }),
         checked("expire", &Command::from(LifeCycleCommand::ExpireSignatures { by: operator() })),
         checked("expired", &event(LifeCycleEvent::SignatureValidityChanged)),
+        checked("removal", &Epoch { generation: 1, revision: 2 }),
+        checked(
+            "all removed",
+            &entry(Withdrawal::SignaturesRemoved { epoch: Epoch { generation: 1, revision: 2 } }),
+        ),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "company.hex would now be:\n{today}");

@@ -4,7 +4,7 @@ use super::{List, named};
 use crate::life_cycle::outstanding::Outstanding;
 use crate::read;
 use crate::read::company::CompanyState;
-use crate::record::{Cause, Task};
+use crate::record::{Cause, OpenTask, RootSignature, Task};
 use crate::store::StoreError;
 
 impl List<'_> {
@@ -22,9 +22,10 @@ impl List<'_> {
             );
         }
         let (is_planned, until_then) = match self.company {
-            Some(CompanyState::Awaited) => {
-                (true, "chains stay below the former root. Afterwards there is no --undo")
-            }
+            Some(CompanyState::Awaited) => (
+                true,
+                "chains stay below the former root, while its issuers last. Afterwards there is no --undo",
+            ),
             Some(CompanyState::ThroughFormerRoot) => {
                 (true, "chains lead to the company through a former root, whose list cannot grow")
             }
@@ -65,7 +66,7 @@ impl List<'_> {
         let open = open.filter(|open| open.cause.is_planned() == is_planned && !self.unneeded.is_empty());
         let Some(open) = open.cloned() else { return Ok(()) };
         self.add_task(&open.task, &open.cause);
-        for signature in &self.unneeded {
+        for (signature, _) in &self.unneeded {
             let Some((ca, step)) =
                 read::company::adopted_signer(self.view, signature)?.zip(self.steps.last_mut())
             else {
@@ -81,14 +82,46 @@ impl List<'_> {
     }
 
     pub(super) fn revocation_text(&self, cause: &Cause) -> String {
-        let all = Vec::from_iter(self.unneeded.iter().map(ToString::to_string)).join(", ");
-        let when = if cause.is_planned() {
-            "once services have renewed, and every operator and absent node has connected, "
+        let is_planned_since = |incident: &OpenTask| {
+            let is_later = |open: &OpenTask| open.task == incident.task && open.since > incident.since;
+            self.tasks.iter().any(|open| is_later(open) && open.cause.is_planned())
+        };
+        // Holders may still present the signature of a root that nobody has stolen.
+        let when = match cause {
+            Cause::Restore => {
+                Some("once every node and service has its certificate from the restored cluster")
+            }
+            _ if cause.is_planned()
+                || self
+                    .tasks
+                    .iter()
+                    .any(|open| open.task == Task::RevokeSignatures && is_planned_since(open)) =>
+            {
+                Some("once services have renewed, and every operator and absent node has connected")
+            }
+            _ => None,
+        };
+        let (at_once, later): (Vec<_>, Vec<_>) =
+            self.unneeded.iter().partition(|(_, is_stolen)| *is_stolen || when.is_none());
+        let list = |all: &[&(RootSignature, bool)]| {
+            Vec::from_iter(all.iter().map(|(one, _)| one.to_string())).join(", ")
+        };
+        let ask = "have the company revoke these certificates";
+        let what = match (when.filter(|_| !later.is_empty()), at_once.is_empty()) {
+            (None, _) => format!("{ask}: {}", list(&at_once)),
+            (Some(when), true) => format!("{when}, {ask}: {}", list(&later)),
+            (Some(when), false) => {
+                format!("{ask} at once: {}; and, {when}, these: {}", list(&at_once), list(&later))
+            }
+        };
+        let replaces_root = self.steps.iter().any(|step| step.name == Task::ReplaceRoot.name());
+        let more = if self.company.is_some() && replaces_root {
+            " Replacing the root adds its own to this list."
         } else {
             ""
         };
         format!(
-            "{when}have the company revoke these certificates: {all}. The same goes for any other certificate or open request for a root that has ended. Until then its programs accept whatever the keys of those roots sign"
+            "{what}.{more} The same goes for any other certificate or open request for a root that has ended. Until then its programs accept whatever the keys of those roots sign"
         )
     }
 }

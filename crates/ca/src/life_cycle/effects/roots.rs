@@ -1,5 +1,7 @@
 //! The effects of an event on the programs that trust one root: the cluster's, a former one, or the company's.
 
+use std::collections::BTreeSet;
+
 use certus_pki::{Certificate, UnixTime};
 
 use super::{Comparison, Suspects};
@@ -18,7 +20,7 @@ impl Comparison<'_> {
         let has_other_signature = self.after.written(Table::Meta, META_ROOT_SIGNATURES).next().is_some();
         if has_other_signature || outcome == Some(Outcome::Follows) {
             let remaining = reached(self.after, now)?;
-            for root in reached(self.before, now)?.into_iter().filter(|root| !remaining.contains(root)) {
+            for (root, _) in reached(self.before, now)?.difference(&remaining) {
                 self.report.add(Subject::Verifier, Outcome::LosesRoot, root, now);
             }
         } else if outcome.is_some() {
@@ -30,7 +32,11 @@ impl Comparison<'_> {
                 .for_each(|root| self.report.add(Subject::Verifier, Outcome::LosesRoot, root.subject, now));
         }
         if suspects.has_manager || outcome == Some(Outcome::ReplacesRoot) {
-            for signature in company::unneeded_signatures(self.after, now)? {
+            // The thief of a manager has the keys of the trusted roots too.
+            let has_root =
+                outcome.is_none() && read::signing_root(self.after)?.is_some_and(|root| !root.is_offline());
+            let signatures = if has_root { company::valid_signatures } else { company::unneeded_signatures };
+            for signature in signatures(self.after, now)? {
                 self.report.add(Subject::Verifier, Outcome::TrustsSignature, signature, now);
             }
         }
@@ -61,19 +67,21 @@ fn is_signed(company: Option<Company>) -> bool {
     company.is_some_and(|company| company.state == CompanyState::Signed)
 }
 
-/// Returns the subjects of the CAs to which chains lead.
-fn reached(view: &dyn View, now: UnixTime) -> Result<Vec<String>, StoreError> {
+/// A CA's subject and key identifier. A company may keep the subject when it replaces a key.
+type Authority = (String, Option<Vec<u8>>);
+
+/// Returns the CAs to which chains lead.
+fn reached(view: &dyn View, now: UnixTime) -> Result<BTreeSet<Authority>, StoreError> {
     let mut trusted = company::current_roots(view, now)?.without_expired(now);
     if is_signed(company::company(view, now)?) {
         trusted.roots.truncate(1);
     }
     // From each trusted root, because a preview has no real cross-certificate for the new one.
-    let mut names: Vec<String> = Vec::new();
+    let mut all = BTreeSet::new();
     for root in &trusted.roots {
-        names.extend(trusted.crosses_above(root).into_iter().map(|cross| cross.issuer.clone()));
-        names.extend(Certificate::from_der(root.der()).ok().map(|root| root.subject));
+        let crosses = trusted.crosses_above(root).into_iter();
+        all.extend(crosses.map(|cross| (cross.issuer.clone(), cross.authority_key_id.clone())));
+        all.extend(Certificate::from_der(root.der()).ok().map(|root| (root.subject, root.subject_key_id)));
     }
-    names.sort();
-    names.dedup();
-    Ok(names)
+    Ok(all)
 }

@@ -20,7 +20,11 @@ impl Model {
 
     /// The former root, while a rotation waits for the company.
     pub(crate) fn held_root(&self) -> Option<RootNumber> {
-        self.record.former.map(|(root, _)| root).filter(|root| Some(*root) == self.signed_root())
+        let is_signed = |root: &RootNumber| self.record.signatures.contains_key(root);
+        self.record
+            .former
+            .map(|(root, _)| root)
+            .filter(|root| is_signed(root) && !is_signed(&self.record.signing))
     }
 
     /// The operator has confirmed that all programs have the root that signs.

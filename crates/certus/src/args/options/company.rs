@@ -52,7 +52,7 @@ pub(crate) struct CompleteRoot {
     /// Go on issuing for names outside the company's name constraints; its programs refuse those certificates
     #[arg(long)]
     pub(crate) allow_other_names: bool,
-    /// Confirm that no program has only a former root, to which chains no longer lead
+    /// Confirm that no program has only a root that it no longer finds in the chains
     #[arg(long)]
     pub(crate) yes: bool,
     /// How long to wait until all connected nodes present the chain

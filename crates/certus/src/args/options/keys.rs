@@ -122,6 +122,9 @@ pub(crate) struct RotateRoot {
     /// Subject of the new root, if a company prescribes one: 'CN=prod root 2,O=Example'
     #[arg(long, value_name = "DN", conflicts_with_all = ["finish", "undo"])]
     pub(crate) subject: Option<Subject>,
+    /// Encode the subject with UTF8Strings, if the company's CA does
+    #[arg(long, requires = "subject")]
+    pub(crate) utf8: bool,
     /// Let the former root sign again
     #[arg(long, conflicts_with_all = ["compromised", "root_key"])]
     pub(crate) undo: bool,

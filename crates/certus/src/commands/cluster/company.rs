@@ -116,7 +116,7 @@ pub(super) async fn request(context: &Context, args: RequestRoot) -> Result<Exit
         root_key_hash: root.key_hash().to_string(),
         ask_for: vec![
             "a subordinate CA with a path length of 1 or more, marked critical; 0 cannot work, because each manager has an issuer".to_owned(),
-            format!("the subject unchanged: {}", root.subject),
+            format!("the subject unchanged, and no alternative name: {}", root.subject),
             format!("the subject key identifier {}", key_id.join(":")),
             "the key usages keyCertSign and cRLSign; no extended key usage, or both serverAuth and clientAuth".to_owned(),
             "name constraints, if any, on DNS names and IP ranges only, with all names of nodes and services".to_owned(),
@@ -177,34 +177,30 @@ pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Ex
     }
     let managers = context.managers().await?;
     let checked = managers.company_root(request.clone()).await?;
-    let lost = (!checked.unreachable_roots.is_empty()).then(|| {
-        format!(
-            "programs that have only `{}` will refuse the cluster, and so will such nodes until they reach a manager",
-            checked.unreachable_roots.join("` or `")
-        )
-    });
-    let remedy = "give them the current root first: certus cluster bundle --output ca.crt";
+    let status = managers.status().await?;
+    let before =
+        status.root_state.and_then(|root| root.company).map(|company| company.path).unwrap_or_default();
+    let mut losses = lost_roots(&checked.unreachable_roots, &before);
     let has_intermediate = checked.company.as_ref().is_some_and(|company| company.path.len() > 2);
     let for_gnutls = has_intermediate.then(|| FOR_GNUTLS.to_owned());
     if args.dry_run {
-        let next = lost.iter().map(|lost| format!("{lost}; {remedy}")).chain(for_gnutls).collect();
+        let next =
+            losses.iter().map(|(what, remedy)| format!("{what}; {remedy}")).chain(for_gnutls).collect();
         return report(context, &managers, "checked", checked, args.timeout, next).await;
     }
-    let ask = |what: &str| {
-        inquire::Confirm::new(&format!("{}. Go on?", certus_pki::escape::line(what)))
-            .with_default(false)
-            .prompt()
-            .unwrap_or(false)
-    };
+    // Most companies sign with an intermediate. That alone stops a script only if the cluster knows of other programs.
     let can_ask = context.terminal.can_ask();
-    let questions = lost.map(|lost| (lost, remedy)).into_iter();
-    // Most companies sign with an intermediate, so that stops no script.
-    let questions =
-        questions.chain(for_gnutls.clone().filter(|_| can_ask).map(|what| (what, "add it there first")));
-    for (what, remedy) in questions.filter(|_| !args.yes) {
-        if !(can_ask && ask(&what)) {
+    let is_new = before.len() <= 2 && (can_ask || !status.issuers_for_services.is_empty());
+    if has_intermediate && (is_new || !losses.is_empty()) {
+        losses.push((FOR_GNUTLS.to_owned(), "give GnuTLS programs the company's root first"));
+    }
+    if !losses.is_empty() && !args.yes {
+        let (what, remedies): (Vec<_>, Vec<_>) = losses.into_iter().unzip();
+        let what = what.join(". Also, ");
+        let question = format!("{}. Go on?", certus_pki::escape::line(&what));
+        if !(can_ask && inquire::Confirm::new(&question).with_default(false).prompt().unwrap_or(false)) {
             return Err(Diagnostic::new(error_code::USAGE, format!("nothing was changed: {what}"))
-                .hint(format!("{remedy}. Then: {}", with_yes())));
+                .hint(format!("{}. Then: {}", remedies.join(". Also, "), with_yes())));
         }
     }
     request.set_step(Step::Complete);
@@ -216,6 +212,30 @@ pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Ex
     ];
     next.extend(for_gnutls);
     report(context, &managers, "signed", reply, args.timeout, next).await
+}
+
+/// Returns who loses the `unreachable` CAs, each with its remedy. `before` is the path of the former signature.
+fn lost_roots(unreachable: &[String], before: &[Vec<u8>]) -> Vec<(String, &'static str)> {
+    let company = Vec::from_iter(before.iter().skip(1).filter_map(|der| Certificate::from_der(der).ok()));
+    // The managers add a remark to the subject of a CA that has a new key.
+    let (of_company, own): (Vec<_>, Vec<_>) = unreachable
+        .iter()
+        .map(String::as_str)
+        .partition(|name| company.iter().any(|ca| name.starts_with(&ca.subject)));
+    [
+        (of_company, "", "give them the company's root of this answer first"),
+        (
+            own,
+            ", and so will such nodes until they reach a manager",
+            "give them the current root first: certus cluster bundle --output ca.crt",
+        ),
+    ]
+    .into_iter()
+    .filter(|(names, ..)| !names.is_empty())
+    .map(|(names, nodes, remedy)| {
+        (format!("programs that have only `{}` will refuse the cluster{nodes}", names.join("` or `")), remedy)
+    })
+    .collect()
 }
 
 pub(super) async fn remove_signature(context: &Context, args: &RemoveSignature) -> Result<Exit, Diagnostic> {

@@ -71,7 +71,11 @@ pub(crate) async fn run(context: &Context, rotate: RotateRoot) -> Result<Exit, D
     }
     request.force = Some(rotate.force);
     request.root_key_type = rotate.root_key_type.unwrap_or_default();
-    request.subject = rotate.subject.map(|subject| subject.der().to_vec()).unwrap_or_default();
+    if let Some(subject) = rotate.subject {
+        let subject =
+            if rotate.utf8 { subject } else { subject.printable().map_err(|error| error.explain())? };
+        request.subject = subject.der().to_vec();
+    }
     request.in_files = rotate.new_root_key == Some(KeyPlace::File);
     let token = rotate.new_root_key.as_ref().and_then(KeyPlace::uri);
     if rotate.new_root_key.is_none() && (rotate.compromised || rotate.root_key.is_some()) {
@@ -241,7 +245,7 @@ fn text(step: Step, reply: &v1::RotateRootReply, enforcement: &v1::EnforcementRe
 }
 
 fn is_awaited(reply: &v1::RotateRootReply) -> bool {
-    reply.company.as_ref().is_some_and(|company| company.state == "awaited")
+    reply.company.as_ref().is_some_and(|company| company.is_awaited)
 }
 
 /// Returns what the operator should know after a step, beside the steps that the status keeps.

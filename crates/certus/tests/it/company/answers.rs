@@ -2,7 +2,7 @@
 
 use test_requirements::has_program;
 
-use super::{CA, COMPLETE, answer, company_accepts_service, sign, state};
+use super::{CA, COMPLETE, answer, company_accepts_service, have_signed, sign, state};
 use crate::support::harness::{World, port, until};
 use crate::support::verifiers::{OPENSSL, all_accept, verifiers, worker};
 use crate::vault::Bao;
@@ -89,6 +89,26 @@ fn an_answer_that_a_verifier_would_refuse_is_refused_with_what_to_ask_for() {
         ),
         ("inhibitAnyPolicy=critical,0", "", "inhibitAnyPolicy"),
         ("", "-sha1", "SHA-256"),
+        ("nameConstraints=critical,permitted;URI:prod", "", "URI host prod and none.invalid"),
+        (
+            "nameConstraints=permitted;URI:prod,permitted;URI:.invalid,permitted;URI:a_b",
+            "",
+            "Java cannot parse",
+        ),
+        ("nameConstraints=permitted;DNS:*.example.org", "", "without `*`"),
+        ("crlDistributionPoints=critical,URI:http://example.org/crl", "", "points that are not critical"),
+        ("2.5.29.31=DER:0500", "", "well-formed CRL distribution points"),
+        ("certificatePolicies=1.2.3,1.2.3", "", "each certificate policy once"),
+        ("policyMappings=2.5.29.32.0:1.2.3", "", "no policyMappings"),
+        ("tlsfeature=status_request", "", "no TLS feature"),
+        ("proxyCertInfo=language:id-ppl-anyLanguage", "", "no proxyCertInfo"),
+        ("subjectAltName=URI:http://a b/", "", "no subject alternative name"),
+        ("subjectAltName=URI:spiffe://prod", "", "no subject alternative name"),
+        (
+            &format!("nameConstraints={}", ["permitted;DNS:example.org"; 1200].join(",")),
+            "",
+            "fewer name constraints",
+        ),
     ] {
         sign(&world, &format!("{CA}\n{extension}"), options);
         let said = world.line(COMPLETE);
@@ -105,6 +125,61 @@ fn an_answer_that_a_verifier_would_refuse_is_refused_with_what_to_ask_for() {
 }
 
 #[test]
+fn the_hint_for_a_prescribed_subject_leads_to_a_valid_answer() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let _manager = world.manager();
+    // OpenSSL encodes the subject again, with UTF8Strings.
+    let prescribed = "-subj /C=DE/O=Company/CN=prod";
+    answer(&world, CA, prescribed);
+    let refused = world.line(COMPLETE).failed(1, "CT-4127").stderr;
+    let (_, hint) = refused.split_once("run certus ").unwrap();
+    world.line(&hint.split_once(", and").unwrap().0.replace('\'', "")).ok();
+    have_signed(&world, CA, prescribed);
+    assert!(company_accepts_service(&world, "a.example.org"));
+    world.line("cluster root rotate --finish --force").ok();
+    world.line("cluster root rotate").ok();
+    have_signed(&world, CA, "-subj '/C=DE/O=Company/CN=prod root 3'");
+}
+
+#[test]
+fn an_answer_that_leaves_programs_behind_needs_a_confirmation() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let _manager = world.manager();
+    have_signed(&world, CA, "");
+    assert!(company_accepts_service(&world, "a.example.org"));
+    // The company's next root has the same subject.
+    world.shell("rm company.pem").ok();
+    sign(&world, CA, "");
+    let refused = world.line(COMPLETE).failed(2, "CT-5101").stderr;
+    assert!(
+        refused.contains("CN=Company with its former key") && !refused.contains("cluster bundle"),
+        "{refused}"
+    );
+    assert!(world.line(&format!("{COMPLETE} --yes --json")).ok().stdout.contains("loses_root"));
+    assert!(super::step(&world, "company-chains").unwrap().contains("a.example.org"));
+
+    world.shell("openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout below.key -out below.pem -subj /CN=Below \\
+                     -days 2000 -CA company.pem -CAkey company.key -addext keyUsage=keyCertSign,cRLSign").ok();
+    let complete = format!("{COMPLETE} --root below.pem");
+    sign(&world, CA, "-CA below.pem -CAkey below.key");
+    assert!(world.line(&complete).failed(2, "CT-5101").stderr.contains("GnuTLS"));
+    world.line(&format!("{complete} --yes")).ok();
+    sign(&world, CA, "-CA below.pem -CAkey below.key");
+    world.line(&complete).ok();
+
+    world.line("cluster root rotate").ok();
+    answer(&world, CA, "-CA below.pem -CAkey below.key");
+    let refused = world.line(&complete).failed(2, "CT-5101").stderr;
+    assert!(refused.contains("cluster bundle") && refused.contains("GnuTLS"), "{refused}");
+}
+
+#[test]
 fn names_stay_within_the_constraints() {
     if !["openssl", "curl", "lego"].into_iter().all(has_program) {
         return;
@@ -117,23 +192,32 @@ fn names_stay_within_the_constraints() {
     );
     let _worker = worker(&world, at);
     world.token("earlier", &["--san", "db.other.test"]);
+    world.line("cert issue --cluster --role client bob -o .").ok();
     answer(&world, &format!("{CA}\nnameConstraints=critical,permitted;DNS:example.org"), "");
-    assert!(world.line(COMPLETE).failed(1, "CT-1211").stderr.contains("localhost (web-1)"));
+    let refused = world.line(COMPLETE).failed(1, "CT-1211").stderr;
+    assert!(refused.contains("localhost (web-1)") && refused.contains("bob"), "{refused}");
+    world.line("cert revoke bob").ok();
 
     sign(
         &world,
         &format!(
-            "{CA}\nnameConstraints=critical,permitted;DNS:example.org,permitted;DNS:localhost,permitted;URI:prod,permitted;email:example.org"
+            "{CA}\nnameConstraints=critical,permitted;DNS:example.org,permitted;DNS:localhost,permitted;URI:prod,permitted;URI:none.invalid,permitted;email:example.org"
         ),
         "",
     );
-    world.line(COMPLETE).ok();
+    assert!(world.line(COMPLETE).ok().stdout.contains("db.other.test (token "));
     all_accept(&world, &verifiers, at, &["company.pem"]);
+    // The port has the chain of a service, with the constraints of its issuer.
+    world.line("token create --service --san a.example.org").ok();
+    until("the port is accepted", || OPENSSL.accepts(&world, acme, "company.pem"), || manager.log());
+    all_accept(&world, &verifiers, acme, &["company.pem"]);
+    world.line("cert issue --cluster --role client dora --dns dora.example.org -o .").ok();
     let join =
         format!("worker start --manager {} --token-file earlier --data-dir db", world.manager_address());
     for line in [
         "token create --san a.other.test",
         "cert issue --cluster --role client first.last -o .",
+        "cert issue --cluster --role client carl -o .",
         "cert issue --cluster --role server 10.1.0.1 -o .",
         "cert issue --cluster --role client --subject CN=ann,emailAddress=ann@other.test -o .",
         "token create --service --san a.other.test",

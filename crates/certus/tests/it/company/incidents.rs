@@ -49,6 +49,26 @@ fn the_signatures_of_a_stolen_root_are_a_step_until_the_company_has_revoked_them
 }
 
 #[test]
+fn only_the_signature_of_a_stolen_root_is_revoked_at_once_after_a_restore() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let manager = world.manager();
+    let stolen = have_signed(&world, CA, "");
+    world.line("cluster root rotate --compromised --yes").ok();
+    let web = worker(&world, port());
+    let replaced = have_signed(&world, CA, "");
+    back_up(&world);
+    world.line("cluster root remove-signature --yes").ok();
+    let _manager = restore(&world, manager);
+    until("it is removed", || state(&world).is_null(), || web.log());
+    let text = step(&world, "revoke-signatures").unwrap();
+    let (at_once, later) = text.split_once("and, once").unwrap();
+    assert!(at_once.contains(&stolen) && later.contains(&replaced), "{text}");
+}
+
+#[test]
 fn i10_a_removed_signature_stays_out_after_a_restore() {
     if !has_program("openssl") {
         return;
@@ -66,6 +86,64 @@ fn i10_a_removed_signature_stays_out_after_a_restore() {
         || web.log(),
     );
     assert!(step(&world, "revoke-signatures").unwrap().contains(&serial));
+}
+
+#[test]
+fn i10_a_repeated_removal_keeps_out_the_signature_that_an_absent_worker_returns() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let (manager, at) = (world.manager(), port());
+    let web = worker(&world, at);
+    back_up(&world);
+    let serial = have_signed(&world, CA, "");
+    web.end();
+    world.line("cluster root remove-signature --yes").ok();
+    let _manager = restore(&world, manager);
+    world.line("cluster root remove-signature --yes").ok();
+    let web = world.start("web-1", "worker start --id web-1 --config web-1.yaml");
+    let is_returned = || step(&world, "revoke-signatures").is_some_and(|text| text.contains(&serial));
+    until("the worker has returned it", is_returned, || web.log());
+    assert!(state(&world).is_null());
+    until("no chain has it", || !OPENSSL.accepts(&world, at, "company.pem"), || web.log());
+}
+
+#[test]
+fn i10_a_worker_delivers_nothing_below_a_stolen_root_that_a_restore_brings_back() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let manager = world.manager();
+    world.token("token", &["--san", "a.example.org"]);
+    world.write("a.yaml", "certificates: [{names: a.example.org, dir: tls}]");
+    let line = "worker start --id a --config a.yaml";
+    let worker =
+        world.start("a", &format!("{line} --manager {} --token-file token", world.manager_address()));
+    have_signed(&world, CA, "");
+    // With a former root's cross-certificate, the restored manager still accepts the worker.
+    world.line("cluster root rotate").ok();
+    have_signed(&world, CA, "");
+    until("the company accepts the files", || company_accepts(&world, "tls/tls.crt"), || worker.log());
+    back_up(&world);
+    world.line("cluster root rotate --compromised --yes").ok();
+    let current = have_signed(&world, CA, "");
+    let has_current = || {
+        let chain = "openssl crl2pkcs7 -nocrl -certfile tls/tls.crt | openssl pkcs7 -print_certs -text -noout | tr -d :";
+        world.shell(chain).stdout.contains(&current)
+    };
+    until("the files have the new signature", has_current, || worker.log());
+    worker.end();
+    let _manager = restore(&world, manager);
+    world.write("a.yaml", "certificates: [{names: a.example.org, dir: tls, profile: client}]");
+    let worker = world.start("a", line);
+    until(
+        "it refuses the certificate",
+        || worker.log().contains("below a root that is not trusted"),
+        || worker.log(),
+    );
+    assert!(has_current());
 }
 
 #[test]

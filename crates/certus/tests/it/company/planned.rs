@@ -93,3 +93,51 @@ fn reports_name_the_programs_that_a_new_signature_leaves_behind() {
     assert!(!signed.contains("--undo") && !signed.contains("other programs: not affected"), "{signed}");
     assert!(!world.line("cluster root rotate --finish --force").ok().stdout.contains("go on with the file"));
 }
+
+#[test]
+fn a_rotation_waits_for_the_company_beyond_the_former_signature() {
+    let mut world = World::new();
+    if !has_program("openssl") || !world.shift_clock(0) {
+        return;
+    }
+    let manager = world.manager();
+    have_signed(&world, CA, "-days 2");
+    assert!(company_accepts_service(&world, "a.example.org"));
+    world.line("cluster root rotate --overlap 1h").ok();
+    assert!(world.line("cluster status").stdout.contains("new issuers exceed the former path length"));
+    manager.end();
+    world.shift_clock(3 * 86_400);
+    let _manager = world.start("m1", "manager start --accept-clock");
+    assert_eq!(state(&world), "expired");
+    world.line("cluster root rotate --finish").failed(1, "CT-4128");
+    // If the clock was wrong, the former signature must fit this issuer again.
+    world.line("cert issue --cluster --role server b.example.org -o .").ok();
+    let chain = world
+        .shell("openssl crl2pkcs7 -nocrl -certfile b.example.org.crt | openssl pkcs7 -print_certs -noout");
+    assert!(!chain.ok().stdout.contains("prod root 2"));
+}
+
+#[test]
+fn a_manager_that_missed_a_rotation_leaves_the_ended_root_while_the_next_one_waits() {
+    if !has_program("openssl") {
+        return;
+    }
+    let mut group = Group::of_three();
+    let (absent, roomy) = (group.follower(), CA.replace("pathlen:1", "pathlen:2"));
+    let address = group.place(&absent).address.clone();
+    let is_accepted = |world: &World| {
+        let issue =
+            format!("cert issue --cluster --role server a.example.org -o . --force --manager {address}");
+        world.line(&issue).code == 0 && super::company_accepts(world, "a.example.org.crt")
+    };
+    have_signed(&group.world, &roomy, "");
+    until("its issuer signs", || is_accepted(&group.world), || group.logs());
+    group.kill(&absent);
+    group.world.line("cluster root rotate --timeout 5s");
+    have_signed(&group.world, &roomy, "");
+    group.world.line("cluster root rotate --finish --force --timeout 5s");
+    group.world.line("cluster root rotate --timeout 5s");
+    assert_eq!(state(&group.world), "awaited");
+    group.start(&absent);
+    until("its issuer is signed again", || is_accepted(&group.world), || group.logs());
+}

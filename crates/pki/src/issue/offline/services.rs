@@ -20,7 +20,7 @@ use crate::x509::serial::Serial;
 
 /// The only host that URIs below a service issuer may have. It cannot exist (RFC 6761 §6.4). A constraint that
 /// excludes every URI instead makes the issuer unreadable for Go and Java.
-const NO_HOST: &str = "none.invalid";
+pub(crate) const NO_HOST: &str = "none.invalid";
 
 impl Issuer {
     /// Signs the certificate of an issuer for services. It may sign leaves with DNS names and addresses, and

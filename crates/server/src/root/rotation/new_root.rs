@@ -128,13 +128,16 @@ impl RootRotator {
     }
 }
 
-/// Returns the subject of `former` with another common name, if it has further parts that a company has prescribed.
+/// Returns the subject of `former` with another common name: a company may have prescribed its other parts, and its encoding.
 fn following(former: &SigningRoot, common_name: &str) -> Option<Subject> {
-    let subject = Subject::from_der(&Certificate::from_der(&former.der).ok()?.subject_der).ok()?;
+    let root = Certificate::from_der(&former.der).ok()?;
+    let subject = Subject::from_der(&root.subject_der).ok()?;
     let whole = subject.to_string();
     let (before, after) = whole.split_once(&format!("CN={}", subject.first_common_name()?))?;
-    let next = format!("{before}CN={common_name}{after}");
-    next.parse().ok().filter(|_| next != whole && !(before.is_empty() && after.is_empty()))
+    let next: Subject = format!("{before}CN={common_name}{after}").parse().ok()?;
+    // Roots with another key identifier are from versions that wrote only UTF8Strings.
+    let keeps_utf8 = root.key_id() == root.public_key.sha1_key_id() && subject.printable().ok()? != subject;
+    Some(if keeps_utf8 { next } else { next.printable().ok()? }).filter(|next| next.to_string() != whole)
 }
 
 fn key_type(request: &v1::RotateRootRequest) -> Result<Option<KeyType>, Diagnostic> {

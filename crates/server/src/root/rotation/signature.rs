@@ -32,7 +32,7 @@ impl RootRotator {
                 reply.unreachable_roots = self.roots_lost_by(&signature)?;
                 self.require_version("present a company's signature", |presence| presence.follows_company)
                     .await?;
-                let signed = Company { state: CompanyState::Signed, signature };
+                let signed = Company { state: CompanyState::Signed, signature, is_awaited: false };
                 reply.company = Some(
                     state
                         .scan(|view| company::to_wire(view, &signed, state.now()))
@@ -44,7 +44,11 @@ impl RootRotator {
             }
             Step::Remove => {
                 reply.company = self.company();
-                if reply.company.is_some() {
+                // After a restore, an absent worker may still return a signature.
+                let restore = state
+                    .read(|view| certus_ca::journal::last_restore(view))
+                    .map_err(|error| error.explain())?;
+                if reply.company.is_some() || restore.is_some() {
                     self.set_signature(None, by, &mut reply).await?;
                 }
             }
@@ -121,7 +125,7 @@ impl RootRotator {
         if !outside.is_empty() && !request.allow_other_names {
             return Err(Diagnostic::new(error_code::OUTSIDE_CONSTRAINTS, "the company's name constraints exclude names that the cluster uses")
                 .fact("names", company::named(&outside).join(", "))
-                .hint("ask for constraints that permit them. If the company's programs need not accept these certificates, add --allow-other-names"));
+                .hint("ask for constraints that permit them; a manager's port gets another name by --public-name. If the company's programs need not accept these certificates, add --allow-other-names"));
         }
         self.require_usable(&signed.path[0])?;
         Ok(RootSignature {
@@ -136,9 +140,12 @@ impl RootRotator {
     /// Returns the subjects of the roots that chains lead to now, and not with `signature`. A chain has only one path.
     fn roots_lost_by(&self, signature: &RootSignature) -> Result<Vec<String>, Diagnostic> {
         let kept = signature.certificates();
-        let mut lost = self.earlier_roots()?;
-        lost.retain(|subject| kept.iter().all(|ca| ca.subject != *subject));
-        Ok(lost)
+        let lost = self.crosses()?.into_iter().filter_map(|cross| {
+            let named = Vec::from_iter(kept.iter().filter(|ca| ca.subject_der == cross.issuer_der));
+            let key = if named.is_empty() { "" } else { " with its former key" };
+            (!named.iter().any(|ca| cross.verify_signed_by(ca))).then(|| format!("{}{key}", cross.issuer))
+        });
+        Ok(lost.collect())
     }
 
     async fn set_signature(

@@ -70,12 +70,12 @@ impl RotationData {
 pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static str, String)> {
     let Some(rotation) = &status.rotation else { return Vec::new() };
     let mut lines = Vec::new();
-    let company =
-        status.root_state.as_ref().and_then(|root| root.company.as_ref()).map(|company| &*company.state);
+    let company = status.root_state.as_ref().and_then(|root| root.company.as_ref());
+    let is_awaited = company.is_some_and(|company| company.is_awaited);
+    let company = company.map(|company| &*company.state);
     if let Some(former) = &rotation.replaced {
         let key = format::short_hash(&former.key_hash);
         let end = format::at(rotation.finish_at);
-        let is_awaited = company == Some("awaited");
         let until = match end > now {
             _ if is_awaited => "the company has signed the new root".to_owned(),
             true => format!("{} ({})", end.date(), end.relative_to(now)),
@@ -120,9 +120,9 @@ pub(super) fn text(status: &v1::ClusterStatus, now: UnixTime) -> Vec<(&'static s
             [] => "an earlier root".to_owned(),
             roots => format!("`{}`", roots.join("` or `")),
         };
-        let until = match company {
-            Some("awaited" | "through_former_root") => "the company has signed the new root".to_owned(),
-            _ => until.date(),
+        let until = match is_awaited || company == Some("through_former_root") {
+            true => "the company has signed the new root".to_owned(),
+            false => until.date(),
         };
         lines.push((
             "old files",
