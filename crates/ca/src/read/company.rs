@@ -276,12 +276,11 @@ pub struct NameLimits(pub Vec<NameConstraints>);
 impl NameLimits {
     /// Reads the constraints of a path.
     pub fn of(path: &[Certificate]) -> NameLimits {
-        NameLimits(
-            path.iter()
-                .filter_map(|ca| NameConstraints::of(ca).ok())
-                .filter(|found| !found.is_empty())
-                .collect(),
-        )
+        let mut all = Vec::from_iter(path.iter().filter_map(|ca| NameConstraints::of(ca).ok()));
+        // The first refusal then names what every CA permits.
+        all.insert(0, NameConstraints::common_to(&all));
+        all.retain(|found| !found.is_empty());
+        NameLimits(all)
     }
 
     /// Checks one name.

@@ -3,6 +3,7 @@
 //! Certus does not issue constraints on URIs. Verifiers that do not implement them reject every URI, and each
 //! identity of a cluster is one.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -251,6 +252,22 @@ impl NameConstraints {
         let extension = parsed.tbs_certificate().get_extension::<Extension>().map_err(malformed)?;
         Ok(extension
             .map_or_else(NameConstraints::none, |(_, extension)| NameConstraints::from_extension(&extension)))
+    }
+
+    /// Returns the subtrees that all of `path` permit, and those that one excludes. A name form without a common subtree gets
+    /// no entry, so a name must still be checked against each CA.
+    pub fn common_to(path: &[NameConstraints]) -> NameConstraints {
+        let is_common = |subtree: &&Subtree| {
+            path.iter().all(|ca| {
+                let verdicts = Vec::from_iter(ca.permitted.iter().filter_map(|own| own.covers(subtree)));
+                verdicts.is_empty() || verdicts.contains(&true)
+            })
+        };
+        let sorted = |all: BTreeSet<&Subtree>| all.into_iter().cloned().collect();
+        NameConstraints {
+            permitted: sorted(path.iter().flat_map(|ca| &ca.permitted).filter(is_common).collect()),
+            excluded: sorted(path.iter().flat_map(|ca| &ca.excluded).collect()),
+        }
     }
 
     /// Returns true if there are no constraints.

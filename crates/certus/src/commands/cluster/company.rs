@@ -64,13 +64,14 @@ impl CompanyData {
             company.path.iter().filter_map(|der| Certificate::from_der(der).ok()).collect();
         let constraints: Vec<NameConstraints> =
             path.iter().filter_map(|ca| NameConstraints::of(ca).ok()).collect();
+        let common = NameConstraints::common_to(&constraints);
         CompanyData {
             state: company.state.clone(),
             root: path.last().map(|root| root.subject.clone()).unwrap_or_default(),
             serial: path.first().map(|ca| ca.serial.to_string()).unwrap_or_default(),
             expires_at: format::rfc3339(company.not_after),
-            permitted: constraints.iter().flat_map(|ca| &ca.permitted).map(ToString::to_string).collect(),
-            excluded: constraints.iter().flat_map(|ca| &ca.excluded).map(ToString::to_string).collect(),
+            permitted: common.permitted.iter().map(ToString::to_string).collect(),
+            excluded: common.excluded.iter().map(ToString::to_string).collect(),
             limits_names: company.limits_names,
             names_outside: company.outside.clone(),
             alert: company.alert.as_ref().map(|why| why.message.clone()),
@@ -210,6 +211,13 @@ pub(super) async fn complete(context: &Context, args: CompleteRoot) -> Result<Ex
             .to_owned(),
         "make a backup: older ones lack the signature".to_owned(),
     ];
+    if before.is_empty() && !status.issuers_for_services.is_empty() {
+        next.push("issue again the certificates by hand that the company's programs must accept: they keep their chain".to_owned());
+    }
+    let mut permitted = reply.company.iter().flat_map(|company| CompanyData::of(company).permitted);
+    if permitted.any(|subtree| subtree.starts_with("dns:")) {
+        next.push("give a permitted --san to each node that GnuTLS programs must accept".to_owned());
+    }
     next.extend(for_gnutls);
     report(context, &managers, "signed", reply, args.timeout, next).await
 }
@@ -249,7 +257,7 @@ pub(super) async fn remove_signature(context: &Context, args: &RemoveSignature) 
 fn revocation_step(company: &v1::CompanySignature) -> Option<String> {
     (!company.serials.is_empty()).then(|| {
         format!(
-            "have the company revoke its certificates for the cluster's roots: serial {}",
+            "once no holder presents them, have the company revoke its certificates for the cluster's roots: serial {}",
             company.serials.join(", ")
         )
     })

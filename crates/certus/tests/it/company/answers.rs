@@ -263,3 +263,28 @@ fn a_name_that_a_worker_gets_at_its_renewal_is_in_use() {
     answer(&world, &format!("{CA}\nnameConstraints=critical,permitted;DNS:example.org"), "");
     assert!(world.line(COMPLETE).failed(1, "CT-1211").stderr.contains("a.other.test (a)"));
 }
+
+#[test]
+fn only_what_every_ca_permits_is_called_permitted() {
+    if !has_program("openssl") {
+        return;
+    }
+    let world = World::new();
+    let _manager = world.manager();
+    world.line("cert issue --cluster --role server a.corp.test -o .").ok();
+    let permits =
+        |other: &str| format!("nameConstraints=critical,permitted;DNS:corp.test,permitted;DNS:{other}");
+    world.shell(&format!(
+        "openssl req -x509 -newkey rsa:2048 -nodes -keyout company.key -out company.pem -subj /CN=Company -days 3650 \\
+             -addext keyUsage=keyCertSign,cRLSign -addext '{}'", permits("upper.test"))).ok();
+    answer(&world, &format!("{CA}\n{}", permits("lower.test")), "");
+    let signed = world.line(&format!("{COMPLETE} --allow-other-names --json")).ok();
+    assert_eq!(signed.json()["company"]["permitted"], serde_json::json!(["dns:corp.test"]));
+    assert!(
+        signed.stdout.contains("issue again the certificates by hand")
+            && signed.stdout.contains("permitted --san")
+    );
+    world.line(COMPLETE).ok();
+    let refused = world.line("token create --san a.lower.test").failed(1, "CT-1211").stderr;
+    assert!(refused.contains("within dns:corp.test\n"), "{refused}");
+}
