@@ -97,8 +97,8 @@ use crate::record::{
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
     META_CONSTANTS, META_COUNTERS, META_FEATURES, META_LAST_BACKUP, META_LIFE_CYCLE, META_POLICY,
-    META_PUBLIC_URLS, META_RESUMED, META_REVOCATION, META_ROOT_PLACE, META_ROOT_ROTATION, META_WEBHOOK,
-    decode, get, get_required, key, walk, walk_meta,
+    META_PUBLIC_URLS, META_RESUMED, META_REVOCATION, META_ROOT_ROTATION, META_WEBHOOK, decode, get,
+    get_required, key, walk, walk_meta,
 };
 
 /// Returns the cluster; `None` before it is initialised.
@@ -163,8 +163,7 @@ pub fn webhook(view: &dyn View) -> Result<Option<Webhook>, StoreError> {
 
 /// Returns the URI of the PKCS#11 token to which the key of `root` was taken offline.
 pub fn root_place(view: &dyn View, root: &Sha256) -> Result<Option<String>, StoreError> {
-    let place = get::<RootPlace>(view, Table::Meta, META_ROOT_PLACE)?;
-    Ok(place.filter(|place| place.root == *root).map(|place| place.uri))
+    Ok(get::<RootPlace>(view, Table::Meta, &key::root_place(root))?.map(|place| place.uri))
 }
 
 /// Returns the cluster's policy.

@@ -40,8 +40,6 @@ pub(crate) const META_ROOT_SIGNATURES: &[u8] = b"root signatures";
 pub(crate) const META_REVOKED_SIGNATURE: &[u8] = b"revoked signature/";
 /// The epoch in which an admin last removed all such certificates.
 pub(crate) const META_SIGNATURES_REMOVED: &[u8] = b"signatures removed";
-/// The PKCS#11 token of an offline root.
-pub(crate) const META_ROOT_PLACE: &[u8] = b"root place";
 /// Followed by the key of a distrusted issuer whose certificate was lost with a restore.
 pub(crate) const META_UNRECORDED_DISTRUSTED: &[u8] = b"unrecorded distrusted/";
 
@@ -448,6 +446,11 @@ pub(crate) mod key {
     /// Returns the key of the mark that such an issuer still signs its revocation lists.
     pub(crate) fn listing_issuer(issuer: &Sha256) -> Vec<u8> {
         [b"listing issuer/", &issuer.as_bytes()[..]].concat()
+    }
+
+    /// Returns the key of the URI of an offline root's token.
+    pub(crate) fn root_place(root: &Sha256) -> Vec<u8> {
+        [b"root place/", &root.as_bytes()[..]].concat()
     }
 
     pub(crate) fn suspended(account: &AccountId) -> Vec<u8> {

@@ -28,7 +28,7 @@ pub struct NewAuthority {
     pub subject: Subject,
     /// The type of its key.
     pub key_type: KeyType,
-    /// The place of its key. By default a file, or the token of the issuer that it follows.
+    /// The place of its key. By default that of the key that it follows, or else a file.
     pub place: Option<KeyPlace>,
     /// The lifetime. An issuer never outlives its root.
     pub lifetime: Lifetime,
@@ -105,7 +105,9 @@ impl CaDir {
     ) -> Result<Vec<MadeAuthority>, CaDirError> {
         let mut transaction = Transaction::default();
         let files = self.layout().root();
-        let key = self.create_key(&root.place.clone().unwrap_or_default(), root.key_type)?;
+        // With `force`, the directory may have had a CA in a token.
+        let former = || self.place_after(&self.file(&files.key), "add --ca-key URI, or --ca-key file");
+        let key = self.create_key(&root.place.clone().map_or_else(former, Ok)?, root.key_type)?;
         let plan = plan(root, Validity::starting(at, root.lifetime));
         let made = Issuer::new_root(&plan, serial(), &key).map_err(|error| CaDirError::pki(&error))?;
         let certificate = made.certificate().clone();
@@ -325,7 +327,14 @@ impl CaDir {
         serial: &mut dyn FnMut() -> Serial,
     ) -> Result<MadeAuthority, CaDirError> {
         let files = self.layout().issuer(number);
-        let key = self.create_key(&self.issuer_place(new.place.as_ref()), new.key_type)?;
+        let place = self.issuer_place(new.place.as_ref())?;
+        // A root in a token asks for no passphrase, and the successor of an encrypted key must be encrypted too.
+        if let Some((_, former)) =
+            self.issuers().last().filter(|_| place == KeyPlace::File && root_key.in_token().is_some())
+        {
+            self.check_passphrase(former, secrets)?;
+        }
+        let key = self.create_key(&place, new.key_type)?;
         if key.public_key() == root_key.public_key() {
             return Err(key_in_use());
         }

@@ -135,12 +135,14 @@ impl CaDir {
                 // One key that its token has lost must not hold up the lists of the others.
                 Err(error) if self.key_uri(&files.key).is_some() => {
                     let why = error.explain();
-                    let hint = format!(
-                        "{}. If the key is lost, move {} away",
-                        why.hint.as_deref().unwrap_or_default(),
-                        files.key
-                    );
-                    lists.gaps.push(ListGap { why: why.hint(hint), stops_all: false, is_new: false });
+                    let why = match &why.hint {
+                        Some(hint) if why.code != error_code::HARDWARE_PIN => {
+                            let hint = format!("{hint}. If the key is lost, move {} away", files.key);
+                            why.hint(hint)
+                        }
+                        _ => why,
+                    };
+                    lists.gaps.push(ListGap { why, stops_all: false, is_new: false });
                     locked = Some(error);
                     None
                 }

@@ -13,7 +13,7 @@ use certus_pki::{Certificate, UnixTime};
 
 use crate::disk::{Disk, SECRET_MODE};
 use crate::error::CaDirError;
-use crate::layout::{LEDGER, Layout, Pair, Role};
+use crate::layout::{LEDGER, Layout, Pair, Role, TOKEN_MARK};
 use crate::ledger::{self, BadLine, Record};
 use crate::other_tools;
 use crate::read::{LEDGER_BYTES_MAX, read_certificates};
@@ -209,6 +209,9 @@ impl CaDir {
     /// Commits a transaction. The first one also writes the ledger's first line, and the record of a root that
     /// the ledger lacks. That record later distinguishes the certificates of that root from those of others.
     pub(crate) fn commit(&mut self, mut transaction: Transaction, at: UnixTime) -> Result<(), CaDirError> {
+        if transaction.writes_reference() {
+            transaction.public(self.file(TOKEN_MARK), "");
+        }
         if let Some(root) = self.unrecorded_root()? {
             transaction.record_first(root);
         }

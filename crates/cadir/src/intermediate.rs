@@ -158,7 +158,7 @@ impl CaDir {
             return Err(CaDirError::pki(&IssueError::Nameless));
         }
         let requested = self.next_request();
-        let key = self.create_key(&self.issuer_place(place), key_type)?;
+        let key = self.create_key(&self.issuer_place(place)?, key_type)?;
         let der = Csr::make_for_authority(&key, subject).map_err(|error| CaDirError::pki(&error))?;
         let mut transaction = Transaction::default();
         transaction.secret(self.file(&requested.files.key), &secrets.close(&key)?);
@@ -237,7 +237,7 @@ impl CaDir {
         (self.has(&request) && self.has(&files.key)).then_some(request)
     }
 
-    fn next_request(&self) -> Requested {
+    pub(crate) fn next_request(&self) -> Requested {
         let number = self.issuers().last().map_or(0, |(number, _)| *number) + 1;
         let files = self.layout().issuer(number);
         let request = Path::new(&files.cert).with_extension("csr").to_string_lossy().into_owned();

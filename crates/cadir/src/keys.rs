@@ -9,6 +9,7 @@ use zeroize::Zeroizing;
 
 use crate::dir::CaDir;
 use crate::error::CaDirError;
+use crate::layout::TOKEN_MARK;
 use crate::read::{read_bytes, read_secret};
 
 /// The secrets that a user supplies for signing: a passphrase, or the path of a key. It has no `Debug` and no
@@ -63,13 +64,33 @@ impl Secrets {
 impl CaDir {
     /// Returns the URI in a key's file, if the key is in a PKCS#11 token.
     pub fn key_uri(&self, key_file: &str) -> Option<KeyUri> {
-        reference_in(&self.file(key_file))?.lines().next()?.parse().ok()
+        token_of(&self.file(key_file))
     }
 
-    /// Returns the place for the key of the next issuer: the requested one, or else that of the newest issuer.
-    pub(crate) fn issuer_place(&self, requested: Option<&KeyPlace>) -> KeyPlace {
-        let former = || self.key_uri(&self.issuers().pop()?.1.key).map(KeyPlace::Beside);
-        requested.cloned().or_else(former).unwrap_or_default()
+    /// Returns the place for the key of the next issuer: the requested one, or else that of the newest issuer, or of a
+    /// pending request.
+    pub(crate) fn issuer_place(&self, requested: Option<&KeyPlace>) -> Result<KeyPlace, CaDirError> {
+        let pending = Some(self.next_request().files).filter(|files| self.has(&files.key));
+        match (requested, pending.or_else(|| Some(self.issuers().pop()?.1))) {
+            (Some(place), _) => Ok(place.clone()),
+            (None, former) => {
+                let former = former.unwrap_or_else(|| self.next_request().files);
+                self.place_after(&self.file(&former.key), "add --issuer-key URI, or --issuer-key file")
+            }
+        }
+    }
+
+    /// Returns the place of the key that follows `former`, a file or a URI. If that is missing or damaged in a directory that
+    /// has used a token, the user must choose: the next key must not go into a file unasked.
+    pub(crate) fn place_after(&self, former: &Path, hint: &'static str) -> Result<KeyPlace, CaDirError> {
+        match token_of(former) {
+            Some(uri) => Ok(KeyPlace::Beside(uri)),
+            None if self.has(TOKEN_MARK) && !is_key_file(former) => Err(CaDirError::Order {
+                what: "this directory has used a PKCS#11 token, and the previous key is missing or unreadable: say where the new one goes",
+                hint,
+            }),
+            None => Ok(KeyPlace::File),
+        }
     }
 
     /// Creates the key of a new CA. A key that exists in a token must not be that of another CA here.
@@ -99,6 +120,17 @@ pub(crate) fn key_in_use() -> CaDirError {
 /// Returns true if `path` is a file or a PKCS#11 URI.
 pub(crate) fn names_key(path: &Path) -> bool {
     KeyUri::is_one(path.as_os_str().as_encoded_bytes()) || path.exists()
+}
+
+/// Returns the URI that `path` is, or that its file refers to.
+pub fn token_of(path: &Path) -> Option<KeyUri> {
+    KeyUri::of_path(path).ok()?.or_else(|| reference_in(path)?.lines().next()?.parse().ok())
+}
+
+/// Returns true if `path` has a private key itself. A pipe is not read, because that works only once.
+fn is_key_file(path: &Path) -> bool {
+    let has_key = |bytes: &[u8]| reader::text(bytes).map_or(true, |text| text.contains("PRIVATE KEY"));
+    path.exists() && (!path.is_file() || read_bytes(path).is_ok_and(|bytes| has_key(&bytes)))
 }
 
 fn reference_in(path: &Path) -> Option<String> {

@@ -58,6 +58,8 @@ pub const LEDGER: &str = "ca.ledger";
 pub const ALL_LISTS: &str = "all.crl";
 /// The file of a committed transaction: see `docs/reference/ca-directory.md`.
 pub(crate) const PENDING: &str = ".ca.pending";
+/// The empty file in a directory that has had a key in a PKCS#11 token.
+pub(crate) const TOKEN_MARK: &str = ".ca.pkcs11";
 
 /// The length limit of a name. With its extension, the name must fit into the 255 bytes of a file name.
 const NAME_BYTES_MAX: usize = 200;

@@ -39,7 +39,7 @@ pub use intermediate::{NewIntermediate, Requested};
 pub use inventory::{CertStatus, Inventory, LatestList};
 pub use issue::csr_names::NameSelection;
 pub use issue::{Existing, LeafKey, MadeLeaf, NewLeaf, Output, Predecessor};
-pub use keys::Secrets;
+pub use keys::{Secrets, token_of};
 pub use layout::{ALL_LISTS, LEDGER, Layout, LayoutError, Pair, Role};
 pub use ledger::{Issued, Phase, Record, Revoked};
 pub use other_tools::{Tool, is_at_home, key_beside};

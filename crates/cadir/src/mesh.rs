@@ -40,7 +40,7 @@ pub struct AgentRequest<'a> {
 }
 
 /// Returns the CA that is derived from `key`.
-fn derive_ca(key: &PrivateKey) -> Result<Issuer, Diagnostic> {
+fn derive_ca(key: &dyn Signer) -> Result<Issuer, Diagnostic> {
     let key_type = key.public_key().key_type();
     if matches!(key_type, KeyType::Rsa(_)) {
         let diagnostic =
@@ -63,7 +63,7 @@ fn derive_ca(key: &PrivateKey) -> Result<Issuer, Diagnostic> {
 ///
 /// # Errors
 /// There are certificates, but none has this key.
-pub fn own(certificates: &str, key: &PrivateKey) -> Result<Option<Certificate>, Diagnostic> {
+pub fn own(certificates: &str, key: &dyn Signer) -> Result<Option<Certificate>, Diagnostic> {
     if certificates.is_empty() {
         return Ok(None);
     }
@@ -79,7 +79,7 @@ pub fn own(certificates: &str, key: &PrivateKey) -> Result<Option<Certificate>, 
 /// # Errors
 /// The CA has an RSA key, a name is not valid, or the CA cannot sign.
 pub fn agent(
-    ca_key: &PrivateKey,
+    ca_key: &dyn Signer,
     own: Option<&Certificate>,
     request: &AgentRequest<'_>,
     now: UnixTime,
@@ -139,7 +139,7 @@ mod tests {
         "2026-11-22T14:03:10Z".parse().unwrap()
     }
 
-    fn leaf(key: &PrivateKey, name: &str) -> (Certificate, Certificate) {
+    fn leaf(key: &dyn Signer, name: &str) -> (Certificate, Certificate) {
         let names = vec![AltName::dns(name).unwrap()];
         let request = AgentRequest { name, names, lifetime: LEAF_LIFETIME };
         let pems = agent(key, None, &request, now(), Serial::from_random([7; 16])).unwrap();

@@ -4,7 +4,7 @@
 //! Between the steps, operators distribute the new bundle. Peers accept each other, regardless of which root
 //! they trust.
 
-use certus_hsm::{CaKey, KeyPlace, KeyUri};
+use certus_hsm::{CaKey, KeyPlace};
 use certus_pki::key::KeyError;
 use certus_pki::{
     Certificate, Issuer, KeyType, Lifetime, NameConstraints, Serial, Signer, Subject, UnixTime, Validity,
@@ -14,7 +14,7 @@ use crate::authority::{MadeAuthority, NewAuthority, plan};
 use crate::dir::CaDir;
 use crate::error::CaDirError;
 use crate::inventory::CertStatus;
-use crate::keys::Secrets;
+use crate::keys::{Secrets, token_of};
 use crate::layout::{Pair, Role};
 use crate::ledger::{Issued, Phase, Record};
 use crate::read::{is_encrypted, read_bytes, read_secret};
@@ -238,8 +238,8 @@ impl CaDir {
     }
 
     /// Checks that an encrypted key is not replaced by an unencrypted one.
-    fn check_passphrase(&self, root: &Pair, secrets: &Secrets) -> Result<(), CaDirError> {
-        let key = self.file(&root.key);
+    pub(crate) fn check_passphrase(&self, former: &Pair, secrets: &Secrets) -> Result<(), CaDirError> {
+        let key = self.file(&former.key);
         if secrets.passphrase.is_none() && read_bytes(&key).is_ok_and(|key| is_encrypted(&key)) {
             return Err(CaDirError::pki_in(&key, &KeyError::PassphraseNeeded));
         }
@@ -274,17 +274,21 @@ impl CaDir {
         serial: &mut dyn FnMut() -> Serial,
     ) -> Result<(Issuer, CaKey, KeyType), CaDirError> {
         let key_type = next.key_type.unwrap_or(old.public_key.key_type());
-        let given = secrets.ca_key.as_deref().and_then(|key| KeyUri::of_path(key).ok()?);
-        let token = given.or_else(|| self.key_uri(&self.root_files().key));
+        // An emergency may interrupt a move to a token.
+        let pending = Some(self.file(&self.layout().next_root().key)).filter(|key| token_of(key).is_some());
+        let former =
+            pending.or_else(|| secrets.ca_key.clone()).unwrap_or_else(|| self.file(&self.root_files().key));
+        let hint = "add --new-root-key URI, or --new-root-key file";
+        let place = next.place.clone().map_or_else(|| self.place_after(&former, hint), Ok)?;
         let new = NewAuthority {
-            place: next.place.clone().or(token.map(KeyPlace::Beside)),
+            place: None,
             subject: Subject::from_der(&old.subject_der).map_err(|error| CaDirError::pki(&error))?,
             key_type,
             lifetime: next.lifetime.unwrap_or(self.layout().root_lifetime()),
             path_len: old.path_len,
             constraints: NameConstraints::of(old).map_err(|error| CaDirError::pki(&error))?,
         };
-        let key = self.create_key(&new.place.clone().unwrap_or_default(), key_type)?;
+        let key = self.create_key(&place, key_type)?;
         let plan = plan(&new, Validity::starting(at, new.lifetime));
         let made = Issuer::new_root(&plan, serial(), &key).map_err(|error| CaDirError::pki(&error))?;
         Ok((made, key, key_type))

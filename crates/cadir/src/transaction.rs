@@ -78,6 +78,11 @@ impl Transaction {
         self.files.iter().any(|new| new.path == path)
     }
 
+    /// Returns true if the transaction writes a reference to a key in a PKCS#11 token.
+    pub(crate) fn writes_reference(&self) -> bool {
+        self.files.iter().any(|new| certus_hsm::KeyUri::is_one(&new.content))
+    }
+
     /// Returns the first of the transaction's files that already exists.
     pub(crate) fn existing_file(&self) -> Option<&Path> {
         self.files.iter().map(|new| new.path.as_path()).find(|path| path.symlink_metadata().is_ok())

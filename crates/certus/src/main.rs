@@ -30,7 +30,10 @@ fn main() -> ExitCode {
     let log = args::wanted_log(&argv);
     let shows_token = argv.iter().filter_map(|word| word.to_str()).any(certus_pki::endpoint_url::shows_token);
     let module = std::env::var_os("CERTUS_PKCS11_MODULE").filter(|path| !path.is_empty());
-    certus_hsm::configure(|settings| settings.module = module.map(Into::into));
+    certus_hsm::configure(|settings| {
+        settings.module = module.map(Into::into);
+        settings.is_static = cfg!(target_feature = "crt-static");
+    });
     let cli = match args::parse(argv) {
         Ok(cli) => cli,
         Err(ParseExit::Requested(text)) => {

@@ -51,10 +51,10 @@ pub(crate) fn call<T: Send + 'static>(
     }
 }
 
-/// Runs `job` as [`call`] does, without occupying a thread.
+/// Runs `job` as [`call`] does, without occupying a thread. Fails if it gets no turn, or does not end in time.
 pub(crate) async fn request<T: Send + 'static>(
     uri: &KeyUri,
-    job: impl FnOnce(&mut Module) -> Result<T, Diagnostic> + Send + 'static,
+    job: impl FnOnce(&mut Module) -> T + Send + 'static,
 ) -> Result<T, Diagnostic> {
     let (answer, answered) = tokio::sync::oneshot::channel();
     submit(uri, WAITING_MAX, TURN_WITHIN, move |module| {
@@ -62,7 +62,7 @@ pub(crate) async fn request<T: Send + 'static>(
             let _ = answer.send(job(module));
         }
     })?;
-    tokio::time::timeout(SIGN_WITHIN, answered).await.map_err(|_| silent(SIGN_WITHIN))?.map_err(|_| busy())?
+    tokio::time::timeout(SIGN_WITHIN, answered).await.map_err(|_| silent(SIGN_WITHIN))?.map_err(|_| busy())
 }
 
 /// Queues a job, unless `waiting_max` others wait. It is dropped if its turn comes after `limit`.

@@ -2,8 +2,8 @@
 
 use std::cell::{Cell, RefCell};
 use std::str::FromStr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
 use certus_pki::key::SigningError;
 use certus_pki::{Diagnostic, Explain, KeyType, PrivateKey, PublicKey, Signer, pem};
@@ -11,10 +11,12 @@ use zeroize::Zeroizing;
 
 use crate::device::{self, SIGN_WITHIN, SLOW_WITHIN};
 use crate::objects::Token;
-use crate::{KeyUri, unavailable, unusable};
+use crate::{KeyUri, SETTINGS, unavailable, unusable};
 
 /// The first login to a network HSM takes longer than a signature.
 const OPEN_WITHIN: Duration = Duration::from_secs(20);
+/// What a key signs to show that it works. It is not DER, so the signature is of no use.
+pub const TRIAL_MESSAGE: &[u8] = b"certus checks this key";
 
 /// The place of a new key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,6 +37,14 @@ impl KeyPlace {
             KeyPlace::File => None,
             KeyPlace::Token(uri) | KeyPlace::Beside(uri) => Some(uri),
         }
+    }
+
+    /// Checks that the token is there, and takes the PIN.
+    ///
+    /// # Errors
+    /// It is not, or does not.
+    pub fn check(&self) -> Result<(), Diagnostic> {
+        self.uri().map_or(Ok(()), |uri| in_token(uri, OPEN_WITHIN, |_, _| Ok(())))
     }
 }
 
@@ -137,12 +147,19 @@ pub struct TokenKey {
     public: PublicKey,
     /// True from the key's creation until its reference is stored. Failed attempts must not fill the token.
     is_destroyed_on_drop: AtomicBool,
+    /// The requests that found the queue full, or waited too long in it.
+    turned_away: AtomicUsize,
 }
 
 impl TokenKey {
-    /// Names a key without touching its token. The first signature shows whether it belongs to `public`.
+    /// Names a key without touching its token. Each signature shows whether it belongs to `public`.
     pub fn new(uri: KeyUri, public: PublicKey) -> TokenKey {
-        TokenKey { uri, public, is_destroyed_on_drop: AtomicBool::new(false) }
+        TokenKey {
+            uri,
+            public,
+            is_destroyed_on_drop: AtomicBool::new(false),
+            turned_away: AtomicUsize::new(0),
+        }
     }
 
     /// Finds a key, and checks that it signs.
@@ -177,10 +194,14 @@ impl TokenKey {
     ) -> Result<TokenKey, Diagnostic> {
         // With the short limit first: a token that hangs must not hold the caller for minutes.
         let is_new = in_token(uri, OPEN_WITHIN, |token, uri| token.find(uri))?.is_none();
+        if is_new {
+            require_writable()?;
+        }
         let public = in_token(uri, SLOW_WITHIN, move |token, uri| {
             if token.find(uri)?.is_none() { create(token, uri) } else { token.public_key(uri) }
         })?;
-        let key = TokenKey { uri: uri.clone(), public, is_destroyed_on_drop: is_new.into() };
+        let key = TokenKey::new(uri.clone(), public);
+        key.is_destroyed_on_drop.store(is_new, Ordering::Relaxed);
         key.check().map(|()| key)
     }
 
@@ -233,7 +254,24 @@ impl TokenKey {
     /// # Errors
     /// Those of [`TokenKey::sign`].
     pub fn check(&self) -> Result<(), Diagnostic> {
-        self.sign(b"certus checks this key").map(drop)
+        self.time_signature().map(drop)
+    }
+
+    /// Returns how long the token takes for a signature, without the login and the queue.
+    ///
+    /// # Errors
+    /// Those of [`TokenKey::sign`].
+    pub fn time_signature(&self) -> Result<Duration, Diagnostic> {
+        let public = self.public.clone();
+        in_token(&self.uri, SIGN_WITHIN, move |token, uri| {
+            let begin = Instant::now();
+            token.sign(uri, &public, TRIAL_MESSAGE).map(|_| begin.elapsed())
+        })
+    }
+
+    /// Returns how many calls of [`TokenKey::request`] got no turn since this was last asked.
+    pub fn take_turned_away(&self) -> usize {
+        self.turned_away.swap(0, Ordering::Relaxed)
     }
 
     /// Calls `act` with the key on the token's thread. The caller occupies no thread while it waits.
@@ -245,7 +283,7 @@ impl TokenKey {
         act: impl FnOnce(&dyn Signer) -> T + Send + 'static,
     ) -> Result<T, Diagnostic> {
         let key = TokenKey::new(self.uri.clone(), self.public.clone());
-        device::request(&self.uri, move |module| {
+        let answer = device::request(&self.uri, move |module| {
             let module = RefCell::new(module);
             key.signing_by(
                 |message| {
@@ -253,8 +291,10 @@ impl TokenKey {
                 },
                 act,
             )
-        })
-        .await
+        });
+        answer.await.inspect_err(|_| {
+            self.turned_away.fetch_add(1, Ordering::Relaxed);
+        })?
     }
 
     /// Calls `act` with a [`Signer`] of this key that uses `sign`. That trait cannot say why a signature failed.
@@ -276,6 +316,7 @@ impl TokenKey {
     /// # Errors
     /// The token is absent, or refuses.
     pub fn destroy(&self) -> Result<(), Diagnostic> {
+        require_writable()?;
         let public = self.public.clone();
         in_token(&self.uri, SIGN_WITHIN, move |token, uri| token.destroy(uri, &public))
     }
@@ -315,6 +356,14 @@ impl<F: Fn(&[u8]) -> Result<Vec<u8>, Diagnostic>> Signer for Reporting<'_, F> {
             SigningError { key_type: self.public.key_type() }
         })
     }
+}
+
+fn require_writable() -> Result<(), Diagnostic> {
+    if SETTINGS.read().is_read_only {
+        return Err(unusable("a restore drill changes no PKCS#11 token")
+            .hint("give the drill keys in files: --issuer-key file, or for a root --new-root-key file"));
+    }
+    Ok(())
 }
 
 fn split_reference(text: &str) -> Result<(KeyUri, Option<PublicKey>), Diagnostic> {

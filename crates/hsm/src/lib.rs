@@ -18,7 +18,7 @@ use certus_pki::{Diagnostic, error_code};
 use parking_lot::RwLock;
 use zeroize::Zeroizing;
 
-pub use key::{CaKey, KeyPlace, TokenKey};
+pub use key::{CaKey, KeyPlace, TRIAL_MESSAGE, TokenKey};
 pub use uri::KeyUri;
 
 /// The settings of this process.
@@ -30,12 +30,22 @@ pub struct Settings {
     pub state_dir: Option<PathBuf>,
     /// Asks a person for the PIN of the token with this label, if the URI has no `pin-source`.
     pub prompt: Option<Prompt>,
+    /// True if the program is linked statically. Only its last crate is compiled with that knowledge.
+    pub is_static: bool,
+    /// True in a restore drill or a dry run, which must not generate or destroy keys of the real cluster.
+    pub is_read_only: bool,
 }
 
 /// A function that asks for a PIN.
 pub type Prompt = fn(&str) -> Option<Zeroizing<String>>;
 
-static SETTINGS: RwLock<Settings> = RwLock::new(Settings { module: None, state_dir: None, prompt: None });
+static SETTINGS: RwLock<Settings> = RwLock::new(Settings {
+    module: None,
+    state_dir: None,
+    prompt: None,
+    is_static: false,
+    is_read_only: false,
+});
 
 /// Changes the settings of this process.
 pub fn configure(change: impl FnOnce(&mut Settings)) {

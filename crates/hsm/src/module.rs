@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use certus_pki::{Diagnostic, error_code};
 use cryptoki::context::{CInitializeArgs, CInitializeFlags, Pkcs11};
@@ -14,7 +15,12 @@ use cryptoki::slot::{Slot, TokenInfo};
 
 use crate::error::failed;
 use crate::objects::Token;
-use crate::{KeyUri, pin, unavailable, unusable};
+use crate::{KeyUri, SETTINGS, pin, unavailable, unusable};
+
+/// How often a key that fails gets a new context, while other keys of its module work.
+const RENEW_EVERY: Duration = Duration::from_secs(10);
+/// More than the keys of a manager.
+const FAILING_MAX: usize = 64;
 
 /// One module of this process.
 pub(crate) struct Module {
@@ -23,11 +29,19 @@ pub(crate) struct Module {
     library: Option<Pkcs11>,
     is_initialised: bool,
     tokens: BTreeMap<KeyUri, Token>,
+    /// The keys that have failed even with a new context, and when.
+    failing: BTreeMap<KeyUri, Instant>,
 }
 
 impl Module {
     pub(crate) fn new(path: PathBuf) -> Module {
-        Module { path, library: None, is_initialised: false, tokens: BTreeMap::new() }
+        Module {
+            path,
+            library: None,
+            is_initialised: false,
+            tokens: BTreeMap::new(),
+            failing: BTreeMap::new(),
+        }
     }
 
     /// Calls `act` with the token of `uri`. If that fails with an older context, calls it once more with a new one.
@@ -39,18 +53,31 @@ impl Module {
         loop {
             let is_fresh = !self.is_initialised;
             let why = match self.token(uri).and_then(&mut act) {
-                Ok(done) => return Ok(done),
+                Ok(done) => {
+                    self.failing.remove(uri);
+                    return Ok(done);
+                }
                 Err(why) => why,
             };
             // A token that has logged out only hides its keys, so a missing key counts too.
-            let may_be_stale = why.code != error_code::HARDWARE_PIN;
+            let may_be_stale = why.code != error_code::HARDWARE_PIN && !self.spares_others(uri, is_fresh);
             if may_be_stale {
                 self.finalise();
             }
             if is_fresh || !may_be_stale {
+                if is_fresh && self.failing.len() < FAILING_MAX {
+                    self.failing.insert(uri.clone(), Instant::now());
+                }
                 return Err(why.fact("key", uri.location()).fact("module", self.path.display()));
             }
         }
+    }
+
+    /// Returns true if a new context has just not helped this key, and other keys use the present one. Each new context
+    /// costs them a login.
+    fn spares_others(&mut self, uri: &KeyUri, is_fresh: bool) -> bool {
+        self.failing.retain(|_, since| since.elapsed() < RENEW_EVERY);
+        !is_fresh && self.failing.contains_key(uri) && self.tokens.values().any(Token::has_signed)
     }
 
     /// Logs out of all tokens, and ends the context.
@@ -99,7 +126,7 @@ impl Module {
 const CHECK_DEVICE: &str = "check the device, and that the process has the module's variables, such as SOFTHSM2_CONF or P11_KIT_SERVER_ADDRESS";
 
 fn load(path: &Path) -> Result<Pkcs11, Diagnostic> {
-    if cfg!(target_feature = "crt-static") {
+    if SETTINGS.read().is_static {
         return Err(unusable("this certus is linked statically, and cannot load a PKCS#11 module")
             .hint("use a dynamically linked certus: that of the package, or of `cargo build --release`"));
     }

@@ -19,8 +19,8 @@ pub(crate) struct Token {
     pub(crate) slot: Slot,
     session: Session,
     info: TokenInfo,
-    /// The keys whose first signature was verified, by the hash of the public key.
-    verified: BTreeMap<Sha256, Handle>,
+    /// The keys that have signed, by the hash of the public key.
+    handles: BTreeMap<Sha256, Handle>,
 }
 
 #[derive(Clone, Copy)]
@@ -28,11 +28,17 @@ struct Handle {
     object: ObjectHandle,
     /// `CKA_ALWAYS_AUTHENTICATE`, as in the signature slot of a smart card.
     needs_login: bool,
+    /// True if the token computes the digest. Not every token can, and some limit the size of the message.
+    hashes: bool,
 }
 
 impl Token {
     pub(crate) fn new(slot: Slot, session: Session, info: TokenInfo) -> Token {
-        Token { slot, session, info, verified: BTreeMap::new() }
+        Token { slot, session, info, handles: BTreeMap::new() }
+    }
+
+    pub(crate) fn has_signed(&self) -> bool {
+        !self.handles.is_empty()
     }
 
     /// Signs `message`, and returns the signature in the form of X.509.
@@ -42,25 +48,38 @@ impl Token {
         public: &PublicKey,
         message: &[u8],
     ) -> Result<Vec<u8>, Diagnostic> {
-        if let Some(handle) = self.verified.get(&public.hash()) {
-            return self.sign_by(*handle, uri, public.key_type(), message);
-        }
-        let object = self.require(uri)?;
-        let needs_login = self
-            .attributes(object, &[AttributeType::AlwaysAuthenticate])
-            .contains(&Attribute::AlwaysAuthenticate(true));
-        let handle = Handle { object, needs_login };
-        let signature = self.sign_by(handle, uri, public.key_type(), message)?;
+        let sign_by = |handle| Ok((handle, self.sign_by(handle, uri, public.key_type(), message)?));
+        let (handle, signature) = match self.handles.get(&public.hash()) {
+            Some(handle) => sign_by(*handle)?,
+            None => {
+                let first = self.handle(uri)?;
+                // For example, a TPM signs a digest with RSA only if the key may also decrypt.
+                sign_by(first).or_else(|why: Diagnostic| match why.code {
+                    error_code::HARDWARE_PIN => Err(why),
+                    _ => sign_by(Handle { hashes: !first.hashes, ..first }).map_err(|_| why),
+                })?
+            }
+        };
+        // Each time: a device can fail silently, or give the handle of a deleted key to another one.
         if !encoding::is_valid(public, message, &signature) {
             return Err(Diagnostic::new(
                 error_code::KEY_MISMATCH,
-                "the key in the PKCS#11 token is not that of the certificate",
+                "the signatures of the key in the PKCS#11 token do not match the certificate",
             )
             .fact("expected", public.hash().short())
             .hint("use the token that had the key when the certificate was made"));
         }
-        self.verified.insert(public.hash(), handle);
+        self.handles.insert(public.hash(), handle);
         Ok(signature)
+    }
+
+    fn handle(&self, uri: &KeyUri) -> Result<Handle, Diagnostic> {
+        let object = self.require(uri)?;
+        let needs_login = self
+            .attributes(object, &[AttributeType::AlwaysAuthenticate])
+            .contains(&Attribute::AlwaysAuthenticate(true));
+        // Such a key signs in parts, which the standard provides only for mechanisms that hash.
+        Ok(Handle { object, needs_login, hashes: needs_login })
     }
 
     fn sign_by(
@@ -72,17 +91,22 @@ impl Token {
     ) -> Result<Vec<u8>, Diagnostic> {
         let session = &self.session;
         let is_rsa = matches!(key_type, KeyType::Rsa(_));
-        // The digest is computed here, because not every token has a mechanism that hashes.
-        let input = encoding::digest_for(key_type, message)?;
+        let mechanism = match (key_type, handle.hashes) {
+            (KeyType::Rsa(_), false) => Mechanism::RsaPkcs,
+            (KeyType::Rsa(_), true) => Mechanism::Sha256RsaPkcs,
+            (_, false) => Mechanism::Ecdsa,
+            (KeyType::P384, true) => Mechanism::EcdsaSha384,
+            (_, true) => Mechanism::EcdsaSha256,
+        };
+        let digest = (!handle.hashes).then(|| encoding::digest_for(key_type, message)).transpose()?;
+        let input = digest.as_deref().unwrap_or(message);
         let raw = if handle.needs_login {
             // The login must follow `C_SignInit`, which cryptoki offers alone only for a signature in parts.
-            let (mechanism, input) =
-                if is_rsa { (Mechanism::Sha256RsaPkcs, message) } else { (Mechanism::Ecdsa, &input[..]) };
             session.sign_init(&mechanism, handle.object).map_err(failed)?;
             pin::log_in(session, UserType::ContextSpecific, &self.info, uri)?;
             session.sign_update(input).and_then(|()| session.sign_final())
         } else {
-            session.sign(&if is_rsa { Mechanism::RsaPkcs } else { Mechanism::Ecdsa }, handle.object, &input)
+            session.sign(&mechanism, handle.object, input)
         };
         let raw = raw.map_err(failed)?;
         if is_rsa { Ok(raw) } else { encoding::ecdsa_signature(&raw) }
@@ -155,7 +179,7 @@ impl Token {
 
     /// Destroys the key with its public object, unless another key has taken its name.
     pub(crate) fn destroy(&mut self, uri: &KeyUri, public: &PublicKey) -> Result<(), Diagnostic> {
-        self.verified.remove(&public.hash());
+        self.handles.remove(&public.hash());
         let Some(private) = self.find(uri)? else { return Ok(()) };
         if self.public_key(uri)? != *public {
             return Ok(());

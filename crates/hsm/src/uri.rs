@@ -48,6 +48,11 @@ impl KeyUri {
         self.without(&ACCESS)
     }
 
+    /// Returns true if the PIN is in a file, so that nobody has to type it.
+    pub fn has_pin_source(&self) -> bool {
+        self.get("pin-source").is_some()
+    }
+
     /// Returns true if this key was made [beside](crate::KeyPlace::Beside) `other`.
     pub fn is_beside(&self, other: &KeyUri) -> bool {
         self.sibling(0).location() == other.sibling(0).location()

@@ -3,6 +3,7 @@
 //! A running manager exports the backup through its admin socket. It is verified after writing, and restored
 //! as the first manager of a new generation. It is processed in chunks, never as a whole in memory.
 
+mod absent_keys;
 mod client;
 mod encryption;
 mod error;
@@ -11,6 +12,7 @@ mod read;
 mod records;
 mod restore;
 
+pub use absent_keys::{AbsentKey, KeyOf};
 pub use client::{BackupOptions, backup, record_backup, remove_unfinished};
 pub use error::BackupError;
 pub(crate) use export::router;

@@ -47,6 +47,8 @@ pub(crate) struct RevocationLists {
     signing_fault: Mutex<Option<certus_pki::Diagnostic>>,
     /// The managers whose CRLs cannot be fetched now.
     away: Mutex<BTreeSet<MemberId>>,
+    /// The issuers of revoked certificates whose keys are in PKCS#11 tokens, and whose CRLs were waited for.
+    in_tokens: Mutex<BTreeSet<Sha256>>,
     /// The callers that are sending lists of adopted CAs.
     uploads: Mutex<BTreeSet<SpiffeId>>,
     /// When each issuer was last asked to certify the responder's key.
@@ -62,6 +64,7 @@ impl RevocationLists {
             all: Mutex::default(),
             signing_fault: Mutex::default(),
             away: Mutex::default(),
+            in_tokens: Mutex::default(),
             uploads: Mutex::default(),
             certification_requested_at: Mutex::default(),
             managers,

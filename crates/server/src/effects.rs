@@ -48,17 +48,15 @@ impl From<v1::Effect> for EffectReport {
     }
 }
 
+impl From<EffectReport> for v1::Effect {
+    fn from(EffectReport { subject, outcome, count, names, text, remedy }: EffectReport) -> v1::Effect {
+        v1::Effect { subject, outcome, count, names, text, remedy }
+    }
+}
+
 /// Converts effects to the protocol's messages.
 pub(crate) fn to_wire(effects: &Effects) -> Vec<v1::Effect> {
-    let to_wire = |EffectReport { subject, outcome, count, names, text, remedy }| v1::Effect {
-        subject,
-        outcome,
-        count,
-        names,
-        text,
-        remedy,
-    };
-    EffectReport::all(effects).into_iter().map(to_wire).collect()
+    EffectReport::all(effects).into_iter().map(v1::Effect::from).collect()
 }
 
 /// Converts the remaining steps to the protocol's message.

@@ -53,7 +53,7 @@ pub use keys::sealing::SealError;
 pub use life_cycle::clock::{AcceptedClocks, accept_clock_of_stopped};
 pub use manager::audit_export::AuditLog;
 pub use manager::pod_certificates::{PodCertificate, PodOrder};
-pub use manager::startup::{has_keys_in_token, has_manager, listen_address};
+pub use manager::startup::{has_manager, listen_address};
 pub use manager::{Manager, ManagerOptions};
 pub use managers::join::{ClusterKeyStorage, JoinManagerError, JoinOptions, ManagerJoined, join};
 pub use managers::recover::RecoverError;

@@ -111,7 +111,12 @@ impl Leader {
         let is_recent = |(at, times): &(Instant, u32)| at.elapsed() < DIRECTING.pause(*times);
         presence.directed =
             self.directed.iter().filter(|(_, last)| is_recent(last)).map(|(node, _)| node.clone()).collect();
-        let steps = state.scan(|view| certus_ca::next_steps(view, &presence, now))?;
+        let mut steps = state.scan(|view| certus_ca::next_steps(view, &presence, now))?;
+        // The status reports a root that cannot sign. Until it can, the operator may have to undo the rotation.
+        steps.retain(|step| {
+            !matches!(step, Command::FinishRootRotation { .. })
+                || context.root_rotation.require_new_root().is_ok()
+        });
         if steps.iter().any(|step| matches!(step, Command::FinishRootRotation { .. })) {
             // Wait for the last CRL of the former root.
             context.revocation_lists.settle().await;

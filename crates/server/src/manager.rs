@@ -305,7 +305,7 @@ impl Manager {
     pub async fn stop(self) -> Result<(), Diagnostic> {
         let closed = self.close().await;
         if *self.left.borrow() {
-            info!("the manager has left the cluster; its keys are deleted");
+            info!("the manager has left the cluster; it deletes its keys");
             return self.forget().map_err(|error| error.explain());
         }
         closed.map_err(|error| {

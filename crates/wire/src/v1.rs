@@ -1270,6 +1270,9 @@ pub struct RootState {
     /// Set if a company has signed a root of the cluster.
     #[prost(message, optional, tag = "13")]
     pub company: ::core::option::Option<CompanySignature>,
+    /// During a rotation, the PKCS#11 URI of the former root's key, if that is in a token.
+    #[prost(string, tag = "14")]
+    pub former_key_uri: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Unconfirmed {
@@ -3609,6 +3612,9 @@ pub struct IssuerKey {
     /// True for a key in a former place, which signs only revocation lists.
     #[prost(bool, tag = "4")]
     pub retiring: bool,
+    /// True if the token of such a key is away, so that its lists cannot grow.
+    #[prost(bool, tag = "5")]
+    pub lists_frozen: bool,
 }
 /// What a node keeps for the managers, or a part of it.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -248,11 +248,12 @@ pub enum LifeCycleCommand {
         /// A manager.
         by: SpiffeId,
     },
-    /// Lets an issuer retire although its manager stays, because that manager now keeps its keys elsewhere.
+    /// Lets an issuer retire although its manager stays, because that manager now keeps its keys elsewhere. Repeated,
+    /// it changes only `signs_lists`.
     AbandonIssuer {
         /// The issuer's key.
         issuer: Sha256,
-        /// True if the manager can still use the key, and signs its revocation lists to the end.
+        /// True if the manager can still use the key, and signs its revocation lists.
         signs_lists: bool,
         /// The manager.
         by: SpiffeId,

@@ -24,7 +24,7 @@ use crate::read::{self, Holder, IssuerState, IssuerView};
 use crate::record::{BlockTarget, Event, LifeCycleEvent, NodeState, Origin, Since, Suspendable};
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_LAST_BACKUP, META_ROOT_PLACE, key};
+use crate::tables::{META_LAST_BACKUP, key};
 
 pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand) -> Result<Reply, Abort> {
     let by = command.by();
@@ -146,7 +146,7 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::SetRootSignature { signature, .. } => company::set(change_set, signature.as_ref())?,
         LifeCycleCommand::PlaceRoot { place, .. } => {
             change_set.require_manager(by)?;
-            change_set.put(Table::Meta, META_ROOT_PLACE.to_vec(), place);
+            change_set.put(Table::Meta, key::root_place(&place.root), place);
         }
         LifeCycleCommand::AbandonIssuer { issuer, signs_lists, .. } => {
             abandon_issuer(change_set, issuer, *signs_lists, by)?
@@ -327,10 +327,20 @@ fn abandon_issuer(
     signs_lists: bool,
     by: &SpiffeId,
 ) -> Result<(), Abort> {
-    own_issuer(change_set, key_hash, by)?;
-    change_set.put(Table::Meta, key::abandoned_issuer(key_hash), &Since { at: change_set.at });
+    let is_abandoned = change_set.view.get(Table::Meta, &key::abandoned_issuer(key_hash))?.is_some();
+    if is_abandoned {
+        change_set.require_manager(by)?;
+        find_issuer(change_set, key_hash, |issuer| {
+            issuer.state.is_trusted() && issuer.manager.as_ref() == Some(by)
+        })?;
+    } else {
+        own_issuer(change_set, key_hash, by)?;
+        change_set.put(Table::Meta, key::abandoned_issuer(key_hash), &Since { at: change_set.at });
+    }
     if signs_lists {
         change_set.put(Table::Meta, key::listing_issuer(key_hash), &Since { at: change_set.at });
+    } else if is_abandoned {
+        change_set.delete(Table::Meta, key::listing_issuer(key_hash));
     }
     change_set.wake_watchers();
     Ok(())

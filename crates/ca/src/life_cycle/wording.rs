@@ -173,9 +173,10 @@ fn describe_verifier(outcome: Outcome) -> Description {
             "accept the distrusted issuers until the root signs a new list",
             Some("let the root sign its list: certus cluster root bring-online FILE"),
         ),
-        Outcome::ListCannotGrow => {
-            ("find revoked certificates of a removed manager by OCSP only: its lists cannot grow", None)
-        }
+        Outcome::ListCannotGrow => (
+            "find revoked certificates of a removed manager by OCSP only, as those whose issuer's key is away: their lists cannot grow",
+            None,
+        ),
         Outcome::LosesRoot => {
             ("refuse the cluster if they have only one of these roots", Some(NEW_ROOT_FILE))
         }
@@ -326,7 +327,7 @@ fn describe_other(subject: Subject, outcome: Outcome) -> Description {
             Some("if you adopted no CA: certus cluster root distrust-adopted"),
         ),
         (_, Outcome::Listed) => (
-            "of removed managers; stay trusted",
+            "of removed managers, or in a former place of keys; stay trusted",
             Some(
                 "distrust the issuers of a removed manager that you do not know: certus manager remove NAME --compromised",
             ),

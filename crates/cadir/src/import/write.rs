@@ -126,7 +126,8 @@ impl History {
 
     fn plan(&self, dir: Option<&CaDir>, secrets: &Secrets, at: UnixTime) -> Result<Plan<'_>, CaDirError> {
         let known = dir.map(|dir| dir.records()).transpose()?.map(Inventory::of).unwrap_or_default();
-        let targets = self.targets(dir)?;
+        let mut keys = Keys::given(&self.cas.own, secrets)?;
+        let targets = self.targets(dir, &keys)?;
         let origins = self.accepted_origins(dir, &known, at)?;
         let mut recorded: HashMap<Id, Vec<&Issued>> = HashMap::new();
         for issued in known.leaves.iter().chain(&known.authorities) {
@@ -149,7 +150,7 @@ impl History {
         certs.sort_by_key(|position| self.certs[*position].at);
         // A key that the directory lacks later was taken offline.
         let new: Vec<&Authority> = targets.iter().filter(|one| one.is_new).map(|one| one.ca).collect();
-        let keys = Keys::open(&new, &self.cas.own, secrets)?;
+        keys.open_beside(&new, secrets)?;
         let renewals = self.revoked_renewals(&known, at);
         Ok(Plan { targets, keys, known, certs, origins, renewals })
     }
@@ -208,7 +209,7 @@ impl History {
     }
 
     /// Returns the root, and the CAs below it that have a key or a history. Other CAs are imported like leaves.
-    fn targets<'a>(&'a self, dir: Option<&CaDir>) -> Result<Vec<Target<'a>>, CaDirError> {
+    fn targets<'a>(&'a self, dir: Option<&CaDir>, given: &Keys) -> Result<Vec<Target<'a>>, CaDirError> {
         let dir = dir.filter(|dir| dir.has_root());
         let file_of = |ca: &Certificate| {
             let has_it = |files: &Pair| {
@@ -228,7 +229,10 @@ impl History {
         let listing = self.lists.iter().map(|(ca, _)| self.cas.own[*ca].certificate.key_hash());
         let active: HashSet<Sha256> =
             signers.chain(listing).chain(self.source.issuers.iter().map(Certificate::key_hash)).collect();
-        let is_used = |ca: &&Authority| !ca.keys.is_empty() || active.contains(&ca.certificate.key_hash());
+        let is_used = |ca: &&Authority| {
+            let key = ca.certificate.key_hash();
+            !ca.keys.is_empty() || given.has(&key) || active.contains(&key)
+        };
         let mut issuers: Vec<&Authority> = self.cas.own[1..].iter().filter(is_used).collect();
         // The last issuer with a key signs.
         issuers.sort_by_key(|ca| (ca.certificate.not_before, ca.above.len()));

@@ -79,7 +79,7 @@ struct OfflineData {
 pub(crate) fn note_lists(context: &Context, behind: &[String], removed: &[String]) {
     if !behind.is_empty() {
         context.terminal.note(&format!(
-            "only {} can sign the revocation list that names this certificate, and does not answer: nginx and other \
+            "only {} can sign the revocation list that names this certificate, and it or its PKCS#11 token does not answer: nginx and other \
              programs that read such lists accept it until then",
             behind.join(", ")
         ));
@@ -92,9 +92,9 @@ pub(crate) fn note_lists(context: &Context, behind: &[String], removed: &[String
 /// Returns the note that the CRL of a removed manager's issuer is final.
 pub(crate) fn final_list(manager: &str) -> String {
     format!(
-        "{manager} was removed or has lost a key, so the revocation list of its retiring issuer cannot grow: nginx and other programs \
-         that read such lists accept what was revoked since, until it expires. Nodes and OCSP know the revocation. If a restore \
-         has lost it, this ends the issuer: certus approve --restored --distrust {manager}. If it was removed and has not joined again, \
+        "{manager} was removed or lacks a key, so the revocation list of its retiring issuer cannot grow: nginx and other programs \
+         that read such lists accept what was revoked since, until it expires. Nodes and OCSP know the revocation. If the key is in a \
+         PKCS#11 token that is only away, connect that, and the list follows. If a restore has lost the key, this ends the issuer: certus approve --restored --distrust {manager}. If it was removed and has not joined again, \
          this does, with much else that --dry-run shows: certus manager remove {manager} --compromised"
     )
 }

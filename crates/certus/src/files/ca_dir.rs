@@ -98,8 +98,12 @@ pub(crate) fn signing_at(
 pub(crate) fn note_open_keys(context: &Context, dir: &CaDir, ca_args: &CaSelection) {
     let own = std::iter::once(dir.root_files()).chain(dir.issuers().into_iter().map(|(_, files)| files));
     let own = own.map(|files| dir.file(&files.key));
-    for key in
-        ca_args.ca_key.clone().into_iter().chain(own).filter(|key| certus_cadir::is_open_to_others(key))
+    for key in ca_args
+        .ca_key
+        .clone()
+        .into_iter()
+        .chain(own)
+        .filter(|key| certus_cadir::is_open_to_others(key) && certus_cadir::token_of(key).is_none())
     {
         context.terminal.note(&format!("others can read {}: only its passphrase protects it", key.display()));
     }

@@ -11,6 +11,9 @@ use serde::Deserialize;
 use crate::args::LocalManagerArgs;
 use crate::context::Context;
 
+/// The empty file in the data directory of a drill.
+pub(crate) const DRILL_MARK: &str = "drill";
+
 /// A manager on this machine.
 pub(crate) struct LocalManager {
     data_dir: PathBuf,

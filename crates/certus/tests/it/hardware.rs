@@ -1,6 +1,7 @@
 //! Keys in PKCS#11 tokens: SoftHSM, directly and behind p11-kit, and a software TPM.
 
 mod device;
+mod events;
 mod files;
 mod managers;
 
@@ -35,6 +36,17 @@ fn with_tokens(labels: &[&str]) -> Option<World> {
 
 fn uri(token: &str, object: &str) -> String {
     format!("pkcs11:token={token};object={object}?pin-source=pin")
+}
+
+/// Moves a token's files out of SoftHSM's sight.
+fn take_away(world: &World, token: &str) {
+    world
+        .shell(&format!("mkdir -p away; mv $(dirname $(grep -l '{token}   ' tokens/*/token.object)) away"))
+        .ok();
+}
+
+fn bring_back(world: &World) {
+    world.shell("mv away/* tokens").ok();
 }
 
 /// Runs OpenSC's tool, logged in to a token.

@@ -77,12 +77,12 @@ pub fn suspect_manager(node: &str) -> Diagnostic {
 pub fn unlisted(one: &v1::UnlistedRevocations) -> Diagnostic {
     let manager = short_node(&one.manager);
     let message = format!(
-        "nginx and other programs that read revocation lists may accept {} until {}: only the lost manager {manager} could list them",
+        "nginx and other programs that read revocation lists may accept {} until {}: only a lost key of the manager {manager} could list them",
         listed(one.holders.as_ref()),
         at(one.until).date()
     );
     Diagnostic::new(error_code::NOT_LISTED, message).hint(format!(
-        "to end that, and every other certificate from {manager}: certus approve --restored --distrust {manager}"
+        "to end that, and other certificates from before the loss: certus approve --restored --distrust {manager}"
     ))
 }
 

@@ -177,7 +177,7 @@ pub enum BackupError {
         known: Vec<NodeId>,
     },
     /// The given key is not the key of the backup's root.
-    #[error("the file does not hold the key of the backup's root")]
+    #[error("this is not the key of the backup's root")]
     AnotherRootKey {
         /// The hash of the root's key.
         expected: Sha256,
@@ -195,6 +195,10 @@ pub enum BackupError {
 }
 
 impl BackupError {
+    pub(crate) fn no_certificate(manager: &certus_pki::SpiffeId, why: Diagnostic) -> BackupError {
+        BackupError::NoCertificate { id: manager.id.clone(), why }
+    }
+
     pub(crate) fn io(verb: &'static str, path: &Path, error: io::Error) -> BackupError {
         BackupError::Io { verb, path: path.to_owned(), error }
     }

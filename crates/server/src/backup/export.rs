@@ -23,9 +23,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::{info, warn};
 use zeroize::Zeroizing;
 
-use super::BackupError;
 use super::encryption::{BackupKey, FIRST_FORMAT, HEAD, Head, Sealer};
 use super::records::{self, Kind, LISTS, Manifest, RECORD_HEAD, Unconfirmed, is_plain_name};
+use super::{BackupError, absent_keys};
 use crate::context::ManagerContext;
 use crate::keys::signing_root::signing_root;
 use crate::keys::{KeysError, ManagerDir};
@@ -148,6 +148,7 @@ impl Export {
             term,
             applied,
             unconfirmed,
+            absent_keys: absent_keys::list(&context.dir, &view, made_at)?,
         };
         let mut writer = Writer::new(head, key)?;
         writer.manifest(&manifest)?;

@@ -8,9 +8,9 @@ use std::path::Path;
 use aws_lc_rs::digest;
 use certus_pki::{Passphrase, Sha256, UnixTime};
 
-use super::BackupError;
 use super::encryption::{BackupKey, HEAD, Head, Opener};
 use super::records::{self, Discard, Manifest, Sink, Totals, Unconfirmed};
+use super::{AbsentKey, BackupError, KeyOf};
 
 /// A complete and unmodified backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,6 +34,8 @@ pub struct Backup {
     pub tables: BTreeMap<String, u64>,
     /// The number of the manager's secret files.
     pub secrets: usize,
+    /// The keys that it does not contain.
+    pub absent_keys: Vec<AbsentKey>,
     /// The file's size.
     pub bytes: u64,
     /// SHA-256 of the file.
@@ -46,6 +48,11 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// Returns true if the root's key is in a PKCS#11 token.
+    pub fn has_root_in_token(&self) -> bool {
+        self.absent_keys.iter().any(|key| key.of == KeyOf::Root && key.uri.is_some())
+    }
+
     /// Returns the time from which it may lack changes, if its manager had no majority.
     pub fn unconfirmed_since(&self) -> Option<UnixTime> {
         self.unconfirmed.map(|unconfirmed| UnixTime::from_secs(unconfirmed.since))
@@ -123,6 +130,7 @@ fn describe_backup(manifest: Manifest, totals: Totals, secrets: usize, bytes: u6
         rows: totals.rows,
         tables: totals.tables,
         secrets,
+        absent_keys: manifest.absent_keys,
         bytes,
         sha256: sha256.to_string(),
         term: manifest.term,

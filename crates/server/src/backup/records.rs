@@ -12,8 +12,8 @@ use certus_raft::{SnapshotEnd, SnapshotRows, SnapshotVerifier};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::BackupError;
 use super::encryption::Opener;
+use super::{AbsentKey, BackupError};
 
 /// The kind of a record. Numbers are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +59,8 @@ pub(crate) struct Manifest {
     /// Present if the manager had no majority.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) unconfirmed: Option<Unconfirmed>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) absent_keys: Vec<AbsentKey>,
 }
 
 /// The point after which no majority has confirmed the rows. They include the manager's whole log.

@@ -5,6 +5,7 @@
 //! run does the same in a temporary directory, which it removes.
 
 mod generation;
+mod issuer;
 pub(super) mod replaced_root;
 
 use std::fs::{self, OpenOptions};
@@ -20,7 +21,9 @@ use certus_ca::store::Store;
 use certus_client::files::{NewCredentials, NodeDir};
 use certus_hsm::{CaKey, KeyPlace};
 use certus_os::files::replace::sync_dir;
-use certus_pki::{Epoch, Lifetime, NodeId, Passphrase, Role, Root, SpiffeId, TrustedRoots, UnixTime};
+use certus_pki::{
+    Diagnostic, Epoch, Lifetime, NodeId, Passphrase, Role, Root, SpiffeId, TrustedRoots, UnixTime,
+};
 use certus_raft::limits::Cadence;
 use certus_raft::storage::{Durability, Storage, StorageError, blocking};
 use certus_raft::{FIRST_MEMBER, NoPeers, Replica, SnapshotEnd, SnapshotRows, init_single_voter};
@@ -104,6 +107,10 @@ pub struct Restored {
     pub new_issuer: bool,
     /// True if the root's key was offline, and is in the cluster now.
     pub root_brought_online: bool,
+    /// Why the PKCS#11 token of the online root does not sign here.
+    pub root_token_fault: Option<Diagnostic>,
+    /// Why issuers in a PKCS#11 token were given up.
+    pub issuer_token_fault: Option<Diagnostic>,
     /// The address on which it will listen.
     pub listen: Option<SocketAddr>,
     /// The other managers in the backup. They are not members of the new group and have to join again.
@@ -187,6 +194,8 @@ impl Restored {
             tokens_voided: started.tokens,
             new_issuer: started.new_issuer,
             root_brought_online: started.root_brought_online,
+            root_token_fault: started.root_token_fault,
+            issuer_token_fault: started.issuer_token_fault,
             listen: dir.listen().ok(),
             other_managers: started.other_managers,
             retiring: started.retiring,

@@ -38,6 +38,7 @@ fn manifest() -> Manifest {
         term: 7,
         applied: 42,
         unconfirmed: None,
+        absent_keys: Vec::new(),
     }
 }
 

@@ -60,6 +60,11 @@ impl RevocationLists {
         })
     }
 
+    /// Returns true if the final CRL of this issuer lacks a revocation.
+    pub(crate) fn is_outdated(&self, issuer: &certus_pki::Sha256) -> bool {
+        self.catalogue().is_ok_and(|catalogue| self.outdated(&catalogue).any(|ca| ca.key_hash == *issuer))
+    }
+
     /// Returns the valid certificates that are revoked, and missing in the last CRL of one of the `lost` managers.
     pub(crate) fn unlisted_of(
         &self,

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use certus_ca::ListingCa;
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Crl, Feature, SpiffeId, error_code};
+use certus_pki::{CertId, Crl, Feature, Sha256, SpiffeId, error_code};
 use certus_raft::MemberId;
 use certus_wire::v1;
 use futures_util::StreamExt;
@@ -12,6 +13,7 @@ use futures_util::stream::FuturesUnordered;
 
 use super::RevocationLists;
 use super::answer::signer_of;
+use super::catalogue::Catalogue;
 use super::store::SignedList;
 use crate::state::poll::ManagerPoll;
 
@@ -25,7 +27,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The managers whose CRLs lack a revocation. Nobody else has the keys of their issuers.
 #[derive(Default)]
 pub(crate) struct WithoutSigner {
-    /// Unreachable managers. They add the revocation when they are back.
+    /// Unreachable managers, and those whose token does not sign. They add the revocation when they are back.
     pub(crate) away: Vec<String>,
     /// Removed managers. Their issuers are retiring, and sign no more CRLs.
     pub(crate) removed: Vec<String>,
@@ -97,16 +99,32 @@ impl RevocationLists {
     pub(crate) async fn without_signer_now(&self, certs: &[CertId]) -> WithoutSigner {
         let Ok(catalogue) = self.catalogue() else { return WithoutSigner::default() };
         let cas = catalogue.cas.iter().filter(|ca| certs.iter().any(|cert| cert.issuer == ca.key_hash));
-        let signers: Vec<_> = cas.filter_map(|ca| ca.manager.as_ref()).collect();
+        let signers: Vec<_> = cas.clone().filter_map(|ca| ca.manager.as_ref()).collect();
         let mut asked = self.managers.others();
         asked.retain(|one| signers.contains(&&one.node) && !self.away.lock().contains(&one.member));
         let have_answered = |poll: &ManagerPoll| {
             asked.iter().all(|one| poll.present.iter().any(|present| present.member == one.member))
         };
-        if let Ok(poll) = self.managers.poll_until(v1::RollCallRequest::default(), have_answered).await {
-            self.away.lock().extend(poll.away.iter().map(|away| away.member));
+        let poll =
+            self.managers.poll_until(v1::RollCallRequest::default(), have_answered).await.unwrap_or_default();
+        self.away.lock().extend(poll.away.iter().map(|away| away.member));
+        // A token may have failed since its last check, so only the new list shows that it signs.
+        let in_tokens: Vec<Sha256> =
+            cas.filter(|ca| self.is_in_token(&catalogue, ca, &poll)).map(|ca| ca.key_hash).collect();
+        if !in_tokens.is_empty() {
+            self.settle().await;
+            let mut known = self.in_tokens.lock();
+            known.retain(|ca| catalogue.ca(ca).is_some());
+            known.extend(in_tokens);
         }
         self.without_signer(certs)
+    }
+
+    fn is_in_token(&self, catalogue: &Catalogue, ca: &ListingCa, poll: &ManagerPoll) -> bool {
+        let mut reported =
+            poll.present.iter().flat_map(|present| &present.keys).flat_map(|keys| &keys.issuers);
+        reported.any(|key| key.key_hash == ca.key_hash.as_bytes() && !key.uri.is_empty())
+            || matches!(self.key_of(catalogue.cluster(), ca), Ok(Some(own)) if own.key.in_memory().is_none())
     }
 
     /// Returns the managers whose issuers signed one of `certs`, and that cannot add it to their CRLs now.
@@ -117,11 +135,15 @@ impl RevocationLists {
         let away = self.away.lock().clone();
         let is_away =
             |node: &SpiffeId| others.iter().any(|one| one.node == *node && away.contains(&one.member));
+        let waits_for_token = |ca: &ListingCa| {
+            self.in_tokens.lock().contains(&ca.key_hash)
+                && self.awaited(&catalogue).any(|one| one.key_hash == ca.key_hash)
+        };
         for ca in catalogue.cas.iter().filter(|ca| certs.iter().any(|cert| cert.issuer == ca.key_hash)) {
             let names = match &ca.manager {
                 _ if ca.adopted_after.is_some() => continue,
                 _ if ca.is_frozen => &mut without.removed,
-                Some(manager) if is_away(manager) => &mut without.away,
+                Some(manager) if is_away(manager) || waits_for_token(ca) => &mut without.away,
                 _ => continue,
             };
             names.extend(Some(signer_of(ca)).filter(|name| !names.contains(name)));

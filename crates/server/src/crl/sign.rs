@@ -83,18 +83,23 @@ impl RevocationLists {
         let has_contact = now.is_some();
         // A token that fails must not hold up the lists of other keys.
         let mut signed = Ok(());
+        let mut has_root = true;
         if let Some(now) = now {
             self.forget_ended(catalogue, now)?;
             for ca in catalogue.cas.iter().filter(|ca| self.is_due(catalogue, ca, now)) {
                 if let Some(issuing) = self.key_of(catalogue.cluster(), ca)? {
-                    signed = signed.and(self.sign(catalogue, ca, &issuing, now));
+                    match self.sign(catalogue, ca, &issuing, now) {
+                        // The status reports the root's token. Every leader would fail alike, and each can still issue.
+                        Err(_) if ca.is_root && issuing.key.in_memory().is_none() => has_root = false,
+                        result => signed = signed.and(result),
+                    }
                 }
             }
         }
         let awaited = self.awaited(catalogue).count();
         self.metrics.incomplete_revocation_lists(awaited);
         signed.map_err(MaintenanceError::Keys)?;
-        Ok(has_contact && awaited == 0)
+        Ok(has_contact && has_root && awaited == 0)
     }
 
     fn is_due(&self, catalogue: &Catalogue, ca: &ListingCa, now: UnixTime) -> bool {

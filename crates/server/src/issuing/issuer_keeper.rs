@@ -10,8 +10,8 @@ use std::time::Duration;
 use certus_ca::{ClusterState, Command, IssuerPurpose, IssuerState, IssuerView, Reply, ServiceCommand};
 use certus_pki::issue::IssueError;
 use certus_pki::{
-    CaPlan, Certificate, Feature, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Sha256, SpiffeId, Subject,
-    UnixTime, Validity,
+    CaPlan, Certificate, Explain, Feature, Issuer, KeyType, Lifetime, PublicKey, PublicUrl, Sha256, SpiffeId,
+    Subject, UnixTime, Validity,
 };
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -27,6 +27,8 @@ const HANDOVER_MARGIN: Lifetime = Lifetime::from_minutes(1);
 
 /// How often a wrong clock is looked at again.
 pub(super) const CLOCK_CHECK: Duration = Duration::from_secs(1);
+/// How often an issuer is tried again while a PKCS#11 token fails.
+const TOKEN_CHECK: Duration = Duration::from_secs(2);
 
 /// The steps that keep this manager's issuer for one purpose.
 pub(crate) struct IssuerKeeper {
@@ -53,12 +55,16 @@ impl IssuerKeeper {
         let mut failures = 0;
         loop {
             let requirements = Requirements::of(state);
-            let pause = match check().await {
+            let checked = check().await;
+            let failure = checked.as_ref().err().map(Explain::explain);
+            let waits_for_token = self.dir.tokens.note_attempt(self.purpose, failure);
+            let pause = match checked {
                 Ok(pause) => {
                     failures = 0;
                     pause
                 }
-                // Readiness and the status report it, and it can end at any moment.
+                // Readiness and the status report these two, and they can end at any moment.
+                Err(_) if waits_for_token => TOKEN_CHECK,
                 Err(MaintenanceError::State(StateError::Clock(_))) => CLOCK_CHECK,
                 Err(error) => {
                     failures += 1;
@@ -238,13 +244,14 @@ impl IssuerPlan {
 pub(crate) struct RootSigner(IssuingKey);
 
 impl RootSigner {
-    /// Decrypts the root's key.
+    /// Decrypts the root's key. One in a token is tried, so that no issuer's key is generated in vain.
     pub(crate) fn open(
         dir: &ManagerDir,
         cluster: &ClusterState,
         root: &SigningRoot,
     ) -> Result<RootSigner, KeysError> {
         let key = dir.root_key(&cluster.name, &dir.cluster_key()?, root)?;
+        key.check().map_err(|error| KeysError::Explained(error.explain().fact("token of", "the root")))?;
         let issuer = Issuer::from_der(&root.der).map_err(KeysError::Issuer)?;
         Ok(RootSigner(IssuingKey { issuer: issuer.published_at(cluster.urls.current.clone()), key }))
     }
@@ -273,6 +280,11 @@ pub(crate) fn validity_under(root: &SigningRoot, from: UnixTime, lifetime: Lifet
     let mut validity = Validity::starting(from, lifetime);
     validity.not_after = validity.not_after.min(root.not_after);
     validity
+}
+
+/// Returns false for an issuer that was signed ahead, and so has no certificates.
+pub(crate) fn has_begun(issuer: &IssuerView, now: UnixTime) -> bool {
+    Certificate::from_der(&issuer.der).is_ok_and(|ca| ca.not_before <= now)
 }
 
 /// Returns true if the authority key identifier of `issuer` names `root`.

@@ -21,6 +21,7 @@ use zeroize::Zeroizing;
 use crate::issuing::error::MaintenanceError;
 use crate::issuing::issuance::{Issuance, IssueError};
 use crate::issuing::issuer_keeper::IssuerKeeper;
+use crate::keys::signing_key::{cannot_sign, is_of_token};
 use crate::keys::{IssuingKey, KeysError, ManagerDir};
 use crate::state::group::Managers;
 use crate::state::memo::Memo;
@@ -231,10 +232,10 @@ fn outlives_issuer(issuer_ends: UnixTime, now: UnixTime) -> Diagnostic {
 
 /// Returns the error of a manager that has no issuer for services.
 fn not_ready(cause: Option<MaintenanceError>) -> Diagnostic {
-    if let Some(why) =
-        cause.as_ref().map(Explain::explain).filter(|why| why.code == error_code::COMPANY_SIGNATURE)
-    {
-        return why;
+    match cause.as_ref().map(Explain::explain) {
+        Some(why) if why.code == error_code::COMPANY_SIGNATURE => return why,
+        Some(why) if is_of_token(&why) => return cannot_sign(&why),
+        _ => {}
     }
     let why = Diagnostic::new(error_code::UNAVAILABLE, "this manager has no issuer for services yet");
     cause.into_iter().fold(why, |why, cause| why.fact("because", cause.explain().message))

@@ -173,12 +173,13 @@ impl ManagerDir {
         })
     }
 
-    /// Deletes the files of an issuer that this manager has given up. A key in a token stays there: after a restore,
-    /// the original manager may still use it.
+    /// Keeps an issuer that this manager has given up from signing certificates again. If it `has_begun`, it keeps its key
+    /// for its CRLs. A key in a token stays there anyway: after a restore, the original manager may still use it.
     pub(crate) fn forget_abandoned_issuer(
         &self,
         purpose: IssuerPurpose,
         key_hash: &Sha256,
+        has_begun: bool,
     ) -> Result<(), KeysError> {
         let files = IssuerFiles::of(purpose);
         let certificate = if purpose == IssuerPurpose::Nodes { NEXT_ISSUER } else { files.certificate };
@@ -188,7 +189,7 @@ impl ManagerDir {
         {
             self.forget(certificate)?;
         }
-        self.destroy(&files.key(key_hash)).map(drop)
+        if has_begun { Ok(()) } else { self.destroy(&files.key(key_hash)).map(drop) }
     }
 
     fn current_issuer(&self, purpose: IssuerPurpose) -> Result<Issuer, KeysError> {
@@ -206,6 +207,20 @@ impl ManagerDir {
         let key = issuing.key.to_document()?;
         let sealed = cluster_key.seal(files.sealed_as, cluster, &key_hash, &key).map_err(KeysError::Seal)?;
         self.put(&files.key(&key_hash), &sealed)
+    }
+
+    /// Returns the URIs of the keys that [`delete_issuer_keys`](Self::delete_issuer_keys) would leave in their tokens.
+    pub(crate) fn keys_left_in_tokens(&self, cluster: &ClusterName) -> Vec<String> {
+        let mut keys = Vec::new();
+        for purpose in [IssuerPurpose::Nodes, IssuerPurpose::Services] {
+            let hashes = self.key_hashes(IssuerFiles::of(purpose).key_suffix).unwrap_or_default();
+            keys.extend(hashes.iter().filter_map(|hash| self.issuer_key(purpose, cluster, hash).ok()));
+        }
+        // One trial only: a token that hangs takes seconds for each.
+        let in_place = keys.iter().filter(|key| self.is_in_place(key)).find_map(SigningKey::in_own_token);
+        let is_away = in_place.is_some_and(|key| key.check().is_err());
+        let left = keys.iter().filter(|key| is_away || !self.is_in_place(key));
+        left.filter_map(|key| Some(key.location()?.to_string())).collect()
     }
 
     /// Deletes the keys that `is_obsolete` selects, also in the configured token.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use certus_hsm::{CaKey, KeyUri, TokenKey};
+use certus_hsm::{CaKey, KeyUri, TRIAL_MESSAGE, TokenKey};
 use certus_pki::issue::IssueError;
 use certus_pki::{Diagnostic, PrivateKey, PublicKey, Signer, error_code};
 use certus_wire::v1;
@@ -87,6 +87,11 @@ impl SigningKey {
         key.signing_by(sign, act).map_err(KeysError::Explained)
     }
 
+    /// Checks that a key in a token signs now, here or at another manager.
+    pub(crate) fn check(&self) -> Result<(), KeysError> {
+        self.in_memory().map_or_else(|| self.with(|key| drop(key.sign(TRIAL_MESSAGE))), |_| Ok(()))
+    }
+
     /// Signs a certificate or a list.
     pub(crate) fn sign<T>(
         &self,
@@ -101,14 +106,8 @@ impl SigningKey {
         act: impl FnOnce(&dyn Signer) -> Result<Vec<u8>, IssueError> + Send + 'static,
     ) -> Result<Vec<u8>, KeysError> {
         let Some(key) = self.in_own_token() else { return self.sign(act) };
-        let signed = key.request(act).await.map_err(|why| {
-            let message = format!("this manager cannot sign now: {}", why.message);
-            KeysError::Explained(
-                Diagnostic::new(error_code::HARDWARE_UNAVAILABLE, message)
-                    .hint("try again; certus cluster status shows a lasting fault"),
-            )
-        });
-        signed?.map_err(KeysError::Issuer)
+        let signed = key.request(act).await.map_err(|why| KeysError::Explained(cannot_sign(&why)))?;
+        signed.map_err(KeysError::Issuer)
     }
 
     /// Uses this manager's token, or else asks the other managers for `action`.
@@ -131,6 +130,20 @@ impl SigningKey {
             None => Err(own_failure.unwrap_or_else(|| without_root_token(&self.location_text()))),
         }
     }
+}
+
+/// Returns true if a PKCS#11 token is the cause of an error.
+pub(crate) fn is_of_token(why: &Diagnostic) -> bool {
+    [error_code::HARDWARE_KEY, error_code::HARDWARE_UNAVAILABLE, error_code::HARDWARE_PIN].contains(&why.code)
+}
+
+/// Returns what a caller of the API learns of a token's error: nothing about the device.
+pub(crate) fn cannot_sign(why: &Diagnostic) -> Diagnostic {
+    Diagnostic::new(
+        error_code::HARDWARE_UNAVAILABLE,
+        format!("this manager cannot sign now: {}", why.message),
+    )
+    .hint("try again; certus cluster status shows a lasting fault")
 }
 
 /// Returns the error for an online root whose token no running manager has.

@@ -55,3 +55,10 @@ pub(crate) fn signing_root(view: &dyn View) -> Result<Option<(ClusterState, Sign
     root.awaits_lists = certus_ca::root_awaiting_lists(view)?.is_some();
     Ok(Some((cluster, root)))
 }
+
+/// Returns the root that a rotation has replaced, while that can be undone.
+pub(crate) fn former_root(view: &dyn View) -> Result<Option<SigningRoot>, StoreError> {
+    let Some(rotation) = certus_ca::root_rotation(view)? else { return Ok(None) };
+    let Some(replaced) = rotation.replaced else { return Ok(None) };
+    Ok(certus_ca::root(view, &replaced)?.map(|record| SigningRoot::new(record, rotation.data_key)))
+}

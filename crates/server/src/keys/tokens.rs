@@ -5,6 +5,8 @@
 
 use std::sync::OnceLock;
 
+use certus_ca::IssuerPurpose;
+use certus_ca::store::{StoreError, View};
 use certus_hsm::{CaKey, KeyPlace, KeyUri, TokenKey};
 use certus_pki::{ClusterName, Diagnostic, Explain, KeyType, PublicKey, Sha256};
 use certus_raft::storage::blocking;
@@ -13,7 +15,8 @@ use certus_wire::v1::root_key_request::Action;
 use parking_lot::{Mutex, RwLock};
 
 use super::sealing::{Purpose, SealingKey};
-use super::signing_key::{AskOthers, SigningKey};
+use super::signing_key::{AskOthers, SigningKey, is_of_token};
+use super::signing_root::SigningRoot;
 use super::{KeysError, ManagerDir};
 
 /// The file with the URI of `--issuer-key`.
@@ -25,11 +28,23 @@ const ROOT_TOKEN: &str = "root-key.uri";
 #[derive(Default)]
 pub(crate) struct Tokens {
     for_issuers: RwLock<Option<KeyUri>>,
-    /// The error of the last attempt to make an issuer's key.
-    pub(crate) creation_failure: Mutex<Option<Diagnostic>>,
+    /// The errors of tokens that keep an issuer from being made.
+    pub(crate) issuer_failures: Mutex<Vec<(IssuerPurpose, Diagnostic)>>,
     /// The result of the last check of the tokens.
     pub(crate) fault: Mutex<Option<Diagnostic>>,
     pub(crate) others: OnceLock<AskOthers>,
+}
+
+impl Tokens {
+    /// Notes the outcome of the last attempt to keep an issuer. Returns true if a token made it fail.
+    pub(crate) fn note_attempt(&self, purpose: IssuerPurpose, failure: Option<Diagnostic>) -> bool {
+        let failure = failure.filter(is_of_token);
+        let has_failed = failure.is_some();
+        let mut failures = self.issuer_failures.lock();
+        failures.retain(|(other, _)| *other != purpose);
+        failures.extend(failure.map(|why| (purpose, why)));
+        has_failed
+    }
 }
 
 /// Generates an issuer's key. Each gets its own label, so that managers can share a token.
@@ -58,9 +73,7 @@ impl ManagerDir {
 
     /// Generates an issuer's key in the configured place.
     pub(crate) fn new_issuer_key(&self, key_type: KeyType) -> Result<SigningKey, KeysError> {
-        let key = new_issuer_key(self.issuer_token().as_ref(), key_type);
-        *self.tokens.creation_failure.lock() = key.as_ref().err().map(Explain::explain);
-        key
+        new_issuer_key(self.issuer_token().as_ref(), key_type)
     }
 
     /// Returns true if an issuer's key is in the configured place.
@@ -69,12 +82,6 @@ impl ManagerDir {
             (Some(key), Some(token)) => key.uri().is_beside(token),
             (key, token) => key.is_none() && token.is_none(),
         }
-    }
-
-    /// Returns true if a backup of this directory would lack a key, because that is in a token.
-    pub(crate) fn has_tokens(&self) -> bool {
-        self.path.join(ISSUER_TOKEN).exists()
-            || self.key_hashes(ROOT_TOKEN).is_ok_and(|roots| !roots.is_empty())
     }
 
     /// Remembers that this manager has the token with a root's key.
@@ -139,6 +146,19 @@ impl ManagerDir {
     pub(super) fn root_in_token(&self, named: TokenKey) -> Result<SigningKey, KeysError> {
         let own = self.attached_root(&named.public_key().hash())?;
         Ok(SigningKey::of_root(named, own, self.tokens.others.get().cloned()))
+    }
+
+    /// Returns the URI of a root's key if that is in a token, online or offline.
+    pub(crate) fn root_uri(
+        &self,
+        view: &dyn View,
+        cluster: &ClusterName,
+        root: &SigningRoot,
+    ) -> Result<Option<String>, StoreError> {
+        match self.cluster_key().and_then(|key| self.root_key(cluster, &key, root)) {
+            Ok(key) => Ok(key.location().map(|uri| uri.to_string())),
+            Err(_) => certus_ca::root_place(view, &root.key_hash),
+        }
     }
 
     /// Seals a root's key for the log. For a key in a token, the log gets its name, and this disk the way to it.

@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use certus_ca::{IssuerPurpose, IssuerState, IssuerView, LifeCycleCommand};
 use certus_hsm::TokenKey;
-use certus_pki::{Certificate, Diagnostic, Explain, Feature, error_code};
+use certus_pki::{Diagnostic, Explain, Feature, error_code};
 use certus_wire::status::explanation_to_wire;
 use certus_wire::v1;
-use tracing::{debug, error, info};
+use tracing::{debug, error, info, warn};
 
 use crate::context::ManagerContext;
+use crate::issuing::issuer_keeper::has_begun;
 use crate::keys::IssuingKey;
 use crate::keys::signing_key::SigningKey;
 use crate::state::features::use_feature;
@@ -18,30 +19,80 @@ use crate::state::features::use_feature;
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 /// The pause while a token fails, or while keys move.
 const CHECK_AGAIN: Duration = Duration::from_secs(1);
+/// With a slower token, a few requests at once use up the time that each may wait.
+const SIGNATURE_MAX: Duration = Duration::from_secs(1);
 
 /// Runs until the manager stops.
 pub(crate) async fn keep(context: &ManagerContext) {
     // The place changes only at a start.
     let mut has_moved = false;
+    let mut has_logged_speed = false;
     loop {
-        let fault = check(context).err();
-        context.metrics.token_fails(fault.is_some());
-        let former = std::mem::replace(&mut *context.dir.tokens.fault.lock(), fault.clone());
-        match &fault {
-            Some(why) if former.as_ref().is_none_or(|former| former.message != why.message) => {
-                error!(code = %why.code, %why, hint = why.hint, "a CA's key cannot be made or used")
+        let checked = check(context);
+        let turned_away = context.issuance.key().key.in_own_token().map_or(0, TokenKey::take_turned_away)
+            + context
+                .services
+                .key()
+                .and_then(|own| Some(own.key.in_own_token()?.take_turned_away()))
+                .unwrap_or(0);
+        let is_working = checked.is_ok();
+        let fault = match checked {
+            Ok(Some(took)) => {
+                if !std::mem::replace(&mut has_logged_speed, true) {
+                    info!(?took, "the PKCS#11 token of the issuers has made a signature");
+                }
+                too_slow(took, turned_away)
             }
-            None if former.is_some() => info!("the PKCS#11 token signs again"),
-            _ => {}
-        }
+            other => other.err(),
+        };
+        show(context, fault.or_else(|| waits_for_former_token(context)));
         if !has_moved {
             has_moved = abandon_misplaced(context)
                 .await
                 .inspect_err(|why| debug!(%why, "an issuer could not be given up"))
                 .unwrap_or(false);
         }
-        tokio::time::sleep(if fault.is_none() && has_moved { CHECK_EVERY } else { CHECK_AGAIN }).await;
+        if let Err(why) = follow_former_tokens(context).await {
+            debug!(%why, "the state of a former token could not be recorded");
+        }
+        tokio::time::sleep(if is_working && has_moved { CHECK_EVERY } else { CHECK_AGAIN }).await;
     }
+}
+
+/// Gives the result of a check to the status, the metrics and the log.
+fn show(context: &ManagerContext, fault: Option<Diagnostic>) {
+    context.metrics.token_fails(fault.is_some());
+    let former = std::mem::replace(&mut *context.dir.tokens.fault.lock(), fault.clone());
+    match &fault {
+        Some(why) if former.as_ref().is_none_or(|former| former.message != why.message) => {
+            error!(code = %why.code, %why, hint = why.hint, "a CA's key cannot be made or used")
+        }
+        None if former.is_some() => info!("the PKCS#11 token signs again"),
+        _ => {}
+    }
+}
+
+/// Returns the fault of a token that signs, but not for everybody who asks.
+fn too_slow(took: Duration, turned_away: usize) -> Option<Diagnostic> {
+    (took > SIGNATURE_MAX || turned_away > 0).then(|| {
+        Diagnostic::new(error_code::HARDWARE_UNAVAILABLE, "the PKCS#11 token of the issuers is too slow")
+            .fact("a signature takes", format!("{} ms", took.as_millis()))
+            .fact("requests refused since the last check", turned_away)
+            .hint("check the device; if that lasts, add a manager with another token")
+    })
+}
+
+/// Returns the fault that a revocation is in no list, because a former token is away.
+fn waits_for_former_token(context: &ManagerContext) -> Option<Diagnostic> {
+    let mut issuers = own_issuers(context).ok()?.into_iter();
+    let key = issuers.find_map(|(issuer, key)| {
+        key.location()
+            .filter(|_| !issuer.signs_lists && context.revocation_lists.is_outdated(&issuer.key_hash))
+    })?;
+    let message = "the list of a retiring issuer lacks a revocation, because its PKCS#11 token is away";
+    Some(Diagnostic::new(error_code::HARDWARE_UNAVAILABLE, message).fact("key", key).hint(
+        "connect the token. If it is lost, programs that read only lists accept the certificate until it expires",
+    ))
 }
 
 /// Returns the places of this manager's keys. It does not wait for a token.
@@ -51,6 +102,7 @@ pub(crate) fn report(context: &ManagerContext) -> v1::ManagerKeys {
         for_services: issuer.purpose == IssuerPurpose::Services,
         uri: key.location_text(),
         retiring: issuer.state != IssuerState::Signing,
+        lists_frozen: !issuer.signs_lists,
     });
     v1::ManagerKeys {
         node: context.identity.to_string(),
@@ -60,10 +112,11 @@ pub(crate) fn report(context: &ManagerContext) -> v1::ManagerKeys {
     }
 }
 
-fn check(context: &ManagerContext) -> Result<(), Diagnostic> {
+/// Tries the keys in tokens. Returns the time for a signature of the issuer for nodes, if that is one of them.
+fn check(context: &ManagerContext) -> Result<Option<Duration>, Diagnostic> {
     let for_nodes = context.issuance.key();
     let of_issuer = |issuing: &IssuingKey| {
-        issuing.key.in_own_token().map_or(Ok(()), TokenKey::check).map_err(|why| match why.code {
+        issuing.key.in_own_token().map(TokenKey::time_signature).transpose().map_err(|why| match why.code {
             error_code::HARDWARE_KEY | error_code::KEY_MISMATCH => why.hint("check the module and the token. If the key is lost, start the manager with another `object` in --issuer-key"),
             _ => why,
         })
@@ -72,8 +125,8 @@ fn check(context: &ManagerContext) -> Result<(), Diagnostic> {
     *context.trials.token_fault.lock() = can_issue.clone().err();
     // `/ready` must not reuse a result from before this check.
     *context.trials.last.lock() = None;
-    if let Some(why) = context.dir.tokens.creation_failure.lock().clone() {
-        return Err(why);
+    if let Some((_, why)) = context.dir.tokens.issuer_failures.lock().first() {
+        return Err(why.clone());
     }
     if !context.dir.is_in_place(&for_nodes.key)
         && context.issuers.signing_root().is_ok_and(|(_, root)| root.defers_issuers())
@@ -81,14 +134,15 @@ fn check(context: &ManagerContext) -> Result<(), Diagnostic> {
         return Err(Diagnostic::new(error_code::ROOT_NEEDED, "its issuers cannot move to the place of --issuer-key without the root")
             .hint("certus cluster root bring-online FILE|URI; during a rotation below a company: certus cluster root complete FILE"));
     }
-    can_issue?;
-    context.services.key().map_or(Ok(()), |for_services| of_issuer(&for_services))?;
+    let took = can_issue?;
+    context.services.key().map(|for_services| of_issuer(&for_services)).transpose()?;
     root_token(context).map_or(Ok(()), |key| key.check()).map_err(|why| {
         let first = why.hint.clone().unwrap_or_default();
         let moved =
             "If the root's module or PIN has moved: certus cluster root bring-online URI --data-dir DIR";
         why.hint(format!("{first}. {moved}"))
-    })
+    })?;
+    Ok(took)
 }
 
 fn root_token(context: &ManagerContext) -> Option<TokenKey> {
@@ -110,27 +164,18 @@ async fn abandon_misplaced(context: &ManagerContext) -> Result<bool, Diagnostic>
             is_done = false;
             continue;
         }
-        let mut signs_lists = issuer.signs_lists;
+        let has_begun = has_begun(&issuer, context.state.now());
         if issuer.state == IssuerState::Signing {
-            // One that was signed ahead has no certificates.
-            let has_begun =
-                Certificate::from_der(&issuer.der).is_ok_and(|ca| ca.not_before <= context.state.now());
-            signs_lists = has_begun && key.in_own_token().is_none_or(|key| key.check().is_ok());
             for feature in [Feature::LifeCycle, Feature::HardwareKeys] {
                 use_feature(&context.managers, feature).await.map_err(|error| error.explain())?;
             }
             // Its last list may be final.
             context.revocation_lists.settle().await;
-            let command = LifeCycleCommand::AbandonIssuer {
-                issuer: issuer.key_hash,
-                signs_lists,
-                by: context.identity.clone(),
-            };
-            context.state.propose(&command.into()).await.map_err(|error| error.explain())?;
+            abandon(context, &issuer, has_begun && key.in_own_token().is_none_or(|key| key.check().is_ok()))
+                .await?;
         }
-        if !signs_lists {
-            dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash).map_err(|error| error.explain())?;
-        }
+        dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash, has_begun)
+            .map_err(|error| error.explain())?;
         info!(issuer = %issuer.key_hash.short(), key = key.location_text(), "an issuer retires, because the keys of this manager have moved");
         if context
             .publisher
@@ -142,6 +187,33 @@ async fn abandon_misplaced(context: &ManagerContext) -> Result<bool, Diagnostic>
         }
     }
     Ok(is_done)
+}
+
+/// Records whether the retiring issuers in tokens can sign their lists. Nothing tells a lost token from one that will
+/// be back: the first must not keep the manager out of service, and the second must list what was revoked meanwhile.
+async fn follow_former_tokens(context: &ManagerContext) -> Result<(), Diagnostic> {
+    for (issuer, key) in own_issuers(context)? {
+        let Some(key) = key.in_own_token().filter(|_| issuer.state != IssuerState::Signing) else { continue };
+        let checked = key.check();
+        if checked.is_ok() == issuer.signs_lists {
+            continue;
+        }
+        abandon(context, &issuer, checked.is_ok()).await?;
+        let issuer = issuer.key_hash.short();
+        match checked {
+            Ok(()) => info!(%issuer, "the token of a retiring issuer is back, and signs its lists"),
+            Err(why) => {
+                warn!(%issuer, %why, "the lists of a retiring issuer cannot grow while its token is away")
+            }
+        }
+    }
+    Ok(())
+}
+
+async fn abandon(context: &ManagerContext, issuer: &IssuerView, signs_lists: bool) -> Result<(), Diagnostic> {
+    let by = context.identity.clone();
+    let command = LifeCycleCommand::AbandonIssuer { issuer: issuer.key_hash, signs_lists, by };
+    context.state.propose(&command.into()).await.map(drop).map_err(|error| error.explain())
 }
 
 /// Returns the trusted issuers whose keys this manager has.

@@ -118,6 +118,7 @@ impl Handles {
         let removal_notice = Arc::new(RemovalNotice::new(managers.clone()));
         let revocation_lists = Arc::new(RevocationLists::new(managers.clone(), dir.clone(), metrics.clone()));
         let removal = Arc::new(Removal {
+            dir: dir.clone(),
             lists: revocation_lists.clone(),
             managers: managers.clone(),
             presence: presence.clone(),

@@ -98,11 +98,6 @@ pub fn has_manager(data_dir: &Path) -> bool {
     ManagerDir::of(data_dir).exists().unwrap_or(false)
 }
 
-/// Returns true if the manager in `data_dir` has keys in a PKCS#11 token, which no backup contains.
-pub fn has_keys_in_token(data_dir: &Path) -> bool {
-    ManagerDir::of(data_dir).has_tokens()
-}
-
 /// Returns the address where the API of the manager in `data_dir` listens, or listened last.
 pub fn listen_address(data_dir: &Path) -> Option<std::net::SocketAddr> {
     ManagerDir::of(data_dir).listen().ok()

@@ -5,3 +5,4 @@ pub(crate) mod leave;
 pub(crate) mod notice;
 pub(crate) mod removal;
 pub(crate) mod revoke_compromised;
+mod root_token;

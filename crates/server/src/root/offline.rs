@@ -24,7 +24,7 @@ use crate::issuing::issuers::Issuers;
 use crate::keys::ManagerDir;
 use crate::keys::sealing::SealingKey;
 use crate::keys::signing_key::SigningKey;
-use crate::keys::signing_root::SigningRoot;
+use crate::keys::signing_root::{SigningRoot, former_root, signing_root};
 use crate::metrics::ManagerMetrics;
 use crate::root::data_key::RootDataKey;
 use crate::root::forecast::{Alert, Forecast, last_issuer_expiries, log_alert};
@@ -389,19 +389,16 @@ impl OfflineRoot {
         Ok(())
     }
 
-    /// Returns the URI of the root's key, which is empty unless that is in a token.
-    pub(crate) fn key_uri(&self) -> String {
-        let Ok((cluster, root)) = self.issuers.signing_root() else { return String::new() };
-        match self.root_key(&cluster, &root) {
-            Ok(key) => key.location_text(),
-            Err(_) => self
-                .managers
-                .state
-                .read(|view| certus_ca::root_place(view, &root.key_hash))
-                .ok()
-                .flatten()
-                .unwrap_or_default(),
-        }
+    /// Returns the URIs of the keys of the root and of the former one. Each is empty unless that key is in a token.
+    pub(crate) fn key_uris(&self) -> [String; 2] {
+        let cluster = &self.managers.own.cluster;
+        let uris = self.managers.state.read(|view| {
+            let uri = |root: Option<SigningRoot>| {
+                root.map_or(Ok(None), |root| self.dir.root_uri(view, cluster, &root))
+            };
+            Ok([uri(signing_root(view)?.map(|(_, root)| root))?, uri(former_root(view)?)?])
+        });
+        uris.unwrap_or_default().map(Option::unwrap_or_default)
     }
 
     /// Returns the state of the root, as JSON for the commands.

@@ -6,6 +6,7 @@
 mod hold;
 mod new_root;
 mod preview;
+mod remaining_root;
 mod signature;
 
 use std::sync::Arc;
@@ -158,11 +159,15 @@ impl RootRotator {
         match request.step() {
             Step::Undo => {
                 company::require_unsigned(state).map_err(|error| error.explain())?;
+                self.require_former_root()?;
                 return Ok((Command::UndoRootRotation { signing, by }, 0));
             }
             Step::DistrustAdopted => return Ok((Command::DistrustAdoptedCa { by }, 0)),
             _ if request.force == Some(true) => {}
-            _ => company::require_answer(state).map_err(|error| error.explain())?,
+            _ => {
+                company::require_answer(state).map_err(|error| error.explain())?;
+                self.require_new_root()?;
+            }
         }
         let usage = self.view.usage().await.map_err(|error| error.explain())?;
         let waits_for = state

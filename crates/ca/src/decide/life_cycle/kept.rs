@@ -58,10 +58,19 @@ pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef])
     let is_named =
         |issuer: &read::IssuerView| kept.distrusted.iter().any(|named| named.key_hash == issuer.key_hash);
     let issuers = read::all_issuers(change_set.view, change_set.at)?;
-    let members: BTreeSet<u64> =
-        issuers.iter().filter(|issuer| is_named(issuer)).filter_map(|issuer| issuer.member).collect();
+    let mut members = BTreeSet::new();
+    // A manager that has given up an issuer goes on with its later keys.
+    let mut moved = BTreeSet::new();
+    for issuer in issuers.iter().filter(|issuer| is_named(issuer)) {
+        if change_set.view.get(Table::Meta, &key::abandoned_issuer(&issuer.key_hash))?.is_none() {
+            members.extend(issuer.member);
+        } else if issuer.purpose == read::IssuerPurpose::Nodes {
+            moved.extend(issuer.member);
+        }
+    }
     let ended = withdraw::issuers(change_set, |issuer| {
-        is_named(issuer) || issuer.member.is_some_and(|member| members.contains(&member))
+        let is_of = |members: &BTreeSet<u64>| issuer.member.is_some_and(|member| members.contains(&member));
+        is_named(issuer) || is_of(&members) || (is_of(&moved) && issuer.state != read::IssuerState::Signing)
     })?;
     for issuer in kept.distrusted.iter().filter(|issuer| !ended.contains(&issuer.key_hash)) {
         change_set.put(Table::Meta, key::unrecorded_distrusted(&issuer.key_hash), issuer);

@@ -90,7 +90,8 @@ pub(super) fn replace_short_issuer(
     let is_short = dir
         .first_in(&files.cert)
         .is_some_and(|issuer| issuer.not_after < issuer.not_before.plus(LAYOUT.leaf_lifetime()));
-    if !is_short || root.not_after < soon {
+    // The place of a new key may need the user's choice.
+    if !is_short || root.not_after < soon || dir.issuer_place(None).is_err() {
         return Ok(None);
     }
     let own = Secrets { passphrase: secrets.passphrase.clone(), ca_key: None };

@@ -20,13 +20,9 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// Opens the key that the user has named, which must be that of one of `all`, and those beside the `new` CAs.
-    ///
-    /// # Errors
-    /// A key cannot be read, or the passphrase decrypts none.
-    pub(super) fn open(new: &[&Authority], all: &[Authority], secrets: &Secrets) -> Result<Keys, CaDirError> {
+    /// Opens the key that the user has named, which must be that of one of `all`.
+    pub(super) fn given(all: &[Authority], secrets: &Secrets) -> Result<Keys, CaDirError> {
         let mut found = Keys::default();
-        let mut locked = Vec::new();
         if let Some(path) = &secrets.ca_key {
             let key = secrets.open(path)?;
             if all.iter().all(|ca| ca.certificate.public_key != *key.public_key()) {
@@ -35,16 +31,25 @@ impl Keys {
             }
             found.keys.insert(key.public_key().hash(), key);
         }
+        Ok(found)
+    }
+
+    /// Adds the keys beside the `new` CAs.
+    ///
+    /// # Errors
+    /// A key cannot be read, or the passphrase decrypts none.
+    pub(super) fn open_beside(&mut self, new: &[&Authority], secrets: &Secrets) -> Result<(), CaDirError> {
+        let mut locked = Vec::new();
         for Authority { certificate, keys: paths, .. } in new {
             for path in paths {
-                if found.has(&certificate.key_hash()) {
+                if self.has(&certificate.key_hash()) {
                     break;
                 }
                 match secrets.open(path) {
                     Ok(key) if certificate.public_key == *key.public_key() => {
-                        found.keys.insert(certificate.key_hash(), key);
+                        self.keys.insert(certificate.key_hash(), key);
                     }
-                    Ok(_) => found.left_out.push(format!(
+                    Ok(_) => self.left_out.push(format!(
                         "{}: not the key of {}",
                         path.display(),
                         certificate.subject
@@ -65,11 +70,10 @@ impl Keys {
             if !opens_one {
                 return Err(error);
             }
-            found
-                .left_out
+            self.left_out
                 .push(format!("{}: it has another passphrase, and stays where it is", path.display()));
         }
-        Ok(found)
+        Ok(())
     }
 
     pub(super) fn has(&self, hash: &Sha256) -> bool {

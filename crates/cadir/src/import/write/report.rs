@@ -23,9 +23,9 @@ impl History {
         let is_ca = |cert: &Issued| is_target(&plan.targets, cert);
         let authority = |Target { ca, files, .. }: &Target<'_>| {
             let stored = dir.and_then(|dir| read_bytes(&dir.file(&files.key)).ok());
-            let key = match (plan.keys.has(&ca.certificate.key_hash()), stored) {
-                (true, _) => key_state(secrets.passphrase.is_some()),
-                (false, stored) => stored.map_or(KeyState::Absent, |key| key_state(is_encrypted(&key))),
+            let key = match (plan.keys.of(&ca.certificate.key_hash()), stored) {
+                (Some(key), _) => key_state(secrets.passphrase.is_some() && key.in_token().is_none()),
+                (None, stored) => stored.map_or(KeyState::Absent, |key| key_state(is_encrypted(&key))),
             };
             ImportedCa {
                 certificate: dir

@@ -71,7 +71,7 @@ pub(crate) struct Restore {
     #[arg(long, conflicts_with = "verify")]
     pub(crate) dry_run: bool,
     /// Practise: the manager listens on loopback only, has no webhook, and serves no node of the real cluster
-    #[arg(long, requires = "data_dir", conflicts_with = "issuer_key")]
+    #[arg(long, requires = "data_dir")]
     pub(crate) drill: bool,
     /// Distrust the issuers of this manager, because it may have been stolen. Repeat the option for each
     #[arg(long, value_name = "ID")]

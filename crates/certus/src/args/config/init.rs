@@ -56,7 +56,7 @@ pub(crate) struct InitAgent {
     #[arg(long, value_name = "FILE", requires_all = ["ca_pem", "cert_pem"])]
     pub(crate) key_pem: Option<PathBuf>,
     /// Private key of the CA: creates the agent's certificate, and derives the CA's unless --ca-pem is given
-    #[arg(long, value_name = "FILE", requires = "cn")]
+    #[arg(long, value_name = "FILE|URI", requires = "cn")]
     pub(crate) ca_key: Option<PathBuf>,
     /// File with the passphrase of the CA's key; `-` reads standard input
     #[arg(long, value_name = "FILE|-", requires = "ca_key")]

@@ -117,7 +117,7 @@ pub(crate) struct RotateRoot {
     #[arg(long, value_name = "URI|file", conflicts_with_all = ["finish", "undo"])]
     pub(crate) new_root_key: Option<KeyPlace>,
     /// With --new-root-key: data directory of the manager on this machine that has the token [default: $CERTUS_HOME/manager]
-    #[arg(long, value_name = "DIR", requires = "new_root_key")]
+    #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Subject of the new root, if a company prescribes one: 'CN=prod root 2,O=Example'
     #[arg(long, value_name = "DN", conflicts_with_all = ["finish", "undo"])]

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use certus_cadir::{ALL_LISTS, Access, CaDir, IssuedCrl, LEDGER, ListLifetimes, Lists, Pair};
 use certus_client::files::in_shell;
+use certus_hsm::KeyUri;
 use certus_pki::reader::Contents;
 use certus_pki::{Diagnostic, Explain, Lifetime, error_code, pem};
 use serde::Serialize;
@@ -106,6 +107,13 @@ pub(crate) async fn run(context: &Context, crl: CaCrl) -> Result<Exit, Diagnosti
         context.terminal.note("--root-lifetime has no effect without the root's key");
     }
     let cron = cron_line(&crl, dir.cas().iter().any(is_key_offline), dir.needs_passphrase());
+    let needs_pin = |files: &Pair| dir.key_uri(&files.key).is_some_and(|uri| !uri.has_pin_source());
+    if let Some(files) = dir.cas().into_iter().find(needs_pin).filter(|_| cron.is_some()) {
+        let file = named.join(files.key);
+        context
+            .terminal
+            .note(&format!("cron cannot type a PIN: add pin-source=FILE to the URI in {}", file.display()));
+    }
     let all_lists = gaps.iter().all(|gap| !gap.stops_all).then(|| named.join(ALL_LISTS));
     context.terminal.report(&report, || report_text(&report, &crl, all_lists, cron));
     Ok(exit)
@@ -212,7 +220,10 @@ fn cron_line(crl: &CaCrl, needs_key: bool, needs_passphrase: bool) -> Option<Str
         3..72 => "17 * * * *",
         _ => return None,
     };
-    let absolute = |path: &Path| in_shell(&std::path::absolute(path).unwrap_or(path.to_owned()));
+    let absolute = |path: &Path| match KeyUri::of_path(path) {
+        Ok(Some(uri)) => in_shell(uri.to_string().as_ref()),
+        _ => in_shell(&std::path::absolute(path).unwrap_or(path.to_owned())),
+    };
     let mut line = format!("{when}  certus ca crl --ca {}", absolute(&ca_dir::ca_path(&crl.ca_args, None)));
     // Leave out a root key that was only needed for the root's long-lived CRL: it goes offline again.
     let key = crl.ca_args.ca_key.clone().filter(|_| needs_key);

@@ -227,7 +227,7 @@ fn create_authorities(
     };
     let issuer = (layout == Layout::Private).then(|| {
         Ok::<_, Diagnostic>(NewAuthority {
-            place: Some(init.issuer_key.clone().unwrap_or_default()),
+            place: init.issuer_key.clone(),
             subject: Subject::common_name(&issuer_name).map_err(|error| error.explain())?,
             key_type,
             lifetime: init.issuer_lifetime.unwrap_or(layout.issuer_lifetime()),

@@ -51,9 +51,13 @@ pub(crate) async fn run(context: &Context, args: RequestIssuer) -> Result<Exit, 
         key_file: file(&requested.files.key).display().to_string(),
         next,
     };
+    let what = match dir.key_uri(&requested.files.key) {
+        Some(uri) => format!("refers to the key, which is in {}", uri.location()),
+        None => "the key, which stays here".to_owned(),
+    };
     context.terminal.report(&report, || {
         format!(
-            "made  {}  the key or its URI, which stays here\n      {}\n\nnext  1  let the other CA sign {} as a CA certificate\n      2  {}",
+            "made  {}  {what}\n      {}\n\nnext  1  let the other CA sign {} as a CA certificate\n      2  {}",
             report.key_file,
             report.request,
             in_shell(&file(&requested.request)),

@@ -171,8 +171,17 @@ fn cross_sign(
     now: UnixTime,
     is_cross_signed: Arc<Mutex<bool>>,
 ) -> CrossSign {
+    let cas = dir.cas().into_iter().filter_map(|files| dir.certificates(&files.cert).ok());
+    let keys: Vec<_> = cas.flatten().map(|ca| ca.key_hash()).collect();
     let dir = Mutex::new(dir);
     Arc::new(move |root: &Certificate| {
+        if keys.contains(&root.key_hash()) {
+            let message =
+                "the key of --root-key belongs to the adopted CA, and the cluster's root needs its own";
+            return Err(
+                Diagnostic::new(error_code::USAGE, message).hint("choose another `object` in the URI")
+            );
+        }
         let Some(signing) = &signing else { return Ok(None) };
         let cross = dir.lock().cross_sign(signing, root, now, serials()());
         let cross = cross.map_err(|error| error.explain())?;

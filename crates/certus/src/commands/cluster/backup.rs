@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use certus_pki::{Diagnostic, Explain, Passphrase, UnixTime, error_code};
-use certus_server::backup::{self, BackupOptions, Progress};
+use certus_pki::{Diagnostic, Explain, Passphrase, Sha256, UnixTime, error_code};
+use certus_server::backup::{self, AbsentKey, BackupOptions, KeyOf, Progress};
 use serde::Serialize;
 
 use crate::args::Backup;
@@ -38,6 +38,9 @@ pub(crate) struct BackupData {
     tables: std::collections::BTreeMap<String, u64>,
     bytes: u64,
     sha256: String,
+    absent_keys: Vec<AbsentKey>,
+    /// What a restore needs because of them.
+    restore_needs: Option<&'static str>,
 }
 
 impl BackupData {
@@ -54,6 +57,8 @@ impl BackupData {
             tables: backup.tables.clone(),
             bytes: backup.bytes,
             sha256: backup.sha256.clone(),
+            absent_keys: backup.absent_keys.clone(),
+            restore_needs: restore_needs(&backup.absent_keys),
         }
     }
 }
@@ -86,9 +91,6 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
     context.terminal.progress("");
     let made = made.map_err(|error| error.explain())?;
     let took = begin.elapsed();
-    if certus_server::has_keys_in_token(&options.data_dir) {
-        context.terminal.note("keys in a PKCS#11 token are in no backup: a restore needs the issuers' token, or the root's key for new issuers");
-    }
     if let Err(error) = backup::record_backup(&options.data_dir).await {
         context.terminal.note(&error.to_string());
     }
@@ -109,12 +111,13 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
     };
     let text = || {
         format!(
-            "backup    {}   {} bytes, {} in {}\n{}\nchecked   complete; sha256 {}",
+            "backup    {}   {} bytes, {} in {}\n{}{}\nchecked   complete; sha256 {}",
             report.file,
             thousands(made.bytes),
             count(made.rows, "row"),
             format::duration(u64::try_from(took.as_micros()).unwrap_or(u64::MAX)),
             what(&made),
+            lacks(&made),
             made.sha256,
         )
     };
@@ -188,6 +191,34 @@ pub(crate) fn what(backup: &backup::Backup) -> String {
         "cluster   {}   generation {}, revision {}\nmade      {}   of {}, by certus {}{unconfirmed}",
         backup.cluster, backup.generation, backup.revision, backup.made_at, backup.manager, backup.version
     )
+}
+
+/// Formats the keys that a backup does not contain, each after a line end, and what a restore then needs.
+pub(crate) fn lacks(backup: &backup::Backup) -> String {
+    let line = |key: &AbsentKey| {
+        let of = match key.of {
+            KeyOf::Root => "the root",
+            KeyOf::NodesIssuer => "an issuer for nodes",
+            KeyOf::ServicesIssuer => "an issuer for services",
+            KeyOf::Former => "a former CA that still signs lists",
+        };
+        let hash = key.key_hash.parse::<Sha256>().map(|hash| hash.short()).unwrap_or_default();
+        format!("\nlacks     the key of {of}, {hash}: {}", key.uri.as_deref().unwrap_or("offline"))
+    };
+    let needs = restore_needs(&backup.absent_keys).map(|needs| format!("\nrestore   needs {needs}"));
+    backup.absent_keys.iter().map(line).chain(needs).collect()
+}
+
+fn restore_needs(absent: &[AbsentKey]) -> Option<&'static str> {
+    let lacks = |of| absent.iter().any(|key| key.of == of);
+    match (lacks(KeyOf::Root), lacks(KeyOf::NodesIssuer) || lacks(KeyOf::ServicesIssuer)) {
+        (false, false) => None,
+        (true, false) => Some("the root's key (--root-key) only if the issuers have expired by then"),
+        (false, true) => Some("the issuers' token, or a place for new issuers (--issuer-key)"),
+        (true, true) => Some(
+            "the issuers' token, or else the root's key (--root-key) and a place for new issuers (--issuer-key). If both are lost, this backup is useless",
+        ),
+    }
 }
 
 /// Returns a callback that shows the progress.

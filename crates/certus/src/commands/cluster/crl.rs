@@ -73,6 +73,11 @@ pub(crate) async fn run(context: &Context, args: &ClusterCrl) -> Result<Exit, Di
             report.behind.join(", ")
         ));
     }
+    if answer.incomplete.iter().any(|ca| ca.manager.is_empty() && !ca.retiring) {
+        context
+            .terminal
+            .note("the root's list lacks the last revocations: the leader cannot use the root's key now");
+    }
     for manager in &report.removed {
         context.terminal.note(&final_list(manager));
     }

@@ -12,9 +12,9 @@ use serde::Serialize;
 
 use crate::args::Operator;
 use crate::commands::cluster::init::dialable;
-use crate::commands::cluster::restore::DRILL_MARK;
 use crate::context::Context;
 use crate::local;
+use crate::local::manager::DRILL_MARK;
 use crate::output::terminal::Exit;
 
 #[derive(Serialize)]

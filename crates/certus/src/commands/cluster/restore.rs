@@ -13,10 +13,11 @@ use certus_server::backup::{self, RestoreOptions, Restored, RootReplaced};
 use serde::Serialize;
 
 use crate::args::Restore;
-use crate::commands::cluster::backup::{BackupData, file_or_newest, passphrase, show_progress, what};
+use crate::commands::cluster::backup::{BackupData, file_or_newest, lacks, passphrase, show_progress, what};
 use crate::context::Context;
 use crate::events::effects;
 use crate::files::secret;
+use crate::local::manager::DRILL_MARK;
 use crate::output::format;
 use crate::output::terminal::{Exit, count, table, thousands};
 
@@ -59,8 +60,6 @@ struct Report {
     own_certificate: Option<bool>,
 }
 
-/// The empty file in the data directory of a drill.
-pub(super) const DRILL_MARK: &str = "drill";
 /// The address of a drill: no manager has this port by default.
 const DRILL_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 17443);
 
@@ -78,12 +77,8 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     if let Some(file) = &args.unlock_file {
         options.unlock = Some(Arc::new(secret::passphrase(file)?));
     }
-    // A trial leaves no key in a token.
-    options.issuer_key = if options.dry_run_in.is_some() || args.drill {
-        Some(certus_hsm::KeyPlace::File)
-    } else {
-        args.issuer_key
-    };
+    options.issuer_key = args.issuer_key;
+    certus_hsm::configure(|settings| settings.is_read_only = options.dry_run_in.is_some() || args.drill);
     secret::forbid_pin_prompt();
     if let Some(key) = &args.root_key {
         let key =
@@ -102,6 +97,7 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     let restored = backup::restore(&options, system_clock(), progress).await;
     context.terminal.progress("");
     let restored = restored.map_err(|error| error.explain())?;
+    note_tokens(context, &restored);
     if args.verify {
         let report =
             Checked { file: options.file.display().to_string(), backup: BackupData::of(&restored.backup) };
@@ -160,6 +156,24 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
     Ok(Exit::Done)
 }
 
+/// Notes the keys in PKCS#11 tokens that do not sign on this machine.
+fn note_tokens(context: &Context, restored: &Restored) {
+    if let Some(why) = &restored.issuer_token_fault {
+        context.terminal.note(&format!(
+            "issuers of the backup retire, because {}. Their lists cannot grow until their keys are back, and new issuers \
+             need the root: add --root-key FILE|URI if it is offline",
+            why.message
+        ));
+    }
+    if let Some(why) = &restored.root_token_fault {
+        context.terminal.note(&format!(
+            "the root's token does not sign here: {}. There is no new issuer, and the root's list lacks distrusted ones, \
+             until: certus cluster root bring-online URI --data-dir DIR",
+            why.message
+        ));
+    }
+}
+
 fn drill_address(listen: Option<SocketAddr>) -> Result<SocketAddr, Diagnostic> {
     match listen.unwrap_or(DRILL_ADDRESS) {
         address if address.ip().is_loopback() => Ok(address),
@@ -214,10 +228,10 @@ fn steps(report: &Report, restored: &Restored, distrusted: &[NodeId]) -> Vec<Str
     let id = own.map(|own| format!(" --id {}", own.identity.id)).unwrap_or_default();
     steps.extend(why.map(|why| format!("certus cluster operators create --data-dir {dir}{id}   {why}")));
     if report.root_replaced == Some(RootReplaced::NodesRefuse) {
-        steps.push(
-            "certus cluster root rotate --compromised --yes   before any node joins, if the root's key was stolen"
-                .to_owned(),
-        );
+        steps.push(format!(
+            "{}   before any node joins, if the root's key was stolen",
+            replace_root(restored)
+        ));
         steps.push("certus token create --id ID --replace   for each node that stays away. It reaches only those that have joined again".to_owned());
     }
     for id in distrusted {
@@ -231,11 +245,19 @@ fn steps(report: &Report, restored: &Restored, distrusted: &[NodeId]) -> Vec<Str
     steps
 }
 
+fn replace_root(restored: &Restored) -> &'static str {
+    match restored.backup.has_root_in_token() {
+        true => "certus cluster root rotate --compromised --yes --new-root-key URI --data-dir DIR",
+        false => "certus cluster root rotate --compromised --yes",
+    }
+}
+
 fn contents(file: &str, backup: &backup::Backup) -> String {
     let rows = backup.tables.iter().map(|(name, rows)| vec![name.clone(), thousands(*rows)]);
     format!(
-        "{}\nchecked   {file}   {} bytes, {}, {} of the manager: complete and unchanged\nsha256    {}\n\n{}",
+        "{}{}\nchecked   {file}   {} bytes, {}, {} of the manager: complete and unchanged\nsha256    {}\n\n{}",
         what(backup),
+        lacks(backup),
         thousands(backup.bytes),
         count(backup.rows, "row"),
         count(backup.secrets as u64, "file"),
@@ -252,7 +274,7 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
                 format!("restored  {}   {} in {took}", report.data_dir, count(restored.backup.rows, "row"))
             }
         },
-        what(&restored.backup),
+        what(&restored.backup) + &if report.dry_run { lacks(&restored.backup) } else { String::new() },
         format!("now       generation {}, revision {}", report.generation, report.revision),
         format!("manager   {}", report.manager),
         format!("tokens    {} invalidated: they admit nobody new", thousands(report.tokens_voided)),
@@ -264,7 +286,8 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
         );
     }
     if report.root_brought_online {
-        let again = "when the other managers have joined: certus cluster root take-offline FILE";
+        let file = if restored.backup.has_root_in_token() { "" } else { " FILE" };
+        let again = format!("when the other managers have joined: certus cluster root take-offline{file}");
         lines.push(format!("root key  online again; {again}"));
     }
     lines.extend(
@@ -274,8 +297,9 @@ fn report_text(report: &Report, restored: &Restored, took: &str) -> String {
     );
     if let Some(root) = restored.roots.first().filter(|_| report.own_certificate.is_none() && !report.drill) {
         lines.push(format!(
-            "root      {}. If it was replaced as compromised after the backup, nodes refuse this manager: use a newer backup, or run certus cluster root rotate --compromised --yes",
-            root.key_hash().short()
+            "root      {}. If it was replaced as compromised after the backup, nodes refuse this manager: use a newer backup, or run {}",
+            root.key_hash().short(),
+            replace_root(restored)
         ));
     }
     if report.drill {

@@ -143,8 +143,13 @@ fn stays_in(uri: &str) -> Diagnostic {
 /// Adds what happened to the key after a failed request. Only a refusal proves that it still exists in the
 /// cluster; after a timeout or an error of the log the outcome is unknown.
 fn with_key_outcome(file: &Path, why: Diagnostic) -> Diagnostic {
-    let refused =
-        [error_code::MANAGER_AWAY, error_code::KEY_MISMATCH, error_code::ROOT_OFFLINE].contains(&why.code);
+    let refused = [
+        error_code::MANAGER_AWAY,
+        error_code::KEY_MISMATCH,
+        error_code::ROOT_OFFLINE,
+        error_code::ROOT_ROTATION,
+    ]
+    .contains(&why.code);
     let outcome = match refused {
         true => "it still exists in the cluster",
         false => "keep it, because the root may be offline now: run `certus cluster status`",

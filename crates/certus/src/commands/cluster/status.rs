@@ -197,7 +197,11 @@ fn report_text(status: &v1::ClusterStatus) -> String {
         }
         line("", why.hint.clone().unwrap_or_default());
     }
-    let faults = of_kinds(status, &Kind::TRIALS);
+    let mut faults = of_kinds(status, &Kind::TRIALS);
+    // The fault of the issuers' token is also that of the trial to issue.
+    let mut of_tokens = of_kinds(status, &[Kind::TokenFails]);
+    of_tokens.retain(|own| faults.iter().all(|fault| fault.diagnostic.message != own.diagnostic.message));
+    faults.extend(of_tokens);
     for alarm in &faults {
         line("alert", alarm.diagnostic.message.clone());
         details(&alarm.diagnostic).for_each(|detail| line("", detail));

@@ -4,7 +4,9 @@ mod document;
 mod paste;
 mod wizard;
 
+use certus_cadir::Secrets;
 use certus_cadir::mesh::{self, AgentRequest, Pems};
+use certus_hsm::CaKey;
 use certus_pki::{AltName, Diagnostic, Explain, NodeId, PrivateKey, UnixTime, error_code};
 use serde::Serialize;
 
@@ -99,8 +101,12 @@ fn of_options(options: &InitAgent, now: UnixTime) -> Result<Plan, Diagnostic> {
         }
         (ca, _, _, Some(ca_key)) => {
             let passphrase = options.passphrase_file.as_deref().map(secret::passphrase).transpose()?;
-            let key = PrivateKey::from_pem_with(&key_in(ca_key, passphrase.as_ref())?, passphrase.as_ref())
-                .map_err(|error| error.explain().fact("file", ca_key.display()))?;
+            let key = match certus_cadir::token_of(ca_key) {
+                Some(_) => Secrets::default().open(ca_key).map_err(|error| error.explain())?,
+                None => PrivateKey::from_pem_with(&key_in(ca_key, passphrase.as_ref())?, passphrase.as_ref())
+                    .map(CaKey::Memory)
+                    .map_err(|error| error.explain().fact("file", ca_key.display()))?,
+            };
             let own = ca.as_deref().map(certificates_in).transpose()?.unwrap_or_default();
             let own = mesh::own(&own, &key)?;
             let lifetime = options.lifetime.given().unwrap_or(mesh::LEAF_LIFETIME);

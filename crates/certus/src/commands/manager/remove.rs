@@ -93,9 +93,12 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
         };
         text + &steps::after(&report.effects, &checklist)
     });
-    if in_token.is_some_and(|root| {
-        !root.offline && root.keys.iter().all(|keys| keys.node == reply.node || !keys.has_root_token)
-    }) {
+    // The effects of a planned removal say it.
+    if remove.compromised
+        && in_token.is_some_and(|root| {
+            !root.offline && root.keys.iter().all(|keys| keys.node == reply.node || !keys.has_root_token)
+        })
+    {
         context.terminal.note("no remaining manager reports the root's token: certus cluster root bring-online URI --data-dir DIR");
     }
     // Save a remaining manager for the next command: the removed one may not know of its removal yet.
@@ -157,7 +160,7 @@ fn removal_text(reply: &v1::RemoveManagerReply) -> String {
 fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_token: bool) -> String {
     let root = match (reply.could_open_root, compromised) {
         (_, false) if is_root_in_token => {
-            "the root's key is in a PKCS#11 token: end this machine's access to it, and change the PIN"
+            "the root's key is in a PKCS#11 token: if that manager had access to it, end that, and change the PIN"
         }
         (true, true) if is_root_in_token => {
             "an intruder could have the root's PKCS#11 token sign:\n          \

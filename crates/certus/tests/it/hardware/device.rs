@@ -4,34 +4,41 @@ use certus_pki::{Csr, JoinToken, KeyType, PrivateKey, error_code};
 use certus_wire::v1;
 use test_requirements::{has_program, invariant};
 
-use super::managers::{init, issues_to_all, join, status};
-use super::{SOFTHSM, uri, with_tokens};
+use super::managers::{has_issuers_in, init, issues_to_all, join, status};
+use super::{SOFTHSM, bring_back, private_keys, take_away, uri, with_tokens};
 use crate::support::anonymous_client::{self, Stranger, join_request};
-use crate::support::harness::{Daemon, World, ask, preloaded, until};
+use crate::support::harness::{Daemon, World, ask, port, preloaded, until};
 use crate::support::process::number;
 
-/// The places of `C_Login` and `C_SignInit` are those in `CK_FUNCTION_LIST`, after its version.
+/// The places of `C_Login`, `C_SignInit` and `C_Sign` are those in `CK_FUNCTION_LIST`, after its version.
 const MODULE: &str = r#"
 #include <dlfcn.h>
 #include <stdio.h>
 #include <string.h>
 #include <unistd.h>
-typedef unsigned long (*call)(unsigned long, unsigned long, unsigned long, unsigned long);
+typedef unsigned long word;
+typedef word (*call)(word, word, word, word, word);
 static call *real, own[69];
-static unsigned long login(unsigned long a, unsigned long b, unsigned long c, unsigned long d) {
-    unsigned long answer = real[19](a, b, c, d);
-    if (answer) { FILE *log = fopen("refused", "a"); fputs("x", log); fclose(log); }
+static word login(word a, word b, word c, word d, word e) {
+    word answer = real[19](a, b, c, d, e);
+    FILE *log = fopen(answer ? "refused" : "logins", "a"); fputs("x", log); fclose(log);
     return answer;
 }
-static unsigned long sign(unsigned long a, unsigned long b, unsigned long c, unsigned long d) {
+static word begin(word a, word b, word c, word d, word e) {
     if (!access("slow", F_OK)) usleep(100000);
+    if (!access("crawls", F_OK)) usleep(1100000);
     while (!access("hangs", F_OK)) usleep(10000);
-    return real[43](a, b, c, d);
+    return real[43](a, b, c, d, e);
 }
-unsigned long C_GetFunctionList(call **list) {
-    ((unsigned long (*)(call **))dlsym(dlopen("SOFTHSM", RTLD_NOW), "C_GetFunctionList"))(&real);
+static word sign(word a, word b, word c, word signature, word e) {
+    word answer = real[44](a, b, c, signature, e);
+    if (signature && !access("garbles", F_OK)) ((char *)signature)[9] ^= 1;
+    return answer;
+}
+word C_GetFunctionList(call **list) {
+    ((word (*)(call **))dlsym(dlopen("SOFTHSM", RTLD_NOW), "C_GetFunctionList"))(&real);
     memcpy(own, real, sizeof own);
-    own[19] = login; own[43] = sign; *list = own;
+    own[19] = login; own[43] = begin; own[44] = sign; *list = own;
     return 0;
 }
 "#;
@@ -41,12 +48,25 @@ fn behind_module(world: &World) -> Option<String> {
     Some(format!("--issuer-key {}&module-path={}", uri("one", "issuer"), module.display()))
 }
 
+/// Returns the number of `logins`, or of those that were `refused`.
+fn count(world: &World, what: &str) -> usize {
+    std::fs::read(world.path(what)).unwrap_or_default().len()
+}
+
 fn wait_for_fault(world: &World, manager: &Daemon, expected: Option<&str>) {
     let is_so = || {
         let fault = status(world)["keys"][0]["fault"].clone();
         expected.map_or(fault.is_null(), |expected| fault.to_string().contains(expected))
     };
     until(&format!("the fault is {expected:?}"), is_so, || manager.log());
+    let is_shown = |expected| {
+        world
+            .line("cluster status")
+            .stdout
+            .lines()
+            .any(|line| line.starts_with("alert") && line.contains(expected))
+    };
+    until("the text has an alert", || expected.is_none_or(is_shown), || manager.log());
 }
 
 /// Sends so many joins at once to one manager. Returns the number that it refused because of its token.
@@ -92,7 +112,15 @@ fn a_wrong_pin_is_tried_once() {
         wait_for_fault(&world, &manager, Some("PIN"));
     }
     assert!(ask(&world.path("m1"), "/ready").contains("CT-1217"));
-    assert_eq!(std::fs::read_to_string(world.path("refused")).unwrap(), "x");
+    assert_eq!(count(&world, "refused"), 1);
+    // The status names the file with the refusals, so that name must not depend on the PIN.
+    let markers = || world.shell("ls m1 | grep refused-pin").ok().stdout;
+    let named = markers();
+    assert!(world.line("cluster status").stdout.contains(named.trim()));
+    world.write_secret("pin", "another-wrong-pin");
+    until("it is tried", || count(&world, "refused") == 2, || manager.log());
+    wait_for_fault(&world, &manager, Some("not tried again"));
+    assert_eq!((markers(), count(&world, "refused")), (named, 2));
     world.write_secret("pin", super::PIN);
     wait_for_fault(&world, &manager, None);
     manager.ready(&world.path("m1"));
@@ -110,12 +138,95 @@ fn a_slow_or_silent_token_costs_no_election() {
     let before = term();
     world.write("slow", "");
     assert!((1..500).contains(&refused_joins(&world, &address, "slow", 500)));
+    wait_for_fault(&world, &first, Some("too slow"));
     world.write("hangs", "");
     assert_eq!(refused_joins(&world, &address, "silent", 20), 20);
     wait_for_fault(&world, &first, Some("did not answer"));
     world.shell("rm slow hangs").ok();
     wait_for_fault(&world, &first, None);
     assert_eq!((refused_joins(&world, &address, "back", 20), term()), (0, before));
+}
+
+#[test]
+fn a_refusal_that_cannot_be_remembered_is_not_repeated() {
+    let Some(mut world) = with_tokens(&["one"]) else { return };
+    let Some(option) = behind_module(&world) else { return };
+    world.set_variable("CERTUS_HOME", "/proc/none");
+    world.write_secret("pin", "a-wrong-pin");
+    for _ in 0..3 {
+        world.line(&format!("ca init --preset private -o c {option}")).failed(1, "CT-1217");
+    }
+    assert_eq!(count(&world, "refused"), 1);
+}
+
+#[test]
+fn a_wrong_pin_is_tried_once_by_parallel_commands_and_once_for_a_person() {
+    let Some(world) = with_tokens(&["one"]).filter(|_| has_program("script")) else { return };
+    let Some(option) = behind_module(&world) else { return };
+    let root = option.replace("--issuer-key", "--ca-key").replace("object=issuer", "object=root");
+    world.line(&format!("ca init --preset private -o c {option} {root}")).ok();
+    world.write_secret("pin", "a-wrong-pin");
+    std::thread::scope(|scope| {
+        for number in 0..4 {
+            let (world, root) = (&world, &root);
+            scope.spawn(move || {
+                world.line(&format!("ca init --preset mesh -o c{number} {root}")).failed(1, "CT-1217")
+            });
+        }
+    });
+    assert_eq!(count(&world, "refused"), 1);
+
+    world.shell("sed -i 's/&pin-source=.*//' c/*.key").ok();
+    let certus = env!("CARGO_BIN_EXE_certus");
+    let said =
+        world.shell(&format!("printf 'wrong\\rwrong\\r' | script -qec '{certus} ca crl --ca c' /dev/null"));
+    assert_eq!(count(&world, "refused"), 2, "{}", said.stdout);
+}
+
+#[test]
+fn a_token_that_crawls_or_signs_wrongly_is_a_fault() {
+    let Some(world) = with_tokens(&["one"]) else { return };
+    let Some(option) = behind_module(&world) else { return };
+    let manager = init(&world, &option);
+    assert_eq!(refused_joins(&world, &world.manager_address(), "good", 1), 0);
+    world.write("garbles", "");
+    assert_eq!(refused_joins(&world, &world.manager_address(), "garbled", 1), 1);
+    wait_for_fault(&world, &manager, Some("do not match"));
+    world.shell("mv garbles crawls").ok();
+    wait_for_fault(&world, &manager, Some("too slow"));
+}
+
+#[test]
+fn an_absent_token_costs_another_one_few_logins_and_no_keys() {
+    let Some(world) = with_tokens(&["one", "safe"]) else { return };
+    let Some(option) = behind_module(&world) else { return };
+    let root = option.replace("--issuer-key", "--root-key").replace("token=one", "token=safe");
+    let manager = init(&world, &format!("{option} {root}"));
+    has_issuers_in(&world, "token=one", 2, &manager);
+    take_away(&world, "safe");
+    let before = count(&world, "logins");
+    for _ in 0..10 {
+        // The first certificate for a service needs a new issuer, and so the root.
+        world.line("cert issue --cluster --role server web.example.org -o .").failed(1, "CT-1216");
+        assert_eq!(refused_joins(&world, &world.manager_address(), &format!("w{}", port()), 1), 0);
+    }
+    assert!(count(&world, "logins") - before < 10);
+    wait_for_fault(&world, &manager, Some("PKCS#11"));
+    bring_back(&world);
+    wait_for_fault(&world, &manager, None);
+    assert_eq!(private_keys(&world, "one"), 2);
+}
+
+#[test]
+fn a_failed_first_issuer_leaves_no_fault_behind() {
+    let Some(world) = with_tokens(&["one"]) else { return };
+    let manager = init(&world, &format!("--issuer-key {}", uri("one", "issuer")));
+    has_issuers_in(&world, "token=one", 2, &manager);
+    take_away(&world, "one");
+    world.line("cert issue --cluster --role server web.example.org -o .").failed(1, "CT-1216");
+    wait_for_fault(&world, &manager, Some("PKCS#11"));
+    bring_back(&world);
+    wait_for_fault(&world, &manager, None);
 }
 
 #[test]

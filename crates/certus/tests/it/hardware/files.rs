@@ -130,6 +130,8 @@ fn a_tpm_holds_the_root_and_the_issuers() {
         ))
         .ok();
     issues(&world, "c");
+    world.line(&format!("ca init --preset mesh -o rsa --key-type rsa2048 --ca-key {}", key("rsa"))).ok();
+    issues(&world, "rsa");
     let _manager =
         super::managers::init(&world, &format!("--root-key {} --issuer-key {}", key("prod"), key("m1")));
     world.line("cluster root rotate").ok();
@@ -152,4 +154,62 @@ fn a_lost_key_stops_only_its_own_list_and_an_adoption_names_its_places() {
     assert!(said.code != 0 && said.stderr.contains("move intermediate.key away"), "{}", said.stderr);
     assert_eq!(std::fs::read_to_string(world.path("c/all.crl")).unwrap().matches("BEGIN").count(), 2);
     world.line("cluster init --name prod --data-dir m1 --no-start --from-ca c").failed(2, "CT-5101");
+    let reused = format!("--from-ca c --issuer-key file --root-key {}", uri("safe", "root"));
+    let said = world.line(&format!("cluster init --name prod --data-dir m1 --no-start {reused}"));
+    assert!(said.code != 0 && said.stderr.contains("belongs to the adopted CA"), "{}", said.stderr);
+}
+
+#[test]
+fn no_successor_of_a_key_in_a_token_goes_into_a_file_unasked() {
+    let Some(world) = with_tokens(&["safe"]) else { return };
+    let keys = format!("--ca-key {} --issuer-key {}", uri("safe", "root"), uri("safe", "issuer"));
+    world.line(&format!("ca init --preset private -o c {keys}")).ok();
+    world.line(&format!("ca request -o team --cn A --issuer-key {}", uri("safe", "team"))).ok();
+    world.line("ca request -o team --cn B --force").ok();
+    world.shell("mv c/intermediate.key c/ca.key .").ok();
+    for (line, option) in [
+        ("ca add-issuer --ca c --ca-key ca.key", "--issuer-key"),
+        ("ca rotate --ca c --compromised --yes", "--new-root-key"),
+    ] {
+        let said = world.line(line);
+        assert!(said.code != 0 && said.stderr.contains(option), "{line}: {}", said.stderr);
+    }
+    world.shell("sed s/pin-source/pin-sorce/ intermediate.key >c/intermediate.key").ok();
+    assert!(world.line("ca add-issuer --ca c --ca-key ca.key").stderr.contains("--issuer-key"));
+    world.line("ca rotate --ca c --ca-key ca.key").ok();
+    world.line(&format!("ca init --preset mesh -o first --ca-key {}", uri("safe", "first"))).ok();
+    assert!(world.line("ca add-issuer --ca first").stderr.contains("--issuer-key"));
+    world.line("ca init --preset mesh -o moving").ok();
+    world.line(&format!("ca rotate --ca moving --new-root-key {}", uri("safe", "moving"))).ok();
+    world.line("ca rotate --ca moving --compromised --yes").ok();
+    world.line(&format!("ca init --preset private -o again {keys}").replace("object=", "object=again-")).ok();
+    world.line("ca init --preset private -o again --force").ok();
+    world.shell("! grep 'PRIVATE KEY' {c,team,again}/*.key first/ca.key moving/ca.key").ok();
+
+    let root = uri("safe", "mixed");
+    world.line(&format!("ca init --preset private -o mixed --ca-key {root} --passphrase-file pass")).ok();
+    let certus = env!("CARGO_BIN_EXE_certus");
+    world.shell(&format!("env -u CERTUS_PASSPHRASE {certus} ca add-issuer --ca mixed")).failed(1, "CT-1208");
+}
+
+#[test]
+fn an_import_and_an_agent_take_a_key_in_a_token() {
+    let Some(world) = with_tokens(&["safe"]) else { return };
+    let make = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 900 -addext keyUsage=keyCertSign,cRLSign";
+    world
+        .shell(&format!(
+            "mkdir step && {make} -subj /CN=Root -keyout r.key -out step/root.crt \
+             && {make} -subj /CN=Int -keyout i.key -out step/int.crt -CA step/root.crt -CAkey r.key \
+             && softhsm2-util --import i.key --token safe --label int --id 02 --pin {PIN}"
+        ))
+        .ok();
+    world
+        .line(&format!("ca import step -o c --accept-unknown-revocations --ca-key {}", uri("safe", "int")))
+        .ok();
+    world.line("cert issue --role server web --ca c -o .").ok();
+    world.shell("openssl verify -trusted step/root.crt -untrusted web.crt web.crt").ok();
+
+    world.line(&format!("ca init --preset mesh -o mesh --ca-key {}", uri("safe", "mesh"))).ok();
+    world.line("init --ca-key mesh/ca.key --ca-pem mesh/ca.crt --cn a").ok();
+    world.line("config check certus.yaml").ok();
 }

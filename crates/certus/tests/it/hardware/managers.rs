@@ -3,8 +3,8 @@
 use serde_json::Value;
 use test_requirements::invariant;
 
-use super::{PIN, private_keys, uri, with_tokens};
-use crate::support::harness::{Daemon, World, port, until};
+use super::{PIN, bring_back, private_keys, take_away, uri, with_tokens};
+use crate::support::harness::{Daemon, World, ask, port, until};
 
 pub(super) fn init(world: &World, options: &str) -> Daemon {
     world.start(
@@ -53,12 +53,13 @@ pub(super) fn issues_to_all(world: &World, id: &str) -> Daemon {
     worker
 }
 
-/// Waits until a manager has the current and the next issuer for nodes, and one for services, and no other.
-fn has_issuers_in(world: &World, token: &str, manager: &Daemon) {
+/// Waits until a manager has `count` issuers, all in `token`: the current and the next one for nodes, and perhaps one
+/// for services.
+pub(super) fn has_issuers_in(world: &World, token: &str, count: usize, manager: &Daemon) {
     let has_all = |manager: &Value| {
         let mut issuers = manager["issuers"].as_array().cloned().unwrap_or_default();
         issuers.retain(|key| key["retiring"] == false);
-        issuers.len() == 3 && issuers.iter().all(|key| key["uri"].to_string().contains(token))
+        issuers.len() == count && issuers.iter().all(|key| key["uri"].to_string().contains(token))
     };
     let are_in_place =
         || status(world)["keys"].as_array().is_some_and(|managers| managers.iter().any(has_all));
@@ -75,7 +76,7 @@ fn a_cluster_moves_to_tokens_and_a_manager_without_one_signs_with_the_root() {
     let former = issuer();
     first.end();
     let first = world.start("m1", &format!("manager start --issuer-key {}", uri("one", "issuer")));
-    has_issuers_in(&world, "token=one", &first);
+    has_issuers_in(&world, "token=one", 3, &first);
     until("the worker has renewed", || issuer() != former, || first.log() + &worker.log());
     // The former key still lists what it has signed.
     world.line("cert revoke before.example.org.crt").ok();
@@ -84,20 +85,62 @@ fn a_cluster_moves_to_tokens_and_a_manager_without_one_signs_with_the_root() {
     assert!(verified.stderr.contains("revoked"), "{}", verified.stderr);
 
     let (_second, second) = join(&world, "m2", "");
-    for options in [format!("--new-root-key {} --data-dir m1", uri("safe", "root")), String::new()] {
+    for options in
+        [format!("--new-root-key {} --data-dir m1", uri("safe", "root")), "--data-dir m1".to_owned()]
+    {
         world.line(&format!("cluster root rotate --manager {second} {options}")).ok();
         world.line("cluster root rotate --finish --force").ok();
     }
     assert_eq!(private_keys(&world, "safe"), 2);
     assert!(status(&world)["root_key_uri"].as_str().unwrap().starts_with("pkcs11:token=safe;object=root-"));
+    // This manager has no token, but its backup lacks a key.
+    let backup = world.line("cluster backup m2.backup --passphrase-file pass --data-dir m2 --json").json();
+    assert_eq!(backup["absent_keys"][0]["uri"], status(&world)["root_key_uri"]);
     let (third, _) = join(&world, "m3", &format!("--issuer-key {}", uri("three", "issuer")));
     // SoftHSM damages a key that is generated while another process lists the token, so wait for the manager first.
-    has_issuers_in(&world, "token=three", &third);
+    has_issuers_in(&world, "token=three", 3, &third);
     assert_eq!(private_keys(&world, "three"), 3);
     issues_to_all(&world, "after");
     world.line("manager leave --data-dir m3").ok();
     until("its keys are destroyed", || private_keys(&world, "three") == 0, || third.log());
     invariant!(!world.everything_said().contains(PIN));
+}
+
+#[test]
+fn the_lists_of_a_former_token_stop_and_go_on_with_it() {
+    let Some(world) = with_tokens(&["old", "new"]) else { return };
+    let manager = init(&world, &format!("--issuer-key {}", uri("old", "issuer")));
+    for name in ["a", "b"] {
+        world.line(&format!("cert issue --cluster --role server {name}.example.org -o .")).ok();
+    }
+    manager.end();
+    take_away(&world, "old");
+    let manager = world.start("m1", &format!("manager start --issuer-key {}", uri("new", "issuer")));
+    has_issuers_in(&world, "token=new", 3, &manager);
+    world.write("roots.pem", &world.line("cluster bundle").ok().stdout);
+    for name in ["a", "b"] {
+        let is_frozen = || {
+            let issuers = status(&world)["keys"][0]["issuers"].as_array().cloned().unwrap();
+            issuers.iter().any(|key| key["purpose"] == "services" && key["lists_frozen"] == true)
+        };
+        until("the status says that the token is away", is_frozen, || manager.log());
+        let said = world.line(&format!("cert revoke {name}.example.org.crt"));
+        assert!((said.stdout + &said.stderr).contains("cannot grow"));
+        let is_alerted = || status(&world)["keys"][0]["fault"].to_string().contains("lacks a revocation");
+        until("the status has an alert", is_alerted, || manager.log());
+        until("the manager serves", || ask(&world.path("m1"), "/ready").contains("200"), || manager.log());
+        bring_back(&world);
+        let is_listed = || {
+            world.write("lists.pem", &world.line("cluster crl").stdout);
+            let file = format!("{name}.example.org.crt");
+            let verify = format!(
+                "openssl verify -trusted roots.pem -CRLfile lists.pem -crl_check -untrusted {file} {file}"
+            );
+            world.shell(&verify).stderr.contains("revoked")
+        };
+        until("the revocation is listed", is_listed, || manager.log());
+        take_away(&world, "old");
+    }
 }
 
 #[test]
@@ -137,44 +180,8 @@ fn an_offline_root_is_in_a_token() {
             ))
             .ok();
         issues_to_all(&world, "rotated");
+        world.line("cluster root take-offline --data-dir m1").ok();
+        world.line("cluster root rotate --undo").ok();
+        assert_eq!(status(&world)["root_key_uri"], "pkcs11:token=safe;object=root");
     }
-}
-
-#[test]
-fn a_backup_is_restored_without_the_token_of_the_issuers() {
-    let Some(world) = with_tokens(&["safe", "lost", "new"]) else { return };
-    let manager =
-        init(&world, &format!("--root-key {} --issuer-key {}", uri("safe", "root"), uri("lost", "issuer")));
-    let _worker = issues_to_all(&world, "before");
-    assert!(
-        world
-            .line("cluster backup prod.backup --passphrase-file pass --data-dir m1")
-            .ok()
-            .stderr
-            .contains("in no backup")
-    );
-    manager.end();
-    world.shell("softhsm2-util --delete-token --token lost").ok();
-    world.line("cluster restore prod.backup --passphrase-file pass --verify").ok();
-    assert!(
-        world
-            .line("cluster restore prod.backup --passphrase-file pass --data-dir m2")
-            .failed(1, "CT-1216")
-            .stderr
-            .contains("--issuer-key")
-    );
-    world
-        .line(&format!(
-            "cluster restore prod.backup --passphrase-file pass --data-dir m2 --issuer-key {}",
-            uri("new", "issuer")
-        ))
-        .ok();
-    let manager = world.start("m2", "manager start");
-    has_issuers_in(&world, "token=new", &manager);
-    issues_to_all(&world, "after");
-    until(
-        "the worker is back",
-        || status(&world)["connected"].to_string().contains("worker/before"),
-        || manager.log(),
-    );
 }

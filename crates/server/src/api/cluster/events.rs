@@ -169,7 +169,7 @@ impl Cluster {
             outcome: "list_behind".to_owned(),
             count: away.len() as u64,
             names: away.iter().filter_map(|manager| manager.rsplit('/').next()).map(str::to_owned).collect(),
-            text: "other programs: those that read only lists, such as nginx, accept the revoked certificates of these managers until they are back"
+            text: "other programs: those that read only lists, such as nginx, accept the revoked certificates of these managers until they or their PKCS#11 tokens are back"
                 .to_owned(),
             remedy: None,
         });

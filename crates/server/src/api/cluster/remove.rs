@@ -137,9 +137,12 @@ impl Cluster {
         let mut effects = crate::effects::to_wire(&effects);
         if !compromised {
             effects.extend(never_listed(node, &context.revocation_lists.unlisted_by(node)));
+            effects.extend(context.removal.loss_of_root_token(node).await.map(v1::Effect::from));
             return Ok((effects, v1::ListFlowsRequest::default()));
         }
-        effects.extend(context.managers.root_is_online()?.then(exposed_root));
+        effects.extend(
+            context.managers.root_is_online()?.then(|| exposed_root(context.removal.has_root_in_token())),
+        );
         effects.extend(context.webhook.status()?.map(|_| exposed_webhook()));
         // These service accounts are options of each manager, and are not in the replicated state.
         effects.extend(
@@ -196,15 +199,21 @@ fn never_listed(node: &SpiffeId, certs: &[CertId]) -> Option<v1::Effect> {
     })
 }
 
-fn exposed_root() -> v1::Effect {
+fn exposed_root(is_in_token: bool) -> v1::Effect {
+    let (text, options) = match is_in_token {
+        false => ("root: every manager can decrypt its key", ""),
+        true => (
+            "root: every manager can have its token sign. Its list names the distrusted issuers only once a remaining manager has that token",
+            " --new-root-key URI --data-dir DIR",
+        ),
+    };
     v1::Effect {
         subject: "root".to_owned(),
         outcome: "exposed".to_owned(),
-        text: "root: every manager can decrypt its key".to_owned(),
-        remedy: Some(
-            "replace the root, unless you have done so since: certus cluster root rotate --compromised --yes"
-                .to_owned(),
-        ),
+        text: text.to_owned(),
+        remedy: Some(format!(
+            "replace the root, unless you have done so since: certus cluster root rotate --compromised --yes{options}"
+        )),
         ..v1::Effect::default()
     }
 }

@@ -171,7 +171,7 @@ fn root_state(
     poll: &ManagerPoll,
 ) -> v1::RootState {
     let kept = poll.key_storage(&context.identity, context.dir.autolock());
-    let key_uri = context.offline_root.key_uri();
+    let [key_uri, former_key_uri] = context.offline_root.key_uris();
     let mut keys: Vec<_> = poll
         .present
         .iter()
@@ -184,6 +184,7 @@ fn root_state(
     let alert = forecast.explain_alert(now).or_else(|| lacks_token.then(|| without_root_token(&key_uri)));
     v1::RootState {
         key_uri,
+        former_key_uri,
         keys,
         company: context.state.scan(|view| crate::state::company::status(view, now)).ok().flatten(),
         offline: forecast.offline,

@@ -4,21 +4,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use certus_ca::{
-    BeginGeneration, ClusterState, Command, Effects, IssueDecision, IssuerPurpose, IssuerState,
-    LifeCycleCommand, NodeRecord, RenewRequest, Reply, ServiceHolder, journal,
+    BeginGeneration, Command, Effects, IssueDecision, IssuerState, LifeCycleCommand, NodeRecord,
+    RenewRequest, Reply, ServiceHolder, journal,
 };
-use certus_hsm::TokenKey;
 use certus_pki::diagnostic::{Diagnostic, Explain};
 use certus_pki::{
-    Bundle, Epoch, Feature, Issuer, KeyType, NodeId, PrivateKey, Sha256, Signer, SpiffeId, UnixTime,
-    error_code,
+    Bundle, Epoch, Feature, KeyType, NodeId, PrivateKey, Signer, SpiffeId, UnixTime, error_code,
 };
 use certus_tls::{Identity, Snapshot};
 
-use super::RestoreOptions;
+use super::{RestoreOptions, issuer};
 use crate::backup::records::Unconfirmed;
 use crate::backup::{Backup, BackupError};
-use crate::issuing::issuer_keeper::{IssuerPlan, RootSigner, validity_under};
 use crate::keys::sealing::SealingKey;
 use crate::keys::signing_key::SigningKey;
 use crate::keys::signing_root::active_root;
@@ -35,6 +32,8 @@ pub(super) struct NewGeneration {
     pub(super) bundle: Bundle,
     pub(super) new_issuer: bool,
     pub(super) root_brought_online: bool,
+    pub(super) root_token_fault: Option<Diagnostic>,
+    pub(super) issuer_token_fault: Option<Diagnostic>,
     pub(super) other_managers: Vec<SpiffeId>,
     pub(super) retiring: Vec<NodeId>,
     pub(super) effects: Effects,
@@ -92,8 +91,8 @@ pub(super) async fn begin(
         None => false,
     };
     manager_dir.load_issuer_place(options.issuer_key.as_ref()).map_err(BackupError::Keys)?;
-    abandon_lost_issuers(state, manager_dir, by).await?;
-    let (issuing, new_issuer) = issuer(state, manager_dir, by).await?;
+    let issuer::Found { issuing, is_new: new_issuer, lost: issuer_token_fault } =
+        issuer::find(state, manager_dir, by, options.dry_run_in.is_some()).await?;
     let (key, chain) = certificate(state, &issuing, by).await?;
     let bundle = state.read(|view| certus_ca::bundle(view)).map_err(state_error)?;
     let bundle = bundle.ok_or(state_error(StateError::Mismatched { request: "restore" }))?;
@@ -101,12 +100,22 @@ pub(super) async fn begin(
         let snapshot = Snapshot::new(Some(Arc::new(identity)), Arc::new(bundle.clone()));
         snapshot.check(state.now()).map_err(|error| error.explain())
     });
-    usable.map_err(|why| no_certificate(by, why))?;
+    usable.map_err(|why| BackupError::no_certificate(by, why))?;
     let at = state.now();
     let read = state.scan(|view| Ok((journal::waiting(view, at)?, certus_ca::live_service_certs(view, at)?)));
     let (waiting, services) = read.map_err(state_error)?;
     let operator = options.operator.as_ref().map(|own| state.read(|view| certus_ca::node(view, own)));
-    let is_root_in_token = options.root_key.as_ref().is_some_and(|key| key.in_token().is_some());
+    let is_root_in_token =
+        options.root_key.as_ref().map_or(backup.has_root_in_token(), |key| key.in_token().is_some());
+    let root = state.read(|view| active_root(view)).map_err(state_error)?.filter(|root| !root.is_offline());
+    let root_token_fault =
+        root.filter(|_| is_root_in_token).and_then(|root| match manager_dir.attached_root(&root.key_hash) {
+            Ok(Some(key)) => key.check().err(),
+            _ => Some(Diagnostic::new(
+                error_code::HARDWARE_UNAVAILABLE,
+                "the manager of the backup did not have it",
+            )),
+        });
     let moved_to = options.listen.filter(|listen| manager_dir.listen().ok() != Some(*listen));
     let circumstances = certus_ca::Circumstances { is_root_in_token, has_reports: false, moved_to };
     Ok(NewGeneration {
@@ -124,6 +133,8 @@ pub(super) async fn begin(
         bundle,
         new_issuer,
         root_brought_online,
+        root_token_fault,
+        issuer_token_fault,
         other_managers,
         retiring,
         effects,
@@ -177,117 +188,6 @@ async fn bring_root_online(
     Ok(true)
 }
 
-/// Lets the issuers retire whose keys were in a PKCS#11 token, and are not on this machine.
-async fn abandon_lost_issuers(
-    state: &ReplicatedState,
-    dir: &ManagerDir,
-    by: &SpiffeId,
-) -> Result<(), BackupError> {
-    let issuers =
-        state.read(|view| certus_ca::all_issuers(view, state.now())).map_err(BackupError::StateError)?;
-    for issuer in issuers.iter().filter(|issuer| issuer.state == IssuerState::Signing) {
-        let Ok(key) = dir.issuer_key(issuer.purpose, &by.cluster, &issuer.key_hash) else { continue };
-        let Some(Err(why)) = key.in_own_token().map(TokenKey::check) else { continue };
-        if dir.is_in_place(&key)
-            && [error_code::HARDWARE_UNAVAILABLE, error_code::HARDWARE_PIN].contains(&why.code)
-        {
-            return Err(without_token(why));
-        }
-        use_feature_alone(state, Feature::HardwareKeys, by).await.map_err(BackupError::StateError)?;
-        let abandon =
-            LifeCycleCommand::AbandonIssuer { issuer: issuer.key_hash, signs_lists: false, by: by.clone() };
-        state.propose(&abandon.into()).await.map_err(BackupError::StateError)?;
-        dir.forget_abandoned_issuer(issuer.purpose, &issuer.key_hash).map_err(BackupError::Keys)?;
-    }
-    Ok(())
-}
-
-fn without_token(why: Diagnostic) -> BackupError {
-    BackupError::Keys(KeysError::Explained(why.hint("connect the token of the issuers, or name another place for them: --issuer-key URI, or --issuer-key file")))
-}
-
-fn no_certificate(by: &SpiffeId, why: Diagnostic) -> BackupError {
-    BackupError::NoCertificate { id: by.id.clone(), why }
-}
-
-/// Returns a trusted issuer that stays valid for the longest certificate lifetime. Prefers the backup's
-/// current issuer, then its next issuer, and otherwise creates an issuer. The flag is true for a created
-/// issuer, which nodes do not know yet.
-async fn issuer(
-    state: &ReplicatedState,
-    manager_dir: &ManagerDir,
-    by: &SpiffeId,
-) -> Result<(IssuingKey, bool), BackupError> {
-    let state_error = BackupError::StateError;
-    let read = state.read(|view| Ok((certus_ca::cluster(view)?, certus_ca::all_issuers(view, state.now())?)));
-    let (cluster, mut valid) = read.map_err(state_error)?;
-    let cluster = cluster.ok_or(state_error(StateError::Mismatched { request: "restore" }))?;
-    let cluster_key = manager_dir.cluster_key().map_err(BackupError::Keys)?;
-    let now = state.now();
-    valid.retain(|issuer| issuer.purpose == IssuerPurpose::Nodes && issuer.state.is_trusted());
-    // The keys of these issuers are kept, because they still sign CRLs.
-    let former: Vec<Sha256> = valid.iter().map(|issuer| issuer.key_hash).collect();
-    let needed = now.plus(cluster.longest_lifetime());
-    let signs = |issuer: &Issuer| {
-        let certificate = issuer.certificate();
-        former.contains(&issuer.key_hash())
-            && certificate.not_before <= now
-            && certificate.not_after >= needed
-    };
-    let mut key_type = KeyType::P256;
-    if let Ok(own) = manager_dir.issuing_key(IssuerPurpose::Nodes, &cluster.name, &cluster_key) {
-        key_type = own.key.public_key().key_type();
-        if signs(&own.issuer) {
-            return Ok((own, false));
-        }
-    }
-    if let Some(next) = manager_dir.next_issuer().map_err(BackupError::Keys)?.filter(signs) {
-        let next = manager_dir
-            .issuing_key_of(IssuerPurpose::Nodes, &cluster.name, &cluster_key, next)
-            .map_err(BackupError::Keys)?;
-        manager_dir
-            .write_issuer(IssuerPurpose::Nodes, &cluster.name, &cluster_key, &next, &former)
-            .map_err(BackupError::Keys)?;
-        return Ok((next, false));
-    }
-    let key = manager_dir
-        .new_issuer_key(cluster.key_type().unwrap_or(key_type))
-        .map_err(|error| without_token(error.explain()))?;
-    let issuer = signed_issuer(state, manager_dir, &cluster, &key, by)?;
-    let der = issuer.certificate().der.clone();
-    state.propose(&Command::AddIssuer { der, by: by.clone() }).await.map_err(state_error)?;
-    let issuing = IssuingKey { issuer, key };
-    manager_dir
-        .write_issuer(IssuerPurpose::Nodes, &cluster.name, &cluster_key, &issuing, &former)
-        .map_err(BackupError::Keys)?;
-    Ok((issuing, true))
-}
-
-/// Signs an issuer's certificate with the root key, which is decrypted for this signature only.
-fn signed_issuer(
-    state: &ReplicatedState,
-    manager_dir: &ManagerDir,
-    cluster: &ClusterState,
-    key: &SigningKey,
-    by: &SpiffeId,
-) -> Result<Issuer, BackupError> {
-    let root = state.read(|view| active_root(view)).map_err(BackupError::StateError)?;
-    let no_root = || Diagnostic::new(error_code::ISSUER_TOO_SHORT, "the backup holds no active root");
-    let root = root.ok_or_else(|| no_certificate(by, no_root()))?;
-    let validity = validity_under(&root, state.now(), cluster.settings.issuer_lifetime);
-    let plan = IssuerPlan::for_nodes(state, by, validity).map_err(BackupError::StateError)?;
-    let signer = RootSigner::open(manager_dir, cluster, &root).map_err(BackupError::Keys)?;
-    signer
-        .sign(&plan, key.public_key())
-        .map_err(|error| match error {
-            KeysError::Explained(why) => KeysError::Explained(
-                why.hint("a new issuer needs the root's key: connect its token, and add --root-key URI"),
-            ),
-            error => error,
-        })
-        .map_err(BackupError::Keys)
-}
-
 /// Issues a new key and certificate to the manager. The certificate is recorded in the log like every
 /// other certificate.
 async fn certificate(
@@ -298,8 +198,9 @@ async fn certificate(
     let state_error = BackupError::StateError;
     let newest = state.read(|view| certus_ca::latest_cert(view, by)).map_err(state_error)?;
     let unknown = || certus_ca::Refusal::UnknownNode { node: by.clone() }.explain();
-    let newest = newest.ok_or_else(|| no_certificate(by, unknown()))?;
-    let key = PrivateKey::generate(KeyType::P256).map_err(|error| no_certificate(by, error.explain()))?;
+    let newest = newest.ok_or_else(|| BackupError::no_certificate(by, unknown()))?;
+    let key = PrivateKey::generate(KeyType::P256)
+        .map_err(|error| BackupError::no_certificate(by, error.explain()))?;
     let request = RenewRequest { node: by.clone(), from: newest.cert, public_key: key.public_key().clone() };
     let planned_at = state.now();
     let plan = match state

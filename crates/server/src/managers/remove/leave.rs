@@ -34,9 +34,11 @@ async fn preview(State((removal, _)): State<(Arc<Removal>, watch::Sender<bool>)>
         refuse_last(&removal)?;
         let node = removal.managers.own.clone();
         removal.require_possible(&node).await.map_err(|error| error.explain())?;
-        let command = Command::RemoveManager { node: node.clone(), compromised: false, by: node };
+        let command = Command::RemoveManager { node: node.clone(), compromised: false, by: node.clone() };
         let effects = removal.managers.state.preview(&[command]).await.map_err(|error| error.explain())?;
-        Ok(serde_json::json!(EffectReport::all(&effects)))
+        let mut effects = EffectReport::all(&effects);
+        effects.extend(removal.loss_of_root_token(&node).await);
+        Ok(serde_json::json!(effects))
     };
     answer(effects.await)
 }
@@ -70,7 +72,13 @@ async fn remove_own(removal: &Removal) -> Result<String, Diagnostic> {
     removal.remove(&node, false, &node).await.map_err(refuse)?;
     info!(%node, "this manager left the cluster");
     let renewals = format!("certificates that are now renewed at the other managers: {leaves}");
-    Ok(format!("{node} is no longer a manager; {renewals}; backups made on it cannot be used any more\n"))
+    let kept = match removal.dir.keys_left_in_tokens(&node.cluster).join(", ") {
+        keys if keys.is_empty() => keys,
+        keys => format!("; it cannot destroy these keys, so delete them with the vendor's tool: {keys}"),
+    };
+    Ok(format!(
+        "{node} is no longer a manager; {renewals}; backups made on it cannot be used any more{kept}\n"
+    ))
 }
 
 fn refuse_last(removal: &Removal) -> Result<(), Diagnostic> {

@@ -54,6 +54,7 @@ const CLOCK_SKEW_MAX: Lifetime = Lifetime::from_minutes(1);
 /// Removes managers.
 pub(crate) struct Removal {
     pub(crate) lists: Arc<RevocationLists>,
+    pub(crate) dir: crate::keys::ManagerDir,
     pub(crate) managers: Arc<Managers>,
     pub(crate) presence: Arc<Presence>,
     pub(crate) distrusted: Arc<Distrusted>,

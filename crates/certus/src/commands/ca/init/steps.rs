@@ -205,6 +205,7 @@ fn others(init: &CaInit, layout: Layout, root: &str) -> Vec<Step> {
 
 fn is_in_token(init: &CaInit) -> bool {
     init.ca_key.as_ref().is_some_and(|place| place.uri().is_some())
+        || certus_cadir::token_of(&init.output_dir.join(init.preset.root().key)).is_some()
 }
 
 /// Returns the first domain of `--permit`.

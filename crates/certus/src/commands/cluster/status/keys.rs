@@ -4,7 +4,6 @@ use certus_wire::v1;
 use serde::Serialize;
 
 use crate::output::format;
-use crate::output::terminal::shown_label;
 
 /// The keys of one manager.
 #[derive(Serialize)]
@@ -25,6 +24,8 @@ struct IssuerKey {
     uri: Option<String>,
     /// True if it signs only revocation lists.
     retiring: bool,
+    /// True if it cannot sign those, because its token is away.
+    lists_frozen: bool,
 }
 
 impl KeysData {
@@ -33,6 +34,7 @@ impl KeysData {
             key_hash: format::full_hash(&key.key_hash).map(|hash| hash.to_string()).unwrap_or_default(),
             purpose: purpose(key),
             retiring: key.retiring,
+            lists_frozen: key.lists_frozen,
             uri: Some(key.uri.clone()).filter(|uri| !uri.is_empty()),
         };
         KeysData {
@@ -47,11 +49,17 @@ impl KeysData {
 /// Formats the places as labels and values. A cluster without tokens needs one line.
 pub(super) fn text(state: &v1::RootState) -> Vec<(&'static str, String)> {
     let mut lines = Vec::new();
-    let is_plain =
-        |keys: &v1::ManagerKeys| keys.fault.is_none() && keys.issuers.iter().all(|key| key.uri.is_empty());
+    if !state.former_key_uri.is_empty() {
+        lines.push((
+            "former key",
+            format!("{}: keep its token until the rotation is finished", state.former_key_uri),
+        ));
+    }
+    let is_plain = |keys: &v1::ManagerKeys| keys.issuers.iter().all(|key| key.uri.is_empty());
     if state.key_uri.is_empty() && state.lock_unknown.is_empty() && state.keys.iter().all(is_plain) {
         let which = if state.offline { "issuers" } else { "root and issuers" };
-        return vec![("keys", format!("{which}: in the managers' files"))];
+        lines.push(("keys", format!("{which}: in the managers' files")));
+        return lines;
     }
     let holders: Vec<String> = state
         .keys
@@ -73,7 +81,11 @@ pub(super) fn text(state: &v1::RootState) -> Vec<(&'static str, String)> {
         }
         for key in &keys.issuers {
             let place = if key.uri.is_empty() { "in its files" } else { &key.uri };
-            let note = if key.retiring { "; retiring, signs only lists" } else { "" };
+            let note = match (key.retiring, key.lists_frozen) {
+                (_, true) => "; retiring, and its list cannot grow while its token is away",
+                (true, false) => "; retiring, signs only lists",
+                (false, false) => "",
+            };
             lines.push((
                 "issuer key",
                 format!(
@@ -82,13 +94,6 @@ pub(super) fn text(state: &v1::RootState) -> Vec<(&'static str, String)> {
                     purpose(key)
                 ),
             ));
-        }
-        if let Some(why) = &keys.fault {
-            lines.push(("alert", format!("{manager}: {} (CT-{})", why.message, why.code)));
-            lines.extend(
-                why.facts.iter().map(|fact| ("", format!("{}: {}", shown_label(&fact.label), fact.value))),
-            );
-            lines.extend(why.hint.clone().map(|hint| ("", hint)));
         }
     }
     lines

@@ -10,6 +10,7 @@ use crate::args::StartManager;
 use crate::context::Context;
 use crate::daemon::Signals;
 use crate::files::secret;
+use crate::local::manager::DRILL_MARK;
 use crate::output::terminal::Exit;
 
 pub(crate) async fn run(context: &Context, start: StartManager) -> Result<Exit, Diagnostic> {
@@ -40,7 +41,10 @@ pub(crate) async fn serve_beside(
     work: impl AsyncFnOnce(&Manager) -> Infallible,
 ) -> Result<Exit, Diagnostic> {
     secret::forbid_pin_prompt();
-    certus_hsm::configure(|settings| settings.state_dir = Some(options.data_dir.clone()));
+    certus_hsm::configure(|settings| {
+        settings.state_dir = Some(options.data_dir.clone());
+        settings.is_read_only = options.data_dir.join(DRILL_MARK).exists();
+    });
     let Some(started) = signals.unless_stopped(Manager::start(options)).await else { return Ok(Exit::Done) };
     let manager = started.map_err(|error| error.explain())?;
     signals.ready(&format!("{} is ready at {}", manager.identity(), manager.address()));
