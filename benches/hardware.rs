@@ -1,4 +1,5 @@
-//! Issuing by a manager whose issuer's key is in SoftHSM, compared with the module's own signing rate in one session.
+//! Issuing by a manager whose issuer's key is in SoftHSM, compared with the module's own signing rate in one session,
+//! and with a manager whose key is in a file.
 
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
@@ -16,7 +17,7 @@ use crate::common::{Failure, median};
 
 const MODULE: &str = "/usr/lib/softhsm/libsofthsm2.so";
 const PIN: &str = "pin-of-the-bench";
-const ISSUER_KEY: &str = "CERTUS_ISSUER_KEY";
+const ISSUER_KEY: &str = "CERTUS_BENCH_ISSUER_KEY";
 const CLIENTS: usize = 16;
 const ROUNDS: usize = 5;
 const SLICE: Duration = Duration::from_secs(2);
@@ -46,31 +47,41 @@ pub(crate) fn main() -> Result<(), Failure> {
 }
 
 async fn compare() -> Result<(), Failure> {
-    let dir = cluster::on_disk()?;
-    let cluster = Cluster::start_with(dir.path(), cluster::certus()?).await?;
-    let channels = cluster.channels(CLIENTS).await?;
+    let (dir, other_dir) = (cluster::on_disk()?, cluster::on_disk()?);
+    let options = ["--issuer-key", &std::env::var(ISSUER_KEY)?];
+    let in_token = Cluster::start_with_options(dir.path(), cluster::certus()?, &options).await?;
+    let in_file = Cluster::start_with(other_dir.path(), cluster::certus()?).await?;
     let module = Pkcs11::new(MODULE)?;
     module.initialize(CInitializeArgs::new(CInitializeFlags::OS_LOCKING_OK))?;
     let slot = *module.get_slots_with_initialized_token()?.first().ok_or("there is no token")?;
     let session = module.open_ro_session(slot)?;
     session.login(UserType::User, Some(&PIN.into()))?;
-    println!("load {}; each second: signatures of the module, certificates of the manager", common::load());
+    println!(
+        "load {}; each second: signatures of the module, certificates with the key there, and in a file",
+        common::load()
+    );
     let mut rounds = Vec::new();
     for round in 0..ROUNDS {
         let raw = signatures_a_second(&session)?;
-        let requests = Requests::make(channels[0].clone(), &format!("r{round}"), 15_000).await?;
-        let (made, took) = cluster::issue(&channels, &requests, SLICE).await?;
-        let issued = made / took.as_secs_f64();
-        println!("{raw:>8.0} {issued:>8.0}");
-        rounds.push((issued / raw, issued));
+        let issued = certificates_a_second(&in_token, round).await?;
+        let from_file = certificates_a_second(&in_file, round).await?;
+        println!("{raw:>8.0} {issued:>8.0} {from_file:>8.0}");
+        rounds.push([issued, issued / raw, issued / from_file]);
     }
-    let (ratio, issued) =
-        (median(rounds.iter().map(|round| round.0)), median(rounds.iter().map(|round| round.1)));
-    Figure::ratio("rate of issuing through SoftHSM, over its raw signing rate", ratio)
+    let [issued, of_raw, of_file] = [0, 1, 2].map(|column| median(rounds.iter().map(|round| round[column])));
+    Figure::ratio("rate of issuing through SoftHSM, over its raw signing rate", of_raw)
         .at_least(0.5)
         .being(issued, "a second")
         .print();
+    Figure::ratio("rate of issuing through SoftHSM, over that with the key in a file", of_file).print();
     Ok(())
+}
+
+async fn certificates_a_second(cluster: &Cluster, round: usize) -> Result<f64, Failure> {
+    let channels = cluster.channels(CLIENTS).await?;
+    let requests = Requests::make(channels[0].clone(), &format!("r{round}"), 15_000).await?;
+    let (made, took) = cluster::issue(&channels, &requests, SLICE).await?;
+    Ok(made / took.as_secs_f64())
 }
 
 /// Signs with the key of the manager's issuer.

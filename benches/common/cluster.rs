@@ -111,11 +111,21 @@ impl Cluster {
 
     /// Initialises and starts a cluster of one manager with another build of `certus`.
     pub(crate) async fn start_with(dir: &Path, certus: PathBuf) -> Result<Cluster, Failure> {
+        Cluster::start_with_options(dir, certus, &[]).await
+    }
+
+    /// The same, with further options for `cluster init`.
+    pub(crate) async fn start_with_options(
+        dir: &Path,
+        certus: PathBuf,
+        options: &[&str],
+    ) -> Result<Cluster, Failure> {
         let address = free_port()?;
         let mut init = Command::new(&certus);
         init.env("CERTUS_HOME", dir.join("home"));
         init.args(["cluster", "init", "--no-start", "--name", "bench", "--id", "m1", "--listen"]);
-        let output = init.arg(address.to_string()).arg("--data-dir").arg(dir.join("m1")).output()?;
+        let output =
+            init.arg(address.to_string()).arg("--data-dir").arg(dir.join("m1")).args(options).output()?;
         if !output.status.success() {
             return Err(String::from_utf8_lossy(&output.stderr).into());
         }
