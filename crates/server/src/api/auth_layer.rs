@@ -171,7 +171,12 @@ async fn decide_again<T>(
         (decided, _) => decided,
     };
     match decided {
-        Ok(()) => (Ok(answer.await), reads_outdated),
+        Ok(()) => {
+            let answer = answer.await;
+            // A manager that left the group while it polled the others reports no leader. They know better.
+            let lost_contact = call.ends_with("/Status") && context.state.fails_to_catch_up();
+            (Ok(answer), reads_outdated || lost_contact)
+        }
         Err(refusal) => (Err(refusal), !is_current),
     }
 }

@@ -1,5 +1,6 @@
 //! Managers join, leave and are removed while nodes join and renew.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use crate::high_availability::crash::{renewals, serves_again, still_renews};
@@ -61,4 +62,26 @@ fn i4_i5_no_call_fails_while_managers_join_leave_and_are_removed() {
     witness.hold_and_nothing_failed(&group);
     // Nodes with certificates of the removed manager still renew.
     renew_all(&group, members);
+}
+
+#[test]
+fn the_status_has_no_alert_while_the_leader_leaves() {
+    let mut group = Group::of_three();
+    for _ in 0..2 {
+        let (leaves, has_left) = (group.leader(), AtomicBool::new(false));
+        let world = &group.world;
+        std::thread::scope(|scope| {
+            for _ in 0..3 {
+                scope.spawn(|| {
+                    while !has_left.load(Ordering::Relaxed) {
+                        world.line("cluster status").ok();
+                    }
+                });
+            }
+            let left = world.run(&["manager", "leave", "--data-dir", &leaves]);
+            has_left.store(true, Ordering::Relaxed);
+            left.ok();
+        });
+        assert_eq!(group.take(&leaves).ended(), 0);
+    }
 }

@@ -21,7 +21,17 @@ use crate::state::poll::ManagerPoll;
 use crate::state::view::Connected;
 
 impl Cluster {
+    /// Returns the status. A leader that hands over, or a voter that leaves, while the managers are polled is no fault.
     pub(crate) async fn current_status(&self) -> Result<v1::ClusterStatus, Status> {
+        let state = &self.context.state;
+        let status = self.gather_status().await?;
+        if status.undecided.is_some() && !state.fails_to_catch_up() && state.catch_up().await {
+            return Box::pin(self.gather_status()).await;
+        }
+        Ok(status)
+    }
+
+    async fn gather_status(&self) -> Result<v1::ClusterStatus, Status> {
         let context = &self.context;
         let now = context.state.now();
         let read = context.state.scan(|view| {

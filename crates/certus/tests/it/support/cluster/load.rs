@@ -354,7 +354,8 @@ impl Hands {
                     if !first.status.success() {
                         let second = command.bounded_output().unwrap();
                         if !second.status.success() {
-                            let words = String::from_utf8_lossy(&second.stderr);
+                            let words = [second.stderr, second.stdout].concat();
+                            let words = String::from_utf8_lossy(&words);
                             failing.lock().unwrap().push(format!("{:?}: {words}", command.get_args()));
                         }
                     }
