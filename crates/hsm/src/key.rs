@@ -15,7 +15,7 @@ use crate::{KeyUri, SETTINGS, unavailable, unusable};
 
 /// The first login to a network HSM takes longer than a signature.
 const OPEN_WITHIN: Duration = Duration::from_secs(20);
-/// What a key signs to show that it works. It is not DER, so the signature is of no use.
+/// The message for test signatures. It is not DER, so its signature cannot pass for that of a certificate or a CRL.
 pub const TRIAL_MESSAGE: &[u8] = b"certus checks this key";
 
 /// The place of a new key.

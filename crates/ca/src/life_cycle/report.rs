@@ -152,7 +152,7 @@ pub enum Outcome {
     NeedsNewRoot,
     /// A verifier learns of a distrusted issuer only when the root's key is online.
     RootOffline,
-    /// A verifier learns of a revocation by OCSP only: the issuer's manager was removed.
+    /// A verifier learns of a revocation by OCSP only: the issuer's manager was removed, or its token is away.
     ListCannotGrow,
     /// A verifier does not learn of a revocation: the cluster lacks the key of the adopted CA.
     NoList,

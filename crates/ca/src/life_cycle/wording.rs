@@ -174,7 +174,7 @@ fn describe_verifier(outcome: Outcome) -> Description {
             Some("let the root sign its list: certus cluster root bring-online FILE"),
         ),
         Outcome::ListCannotGrow => (
-            "find revoked certificates of a removed manager by OCSP only, as those whose issuer's key is away: their lists cannot grow",
+            "learn of the revocation by OCSP only: the issuer's manager was removed, or its PKCS#11 token is away, so its list cannot grow",
             None,
         ),
         Outcome::LosesRoot => {

@@ -94,7 +94,7 @@ pub(crate) fn final_list(manager: &str) -> String {
     format!(
         "{manager} was removed or lacks a key, so the revocation list of its retiring issuer cannot grow: nginx and other programs \
          that read such lists accept what was revoked since, until it expires. Nodes and OCSP know the revocation. If the key is in a \
-         PKCS#11 token that is only away, connect that, and the list follows. If a restore has lost the key, this ends the issuer: certus approve --restored --distrust {manager}. If it was removed and has not joined again, \
+         PKCS#11 token that is only away, connect that, and the list follows. If a restore has lost the key, this ends the issuer: certus approve --restored --distrust {manager}. If the token is lost, or the manager was removed and has not joined again, \
          this does, with much else that --dry-run shows: certus manager remove {manager} --compromised"
     )
 }

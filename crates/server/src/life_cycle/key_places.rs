@@ -84,26 +84,28 @@ fn too_slow(took: Duration, turned_away: usize) -> Option<Diagnostic> {
 
 /// Returns the fault that a revocation is in no list, because a former token is away.
 fn waits_for_former_token(context: &ManagerContext) -> Option<Diagnostic> {
-    let mut issuers = own_issuers(context).ok()?.into_iter();
+    let mut issuers = own_issuers(context, |issuer| !issuer.signs_lists).ok()?.into_iter();
     let key = issuers.find_map(|(issuer, key)| {
-        key.location()
-            .filter(|_| !issuer.signs_lists && context.revocation_lists.is_outdated(&issuer.key_hash))
+        key.location().filter(|_| context.revocation_lists.is_outdated(&issuer.key_hash))
     })?;
     let message = "the list of a retiring issuer lacks a revocation, because its PKCS#11 token is away";
-    Some(Diagnostic::new(error_code::HARDWARE_UNAVAILABLE, message).fact("key", key).hint(
-        "connect the token. If it is lost, programs that read only lists accept the certificate until it expires",
-    ))
+    Some(Diagnostic::new(error_code::HARDWARE_UNAVAILABLE, message).fact("key", key).hint(format!(
+        "connect the token. If it is lost, programs that read only lists accept the certificate until it expires, or until \
+         another manager ends the issuer: see certus manager remove {} --compromised --dry-run",
+        context.identity.id
+    )))
 }
 
 /// Returns the places of this manager's keys. It does not wait for a token.
 pub(crate) fn report(context: &ManagerContext) -> v1::ManagerKeys {
-    let issuers = own_issuers(context).unwrap_or_default().into_iter().map(|(issuer, key)| v1::IssuerKey {
-        key_hash: issuer.key_hash.as_bytes().to_vec(),
-        for_services: issuer.purpose == IssuerPurpose::Services,
-        uri: key.location_text(),
-        retiring: issuer.state != IssuerState::Signing,
-        lists_frozen: !issuer.signs_lists,
-    });
+    let issuers =
+        own_issuers(context, |_| true).unwrap_or_default().into_iter().map(|(issuer, key)| v1::IssuerKey {
+            key_hash: issuer.key_hash.as_bytes().to_vec(),
+            for_services: issuer.purpose == IssuerPurpose::Services,
+            uri: key.location_text(),
+            retiring: issuer.state != IssuerState::Signing,
+            lists_frozen: !issuer.signs_lists,
+        });
     v1::ManagerKeys {
         node: context.identity.to_string(),
         issuers: issuers.collect(),
@@ -155,7 +157,8 @@ fn root_token(context: &ManagerContext) -> Option<TokenKey> {
 async fn abandon_misplaced(context: &ManagerContext) -> Result<bool, Diagnostic> {
     let dir = &context.dir;
     let mut is_done = context.state.catch_up().await;
-    for (issuer, key) in own_issuers(context)?.into_iter().filter(|(_, key)| !dir.is_in_place(key)) {
+    for (issuer, key) in own_issuers(context, |_| true)?.into_iter().filter(|(_, key)| !dir.is_in_place(key))
+    {
         let current = match issuer.purpose {
             IssuerPurpose::Nodes => Some(context.issuance.key()),
             IssuerPurpose::Services => context.services.key(),
@@ -192,8 +195,8 @@ async fn abandon_misplaced(context: &ManagerContext) -> Result<bool, Diagnostic>
 /// Records whether the retiring issuers in tokens can sign their lists. Nothing tells a lost token from one that will
 /// be back: the first must not keep the manager out of service, and the second must list what was revoked meanwhile.
 async fn follow_former_tokens(context: &ManagerContext) -> Result<(), Diagnostic> {
-    for (issuer, key) in own_issuers(context)? {
-        let Some(key) = key.in_own_token().filter(|_| issuer.state != IssuerState::Signing) else { continue };
+    for (issuer, key) in own_issuers(context, |issuer| issuer.state != IssuerState::Signing)? {
+        let Some(key) = key.in_own_token() else { continue };
         let checked = key.check();
         if checked.is_ok() == issuer.signs_lists {
             continue;
@@ -216,8 +219,11 @@ async fn abandon(context: &ManagerContext, issuer: &IssuerView, signs_lists: boo
     context.state.propose(&command.into()).await.map(drop).map_err(|error| error.explain())
 }
 
-/// Returns the trusted issuers whose keys this manager has.
-fn own_issuers(context: &ManagerContext) -> Result<Vec<(IssuerView, SigningKey)>, Diagnostic> {
+/// Returns the trusted issuers that are `wanted`, and whose keys this manager has. It reads each key from the disk.
+fn own_issuers(
+    context: &ManagerContext,
+    wanted: impl Fn(&IssuerView) -> bool,
+) -> Result<Vec<(IssuerView, SigningKey)>, Diagnostic> {
     let issuers = context
         .state
         .read(|view| certus_ca::all_issuers(view, context.state.now()))
@@ -226,5 +232,9 @@ fn own_issuers(context: &ManagerContext) -> Result<Vec<(IssuerView, SigningKey)>
         let key = context.dir.issuer_key(issuer.purpose, &context.identity.cluster, &issuer.key_hash).ok()?;
         Some((issuer, key))
     };
-    Ok(issuers.into_iter().filter(|issuer| issuer.state.is_trusted()).filter_map(with_key).collect())
+    Ok(issuers
+        .into_iter()
+        .filter(|issuer| issuer.state.is_trusted() && wanted(issuer))
+        .filter_map(with_key)
+        .collect())
 }

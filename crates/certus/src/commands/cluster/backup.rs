@@ -209,6 +209,7 @@ pub(crate) fn lacks(backup: &backup::Backup) -> String {
     backup.absent_keys.iter().map(line).chain(needs).collect()
 }
 
+/// Returns what a restore needs instead of the keys that the backup lacks.
 fn restore_needs(absent: &[AbsentKey]) -> Option<&'static str> {
     let lacks = |of| absent.iter().any(|key| key.of == of);
     match (lacks(KeyOf::Root), lacks(KeyOf::NodesIssuer) || lacks(KeyOf::ServicesIssuer)) {

@@ -144,6 +144,39 @@ fn the_lists_of_a_former_token_stop_and_go_on_with_it() {
 }
 
 #[test]
+fn i10_the_roots_list_ends_an_issuer_whose_token_is_lost() {
+    let Some(world) = with_tokens(&["old"]) else { return };
+    let manager = init(&world, &format!("--issuer-key {}", uri("old", "issuer")));
+    world.line("cert issue --cluster --role server a.example.org -o .").ok();
+    manager.end();
+    take_away(&world, "old");
+    let manager = world.start("m1", "manager start --issuer-key file");
+    let is_frozen = || {
+        let issuers = status(&world)["keys"][0]["issuers"].as_array().cloned().unwrap();
+        issuers.iter().any(|key| key["purpose"] == "services" && key["lists_frozen"] == true)
+    };
+    until("the status says that the token is away", is_frozen, || manager.log());
+    let remedy = "manager remove m1 --compromised";
+    let said = world.line("cert revoke a.example.org.crt");
+    assert!((said.stdout + &said.stderr).contains(remedy));
+    let names_remedy = || world.line("cluster status").stdout.contains(remedy);
+    until("the alert has the remedy", names_remedy, || manager.log());
+
+    let (second, address) = join(&world, "m2", "");
+    let has_voter = || world.line("manager list --json").json()["managers"][1]["voter"] == true;
+    until("the second manager votes", has_voter, || second.log());
+    world.line(&format!("{remedy} --yes --manager {address}")).ok();
+    world.write("roots.pem", &world.line("cluster bundle").ok().stdout);
+    let is_refused = || {
+        world.write("lists.pem", &world.line("cluster crl").stdout);
+        let issuer = "sed '1,/END/d' a.example.org.crt";
+        let verify = format!("{issuer} | openssl verify -trusted roots.pem -CRLfile lists.pem -crl_check");
+        world.shell(&verify).stderr.contains("certificate revoked")
+    };
+    until("the root's list has the issuer", is_refused, || second.log());
+}
+
+#[test]
 fn an_offline_root_is_in_a_token() {
     for kind in ["p256", "rsa2048"] {
         let Some(world) = with_tokens(&["safe"]) else { return };
