@@ -3,8 +3,9 @@
 
 use std::ops::Range;
 
+use certus_hsm::KeyUri;
 use certus_pki::key::{KeyError, Passphrase};
-use certus_pki::{Diagnostic, Explain, PrivateKey, Sha256, Signer, pem};
+use certus_pki::{Diagnostic, Explain, PrivateKey, Sha256, Signer, error_code, pem};
 use serde::Serialize;
 use zeroize::Zeroizing;
 
@@ -28,6 +29,11 @@ pub(crate) async fn run(context: &Context, change: ChangePassphrase) -> Result<E
     let old = change.passphrase_file.as_deref().map(secret::passphrase).transpose()?;
     let new = change.new_passphrase_file.as_deref().map(secret::passphrase).transpose()?;
     let bytes = Zeroizing::new(crate::input::read(&change.file)?);
+    if KeyUri::is_one(&bytes) {
+        return Err(Diagnostic::new(error_code::HARDWARE_KEY, "a key in a PKCS#11 token has no passphrase")
+            .fact("file", display_path(&change.file))
+            .hint("change the token's PIN with the vendor's tool"));
+    }
     let (content, keys) = reencrypt(&bytes, old.as_ref(), new.as_ref())
         .map_err(|error| error.explain().fact("file", display_path(&change.file)))?;
     if crate::input::is_stdio(&change.file) {

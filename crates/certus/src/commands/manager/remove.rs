@@ -188,7 +188,10 @@ fn report_text(reply: &v1::RemoveManagerReply, compromised: bool, is_root_in_tok
     let withdrawn = if compromised { withdrawn_text(reply) } else { String::new() };
     let backups = match reply.removed_at {
         Some(_) => "",
-        None => "\nbackups   its backups are now useless: make one on another manager",
+        None if compromised => "\nbackups   its backups are now useless: make one on another manager",
+        None => {
+            "\nbackups   its backups become useless once its issuers have retired: make one on another manager"
+        }
     };
     format!("{}\n{withdrawn}root      {root}{backups}", removal_text(reply))
 }

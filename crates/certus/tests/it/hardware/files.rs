@@ -22,6 +22,8 @@ fn each_key_type_signs_and_no_key_is_in_a_file() {
         6
     );
     assert!(world.line("ca status --ca p256").ok().stdout.contains("pkcs11:token=safe;object=p256-issuer"));
+    world.write_secret("new.pass", "a new passphrase");
+    world.line("key change-passphrase p384/ca.key --new-passphrase-file new.pass").failed(1, "CT-1215");
     let key = world.line("key info p384/ca.key --json").json();
     assert!(
         key["key_type"] == "P-384" && key["form"] == "reference to pkcs11:token=safe;object=p384",
