@@ -125,12 +125,10 @@ impl ManagerClient {
         let request = v1::RemoveManagerRequest { name: name.to_owned(), compromised };
         let answer =
             self.api.cluster_within(REMOVED_WITHIN, async |mut c| c.remove_manager(request).await).await;
-        match answer {
-            Err(error @ ApiError::Unreachable { .. }) if compromised && !error.is_undecided() => {
-                Err(no_other_manager(name, &error.explain()))
-            }
-            answer => self.map_change(answer, || "run the command again: it finishes what is left".into()),
+        if compromised {
+            require_other_manager(name, &answer)?;
         }
+        self.map_change(answer, || "run the command again: it finishes what is left".into())
     }
 
     /// Returns the identity of a manager named by its id, by `manager/ID`, or in full.
@@ -466,17 +464,20 @@ impl ManagerClient {
     }
 }
 
-/// Returns the error for the case that only the compromised manager is known or reachable, with the reason of
-/// each address.
-fn no_other_manager(name: &str, why: &Diagnostic) -> Diagnostic {
+/// Fails if only the compromised manager is known or reachable, with the reason of each address.
+fn require_other_manager<T>(name: &str, answer: &Result<T, ApiError>) -> CallResult<()> {
+    let why = match answer {
+        Err(error @ ApiError::Unreachable { .. }) if !error.is_undecided() => error.explain(),
+        _ => return Ok(()),
+    };
     let message = format!("no manager other than {name} answered, and it cannot remove itself");
     let diagnostic = Diagnostic::new(why.code, message);
     let diagnostic =
         why.facts.iter().fold(diagnostic, |diagnostic, (label, value)| diagnostic.fact(label, value));
-    diagnostic.hint(
+    Err(diagnostic.hint(
         "add --manager HOST:PORT for another manager. If no other one runs, start one. If all others are lost, \
          stop them all, and run `certus cluster recover --data-dir DIR` on one that you trust",
-    )
+    ))
 }
 
 /// Returns true if a third of a certificate's lifetime is over. An operator renews only by a command, and so

@@ -23,9 +23,14 @@ impl ManagerClient {
         &self,
         kind: preview_request::Kind,
     ) -> CallResult<v1::PreviewReply> {
-        let request = v1::PreviewRequest { kind: Some(kind) };
+        let request = v1::PreviewRequest { kind: Some(kind.clone()) };
         let answer =
             self.api.cluster_within(super::POLLED_WITHIN, async |mut c| c.preview(request).await).await;
+        if let preview_request::Kind::RemoveManager(v1::RemoveManagerRequest { name, compromised: true }) =
+            kind
+        {
+            super::require_other_manager(&name, &answer)?;
+        }
         self.explain_result(answer).map_err(explain_older)
     }
 

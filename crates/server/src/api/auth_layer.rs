@@ -173,7 +173,7 @@ async fn decide_again<T>(
     match decided {
         Ok(()) => {
             let answer = answer.await;
-            // A manager that left the group while it polled the others reports no leader. They know better.
+            // A manager that has left the group during its poll knows no leader, so the client must ask another one.
             let lost_contact = call.ends_with("/Status") && context.state.fails_to_catch_up();
             (Ok(answer), reads_outdated || lost_contact)
         }

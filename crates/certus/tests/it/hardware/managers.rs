@@ -161,6 +161,8 @@ fn i10_the_roots_list_ends_an_issuer_whose_token_is_lost() {
     assert!((said.stdout + &said.stderr).contains(remedy));
     let names_remedy = || world.line("cluster status").stdout.contains(remedy);
     until("the alert has the remedy", names_remedy, || manager.log());
+    let alone = world.line(&format!("{remedy} --dry-run")).failed(1, "CT-2301").stderr;
+    assert!(alone.contains("If no other one runs, start one"), "{alone}");
 
     let (second, address) = join(&world, "m2", "");
     let has_voter = || world.line("manager list --json").json()["managers"][1]["voter"] == true;

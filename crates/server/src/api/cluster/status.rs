@@ -21,7 +21,7 @@ use crate::state::poll::ManagerPoll;
 use crate::state::view::Connected;
 
 impl Cluster {
-    /// Returns the status. A leader that hands over, or a voter that leaves, while the managers are polled is no fault.
+    /// Returns the status. Polls the managers again if the leader or the voters have changed during the first poll.
     pub(crate) async fn current_status(&self) -> Result<v1::ClusterStatus, Status> {
         let state = &self.context.state;
         let status = self.gather_status().await?;
