@@ -27,8 +27,6 @@ jobs:
       - uses: actions/checkout@v4
         # The upgrade builds released versions from the history.
         with: {fetch-depth: 0}
-      - if: matrix.run == 'fuzz'
-        run: rustup toolchain install nightly --profile minimal && cargo install --locked cargo-fuzz
       - if: matrix.run == 'portability'
         run: rustup target add aarch64-unknown-linux-gnu aarch64-apple-darwin
       - if: matrix.run == 'kubernetes'

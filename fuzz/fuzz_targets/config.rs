@@ -4,8 +4,8 @@
 
 use std::path::Path;
 
-use certus_pki::UnixTime;
 use certus_config::{Config, MtlsWord, NodeKind, Overrides, show, warnings};
+use certus_pki::UnixTime;
 use libfuzzer_sys::fuzz_target;
 
 /// The value of `${A}`. No input contains it by chance.

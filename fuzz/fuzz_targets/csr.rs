@@ -1,7 +1,7 @@
 //! A certificate signing request, and what a policy accepts of it.
 #![no_main]
 
-use certus_pki::{Request, NamePolicy};
+use certus_pki::{NamePolicy, Request};
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|der: &[u8]| {

@@ -19,7 +19,7 @@ fuzz_target!(|input: (u8, &[u8])| {
     runtime.block_on(async {
         match kind % 4 {
             0 => call(&[], bytes).await,
-// So that the check of the length passes.
+            // So that the check of the length passes.
             1 => call(&[0, 96], bytes).await,
             2 => answer(bytes).await,
             _ => records(bytes).await,
@@ -28,7 +28,7 @@ fuzz_target!(|input: (u8, &[u8])| {
 });
 
 fn key() -> AgentKey {
-    AgentKey::generate().ok().expect("randomness")
+    AgentKey::generate().expect("randomness")
 }
 
 async fn call(head: &[u8], bytes: &[u8]) {
@@ -50,7 +50,7 @@ async fn records(bytes: &[u8]) {
     let (mine, theirs) = (key(), key());
     let dialling = connect(there.clone(), &mine, theirs.id(), PLAIN);
     let (dialed, answered) = tokio::join!(dialling, accept(here, &theirs, PLAIN, |_| Ok(())));
-    let (_dialed, mut stream) = (dialed.ok().expect("a session"), answered.ok().expect("a session"));
+    let (_dialed, mut stream) = (dialed.expect("a session"), answered.expect("a session"));
     send(&mut there.clone(), bytes).await;
     let mut received = Vec::new();
     let outcome = stream.read_to_end(&mut received).await;
@@ -58,7 +58,7 @@ async fn records(bytes: &[u8]) {
 }
 
 async fn send(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) {
-// More would block, because there is no reader yet.
+    // More would block, because there is no reader yet.
     let bytes = &bytes[..bytes.len().min((1 << 16) - 2)];
     let _ = to.write_all(bytes).await;
     let _ = to.shutdown().await;

@@ -6,7 +6,7 @@ use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|der: &[u8]| {
     let _ = PrivateKey::from_der(der, None);
-// Decryption is slow on purpose. Short inputs have fewer rounds more often.
+    // Decryption is slow on purpose. Short inputs have fewer rounds more often.
     if der.len() < 512 {
         let _ = PrivateKey::from_der(der, Some(&Passphrase::new("changeit".to_owned())));
     }

@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|text: &str| {
     if let Ok(material) = read_bundle(text) {
         judge(&material);
-        let again = read_bundle(&written(&material)).ok().expect("parsed credentials can be written and read");
+        let again = read_bundle(&written(&material)).expect("parsed credentials can be written and read");
         assert!(again.digest() == material.digest());
     }
     for texts in [

@@ -14,7 +14,7 @@ fuzz_target!(|bytes: &[u8]| {
         let mut all = Vec::new();
         peeked.read_to_end(&mut all).await.expect("memory is read");
         assert_eq!(all, bytes);
-// More bytes never change the result of fewer.
+        // More bytes never change the result of fewer.
         for length in 0..bytes.len().min(8) {
             assert!(begins(&bytes[..length]).is_none_or(|earlier| earlier == begin));
         }

@@ -23,7 +23,7 @@ fuzz_target!(|bytes: &[u8]| {
         }
         let mut all = Vec::new();
         let _ = accepted.stream.read_to_end(&mut all).await;
-// The only input is the client's.
+        // The only input is the client's.
         assert!(all.len() <= bytes.len());
         let _ = accepted.stream.write_all(b"answer").await;
         let _ = accepted.stream.shutdown().await;

@@ -135,7 +135,7 @@ impl Record {
     }
 
     /// Returns the line with its line end.
-    pub(crate) fn line(&self) -> String {
+    pub fn line(&self) -> String {
         let mut line = String::new();
         match self {
             Record::Begun { at, layout } => {
@@ -161,7 +161,10 @@ impl Record {
     }
 
     /// Parses a line without its line end.
-    pub(crate) fn parse(line: &str) -> Result<Record, BadLine> {
+    ///
+    /// # Errors
+    /// The line is damaged, or of a newer format.
+    pub fn parse(line: &str) -> Result<Record, BadLine> {
         let (body, actual) = line.rsplit_once('\t').ok_or(BadLine::Damaged("it has no columns"))?;
         let columns: Vec<&str> = body.split('\t').collect();
         if let [MAGIC, version, ..] = columns[..]
@@ -242,8 +245,10 @@ impl Issued {
 
 /// A line that cannot be parsed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum BadLine {
+pub enum BadLine {
+    /// The ledger has this newer version.
     Newer(String),
+    /// The line has this flaw.
     Damaged(&'static str),
 }
 

@@ -41,7 +41,7 @@ pub use issue::csr_names::NameSelection;
 pub use issue::{Existing, LeafKey, MadeLeaf, NewLeaf, Output, Predecessor};
 pub use keys::{Secrets, token_of};
 pub use layout::{ALL_LISTS, LEDGER, Layout, LayoutError, Pair, Role};
-pub use ledger::{Issued, Phase, Record, Revoked};
+pub use ledger::{BadLine, Issued, Phase, Record, Revoked};
 pub use other_tools::{Tool, is_at_home, key_beside};
 pub use read::{FILE_BYTES_MAX, is_open_to_others};
 pub use renew::plan::{CaReplacement, PlannedRenewal, RenewalPlan, Selection, SkipReason};

@@ -46,6 +46,7 @@ pub use self::persistence::single_voter::SingleVoterError;
 pub use self::persistence::single_voter::{applied_in, group, init_single_voter, make_single_voter};
 pub use self::persistence::snapshot_reader::{SnapshotEnd, SnapshotRows, SnapshotVerifier};
 pub use self::proposer::Committed;
+pub use self::rpc::message::fuzz_decoders;
 pub use self::rpc::rpc_server::{Receiving, sender_of};
 pub use self::runtime::seed_elections;
 pub use self::snapshot::{Incoming, Outgoing, SnapshotData, SnapshotError};

@@ -1,4 +1,6 @@
 //! Reads the paths of a CA from a configuration of `openssl ca`, whose database may be anywhere.
+//!
+//! The fuzz target `openssl_config` includes this file.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -57,7 +59,7 @@ fn with_includes(file: &Path, left: &mut usize) -> String {
     text
 }
 
-fn parse(text: &str) -> Vec<ConfiguredCa> {
+pub(super) fn parse(text: &str) -> Vec<ConfiguredCa> {
     let mut values: HashMap<(&str, &str), String> = HashMap::new();
     let mut sections = vec!["default"];
     let mut section = "default";

@@ -44,6 +44,7 @@ const CRATES: &[Rules] = &[
     Rules { name: "gate", uses: &[], without: &[] },
     Rules { name: "testkit", uses: &["pki", "ca", "acme", "tls", "wire", "raft", "node", "server", "forge"], without: &[] },
     Rules { name: "benches", uses: &["pki", "ca", "cadir", "acme", "tls", "wire", "raft", "node", "server", "forge", "testkit"], without: &[] },
+    Rules { name: "fuzz", uses: &["pki", "ca", "acme", "hsm", "cadir", "runtime", "transport", "raft", "sources", "node", "server", "config", "kubernetes"], without: &[] },
     Rules { name: "examples", uses: &["pki", "ca", "cadir", "acme", "tls", "wire", "node", "server"], without: &[] },
 ];
 
@@ -142,8 +143,7 @@ pub(crate) fn third_party() -> Vec<String> {
 /// Dependencies with a version in the manifest of a crate instead of the workspace table.
 pub(crate) fn outside_the_table(tree: &Tree) -> Vec<String> {
     let mut violations = Vec::new();
-    let manifests = tree.files.iter().filter(|f| f.path.ends_with("/Cargo.toml"));
-    for file in manifests.filter(|f| !f.path.starts_with("fuzz/")) {
+    for file in tree.files.iter().filter(|f| f.path.ends_with("/Cargo.toml")) {
         let mut in_dependencies = false;
         for (number, line) in file.text.lines().enumerate() {
             if let Some(section) = line.strip_prefix('[') {

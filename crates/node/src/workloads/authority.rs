@@ -2,6 +2,8 @@
 //!
 //! gRPC clients in Python, C++ and Java send the path of a Unix socket there, with `/` or `%2F`. `h2` resets such
 //! streams, and has no option to accept them. Nothing here uses the value.
+//!
+//! The fuzz target `hpack` includes this file, so it uses no other module of the crate.
 
 use std::io;
 

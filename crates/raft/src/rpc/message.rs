@@ -98,6 +98,15 @@ pub(crate) fn encode_stand_answer(stands: bool) -> Vec<u8> {
     out.0
 }
 
+/// Passes `bytes` to the decoder of each message and each stored value, for the fuzz target `state`.
+#[doc(hidden)]
+pub fn fuzz_decoders<M: Machine>(bytes: &[u8]) {
+    let _ = (parties(bytes), decode_request::<M>(bytes), decode_head(bytes));
+    let _ = (decode_append_answer(bytes), decode_vote_answer(bytes), decode_snapshot_answer(bytes));
+    let _ = (codec::decode_vote(bytes), codec::decode_log_id(bytes), codec::decode_stored_membership(bytes));
+    let _ = (codec::decode_entry::<M>(bytes), codec::decode_entry_log_id(bytes));
+}
+
 /// Decodes a request and its addressee.
 pub(super) fn decode_request<M: Machine>(bytes: &[u8]) -> Result<(MemberId, Request<M>), DecodeError> {
     let mut input = Reader::new(REQUEST, bytes);

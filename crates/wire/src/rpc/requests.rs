@@ -2,6 +2,8 @@
 //!
 //! tonic's reader keeps a buffer of at least twice its largest message until the stream ends, which for a watch is more
 //! than the node's stored report. This reader keeps nothing between messages.
+//!
+//! The fuzz target `grpc` includes this file, so it uses no other module of the crate.
 
 use std::future::poll_fn;
 use std::pin::Pin;
