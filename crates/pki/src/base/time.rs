@@ -119,7 +119,8 @@ impl FromStr for UnixTime {
             trimmed.strip_prefix("notAfter=").or(trimmed.strip_prefix("notBefore=")).unwrap_or(trimmed);
         let seconds = trimmed.strip_prefix('@').unwrap_or(trimmed);
         if seconds.len() >= SECONDS_DIGITS_MIN && seconds.bytes().all(|byte| byte.is_ascii_digit()) {
-            return seconds.parse().map(UnixTime).map_err(|_| bad());
+            // A larger number is no date, and probably counts milliseconds.
+            return seconds.parse().ok().map(UnixTime).filter(|at| *at <= UnixTime::NO_END).ok_or_else(bad);
         }
         if let Ok(at) = trimmed.parse::<jiff::Timestamp>() {
             return Ok(UnixTime(at.as_second()));
@@ -291,6 +292,10 @@ mod tests {
     fn certificates_without_an_end_have_a_date() {
         assert_eq!(UnixTime::NO_END.to_string(), "9999-12-31T23:59:59Z");
         assert_eq!("9999-12-31T23:59:59Z".parse(), Ok(UnixTime::NO_END));
+        assert_eq!("253402300799".parse(), Ok(UnixTime::NO_END));
+        for later in ["253402300800", "1795356190000", "@11111111111111111"] {
+            assert!(later.parse::<UnixTime>().is_err(), "{later}");
+        }
         assert_eq!(UnixTime::NO_END.relative_to(UnixTime::from_secs(0)), "no end");
     }
 
