@@ -9,7 +9,7 @@ use libfuzzer_sys::fuzz_target;
 fuzz_target!(|text: &str| {
     let _ = TokenClaims::read(text);
     let (claims, userinfo) = text.split_once('\n').unwrap_or((text, ""));
-    let parts = [r#"{"alg":"ES256"}"#, claims, "signature"];
+    let parts = [r#"{"alg":"ES256","kid":"k"}"#, claims, "signature"];
     let token = parts.map(|part| Base64UrlUnpadded::encode_string(part.as_bytes())).join(".");
     let Ok(claims) = TokenClaims::read(&token) else { return };
     for (name, values) in claims.listed() {
