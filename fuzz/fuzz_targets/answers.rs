@@ -1,4 +1,4 @@
-//! What a dialer reads before its stream begins: the answer of an HTTP proxy, a WebSocket server or PostgreSQL.
+//! The response of an HTTP proxy, a WebSocket server or PostgreSQL, which an outbound connection reads first.
 #![no_main]
 
 use std::io::Cursor;
@@ -13,7 +13,7 @@ fuzz_target!(|bytes: &[u8]| {
     runtime.block_on(async {
         let mut proxy = server();
         if http_proxy::connect_through(&mut proxy, "db:443", None).await.is_ok() {
-            // What follows the head belongs to the target.
+            // Nothing after the response header was read: it belongs to the tunnel.
             assert!(bytes[..proxy.reader().position() as usize].ends_with(b"\n"));
         }
         // No input knows the key of the request.

@@ -1,5 +1,5 @@
-//! What a workload sends to the Workload API: frames keep their sizes, and only letters of a value or the flag of its
-//! Huffman code are written.
+//! The HTTP/2 frames that a client sends to the Workload API. Overwriting `:authority` keeps the length of each frame, and
+//! changes a byte only to `x` or by clearing its Huffman flag.
 #![no_main]
 
 use futures_util::FutureExt;

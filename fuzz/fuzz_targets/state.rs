@@ -1,5 +1,5 @@
-//! What managers store and send to each other: any bytes are decoded or rejected, and a decoded command can be proposed
-//! again.
+//! Rows of the store, Raft log entries and snapshots: any bytes are decoded or rejected, and a decoded command can be
+//! encoded again.
 #![no_main]
 
 use certus_ca::format::{self, decode_logged, encode_for_log};
