@@ -189,8 +189,7 @@ impl Cluster {
     pub(crate) fn run(&mut self, place: usize) -> Result<(), Failure> {
         let data_dir = self.data_dir(&self.members[place].name);
         let mut command = Command::new(&self.certus);
-        // One heap, as in the unit and the chart.
-        command.env("CERTUS_HOME", self.dir.join("home")).env("MALLOC_ARENA_MAX", "1");
+        command.env("CERTUS_HOME", self.dir.join("home"));
         command.args(["manager", "start", "--data-dir"]).arg(data_dir);
         let member = &mut self.members[place];
         if self.has_public_ports {

@@ -185,15 +185,23 @@ pub(crate) fn is_daemon(command: &Command) -> bool {
     log_profile(command) == ProgramKind::Daemon
 }
 
+/// Returns whether the command runs a manager until it is stopped.
+pub(crate) fn runs_manager(command: &Command) -> bool {
+    match command {
+        Command::Manager(ManagerCommand::Start(_)) | Command::Kubernetes(KubernetesCommand::Manager(_)) => {
+            true
+        }
+        Command::Cluster(ClusterCommand::Init(init)) => !init.no_start,
+        Command::Manager(ManagerCommand::Join(join)) => !join.no_start,
+        _ => false,
+    }
+}
+
 /// Selects what is logged: daemons log everything, and refusals are expected in the tour.
 fn log_profile(command: &Command) -> ProgramKind {
     match command {
-        Command::Manager(ManagerCommand::Start(_)) | Command::Worker(_) | Command::Agent(_) => {
-            ProgramKind::Daemon
-        }
-        Command::Kubernetes(KubernetesCommand::Manager(_)) => ProgramKind::Daemon,
-        Command::Cluster(ClusterCommand::Init(init)) if !init.no_start => ProgramKind::Daemon,
-        Command::Manager(ManagerCommand::Join(join)) if !join.no_start => ProgramKind::Daemon,
+        _ if runs_manager(command) => ProgramKind::Daemon,
+        Command::Worker(_) | Command::Agent(_) => ProgramKind::Daemon,
         Command::Ca(CaCommand::InitContainer(init)) if init.keep => ProgramKind::Daemon,
         Command::Dev(dev) if dev.tour => ProgramKind::Tour,
         _ => ProgramKind::Command,

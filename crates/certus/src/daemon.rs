@@ -1,5 +1,6 @@
 //! Signals and the service manager, for all daemons.
 
+pub(crate) mod allocator;
 mod store;
 
 use certus_os::service_manager::{Notify, START_INTERVAL};

@@ -50,6 +50,11 @@ fn main() -> ExitCode {
     };
     let terminal = Terminal::new(cli.global.json).with_log_format(cli.global.log);
     let terminal = terminal.with_errors_in_result(cli.command.has_errors_in_result());
+    if commands::runs_manager(&cli.command)
+        && let Err(diagnostic) = daemon::allocator::restart_with_one_arena()
+    {
+        return failure_code(terminal, &diagnostic);
+    }
     if shows_token {
         terminal
             .note("other users of this machine can see the token in the process list; use ?jwt-file=FILE");

@@ -128,9 +128,11 @@ const BANS: &[Ban] = &[
         crates: &[],
         words: &["Command::new"],
         instead: "`certus_os::child::command`, whose programs inherit none of Certus' secrets (I7)",
-        // The `Command` of the command tree is clap's.
+        // The `Command` of the command tree is clap's. A manager that executes itself again needs its secrets.
         except: |file| {
-            ["crates/os/src/child.rs", "crates/certus/src/args/parsing/tree.rs"].contains(&&*file.path)
+            ["os/src/child.rs", "certus/src/args/parsing/tree.rs", "certus/src/daemon/allocator.rs"]
+                .iter()
+                .any(|path| file.path == format!("crates/{path}"))
         },
     },
     Ban {

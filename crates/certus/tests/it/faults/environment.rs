@@ -1,12 +1,14 @@
-//! Starts without a home, a writable disk, a short path, or a running manager.
+//! Starts without a home, a writable disk, a short path, a running manager, or a setting for the allocator.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use rustix::process::Signal;
+use test_requirements::skipped;
 
 use crate::support::harness::{World, port, until};
-use crate::support::process::{Small, ask};
+use crate::support::process::{Small, ask, proc};
 
 /// Returns a command without HOME and CERTUS_HOME, as in init scripts and with `env -i`.
 fn homeless(world: &World, words: &[&str]) -> Command {
@@ -151,4 +153,45 @@ fn a_first_start_waits_for_its_manager_but_not_after_a_permanent_error() {
     world.run(&wrong.each_ref().map(String::as_str)).failed(1, "CT-2109");
     assert_eq!(worker.end(), 0);
     drop((second, manager));
+}
+
+#[test]
+fn a_manager_keeps_its_name_and_has_one_arena_by_default() {
+    if !cfg!(target_env = "gnu") || !rustix::process::geteuid().is_root() {
+        return skipped("arenas need glibc, and only root can read the environment of a manager");
+    }
+    let world = World::new();
+    assert_eq!(world.manager().end(), 0);
+    std::os::unix::fs::symlink(env!("CARGO_BIN_EXE_certus"), world.path("ca-manager")).unwrap();
+    for (chosen, expected) in [(None, "MALLOC_ARENA_MAX=1"), (Some("4"), "MALLOC_ARENA_MAX=4")] {
+        let mut command =
+            world.command_of(Path::new("ca-manager"), &["manager", "start", "--data-dir", "m1"]);
+        command.env("PATH", world.path(""));
+        command.env_remove("MALLOC_ARENA_MAX").envs(chosen.map(|number| ("MALLOC_ARENA_MAX", number)));
+        let manager = world.daemon_with(command);
+        manager.ready(&world.path("m1"));
+        assert!(proc(manager.pid(), "environ").split('\0').any(|variable| variable == expected));
+        assert_eq!(proc(manager.pid(), "comm"), "ca-manager\n");
+        assert_eq!(manager.end(), 0);
+    }
+}
+
+#[test]
+fn a_manager_that_cannot_execute_itself_serves() {
+    const LOADER: &str = "/lib64/ld-linux-x86-64.so.2";
+    if !Path::new(LOADER).exists() {
+        return skipped(format_args!("there is no {LOADER}"));
+    }
+    let world = World::new();
+    assert_eq!(world.manager().end(), 0);
+    world.copy_binary(&world.path("copy"));
+    let deleted = r#"exec 3<copy && rm copy && exec /dev/fd/3 "$@""#;
+    for launcher in [&[LOADER, env!("CARGO_BIN_EXE_certus")][..], &["sh", "-c", deleted, "sh"]] {
+        let words = [&launcher[1..], &["manager", "start", "--data-dir", "m1"]].concat();
+        let manager = world.daemon_with(world.command_of(Path::new(launcher[0]), &words));
+        manager.ready(&world.path("m1"));
+        manager.signal(Signal::PIPE);
+        world.run(&["cluster", "status"]).ok();
+        assert_eq!(manager.end(), 0);
+    }
 }

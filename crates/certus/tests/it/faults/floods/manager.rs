@@ -15,12 +15,10 @@ use crate::support::anonymous_client::{self, Stranger, address, connect, drain, 
 use crate::support::harness::{Daemon, World, until};
 use crate::support::process::{log_index, number, raise_files, resident, with_files};
 
-/// Limit of the memory growth in KiB: 4,096 clients at 20 KiB in their handshakes, the buffers of a debug
-/// build, and as much again for memory that the allocator keeps. A debug build grows by a third
-/// more than a release build.
-const GROWTH_MAX: u64 = if cfg!(debug_assertions) { 320 << 10 } else { 256 << 10 };
-/// Limit of log lines for all floods together: one a minute for each reason and network, 64 at most.
-const LINES_MAX: usize = 64 * 3;
+/// Limit of the memory growth in KiB: 4,096 clients at 20 KiB in their handshakes, and room for the buffers of calls.
+const GROWTH_MAX: u64 = 128 << 10;
+/// Limit of log lines in a minute: 64 for different reasons and networks, and 17 that count the other rejections.
+const LINES_PER_MINUTE: u64 = 64 + 17;
 /// Silent connections: more than the limit for one network, and for all networks.
 const SILENT: usize = 5_000;
 /// Connections at once.
@@ -42,6 +40,7 @@ pub(crate) struct Besieged {
     index: u64,
     memory: u64,
     lines: usize,
+    since: Instant,
 }
 
 impl Besieged {
@@ -59,7 +58,9 @@ impl Besieged {
         let worker = world.daemon(&[&start[..], &["--token-file", "token"]].concat());
         worker.ready(&world.path("w1"));
         let real = world.token("real", &[]);
-        let mut besieged = Besieged { world, manager, worker, at, real, index: 0, memory: 0, lines: 0 };
+        let since = Instant::now();
+        let mut besieged =
+            Besieged { world, manager, worker, at, real, index: 0, memory: 0, lines: 0, since };
         // Wait until the manager's own work after its start is done.
         let mut last = (0, Instant::now());
         until("the log is quiet", || besieged.is_quiet(&mut last), || besieged.manager.log());
@@ -102,7 +103,8 @@ impl Besieged {
             self.memory
         );
         assert!(memory < self.memory + GROWTH_MAX, "{siege}: {} KiB before, {memory} after", self.memory);
-        assert!(lines < LINES_MAX, "{siege}: {lines} lines:\n{}", self.manager.log());
+        let lines_max = LINES_PER_MINUTE * (self.since.elapsed().as_secs() / 60 + 1);
+        assert!(lines as u64 <= lines_max, "{siege}: {lines} lines:\n{}", self.manager.log());
         assert!(!self.manager.log().contains("recv_reset"), "{siege}: h2 logs without a limit");
         assert_eq!(self.index_now(), self.index, "{siege}: a stranger wrote to the cluster's log (I6)");
     }
