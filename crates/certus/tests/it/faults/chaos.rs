@@ -1,7 +1,7 @@
 //! Many nodes with short certificates renew while the manager is killed and paused again and again. No
 //! certificate expires, and no live connection drops.
 //!
-//! The full run: CERTUS_CHAOS=1000 cargo test --release -p certus --test it faults::chaos -- --nocapture
+//! The full run: `.ci/nightly chaos`. Its 1,000 nodes need two cores that nothing else uses.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

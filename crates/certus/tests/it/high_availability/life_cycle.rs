@@ -66,26 +66,34 @@ fn i10_what_was_withdrawn_stays_out_through_the_worst_night() {
     ]);
 }
 
-#[test]
-#[ignore = "takes half an hour: .ci/nightly events"]
-fn every_pair_of_events_ends_well_with_processes() {
-    use Event::*;
-    let all = [
-        JoinManager,
-        ReplaceManager,
-        Rotate,
-        Finish,
-        Undo,
-        RemoveAdmin,
-        Revoke,
-        CompromiseManager,
-        CompromiseRoot,
-        Restore,
-        Recover,
-    ];
-    let pairs = all.into_iter().flat_map(|first| all.map(|second| [first, second]));
-    let failed: Vec<_> = pairs.filter(|pair| std::panic::catch_unwind(|| walk(pair)).is_err()).collect();
-    assert!(failed.is_empty(), "{failed:?}");
+/// Makes a test for each event, which runs all pairs that begin with it.
+macro_rules! every_pair {
+    ($($test:ident: $event:ident,)*) => {
+        const PAIRED: &[Event] = &[$(Event::$event),*];
+        $(
+            #[test]
+            #[ignore = "takes five to ten minutes: .ci/nightly events"]
+            fn $test() {
+                let pairs = PAIRED.iter().map(|second| [Event::$event, *second]);
+                let failed: Vec<_> = pairs.filter(|pair| std::panic::catch_unwind(|| walk(pair)).is_err()).collect();
+                assert!(failed.is_empty(), "{failed:?}");
+            }
+        )*
+    };
+}
+
+every_pair! {
+    every_event_ends_well_after_a_join: JoinManager,
+    every_event_ends_well_after_a_replaced_manager: ReplaceManager,
+    every_event_ends_well_after_a_begun_rotation: Rotate,
+    every_event_ends_well_after_a_finished_rotation: Finish,
+    every_event_ends_well_after_an_undone_rotation: Undo,
+    every_event_ends_well_after_a_removed_admin: RemoveAdmin,
+    every_event_ends_well_after_a_revocation: Revoke,
+    every_event_ends_well_after_a_compromised_manager: CompromiseManager,
+    every_event_ends_well_after_a_compromised_root: CompromiseRoot,
+    every_event_ends_well_after_a_restore: Restore,
+    every_event_ends_well_after_a_recovery: Recover,
 }
 
 /// Runs the events, and asks the judges after each. Only a compromise may interrupt the traffic between two workers.
@@ -216,7 +224,7 @@ impl Stage {
             Event::CompromiseRoot => {
                 let effects = self.reported(&["cluster", "root", "rotate", "--compromised", "--yes"]);
                 (self.backup, self.is_rotating) = (None, false);
-                self.follow(&effects, ("verifier", "replaces_root"), "certus cluster bundle");
+                self.follow(&effects, ("verifier", "replaces_root"), "certus cluster bundle", "");
                 self.renew_refused_service(&effects);
             }
             Event::Restore => self.restore(),
@@ -240,12 +248,12 @@ impl Stage {
         done
     }
 
-    /// Runs the command with this beginning that an effect has as its remedy.
+    /// Runs the command with this beginning that an effect has as its remedy, with `time` for the word TIME.
     #[track_caller]
-    fn follow(&self, effects: &Value, which: (&str, &str), beginning: &str) {
+    fn follow(&self, effects: &Value, which: (&str, &str), beginning: &str, time: &str) {
         let remedy = effect(effects, which)["remedy"].as_str().unwrap();
         let command = remedy[remedy.find(beginning).unwrap()..].split(',').next().unwrap();
-        let command = command.replace("TIME", &system_clock()().to_string());
+        let command = command.replace("TIME", time);
         self.group.world.run(&command.split(' ').skip(1).collect::<Vec<_>>()).ok();
     }
 
@@ -385,10 +393,16 @@ impl Stage {
 
     /// The first manager has signed for the service and for a worker. The thief has the worker's key too.
     fn compromise_manager(&mut self) {
+        let before = system_clock()();
         self.grow(3);
         self.renew_service();
         let client = self.client_of(0, "thief");
+        // The intrusion begins after earlier confirmations and before its report. Otherwise they might be the intruder's.
+        until("a second has begun", || system_clock()() > before, String::new);
+        let began = system_clock()().to_string();
         let effects = self.remove_first(&["--compromised"]);
+        let confirm =
+            |stage: &Stage| stage.follow(&effects, ("account", "suspended"), "certus acme confirm", &began);
         let refuse = || self.unknown.iter().chain([&client]).all(|client| !self.nodes_accept(client));
         until("nodes refuse its issuers, and those that a restore has lost", refuse, || self.door.0.log());
         self.withdrawn.append(&mut self.unknown);
@@ -400,14 +414,14 @@ impl Stage {
         );
         self.reported(&["node", "remove", &client, "--yes"]);
         if effects.to_string().contains("needs_new_root") {
-            self.follow(&effects, ("account", "suspended"), "certus acme confirm");
+            confirm(self);
             self.renew_service();
             self.rotate();
             self.finish();
         } else {
             let is_refused = || self.lego("renew").1.contains("suspended");
             until("the account is suspended", is_refused, || self.lego("renew").1);
-            self.follow(&effects, ("account", "suspended"), "certus acme confirm");
+            confirm(self);
         }
         if effects.to_string().contains("--output ca.crt") {
             self.group.world.run(&["cluster", "bundle", "--output", "ca.crt", "--force"]).ok();

@@ -103,10 +103,12 @@ impl Stage {
 
     /// The port may have just moved to another manager.
     pub(super) fn renew_service(&self) {
+        // Later attempts may only show the rate limit.
+        let (code, first) = self.lego("renew");
         until(
             "the service renews",
-            || self.lego("renew").0 == 0,
-            || self.lego("renew").1 + &self.group.logs(),
+            || code == 0 || self.lego("renew").0 == 0,
+            || format!("{first}...\n{}{}", self.lego("renew").1, self.group.logs()),
         );
     }
 
