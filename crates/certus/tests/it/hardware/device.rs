@@ -10,17 +10,29 @@ use crate::support::anonymous_client::{self, Stranger, join_request};
 use crate::support::harness::{Daemon, World, ask, port, preloaded, until};
 use crate::support::process::number;
 
-/// The places of `C_Login`, `C_SignInit` and `C_Sign` are those in `CK_FUNCTION_LIST`, after its version.
+/// The places of the functions are those in `CK_FUNCTION_LIST`, after its version.
+///
+/// SoftHSM rewrites the token's file in place at a login, and another process then finds no token. A device has no such
+/// gap, so `C_Initialize`, `C_GetSlotList`, `C_GetTokenInfo`, `C_OpenSession` and `C_Login` exclude each other.
 const MODULE: &str = r#"
 #include <dlfcn.h>
+#include <fcntl.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+#include <sys/file.h>
 #include <unistd.h>
 typedef unsigned long word;
 typedef word (*call)(word, word, word, word, word);
 static call *real, own[69];
+#define LOCKED(place) static word locked##place(word a, word b, word c, word d, word e) { \
+    int lock = open(getenv("SOFTHSM2_CONF") ?: "", O_RDONLY | O_CLOEXEC); flock(lock, LOCK_EX); \
+    word answer = real[place](a, b, c, d, e); \
+    flock(lock, LOCK_UN); close(lock); return answer; \
+}
+LOCKED(1) LOCKED(5) LOCKED(7) LOCKED(13) LOCKED(19)
 static word login(word a, word b, word c, word d, word e) {
-    word answer = real[19](a, b, c, d, e);
+    word answer = locked19(a, b, c, d, e);
     FILE *log = fopen(answer ? "refused" : "logins", "a"); fputs("x", log); fclose(log);
     return answer;
 }
@@ -36,15 +48,16 @@ static word sign(word a, word b, word c, word signature, word e) {
     return answer;
 }
 word C_GetFunctionList(call **list) {
-    ((word (*)(call **))dlsym(dlopen("SOFTHSM", RTLD_NOW), "C_GetFunctionList"))(&real);
+    ((word (*)(call **))dlsym(dlopen("LIBRARY", RTLD_NOW), "C_GetFunctionList"))(&real);
     memcpy(own, real, sizeof own);
+    own[1] = locked1; own[5] = locked5; own[7] = locked7; own[13] = locked13;
     own[19] = login; own[43] = begin; own[44] = sign; *list = own;
     return 0;
 }
 "#;
 
 fn behind_module(world: &World) -> Option<String> {
-    let module = preloaded(world, "module", &MODULE.replace("SOFTHSM", SOFTHSM))?;
+    let module = preloaded(world, "module", &MODULE.replace("LIBRARY", SOFTHSM))?;
     Some(format!("--issuer-key {}&module-path={}", uri("one", "issuer"), module.display()))
 }
 
