@@ -103,8 +103,9 @@ pub const ADMISSION_RULES_MAX: usize = 1_000;
 /// How long after its expiry a token of a rule is still taken, and remembered. More than the leeway of its verification.
 pub const TOKEN_REMEMBERED: Lifetime = Lifetime::from_secs(180);
 
-/// The most installed signatures of a company on record, and the most that were renewed or removed.
-pub(crate) const ROOT_SIGNATURES_MAX: usize = 12;
+/// The most signatures of one root that are neither expired nor revoked: monthly renewals for ten years. A further
+/// one is refused, because the status must name each after a theft of its root.
+pub(crate) const ROOT_SIGNATURES_MAX: usize = 128;
 
 /// The longest message, subject or e-mail address of a block. A page of blocks must fit into one message.
 pub const BLOCK_TEXT_BYTES_MAX: usize = 512;
@@ -122,7 +123,7 @@ pub(crate) const JOURNAL_ENTRY_OVERHEAD: u64 = 144;
 pub(crate) const JOURNAL_ENTRY_BYTES_MAX: u64 = 30 << 10;
 
 /// The journal has the newest revocations in this many entries, which take a tenth of its size.
-pub(crate) const JOURNAL_REVOCATION_SLOTS: u64 = 64;
+pub const JOURNAL_REVOCATION_SLOTS: u64 = 64;
 
 /// The revocations in one such entry. Each new one sends its entry to every worker again.
 pub(crate) const JOURNAL_REVOCATIONS_PER_SLOT: u64 = 16;

@@ -5,7 +5,7 @@ mod rights;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use certus_pki::{CertId, Epoch, NodeId, Revocation, Role, SpiffeId};
+use certus_pki::{CertId, Epoch, NodeId, Revocation, Role, Sha256, SpiffeId};
 
 pub(super) use self::rights::allowance;
 use self::rights::{Rights, after_deletion};
@@ -45,6 +45,7 @@ pub(super) fn withdrawals(
         _ => None,
     });
     let mut nodes: BTreeSet<&[u8]> = nodes.collect();
+    let singles = single_revocations(change_set, &nodes)?;
     // A removal is no routine, and its block may end before a restore.
     for write in change_set.rows() {
         if let Write::Put { table: Table::Meta, key: row, value } = write
@@ -59,6 +60,13 @@ pub(super) fn withdrawals(
         changed.extend(Rights::of(*table, key));
         changed.extend(signatures_in(view, write)?);
         found.extend(ended_keys(view, write, &nodes)?.map(|keys| (keys.subject(), keys)));
+    }
+    for (node, revocation) in singles {
+        if !found.contains_key(&Withdrawal::Keys { node }.subject()) {
+            let own =
+                Withdrawal::Revocations { slot: own_slot(&revocation.cert), revocations: vec![revocation] };
+            found.insert(own.subject(), own);
+        }
     }
     let mut after = Overlay::new(view);
     if !changed.is_empty() {
@@ -139,6 +147,29 @@ fn revocations(change_set: &ChangeSet<'_>, head: &mut JournalHead) -> Result<Vec
         head.revocations += 1;
     }
     Ok(slots.into_iter().map(|(slot, revocations)| Withdrawal::Revocations { slot, revocations }).collect())
+}
+
+/// Returns the revocations of certificates whose nodes are not among the `changed` ones. Each may be the newest in a
+/// backup, and renew there. Nodes forget a revocation at its expiry, so it must outlast the ring buffer.
+fn single_revocations(
+    change_set: &ChangeSet<'_>,
+    changed: &BTreeSet<&[u8]>,
+) -> Result<Vec<(SpiffeId, Revocation)>, StoreError> {
+    let mut found = Vec::new();
+    for write in change_set.rows() {
+        let Write::Put { table: Table::Revoked, value, .. } = write else { continue };
+        let revocation: Revocation = decode(Table::Revoked, value)?;
+        let node = read::cert(change_set.view, &revocation.cert)?.map(|record| record.node);
+        let node = node.filter(|node| node.role != Role::Manager && !changed.contains(&key::node(node)[..]));
+        found.extend(node.map(|node| (node, revocation)));
+    }
+    Ok(found)
+}
+
+/// Returns the slot beyond the ring buffer that belongs to this certificate alone.
+fn own_slot(cert: &CertId) -> u64 {
+    let hash = Sha256::of(&key::cert(cert));
+    u64::from_be_bytes(std::array::from_fn(|place| hash.as_bytes()[place])).max(JOURNAL_REVOCATION_SLOTS)
 }
 
 /// Returns the entry for a node that `write` revokes or replaces, or whose newest certificate it revokes. Nodes by a rule

@@ -3,6 +3,7 @@
 mod adopt;
 mod audit;
 mod clock;
+mod expired_revocations;
 mod features;
 mod hand_over;
 mod hold;

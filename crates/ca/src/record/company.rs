@@ -2,8 +2,6 @@
 
 use certus_pki::{CertId, Certificate, Sha256, UnixTime};
 
-use crate::limits::ROOT_SIGNATURES_MAX;
-
 /// A company's certificate for one of the cluster's roots. Nodes present it, and never trust it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RootSignature {
@@ -95,12 +93,10 @@ impl RootSignatures {
         self.remove(|earlier| earlier.root == signature.root || earlier.not_after < now, now);
         self.removed.retain(|earlier| earlier.id() != signature.id());
         self.installed.insert(0, signature.clone());
-        self.installed.truncate(ROOT_SIGNATURES_MAX);
     }
 
     pub(crate) fn remove(&mut self, matches: impl Fn(&RootSignature) -> bool, now: UnixTime) {
         self.removed.splice(..0, self.installed.extract_if(.., |one| matches(one)));
         self.removed.retain(|one| one.is_live(now));
-        self.removed.truncate(ROOT_SIGNATURES_MAX);
     }
 }

@@ -136,7 +136,7 @@ pub enum Withdrawal {
     },
     /// Certificates of any kind were revoked. The newest revocations fill a ring buffer, so that they displace no other entry.
     Revocations {
-        /// The entry's place in that buffer.
+        /// The entry's place in that buffer. A node's earlier certificate also has a slot of its own, beyond it.
         slot: u64,
         /// The revocations.
         revocations: Vec<Revocation>,

@@ -6,6 +6,7 @@ use certus_pki::{Certificate, Change, Epoch, Reason, Revocation, Sha256, SpiffeI
 use super::selected;
 use crate::decide::ChangeSet;
 use crate::decide::admit::parse_certificate;
+use crate::limits::ROOT_SIGNATURES_MAX;
 use crate::plan::Abort;
 use crate::read::company::CompanyState;
 use crate::read::{self, company};
@@ -195,6 +196,12 @@ fn accept(change_set: &ChangeSet<'_>, signature: &RootSignature) -> Result<(), A
         if read::root(change_set.view, &ca.key_hash())?.is_some() {
             return Err(Refusal::mismatch("company's chain", "CAs outside the cluster", &ca.subject).into());
         }
+    }
+    let valid = company::valid_signatures(change_set.view, change_set.at)?;
+    let others = valid.iter().filter(|one| one.root == signature.root && one.id() != signature.id()).count();
+    if others >= ROOT_SIGNATURES_MAX {
+        let allowed = format!("at most {ROOT_SIGNATURES_MAX}: wait until one expires, or rotate the root");
+        return Err(Refusal::out_of_bounds("valid signatures of one root", allowed, others + 1).into());
     }
     Ok(())
 }

@@ -86,9 +86,17 @@ pub(super) fn revoke(
     by: Option<&SpiffeId>,
 ) -> Result<(), Abort> {
     let kept = KeptTrust::default().with_revocations(revocations.to_vec());
-    let kept = plan::unconfirmed(change_set.view, change_set.at, &kept)?;
+    let mut lost = plan::unconfirmed(change_set.view, change_set.at, &kept)?.revocations;
+    // A node's expired certificate may still renew, or may have done so since the restore (I10).
+    for expired in revocations.iter().filter(|one| by.is_none() && one.not_after < change_set.at) {
+        if read::cert(change_set.view, &expired.cert)?.is_some()
+            && read::journal::is_unconfirmed_revocation(change_set.view, &expired.cert)?
+        {
+            lost.push(*expired);
+        }
+    }
     let (mut revoked, mut operators) = (BTreeSet::new(), Vec::new());
-    for revocation in kept.revocations {
+    for revocation in lost {
         let Revocation { cert, reason, .. } = revocation;
         if let Some(record) = read::cert(change_set.view, &cert)? {
             for record in with_renewals(change_set, record, &revocation)? {
@@ -157,7 +165,9 @@ fn with_renewals(
     record: CertRecord,
     revocation: &Revocation,
 ) -> Result<Vec<CertRecord>, Abort> {
-    let mut later = read::live_certs(change_set.view, &record.node, change_set.at)?;
+    // Expired certificates show the line of renewals too, and the last two of them can renew.
+    let since = if read::uses(change_set.view, Feature::Journal)? { record.issued_at } else { change_set.at };
+    let mut later = read::live_certs(change_set.view, &record.node, since)?;
     later.retain(|later| later.cert != record.cert && later.issued_at >= record.issued_at);
     // Within one second, the record has no order.
     if read::uses(change_set.view, Feature::Journal)?
@@ -170,15 +180,24 @@ fn with_renewals(
     let is_renewal =
         |later: &CertRecord| later.how == IssueReason::Renewed && later.issued_at >= revocation.at;
     // The certificate before the newest can renew too, unless the record shows that the newest has done so.
+    // An expired one cannot while its successor is valid.
     if let [successor, next, ..] = &later[..]
         && successor.how == IssueReason::Renewed
         && !is_renewal(successor)
         && is_renewal(next)
+        && (next.issued_at <= record.not_after || successor.not_after < next.issued_at)
         && read::uses(change_set.view, Feature::Journal)?
         && read::node(change_set.view, &record.node)?
             .is_some_and(|node| node.previous != Some(successor.cert))
     {
         later.remove(0);
     }
-    Ok([record].into_iter().chain(later.into_iter().take_while(is_renewal)).collect())
+    let node = read::node(change_set.view, &record.node)?;
+    let is_usable = |later: &CertRecord| {
+        later.is_live(change_set.at)
+            || node
+                .as_ref()
+                .is_some_and(|node| node.newest == later.cert || node.previous == Some(later.cert))
+    };
+    Ok([record].into_iter().chain(later.into_iter().take_while(is_renewal).filter(is_usable)).collect())
 }

@@ -136,3 +136,14 @@ impl Cluster {
 fn serial(signature: &RootSignature) -> String {
     signature.certificate().unwrap().serial.to_string()
 }
+
+#[test]
+fn i6_a_full_record_refuses_a_signature_and_forgets_none() {
+    let mut cluster = Cluster::new(crate::seed());
+    let accepted = (0..200).take_while(|_| cluster.change_root(RootEvent::Sign(999))).count();
+    assert_eq!(accepted, 128);
+    for event in [RootEvent::Rotate, RootEvent::Sign(999), RootEvent::Finish] {
+        assert!(cluster.cause(Event::Root(event)), "{event:?}");
+    }
+    assert_eq!(cluster.check_company(), Ok(()));
+}

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
+use certus_ca::limits::JOURNAL_REVOCATION_SLOTS;
 use certus_ca::store::MemStore;
 use certus_ca::{
     BeginGeneration, IssueDecision, JournalEntry, JournalRow, LifeCycleCommand, NodeState, Receipt,
@@ -14,6 +15,7 @@ use certus_ca::{
 use certus_pki::{Bundle, CertId, Grant, KeptTrust, Lifetime, Reason, Revocation, Role, Sha256, UnixTime};
 
 use super::Cluster;
+use super::company::RootEvent;
 use super::doors::Door;
 use super::events::{self, Event, NODES, node};
 use crate::world::{admin, mix};
@@ -57,7 +59,11 @@ fn i10_rare_histories_let_nobody_back_in() {
         other => other,
     };
     let [vm, job] = [2, 6].map(|n| Both(Enter(n)));
-    let histories: [&[Step]; 6] = [
+    let [sign, rotate, finish] =
+        [RootEvent::Sign(999), RootEvent::Rotate, RootEvent::Finish].map(|event| Both(Root(event)));
+    let histories: [&[Step]; 8] = [
+        &[vm, Backup, Both(Wait(2)), Both(RevokeSerial(2)), late],
+        &[&[sign; 14][..], &[rotate, Backup, sign, finish, early]].concat(),
         &[Backup, vm, Both(ManagerStolen), late, Both(Wait(1))],
         &[vm, Backup, vm, Both(RevokeSerial(2)), early],
         &[vm, Backup, Both(Remove(2)), Both(Unblock(None, 2, 0)), Both(Wait(1)), late],
@@ -405,7 +411,13 @@ impl Nodes {
     fn return_entries(&self, cluster: &mut Cluster, are_sealed: bool) {
         let (reporter, by) = (node(1), cluster.world.keeper());
         let mut entries: Vec<&JournalEntry> = self.journal.values().collect();
-        entries.retain(|entry| are_sealed || !matches!(entry.withdrawal, Withdrawal::Revocations { .. }));
+        // The ring buffer has lost them. An entry beyond it is left out too while a report can replace it.
+        entries.retain(|entry| match &entry.withdrawal {
+            Withdrawal::Revocations { slot, revocations } if !are_sealed => {
+                *slot >= JOURNAL_REVOCATION_SLOTS && revocations[0].not_after < cluster.world.now()
+            }
+            _ => true,
+        });
         entries.sort_by_key(|entry| entry.epoch);
         for entry in entries {
             let (entry, reporter, by) = (Box::new(entry.clone()), reporter.clone(), by.clone());
