@@ -103,6 +103,13 @@ struct Inner<M: Machine> {
     known_entries: KnownEntries,
 }
 
+impl<M: Machine> Drop for Inner<M> {
+    /// The Raft core ends with its last handle, for example if a start is cancelled. That is no failure.
+    fn drop(&mut self) {
+        self.failures.stop();
+    }
+}
+
 impl<M: Machine> Replica<M> {
     /// Opens the first member of a cluster. It knows no other members. A single voter has applied its whole
     /// log and leads when this returns.
@@ -402,6 +409,11 @@ impl<M: Machine> Replica<M> {
     /// Returns the failure that stopped the replica, if any.
     pub fn failure(&self) -> Option<Failure> {
         self.inner.failures.first()
+    }
+
+    /// Announces that the process ends without [`Replica::shutdown`]. The end of the Raft core is then no failure.
+    pub fn abandon(&self) {
+        self.inner.failures.stop();
     }
 
     /// Stops, makes the state durable and closes the files. Later proposals fail.

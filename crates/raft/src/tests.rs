@@ -111,6 +111,22 @@ async fn acknowledged_commands_survive_a_restart() {
     replica.shutdown().await.unwrap();
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_end_of_the_core_is_a_failure_unless_the_replica_was_dropped_or_abandoned() {
+    for (how, is_failure) in [("in use", true), ("abandoned", false), ("dropped", false)] {
+        let replica = initialize(in_memory(), &Time::at(1)).await;
+        let (raft, failures) = (replica.inner.raft.clone(), replica.inner.failures.clone());
+        match how {
+            "abandoned" => replica.abandon(),
+            "dropped" => drop(replica),
+            _ => {}
+        }
+        raft.shutdown().await.unwrap();
+        // The paused clock moves only when every task has run.
+        assert_eq!(timeout(limits::SETTLE, failures.wait()).await.is_ok(), is_failure, "{how}");
+    }
+}
+
 #[tokio::test]
 async fn i4_a_log_that_lacks_applied_entries_is_refused() {
     let directory = tempfile::tempdir().unwrap();

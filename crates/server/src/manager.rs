@@ -166,6 +166,7 @@ impl Manager {
         let metrics = ManagerMetrics::default();
         let clients = ManagerClients::new(publisher.credentials(), node_metrics.clone(), metrics.clone());
         let state = open_state(storage, &dir, &options, clients).await?;
+        let unfinished = startup::AbandonOnDrop::new(&state);
         let complete = startup::check_complete(&state, publisher.current().epoch());
         if let Err(wrong) = complete.and_then(|()| startup::check(&state, options.accept_clock)) {
             // An orderly shutdown: the store needs no repair at the next start.
@@ -222,6 +223,7 @@ impl Manager {
             }
         }
         tasks.close();
+        unfinished.disarm();
         info!(address = %listen, manager = %context.identity, %pin, "manager serves");
         let files = context.trust.files.clone();
         Ok(Manager { context, address: listen, pin, tasks, left, files, _node_dir: node_dir })

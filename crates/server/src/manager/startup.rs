@@ -7,13 +7,14 @@ use certus_ca::IssuerPurpose;
 use certus_client::files::{IdentityDir, KeyLock, NodeDir};
 use certus_pki::defaults::{CLOCK_BEHIND_MAX, CLOCK_LEAP_MAX};
 use certus_pki::{Bundle, Epoch, Rejection, Role, Sha256, SpiffeId, UnixTime};
+use certus_raft::Replica;
 use certus_raft::storage::Storage;
 use certus_tls::{Identity, PublishError, Snapshot};
 
 use crate::error::StartError;
 use crate::keys::{IssuingKey, KeysError, ManagerDir};
 use crate::state::replicated_state::clock_check::ClockError;
-use crate::state::replicated_state::{ReplicatedState, StateError};
+use crate::state::replicated_state::{CaMachine, ReplicatedState, StateError};
 
 /// The identity of a manager, as it was stored.
 pub(crate) struct StoredManager {
@@ -137,4 +138,26 @@ pub(crate) fn check(state: &ReplicatedState, accepted: bool) -> Result<(), Start
     }
     state.replica.limit_clock_jumps(now.max(known).secs(), leap);
     Ok(())
+}
+
+/// Abandons the replica if the start fails or is cancelled. Its core then ends with the runtime, which is no failure.
+pub(crate) struct AbandonOnDrop(Option<Replica<CaMachine>>);
+
+impl AbandonOnDrop {
+    pub(crate) fn new(state: &ReplicatedState) -> AbandonOnDrop {
+        AbandonOnDrop(Some(state.replica.clone()))
+    }
+
+    /// Marks the start as complete.
+    pub(crate) fn disarm(mut self) {
+        self.0 = None;
+    }
+}
+
+impl Drop for AbandonOnDrop {
+    fn drop(&mut self) {
+        if let Some(replica) = &self.0 {
+            replica.abandon();
+        }
+    }
 }
