@@ -185,6 +185,12 @@ pub fn admin_socket(root: &Path) -> PathBuf {
     root.join(ADMIN_SOCKET)
 }
 
+/// Returns true if no process has the data directory `root` open; false if that is unknown. Creates nothing.
+#[doc(hidden)]
+pub fn is_unused(root: &Path) -> bool {
+    fs::File::open(root.join(LOCK)).is_ok_and(|lock| lock.try_lock_shared().is_ok())
+}
+
 /// Returns the identities with credentials in `root`, sorted. Creates and locks nothing, so a daemon may be
 /// running on it.
 pub fn identities(root: &Path) -> Vec<IdentityDir> {

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use certus_client::files::is_unused;
 use certus_pki::{Diagnostic, error_code};
 use serde::{Deserialize, Serialize};
 
@@ -51,32 +52,37 @@ pub(crate) async fn run(context: &Context, unlock: Unlock) -> Result<Exit, Diagn
 /// locked too.
 async fn wait_until_ready(manager: &LocalManager) -> Result<bool, Diagnostic> {
     let started = Instant::now();
-    let mut last = "it does not answer".to_owned();
-    while started.elapsed() < SERVES_WITHIN {
-        match manager.readiness().await {
+    let unavailable = |state: &str| {
+        Diagnostic::new(error_code::UNAVAILABLE, format!("the key is correct, but the manager {state}"))
+    };
+    loop {
+        let reasons = match manager.readiness().await {
             Some(Ok(())) => return Ok(true),
-            Some(Err(reasons)) if started.elapsed() > ELECTED_WITHIN && lacks_others(&reasons) => {
-                return Ok(false);
+            Some(Err(reply)) => serde_json::from_str::<NotReady>(&reply).unwrap_or_default().reasons,
+            None if is_unused(manager.data_dir()) => {
+                return Err(unavailable("has exited")
+                    .hint("its log has the cause; then start it, and unlock it again"));
             }
-            Some(Err(reasons)) => last = reasons,
-            None => {}
+            // The admin socket is closed while the manager opens its store.
+            None => Vec::new(),
+        };
+        if started.elapsed() > ELECTED_WITHIN && lacks_others(&reasons) {
+            return Ok(false);
+        }
+        if started.elapsed() > SERVES_WITHIN {
+            let error = unavailable("is not ready yet").hint("check its log");
+            return Err(reasons.iter().fold(error, |error, reason| error.fact("it says", &reason.message)));
         }
         tokio::time::sleep(CHECK_EVERY).await;
     }
-    Err(Diagnostic::new(error_code::UNAVAILABLE, "the key is correct, but the manager is not ready yet")
-        .fact("it says", last)
-        .hint("check its log"))
 }
 
 /// Returns whether the only reason is that other managers are missing.
-fn lacks_others(reasons: &str) -> bool {
-    serde_json::from_str::<NotReady>(reasons).is_ok_and(|not_ready| {
-        !not_ready.reasons.is_empty()
-            && not_ready.reasons.iter().all(|reason| reason.code == error_code::UNAVAILABLE.to_string())
-    })
+fn lacks_others(reasons: &[Reason]) -> bool {
+    !reasons.is_empty() && reasons.iter().all(|reason| reason.code == error_code::UNAVAILABLE.to_string())
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct NotReady {
     reasons: Vec<Reason>,
 }
@@ -84,4 +90,5 @@ struct NotReady {
 #[derive(Deserialize)]
 struct Reason {
     code: String,
+    message: String,
 }

@@ -82,6 +82,20 @@ fn unlock(world: &World, key: &str) -> Said {
 }
 
 #[test]
+fn unlock_reports_a_manager_whose_start_then_fails() {
+    let world = World::new();
+    let said = found(&world, &["--autolock", "--json"]);
+    world.write_secret("key", said.json()["unlock_key"].as_str().unwrap());
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    let manager = world.daemon(&["manager", "start", "--data-dir", "m1", "--listen", &address]);
+    locked(&world, &manager);
+    let said = world.line("node unlock --data-dir m1 --passphrase-file key").failed(1, "CT-2212").stderr;
+    assert!(said.contains("the key is correct, but the manager has exited"), "{said}");
+    assert_eq!(manager.ended(), 1);
+}
+
+#[test]
 fn a_locked_manager_serves_nothing_until_it_is_unlocked() {
     let Some(world) = World::with_clock() else { return };
     let said = found(&world, &["--autolock", "--json"]);
