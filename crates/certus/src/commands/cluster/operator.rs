@@ -6,7 +6,7 @@ use certus_client::api::join;
 use certus_client::files::{NewCredentials, admin_socket, in_shell};
 use certus_client::home::{self, KnownCluster};
 use certus_node::admin;
-use certus_pki::{Diagnostic, Explain, JoinToken, KeyType, PrivateKey, Role, error_code};
+use certus_pki::{Diagnostic, Explain, JoinToken, KeyType, NodeId, PrivateKey, Role, error_code};
 use certus_runtime::clock::system_clock;
 use serde::Serialize;
 
@@ -46,7 +46,15 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
             .hint("add --data-dir DIR")
     })?;
     let address = dialable(address);
-    let id = args.id.unwrap_or_else(home::operator_id);
+    let id = args.id.clone().unwrap_or_else(home::operator_id);
+    // A damaged identity is one reason for this command.
+    let former = home.identity().ok().flatten().map(|stored| stored.identity);
+    if let Some(other) = former.as_ref().filter(|former| former.id != id)
+        && args.id.is_none()
+        && context.terminal.can_ask()
+    {
+        confirm_other_id(context, &other.id, &id)?;
+    }
     let token = token(&data_dir, &id).await?;
     let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
     let joined = join(&address, &token, Role::Client, &id, &key, &system_clock()).await;
@@ -77,11 +85,26 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     context
         .terminal
         .note(&format!("if {id} existed, its former certificates are revoked; --id chooses another id"));
+    if let Some(former) = former.filter(|former| *former != joined.identity) {
+        context.terminal.note(&format!("this has replaced the key of {former}, who was not revoked"));
+    }
     Ok(Exit::Done)
 }
 
+/// Asks before the default id displaces the user's own: both operators would lose their access.
+fn confirm_other_id(context: &Context, own: &NodeId, default: &NodeId) -> Result<(), Diagnostic> {
+    context.terminal.info(&format!(
+        "Without --id, this deletes your key as {own}, and revokes any earlier certificates of {default}."
+    ));
+    match inquire::Confirm::new("Change your id?").with_default(false).prompt() {
+        Ok(true) => Ok(()),
+        Ok(false) | Err(_) => Err(Diagnostic::new(error_code::USAGE, "nothing was changed")
+            .hint(format!("add --id {own} to keep your id"))),
+    }
+}
+
 /// Returns a token from the manager's admin socket, which only the manager's user can open.
-async fn token(data_dir: &Path, id: &certus_pki::NodeId) -> Result<JoinToken, Diagnostic> {
+async fn token(data_dir: &Path, id: &NodeId) -> Result<JoinToken, Diagnostic> {
     let socket = admin_socket(data_dir);
     let (status, answer) =
         admin::post(&socket, &format!("/operator/{id}"), String::new()).await.map_err(|error| {

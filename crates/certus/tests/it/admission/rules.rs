@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::fixture::{Issuer, log_in, nodes, worker};
-use crate::support::approvals::login_url;
+use crate::support::approvals::{login_url, on_terminal};
 use crate::support::cluster::Group;
 use crate::support::harness::{World, rotate, until};
 
@@ -244,13 +244,6 @@ fn a_node_names_its_rule_and_leaves_it_with_a_join_token_from_any_source() {
 
 #[test]
 fn a_rule_for_an_unknown_issuer_says_whom_it_admits_and_asks_on_a_terminal() {
-    const ON_TERMINAL: &str = "import os, pty, sys
-child, terminal = pty.fork()
-if not child: os.execv(sys.argv[2], sys.argv[2:])
-seen = b''
-while b'y/N' not in seen and b'next' not in seen: seen += os.read(terminal, 999)
-if b'y/N' in seen: os.write(terminal, sys.argv[1].encode() + b'\\r')
-sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))";
     let (world, issuer) = (World::new(), Issuer::start());
     let _manager = world.manager();
     let add = format!("admit add ci --issuer {}", issuer.url);
@@ -267,10 +260,8 @@ sys.exit(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))";
         ("operate", "y", "operate"),
         ("admin --force", "n", "admin"),
     ] {
-        let mut python =
-            world.command_of("python3".as_ref(), &["-c", ON_TERMINAL, answer, env!("CARGO_BIN_EXE_certus")]);
-        python.args(format!("{add} --replace --claim team=a --grant {options}").split(' '));
-        assert_eq!(world.run_with(python, "").code == 0, options.starts_with(expected));
+        let code = on_terminal(&world, &format!("{add} --replace --claim team=a --grant {options}"), answer);
+        assert_eq!(code == 0, options.starts_with(expected));
         assert_eq!(world.line("admit list --json").ok().json()["rules"][0]["grant"], expected);
     }
 }

@@ -2,6 +2,7 @@
 
 mod settings;
 
+use crate::support::approvals::on_terminal;
 use crate::support::harness::World;
 
 #[test]
@@ -25,6 +26,26 @@ fn a_lost_operator_identity_is_replaced_on_the_managers_machine() {
     assert_eq!(manager.end(), 0);
     world.run(&["cluster", "operator", "--data-dir", "m1"]).failed(1, "CT-3104");
     world.run(&["cluster", "operator", "--data-dir", "nothing"]).failed(1, "CT-4102");
+}
+
+#[test]
+fn the_default_id_replaces_another_identity_only_after_a_question() {
+    if !test_requirements::has_program("python3") {
+        return;
+    }
+    let world = World::new();
+    let _manager = world.manager();
+    let create = "--home ann cluster operators create --data-dir m1";
+    world.line(&format!("{create} --id bob")).ok();
+    let note = world.line(&format!("{create} --id ann")).ok().stderr;
+    assert!(note.contains("replaced the key of spiffe://prod/client/bob"), "{note}");
+
+    assert_eq!(on_terminal(&world, create, "n"), 2);
+    world.line("--home ann cluster status").ok();
+    world.line("cluster status").ok();
+    assert_eq!(on_terminal(&world, &format!("{create} --id ann"), "n"), 0);
+    assert_eq!(on_terminal(&world, create, "y"), 0);
+    world.line("cluster status").failed(1, "CT-1114");
 }
 
 #[test]
