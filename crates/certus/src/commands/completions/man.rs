@@ -59,7 +59,8 @@ fn page(command: &Command) -> Result<Vec<u8>, Diagnostic> {
     let name = command.get_display_name().unwrap_or_else(|| command.get_name());
     let page = Page::new(command.clone());
     let mut out = title(name).into_bytes();
-    let mut made = page.render_name_section(&mut out).and_then(|()| page.render_synopsis_section(&mut out));
+    let mut made = page.render_name_section(&mut out);
+    out.extend_from_slice(verbatim_section("SYNOPSIS", &synopsis(command)).as_bytes());
     out.extend_from_slice(verbatim_section("DESCRIPTION", notes).as_bytes());
     if command.get_arguments().any(|argument| !argument.is_hide_set()) {
         made = made.and_then(|()| page.render_options_section(&mut out));
@@ -70,6 +71,12 @@ fn page(command: &Command) -> Result<Vec<u8>, Diagnostic> {
     made.map_err(|error| Diagnostic::new(error_code::FILE, "cannot generate a page").fact("because", error))?;
     out.extend_from_slice(verbatim_section("EXAMPLES", examples).as_bytes());
     Ok(out)
+}
+
+/// Returns the usage lines of `--help`. The synopsis of clap_mangen shows options without their values.
+fn synopsis(command: &Command) -> String {
+    let usage = command.clone().render_usage().to_string();
+    usage.trim_start_matches("Usage:").lines().map(str::trim).collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the title line of a page. It has no date, so that builds are reproducible.

@@ -89,6 +89,12 @@ fn manual_pages_are_valid_and_have_examples() {
     }
     let page = std::fs::read_to_string(world.path("pages/certus-cert-list.1")).unwrap();
     assert!(page.contains("\\-\\-expiring") && page.contains("certus cert list \\-\\-revoked"), "{page}");
+    let help = world.line("workload allow --help").ok().stdout;
+    let usage = help.lines().find_map(|line| line.strip_prefix("Usage: ")).unwrap();
+    let page = std::fs::read_to_string(world.path("pages/certus-workload-allow.1")).unwrap();
+    assert!(page.replace("\\-", "-").contains(&format!("SYNOPSIS\n.nf\n{usage}\n")), "{page}");
+    let page = std::fs::read_to_string(world.path("pages/certus-manager-start.1")).unwrap();
+    assert!(page.contains("CERTUS_ISSUER_KEY"), "{page}");
     // Pages of an older version are replaced.
     world.run(&["man", "--output-dir", "pages"]).ok();
     for page in pages {
