@@ -24,8 +24,12 @@ pub(super) async fn check(targets: &Targets, running: &[Process]) -> Check {
             // The check `root` reports a locked manager.
             let reasons = process.reasons.iter().filter(|reason| reason.code != error_code::LOCKED);
             let reasons: Vec<Finding> = reasons.map(|reason| failure(reason.clone())).collect();
-            let is_ready = if process.reasons.is_empty() { "is ready" } else { "is not ready" };
-            seen.push(format!("the {role} of {shown} {is_ready}"));
+            let state = match (process.reasons.is_empty(), reasons.is_empty()) {
+                (true, _) => "is ready",
+                (false, true) => "is running, but locked: see the check `root`",
+                (false, false) => "is not ready",
+            };
+            seen.push(format!("the {role} of {shown} {state}"));
             findings.extend(reasons);
             findings.extend(process.warnings.iter().map(|diagnostic| warning(diagnostic.clone())));
             continue;

@@ -50,7 +50,7 @@ fn describe(stored: &StoredInfo, now: UnixTime) -> String {
         _ if due > now => format!("renews {}", due.relative_to(now)),
         _ => format!("its renewal was due {}", due.relative_to(now)),
     };
-    let lock = if stored.key.is_none() { ", its key is locked" } else { "" };
+    let lock = if stored.key.is_none() { ", its key is encrypted at rest" } else { "" };
     match end(stored.leaf.not_after, now) {
         // An expired certificate cannot be renewed.
         expired if stored.leaf.not_after < now => format!("{} {expired}{lock}", stored.identity),

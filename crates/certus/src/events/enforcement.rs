@@ -158,8 +158,8 @@ pub(crate) fn enforced(reply: &v1::EnforcementReply, now: UnixTime) -> String {
         let after = reply
             .cut_after_us
             .map_or_else(String::new, |after| format!(" after {}", format::duration(after.into())));
-        let whose = if limits.is_empty() { "" } else { ", counting those to managers" };
-        lines.push(format!("cut       {}{after}{whose}", count(reply.cut.into(), "live connection")));
+        let cut = count(reply.cut.into(), "live connection");
+        lines.push(format!("cut       {cut}{after}, counting those to managers"));
     }
     for (label, why) in limits.iter().take(GAPS_SHOWN) {
         lines.push(format!("{label:<9} {}", why.message));

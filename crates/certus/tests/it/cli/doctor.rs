@@ -318,6 +318,8 @@ fn a_locked_manager_is_a_failure() {
     until("the manager waits for its key", locked, || doctor(&world, &["--data-dir", "m1"]).stdout);
     let finding = fails(doctor(&world, &["--data-dir", "m1"]), "root", "CT-4120");
     assert!(finding["hint"].as_str().unwrap().contains("certus node unlock"), "{finding:#}");
+    let daemons = check(&doctor(&world, &["--data-dir", "m1"]).json(), "daemons").to_string();
+    assert!(daemons.contains("is running, but locked"), "{daemons}");
 }
 
 #[test]

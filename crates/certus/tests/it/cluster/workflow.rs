@@ -156,6 +156,7 @@ fn revokes(world: &World) {
     // There is no connection to cut if the revoked node learned of it first and closed it.
     let cut = lines[2..].iter().take_while(|line| !line.starts_with("effects   ")).collect::<Vec<_>>();
     assert!(cut.iter().all(|line| line.starts_with("cut       ") && line.contains(" after ")), "{said}");
+    assert!(cut.iter().all(|line| line.ends_with("counting those to managers")), "{said}");
     let all = world.run(&["cert", "list", "--all", "--node", "web-2", "--json"]).ok().json();
     assert_eq!(all["certificates"][0]["state"], "revoked");
     assert_eq!(all["certificates"][0]["reason"], "key-compromise");
