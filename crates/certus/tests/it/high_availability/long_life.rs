@@ -135,7 +135,8 @@ fn restore(group: &mut Group, events: &Events, sleepers: &Sleepers<'_>) {
     let id = group.places[0].id.clone();
     let with_passphrase = ["--data-dir", &id, "--passphrase-file", "pass"];
     group.world.run(&[&["cluster", "backup", "backup"][..], &with_passphrase].concat()).ok();
-    // At least this certificate is not in the backup.
+    // At least the operator's certificate and this worker's are not in the backup.
+    group.world.run(&["cert", "rotate"]).ok();
     group.world.run(&["cert", "rotate", "web-1"]).ok();
     let lost_at = system_clock()();
     events.during(Kind::ManagerChanges, &id, || {
@@ -149,6 +150,7 @@ fn restore(group: &mut Group, events: &Events, sleepers: &Sleepers<'_>) {
         group.world.run(&[&["cluster", "restore", "backup"][..], &with_passphrase, &listen].concat()).ok();
         group.start(&id);
     });
+    group.world.run(&["cluster", "operators", "create", "--data-dir", &id]).ok();
     let running: Vec<&str> = sleepers.running().chain(["web-1", "web-2"]).collect();
     let are_known = || {
         let connected = group.world.run(&["node", "list", "--connected"]).stdout;
