@@ -88,6 +88,7 @@ pub(super) fn withdrawals(
                         | Withdrawal::Id { .. }
                         | Withdrawal::UserNames { .. }
                         | Withdrawal::Token { is_revoked: true, .. }
+                        | Withdrawal::Holders { .. }
                         | Withdrawal::RootEnded { .. }
                         | Withdrawal::Issuer { .. }
                         | Withdrawal::Signature { .. }

@@ -1,6 +1,6 @@
 //! The persisted encoding of the feature `journal`. Nodes keep entries and receipts across upgrades. Tags are never reused.
 
-use certus_pki::Epoch;
+use certus_pki::{Epoch, Reason};
 
 use super::{documents, persist_enum, persist_struct};
 use crate::record::{
@@ -28,6 +28,7 @@ persist_enum!(Withdrawal, "withdrawal" {
     17 = Signature { signature, is_installed };
     18 = SignatureRevoked { id, is_revoked };
     19 = SignaturesRemoved { epoch };
+    20 = Holders { token, reason };
 });
 
 persist_enum!(CertOrigin, "origin of a certificate" {
@@ -59,6 +60,7 @@ documents! {
     Restore = 0x69;
     LastCommitted = 0x71;
     Epoch = 0x72;
+    Reason = 0x73;
 }
 
 impl crate::record::AdmissionRule {

@@ -129,6 +129,12 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
                 "a forbidden workload or a removed name is revoked when its worker returns; repeat a `certus cert revoke NAME` then. If you have such a certificate: certus cert revoke FILE",
             ),
         ),
+        (Outcome::Unrecorded, Operator) => (
+            "a restore has lost any certificates from after the backup, and whom a token or a rule has admitted since. These certificates are not revoked, and are valid at the latest",
+            Some(
+                "find those operators in your --audit-log, and do not approve them. If one is on record again: certus cluster operators remove ID. Otherwise: certus cert list --unknown, and certus cert revoke SERIAL or FILE. To end all such certificates, distrust their issuers, which a new root does not: certus manager remove ID --compromised, for each manager from before the restore",
+            ),
+        ),
         (Outcome::Unrecorded, _) => (
             "a restore has lost any certificates that they and their programs got after the backup. A worker's are revoked when it returns; others are valid for their lifetime, at the latest",
             Some(

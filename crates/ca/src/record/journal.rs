@@ -3,8 +3,8 @@
 use std::fmt;
 
 use certus_pki::{
-    CertId, Epoch, Grant, IssuerRef, KeptTrust, Lifetime, NodeId, Revocation, San, Sha256, SpiffeId, TokenId,
-    UnixTime,
+    CertId, Epoch, Grant, IssuerRef, KeptTrust, Lifetime, NodeId, Reason, Revocation, San, Sha256, SpiffeId,
+    TokenId, UnixTime,
 };
 
 use super::{
@@ -81,6 +81,13 @@ pub enum Withdrawal {
         is_revoked: bool,
         /// What it gives to its holders.
         gives: Allowance,
+    },
+    /// The holders of a join token were revoked by managers that may not have known all of them.
+    Holders {
+        /// The token.
+        token: TokenId,
+        /// The reason for their revocation.
+        reason: Reason,
     },
     /// The settings that limit every holder were changed.
     Settings {
@@ -167,6 +174,7 @@ impl Withdrawal {
             Withdrawal::WorkloadRule { workload, nodes, .. } => format!("workload {workload} {nodes}"),
             Withdrawal::Account { account, .. } => format!("account {account}"),
             Withdrawal::Token { token, .. } => return Withdrawal::subject_of_token(token),
+            Withdrawal::Holders { token, .. } => format!("holders {token}"),
             Withdrawal::Settings { .. } => "settings".to_owned(),
             Withdrawal::AdoptedCa { .. } => "adopted CA".to_owned(),
             Withdrawal::Root { .. } => "root".to_owned(),
@@ -236,6 +244,7 @@ impl fmt::Display for Withdrawal {
             Withdrawal::Token { token, .. } => {
                 write!(f, "the names or terms of the token {token} were changed")
             }
+            Withdrawal::Holders { token, .. } => write!(f, "the holders of the token {token} were revoked"),
             Withdrawal::Settings { .. } => f.write_str("lifetimes or settings of the cluster were changed"),
             Withdrawal::AdoptedCa { .. } => f.write_str("the adopted CA was distrusted"),
             Withdrawal::RootEnded { root, is_stolen: true } => {

@@ -10,9 +10,10 @@ use crate::record::{
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
     META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_ISSUER_END, META_LIFE_CYCLE,
-    META_LOST_ID, META_NAME_SOURCE, META_POLICY, META_REVOKED_SIGNATURE, META_ROLE_IN_SUBJECT,
-    META_ROOT_ROTATION, META_SERVICE_ACCOUNT, META_SERVICE_TOKEN, META_SIGNATURES_REMOVED, META_SUSPENSION,
-    META_TERMS, META_TOKEN_OPTIONS, META_UNRECORDED_DISTRUSTED, META_WORKLOAD_RULE, get, key,
+    META_LOST_ID, META_NAME_SOURCE, META_POLICY, META_REVOKED_HOLDERS, META_REVOKED_SIGNATURE,
+    META_ROLE_IN_SUBJECT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT, META_SERVICE_TOKEN,
+    META_SIGNATURES_REMOVED, META_SUSPENSION, META_TERMS, META_TOKEN_OPTIONS, META_UNRECORDED_DISTRUSTED,
+    META_WORKLOAD_RULE, get, key,
 };
 
 /// The rows that together hold the rights of one subject.
@@ -26,6 +27,7 @@ pub(super) enum Rights {
     WorkloadRule(Vec<u8>),
     Account(Vec<u8>),
     Token([u8; 6]),
+    Holders([u8; 6]),
     Settings,
     AdoptedCa,
     Root,
@@ -59,6 +61,7 @@ impl Rights {
             Table::Meta if has(META_WORKLOAD_RULE) => Some(Rights::WorkloadRule(row.to_vec())),
             Table::Meta if has(META_SERVICE_ACCOUNT) => Some(Rights::Account(row.to_vec())),
             Table::Meta if has(META_SERVICE_TOKEN) || has(META_TERMS) || has(META_TOKEN_OPTIONS) => token(),
+            Table::Meta if has(META_REVOKED_HOLDERS) => row.last_chunk().copied().map(Rights::Holders),
             Table::Meta
                 if [META_CONSTANTS, META_LIFE_CYCLE, META_POLICY, META_ROLE_IN_SUBJECT].contains(&row) =>
             {
@@ -124,6 +127,11 @@ impl Rights {
                     is_revoked,
                     gives: allowance(view, token)?,
                 })
+            }
+            Rights::Holders(id) => {
+                let token = TokenId::from_bytes(*id);
+                read::journal::revoked_holders(view, &token)?
+                    .map(|reason| Withdrawal::Holders { token, reason })
             }
             Rights::Settings => {
                 let Some(cluster) = read::cluster(view)? else { return Ok(None) };
@@ -214,6 +222,7 @@ pub(super) fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
         | Withdrawal::Grant { .. }
         | Withdrawal::Account { .. }
         | Withdrawal::Token { .. }
+        | Withdrawal::Holders { .. }
         | Withdrawal::Settings { .. }
         | Withdrawal::RootEnded { .. }
         | Withdrawal::Issuer { .. }

@@ -8,7 +8,7 @@ use certus_pki::{Grant, Lifetime, NodeSubject, Reason, Role, Sha256, SpiffeId, U
 
 use self::credentials::{account, admission_rule, token, workload_rule};
 use super::misuse::{ids_of, undo_changes};
-use super::{company, kept, restored, terms};
+use super::{company, kept, restored, selected, terms};
 use crate::command::Settings;
 use crate::decide::block::hand_over;
 use crate::decide::block::user_names::{Unproven, add_sources};
@@ -73,6 +73,22 @@ pub(super) fn withdrawal(
         Withdrawal::Account { account: id, left } => account(change_set, id, left.as_ref(), lost_at)?,
         Withdrawal::Token { token: id, is_revoked, gives } => {
             token(change_set, id, *is_revoked, gives, lost_at)?
+        }
+        Withdrawal::Holders { token, reason } => {
+            if read::journal::revoked_holders(view, token)?.is_none() {
+                selected::revoke_lost_workers(change_set, token, *reason)?;
+                // An approval may have recorded some since the restore.
+                for worker in read::active_of_role(view, Role::Worker)? {
+                    if worker.admitted_by == Some(*token) {
+                        end_keys(
+                            change_set,
+                            &worker.identity,
+                            entry.at.plus(Lifetime::from_secs(1)),
+                            lost_at,
+                        )?;
+                    }
+                }
+            }
         }
         Withdrawal::Settings { leaf_lifetime, operator_lifetime, recover_within, has_role } => {
             settings(change_set, *leaf_lifetime, *operator_lifetime, *recover_within)?;

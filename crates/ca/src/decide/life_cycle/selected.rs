@@ -1,6 +1,6 @@
 //! Revokes or renews all holders of a token, of an account, or all services.
 
-use certus_pki::{Change, Directive, Reason, SpiffeId};
+use certus_pki::{CertId, Change, Directive, Feature, Reason, SpiffeId, TokenId};
 
 use crate::decide::{ChangeSet, withdraw};
 use crate::plan::{Abort, require_grant};
@@ -54,13 +54,33 @@ pub(super) fn revoke(
     }
     let nodes: Vec<NodeRecord> = nodes.into_iter().map(|(_, node)| node).collect();
     let mut of_nodes = withdraw::nodes(change_set, &nodes, reason)?;
-    of_nodes.extend(withdraw::unrecorded_workers(change_set, reason, |receipt| {
-        matches!(&receipt.origin, CertOrigin::Token { token: Some((own, _)), .. } if selection == Selection::Token(own.token))
-    })?);
+    if let Selection::Token(id) = selection
+        && read::token(change_set.view, &id)?.is_some()
+    {
+        of_nodes.extend(revoke_lost_workers(change_set, &id, reason)?);
+    }
     let (ids, keys): (Vec<_>, Vec<_>) = certs.iter().map(|cert| (cert.cert, cert.key_hash)).unzip();
     certs.into_iter().for_each(|cert| withdraw::service_cert(change_set, cert, reason));
     withdraw::stolen_keys(change_set, &keys, reason, &ids)?;
     Ok((of_nodes.len() + ids.len()) as u64)
+}
+
+/// Revokes the workers that `token` has admitted in a lost time: now if their receipts are back, or else when they return.
+pub(super) fn revoke_lost_workers(
+    change_set: &mut ChangeSet<'_>,
+    token: &TokenId,
+    reason: Reason,
+) -> Result<Vec<CertId>, Abort> {
+    if read::uses(change_set.view, Feature::Journal)?
+        && read::journal::last_restore(change_set.view)?.is_some()
+    {
+        change_set.put(Table::Meta, key::revoked_holders(token), &reason);
+    }
+    withdraw::unrecorded_workers(
+        change_set,
+        reason,
+        |receipt| matches!(&receipt.origin, CertOrigin::Token { token: Some((own, _)), .. } if own.token == *token),
+    )
 }
 
 pub(super) fn renew(change_set: &mut ChangeSet<'_>, selection: Selection) -> Result<(), Abort> {

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod restored_rules;
+mod restored_tokens;
 mod user_names;
 
 use certus_pki::{Feature, Grant, Lifetime, Reason, Role, SpiffeId, UnixTime};

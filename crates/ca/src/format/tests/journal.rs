@@ -146,6 +146,8 @@ fn the_encodings_have_not_changed() {
         command("mark", LifeCycleCommand::MarkUnconfirmed { after: 7, since: START, by: by() }),
         event("marked", LifeCycleEvent::DataUnconfirmed { after: 7, since: START }),
         checked("committed", &crate::record::LastCommitted { epoch: keys().epoch }),
+        withdrawal("holders", Withdrawal::Holders { token, reason: Reason::KeyCompromise }),
+        checked("revoked-holders", &Reason::KeyCompromise),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "journal.hex would now be:\n{today}");

@@ -10,7 +10,7 @@ use crate::life_cycle::report::{Outcome, Subject};
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};
 use crate::record::{
     AdmissionRule, Block, BlockTarget, CertRecord, Event, LifeCycleEvent, NodeRecord, NodeState, Restore,
-    ServiceAccount, ServiceCert, ServiceHolder, Task,
+    Selection, ServiceAccount, ServiceCert, ServiceHolder, Task,
 };
 use crate::store::{StoreError, Table};
 use crate::tables::{META_BLOCK, META_SERVICE_ACCOUNT, META_SERVICE_CERT};
@@ -182,14 +182,7 @@ impl Comparison<'_> {
             holders.push((kind, block.target.to_string()));
         }
         for command in commands {
-            if let Command::LifeCycle(LifeCycleCommand::RemoveRule { name, revoke: true, .. }) = command {
-                let is_client =
-                    read::admission_rule(self.before, name)?.is_some_and(|one| one.rule.role == Role::Client);
-                holders.push((
-                    if is_client { HolderKind::Operator } else { HolderKind::Worker },
-                    format!("by the rule {name}"),
-                ));
-            }
+            holders.extend(self.lost_holders(command, &restore)?);
         }
         let absent = self.absent_workers(commands, &restore)?;
         holders.extend(absent.into_iter().map(|worker| (HolderKind::Program, format!("on {}", worker.id))));
@@ -198,6 +191,38 @@ impl Comparison<'_> {
             self.report.extend_until(Subject::Holder(kind), Outcome::Unrecorded, until);
         }
         Ok(())
+    }
+
+    /// Describes the holders that `command` revokes by their origin. The record lacks those admitted after the backup.
+    fn lost_holders(
+        &self,
+        command: &Command,
+        restore: &Restore,
+    ) -> Result<Option<(HolderKind, String)>, StoreError> {
+        let kind_of = |role| if role == Role::Client { HolderKind::Operator } else { HolderKind::Worker };
+        let Command::LifeCycle(command) = command else { return Ok(None) };
+        Ok(match command {
+            LifeCycleCommand::RemoveRule { name, revoke: true, .. } => {
+                let role = read::admission_rule(self.before, name)?.map_or(Role::Worker, |one| one.rule.role);
+                Some((kind_of(role), format!("by the rule {name}")))
+            }
+            LifeCycleCommand::RevokeAll { selection: Selection::Token(id), .. } => {
+                let kind = match AnyToken::read(self.before, id)? {
+                    Some(AnyToken::Node(token)) if token.role != Role::Manager => {
+                        (token.created_at <= restore.at).then(|| kind_of(token.role))
+                    }
+                    Some(AnyToken::Service(token)) => {
+                        (token.created_at <= restore.at).then_some(HolderKind::Service)
+                    }
+                    _ => None,
+                };
+                kind.map(|kind| (kind, format!("by the token {id}")))
+            }
+            LifeCycleCommand::RevokeAll { selection: Selection::Services, .. } => {
+                Some((HolderKind::Service, "of any account".to_owned()))
+            }
+            _ => None,
+        })
     }
 
     /// Returns the workers whose programs or workloads `commands` take a right from, and whose receipts are not back yet.

@@ -1,4 +1,4 @@
-//! Finds the withdrawals of a subject, a rule or a name that could not reach a certificate, because a restore had lost it.
+//! Finds the withdrawals of a subject, a rule, a token or a name that could not reach a certificate, because a restore had lost it.
 
 use certus_pki::alt_name::is_for;
 use certus_pki::{Reason, Role, San, TokenId, UnixTime};
@@ -6,12 +6,22 @@ use certus_pki::{Reason, Role, San, TokenId, UnixTime};
 use super::{about, restores, row};
 use crate::read::{active_of_role, blocks_on_subject, dependents, each_change, workload_rules};
 use crate::record::{CertOrigin, Event, JournalEntry, LifeCycleEvent, Receipt, Withdrawal, WorkloadRule};
-use crate::store::{StoreError, View};
+use crate::store::{StoreError, Table, View};
+use crate::tables::{get, key};
 
-/// Returns the reason to revoke a worker's certificate, if its subject was blocked or its rule revoked since it was issued,
-/// or if its rule had been withdrawn before that, unknown to the managers.
+/// Returns the reason with which the holders of a join token were revoked after a restore.
+pub(crate) fn revoked_holders(view: &dyn View, token: &TokenId) -> Result<Option<Reason>, StoreError> {
+    get(view, Table::Meta, &key::revoked_holders(token))
+}
+
+/// Returns the reason to revoke a worker's certificate, if its subject was blocked or its rule or token revoked since it was
+/// issued, or if its rule had been withdrawn before that, unknown to the managers.
 pub(crate) fn withdrawn_origin(view: &dyn View, receipt: &Receipt) -> Result<Option<Reason>, StoreError> {
-    let CertOrigin::Rule(admission) = &receipt.origin else { return Ok(None) };
+    let admission = match &receipt.origin {
+        CertOrigin::Rule(admission) => admission,
+        CertOrigin::Token { token: Some((own, _)), .. } => return revoked_holders(view, &own.token),
+        _ => return Ok(None),
+    };
     let blocks = blocks_on_subject(view, &admission.subject, false)?;
     if let Some(block) = blocks.iter().find(|block| receipt.issued_at <= block.at) {
         return Ok(Some(block.reason));

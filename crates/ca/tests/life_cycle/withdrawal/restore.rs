@@ -12,7 +12,9 @@ use certus_ca::{
     BeginGeneration, IssueDecision, JournalEntry, JournalRow, LifeCycleCommand, NodeState, Receipt,
     RenewRequest, ServiceDecision, Withdrawal,
 };
-use certus_pki::{Bundle, CertId, Grant, KeptTrust, Lifetime, Reason, Revocation, Role, Sha256, UnixTime};
+use certus_pki::{
+    Bundle, CertId, Grant, KeptTrust, Lifetime, Reason, Revocation, Role, Sha256, TokenId, UnixTime,
+};
 
 use super::Cluster;
 use super::company::RootEvent;
@@ -61,7 +63,8 @@ fn i10_rare_histories_let_nobody_back_in() {
     let [vm, job] = [2, 6].map(|n| Both(Enter(n)));
     let [sign, rotate, finish] =
         [RootEvent::Sign(999), RootEvent::Rotate, RootEvent::Finish].map(|event| Both(Root(event)));
-    let histories: [&[Step]; 8] = [
+    let histories: [&[Step]; 9] = [
+        &[Both(ReplaceToken(None, 6)), Backup, job, late, Both(RevokeAll(0))],
         &[vm, Backup, Both(Wait(2)), Both(RevokeSerial(2)), late],
         &[&[sign; 14][..], &[rotate, Backup, sign, finish, early]].concat(),
         &[Backup, vm, Both(ManagerStolen), late, Both(Wait(1))],
@@ -157,6 +160,10 @@ impl Worlds {
         match (step, &mut self.second) {
             (Step::Both(event), None) => drop(self.first.cause(event)),
             (Step::Both(event), Some(second)) if is_withdrawal_or_wait(event) => {
+                let operators = (0..NODES.len()).filter(|n| NODES[*n].role == Role::Client);
+                let lost = Vec::from_iter(operators.filter(|n| {
+                    self.first.token_of(*n).is_some_and(|token| second.token_of(*n) != Some(token))
+                }));
                 // An operator sees that a command was refused.
                 if second.cause(event) {
                     self.first.cause(event);
@@ -167,6 +174,12 @@ impl Worlds {
                     && certus_ca::last_cert_of(&second.world.store, &node(n)).unwrap().is_none()
                 {
                     second.cause(Event::Block(n, 1));
+                }
+                // Nor does a node know whom a token has made an operator. The report says so, and `--audit-log` has their ids.
+                if matches!(event, Event::RevokeAll(_)) && second.ledger.lacks_holders {
+                    for n in lost.into_iter().filter(|n| self.first.token_of(*n).is_none()) {
+                        second.cause(Event::Block(n, 0));
+                    }
                 }
                 self.first.world.model.now = second.world.now();
             }
@@ -329,6 +342,12 @@ impl Cluster {
     fn can_call(&self, door: &Door) -> bool {
         let Door::Dependent(n, _) = door else { return true };
         !certus_ca::live_certs(&self.world.store, &node(*n), self.world.now()).unwrap().is_empty()
+    }
+
+    /// Returns the token that has admitted an active node.
+    fn token_of(&self, n: usize) -> Option<TokenId> {
+        let record = certus_ca::node(&self.world.store, &node(n)).unwrap()?;
+        record.admitted_by.filter(|_| record.state == NodeState::Active)
     }
 
     /// Returns the expiry of the certificate that an open door gives.

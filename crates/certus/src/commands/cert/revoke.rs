@@ -43,6 +43,17 @@ struct Report<'a> {
     enforcement: Option<EnforcementData>,
 }
 
+/// Says how to reach the holders of a token that is newer than a backup.
+fn with_lost_token(error: Diagnostic) -> Diagnostic {
+    match error.code {
+        error_code::UNKNOWN_TOKEN => error.hint(
+            "certus token list. If a restore has lost it, revoke its holders by their ids; or repeat this after \
+             `certus approve --restored` has recorded one of its workers",
+        ),
+        _ => error,
+    }
+}
+
 pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagnostic> {
     if context.is_offline(&revoke.ca_args) {
         return ca_directory::run(context, &revoke);
@@ -69,7 +80,7 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
             Some(all) => Kind::Event(v1::EventRequest { kind: Some(all) }),
             None => Kind::Revoke(v1::RevokeRequest { name: object, reason }),
         };
-        return effects::dry_run(context, &managers, request).await;
+        return effects::dry_run(context, &managers, request).await.map_err(with_lost_token);
     }
     let reply = match all {
         Some(all) => managers.carry_out(all).await.map(as_revocation),
@@ -81,7 +92,7 @@ pub(crate) async fn run(context: &Context, revoke: Revoke) -> Result<Exit, Diagn
             let others = same_name::still_valid(context, &managers, &object).await;
             return Err(others.iter().fold(error, |error, cert| error.fact("valid", cert.text(now))));
         }
-        reply => reply?,
+        reply => reply.map_err(with_lost_token)?,
     };
     let is_one_cert = reply.node.is_none() && revoke.object.is_some();
     let still_valid =

@@ -2,6 +2,7 @@
 
 mod lists;
 mod operators;
+mod tokens;
 
 use std::fs;
 
