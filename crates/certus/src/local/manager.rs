@@ -42,6 +42,14 @@ impl From<ManagerError> for Diagnostic {
     }
 }
 
+/// Returns the message and hint of `answer` if it is from a locked manager. The code is that of the caller's other
+/// refusals, on which scripts rely.
+pub(crate) fn locked(answer: &str) -> Option<Diagnostic> {
+    let refusal: Refusal = serde_json::from_str(answer).ok()?;
+    let why = Diagnostic::from(refusal.error);
+    (why.code == error_code::LOCKED).then_some(Diagnostic { code: error_code::UNAVAILABLE, ..why })
+}
+
 /// Returns an error unless the directory has the data of a manager and is accessible.
 pub(crate) fn require(data_dir: &Path) -> Result<(), Diagnostic> {
     match certus_server::refuse_existing_manager(data_dir) {

@@ -5,12 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use certus_pki::{Diagnostic, Explain, Passphrase, Sha256, UnixTime, error_code};
-use certus_server::backup::{self, AbsentKey, BackupOptions, KeyOf, Progress};
+use certus_server::backup::{self, AbsentKey, BackupError, BackupOptions, KeyOf, Progress};
 use serde::Serialize;
 
 use crate::args::Backup;
 use crate::context::Context;
 use crate::files::{output_file, secret};
+use crate::local;
 use crate::output::format;
 use crate::output::terminal::{Exit, Terminal, count, thousands};
 
@@ -89,7 +90,10 @@ pub(crate) async fn run(context: &Context, args: Backup) -> Result<Exit, Diagnos
     let begin = Instant::now();
     let made = backup::backup(&options, show_progress(context.terminal)).await;
     context.terminal.progress("");
-    let made = made.map_err(|error| error.explain())?;
+    let made = made.map_err(|error| match &error {
+        BackupError::Refused { why } => local::manager::locked(why).unwrap_or_else(|| error.explain()),
+        _ => error.explain(),
+    })?;
     let took = begin.elapsed();
     if let Err(error) = backup::record_backup(&options.data_dir).await {
         context.terminal.note(&error.to_string());

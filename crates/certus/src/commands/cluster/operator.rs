@@ -6,7 +6,7 @@ use certus_client::api::join;
 use certus_client::files::{NewCredentials, admin_socket, in_shell};
 use certus_client::home::{self, KnownCluster};
 use certus_node::admin;
-use certus_pki::{Diagnostic, Explain, JoinToken, KeyType, NodeId, PrivateKey, Role, error_code};
+use certus_pki::{Diagnostic, Explain, JoinToken, KeyType, NodeId, PrivateKey, Role, Root, error_code};
 use certus_runtime::clock::system_clock;
 use serde::Serialize;
 
@@ -48,20 +48,32 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     let address = dialable(address);
     let id = args.id.clone().unwrap_or_else(home::operator_id);
     // A damaged identity is one reason for this command.
-    let former = home.identity().ok().flatten().map(|stored| stored.identity);
-    if let Some(other) = former.as_ref().filter(|former| former.id != id)
-        && args.id.is_none()
-        && context.terminal.can_ask()
+    let stored = home.identity().ok().flatten();
+    let former = stored.as_ref().map(|stored| stored.identity.clone());
+    if let Some(own) = former.as_ref().map(|former| &former.id).filter(|own| **own != id && args.id.is_none())
     {
-        confirm_other_id(context, &other.id, &id)?;
+        let loss = format!(
+            "Without --id, this deletes your key as {own}, and revokes any earlier certificates of {id}."
+        );
+        confirm(context, &loss, "Change your id?", format!("add --id {own} to keep your id"))?;
     }
+    // The join revokes the former certificates, so the home must be usable before it.
+    let _lock = home.lock_identity()?;
     let token = token(&data_dir, &id).await?;
+    let is_pinned = |root: &Root| token.pin().matches(&root.key_hash());
+    if let Some(other) = stored.filter(|stored| !stored.bundle.roots().iter().any(is_pinned)) {
+        let loss = format!(
+            "This deletes your key as {}, which is from a cluster with another root.",
+            other.identity
+        );
+        confirm(context, &loss, "Replace it?", "add --home DIR to keep both".to_owned())?;
+    }
     let key = PrivateKey::generate(KeyType::P256).map_err(|error| error.explain())?;
     let joined = join(&address, &token, Role::Client, &id, &key, &system_clock()).await;
     let joined = joined.map_err(|error| error.explain())?;
     let fresh = NewCredentials { key: &key, chain: &joined.chain, bundle: &joined.bundle };
     let cluster = joined.identity.cluster.clone();
-    let pinned = joined.bundle.roots().iter().find(|root| token.pin().matches(&root.key_hash()));
+    let pinned = joined.bundle.roots().iter().find(|root| is_pinned(root));
     let root = pinned.map(|root| root.key_hash()).ok_or_else(|| {
         Diagnostic::new(
             error_code::WRONG_PIN,
@@ -82,24 +94,24 @@ pub(crate) async fn run(context: &Context, args: Operator) -> Result<Exit, Diagn
     };
     let text = || format!("operator  {}   saved in {}", report.operator, report.home);
     context.terminal.report(&report, text);
-    context
-        .terminal
-        .note(&format!("if {id} existed, its former certificates are revoked; --id chooses another id"));
+    context.terminal.note(&format!(
+        "if {id} existed, its former certificates on record are revoked; --id chooses another id"
+    ));
     if let Some(former) = former.filter(|former| *former != joined.identity) {
         context.terminal.note(&format!("this has replaced the key of {former}, who was not revoked"));
     }
     Ok(Exit::Done)
 }
 
-/// Asks before the default id displaces the user's own: both operators would lose their access.
-fn confirm_other_id(context: &Context, own: &NodeId, default: &NodeId) -> Result<(), Diagnostic> {
-    context.terminal.info(&format!(
-        "Without --id, this deletes your key as {own}, and revokes any earlier certificates of {default}."
-    ));
-    match inquire::Confirm::new("Change your id?").with_default(false).prompt() {
+/// Asks on a terminal before the user loses a key. A script goes on, and gets a note.
+fn confirm(context: &Context, loss: &str, question: &str, hint: String) -> Result<(), Diagnostic> {
+    if !context.terminal.can_ask() {
+        return Ok(());
+    }
+    context.terminal.info(loss);
+    match inquire::Confirm::new(question).with_default(false).prompt() {
         Ok(true) => Ok(()),
-        Ok(false) | Err(_) => Err(Diagnostic::new(error_code::USAGE, "nothing was changed")
-            .hint(format!("add --id {own} to keep your id"))),
+        Ok(false) | Err(_) => Err(Diagnostic::new(error_code::USAGE, "your key was kept").hint(hint)),
     }
 }
 
@@ -113,8 +125,10 @@ async fn token(data_dir: &Path, id: &NodeId) -> Result<JoinToken, Diagnostic> {
             )
         })?;
     if !status.is_success() {
-        return Err(Diagnostic::new(error_code::UNAVAILABLE, "the manager refused the request")
-            .fact("because", answer.trim()));
+        return Err(local::manager::locked(&answer).unwrap_or_else(|| {
+            Diagnostic::new(error_code::UNAVAILABLE, "the manager refused the request")
+                .fact("because", answer.trim())
+        }));
     }
     let token = zeroize::Zeroizing::new(answer);
     token.parse().map_err(|error: certus_pki::token::TokenError| {

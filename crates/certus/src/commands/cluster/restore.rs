@@ -149,7 +149,14 @@ pub(crate) async fn run(context: &Context, args: Restore) -> Result<Exit, Diagno
             crate::files::cannot_write(&mark, &error).after("the backup is restored", finish)
         })?;
     }
-    let steps = if args.drill { drill_steps(&data_dir) } else { steps(&report, &restored, &args.distrust) };
+    let mut steps =
+        if args.drill { drill_steps(&data_dir) } else { steps(&report, &restored, &args.distrust) };
+    if options.unlock.is_some() {
+        steps.insert(
+            1,
+            format!("certus node unlock --data-dir {}   if it starts locked", in_shell(&data_dir)),
+        );
+    }
     let labels = std::iter::once("next").chain(std::iter::repeat("then"));
     let first: String = labels.zip(steps).map(|(label, step)| format!("\n{label:<9} {step}")).collect();
     context.terminal.info(&(first + &crate::events::steps::lines(&restored.checklist.steps, 9)));

@@ -82,6 +82,26 @@ fn unlock(world: &World, key: &str) -> Said {
 }
 
 #[test]
+fn the_steps_after_a_restore_and_their_errors_name_the_unlock() {
+    let world = World::new();
+    let said = found(&world, &["--autolock", "--json"]);
+    let key = said.json()["unlock_key"].as_str().unwrap().to_owned();
+    world.write_secret("key", &key);
+    let manager = start(&world);
+    locked(&world, &manager);
+    let backup = "cluster backup b --data-dir m1 --passphrase-file key";
+    for command in [backup, "cluster operators create --data-dir m1"] {
+        let said = world.line(command).failed(1, "CT-2212").stderr;
+        assert!(said.contains("certus node unlock --data-dir") && !said.contains('{'), "{said}");
+    }
+    unlock(&world, &key);
+    world.line(backup).ok();
+    let said =
+        world.line("cluster restore b --drill --data-dir m2 --passphrase-file key --unlock-file key").ok();
+    assert!((said.stdout + &said.stderr).contains("certus node unlock --data-dir m2"));
+}
+
+#[test]
 fn unlock_reports_a_manager_whose_start_then_fails() {
     let world = World::new();
     let said = found(&world, &["--autolock", "--json"]);

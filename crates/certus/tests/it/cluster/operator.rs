@@ -29,6 +29,24 @@ fn a_lost_operator_identity_is_replaced_on_the_managers_machine() {
 }
 
 #[test]
+fn no_key_is_lost_to_an_unusable_home_or_silently_to_another_cluster() {
+    let world = World::new();
+    let _manager = world.manager();
+    world.write("file", "");
+    assert_ne!(world.line("--home file/x cluster operators create --data-dir m1").code, 0);
+    world.line("cluster status").ok();
+
+    if test_requirements::has_program("python3") {
+        world.line("--home lab cluster init --name lab --data-dir m2 --no-start").ok();
+        let create = "--home lab cluster operators create --data-dir m1";
+        assert_eq!(on_terminal(&world, create, "n"), 2);
+        world.line("cluster status").ok();
+        assert_eq!(on_terminal(&world, create, "y"), 0);
+        world.line("--home lab cluster status").ok();
+    }
+}
+
+#[test]
 fn the_default_id_replaces_another_identity_only_after_a_question() {
     if !test_requirements::has_program("python3") {
         return;
