@@ -37,7 +37,7 @@ impl Stage {
             .daemon(&Vec::from_iter(["cluster", "set"].into_iter().chain(setting.split(' '))));
         let are_new = || self.call_with_new_certificates(0).iter().all(|issuer| !before.contains(issuer));
         until("new issuers sign", are_new, || command.log());
-        assert_eq!(command.ended(), 0);
+        assert_eq!(command.ended(), 0, "{}", self.group.world.everything_said());
     }
 
     /// Waits until no program is about to renew, which would make a dry run differ from its command.
