@@ -237,6 +237,11 @@ impl TokenRecord {
         self.revoked_at.is_none() && at < self.expires_at && self.used < self.uses
     }
 
+    /// Returns true if `node` has the token's role, and its id if it has one.
+    pub(crate) fn admits(&self, node: &SpiffeId) -> bool {
+        self.role == node.role && self.id.as_ref().is_none_or(|id| *id == node.id)
+    }
+
     /// Returns true if the token admits only `node`.
     pub fn names(&self, node: &SpiffeId) -> bool {
         self.role == node.role && self.id.as_ref() == Some(&node.id)

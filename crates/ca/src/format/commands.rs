@@ -136,6 +136,7 @@ persist_enum!(RuleRefusal, "refusal about a rule" {
     30 = AwaitsApproval { since };
     31 = OriginUnknown { node };
     32 = Unconfirmed { admin };
+    33 = HoldersRevoked { node, token };
 });
 
 persist_enum!(RenewalDenied, "reason" {

@@ -130,9 +130,9 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
             ),
         ),
         (Outcome::Unrecorded, Operator) => (
-            "a restore has lost any certificates from after the backup, and whom a token or a rule has admitted since. These certificates are not revoked, and are valid at the latest",
+            "a restore has lost any certificates from after the backup. They have no grant, but peers accept them at the latest",
             Some(
-                "find those operators in your --audit-log, and do not approve them. If one is on record again: certus cluster operators remove ID. Otherwise: certus cert list --unknown, and certus cert revoke SERIAL or FILE. To end all such certificates, distrust their issuers, which a new root does not: certus manager remove ID --compromised, for each manager from before the restore",
+                "certus cert list --unknown shows those that managers have seen; then certus cert revoke SERIAL or FILE. To end all of them, distrust their issuers: certus manager remove ID --compromised, for each manager from before the restore",
             ),
         ),
         (Outcome::Unrecorded, _) => (

@@ -161,7 +161,8 @@ fn leads_to(roots: &[Certificate], ca: &Certificate, others: &[Certificate]) -> 
 }
 
 /// Refuses a certificate whose key a lost command has ended. Refuses one of unknown origin that is shorter than the
-/// cluster's: a rule or a token has limited its holder, and the record would end that.
+/// cluster's: a rule or a token has limited its holder, and the record would end that. Refuses one without a receipt
+/// that may be from a token whose holders were revoked.
 fn check_origin(view: &dyn View, node: &SpiffeId, found: &VerifiedUnrecorded) -> Result<(), Abort> {
     if read::journal::head(view)?.is_none() {
         return Ok(());
@@ -170,8 +171,8 @@ fn check_origin(view: &dyn View, node: &SpiffeId, found: &VerifiedUnrecorded) ->
     let issued_at = found.leaf.not_before.plus(BACKDATE);
     let ended = read::journal::about(view, &Withdrawal::Keys { node: node.clone() }.subject())?;
     // A certificate is planned a moment before its command.
-    let recorded_at = read::journal::recorded_receipt(view, node, &found.cert)?
-        .map_or(issued_at, |receipt| receipt.issued_at);
+    let receipt = read::journal::recorded_receipt(view, node, &found.cert)?;
+    let recorded_at = receipt.as_ref().map_or(issued_at, |receipt| receipt.issued_at);
     if let Some(entry) =
         ended.iter().find(|entry| entry.epoch.generation < cluster.epoch.generation && recorded_at < entry.at)
     {
@@ -181,6 +182,11 @@ fn check_origin(view: &dyn View, node: &SpiffeId, found: &VerifiedUnrecorded) ->
             reason: Reason::Superseded,
         }
         .into());
+    }
+    if receipt.is_none()
+        && let Some(token) = read::journal::possible_revoked_token(view, node, issued_at)?
+    {
+        return Err(RuleRefusal::HoldersRevoked { node: node.clone(), token }.into());
     }
     let is_short = found.leaf.not_after < issued_at.plus(cluster.lifetime_of(node.role));
     if is_short && !read::journal::is_origin_known(view, node, &found.cert)? {

@@ -93,6 +93,14 @@ pub enum RuleRefusal {
         /// The node.
         node: SpiffeId,
     },
+    /// A certificate that is not on record may be from a token whose holders were revoked.
+    #[error("{} may have joined with the token {token}, whose holders were revoked", .node.id)]
+    HoldersRevoked {
+        /// The node.
+        node: SpiffeId,
+        /// The token.
+        token: certus_pki::TokenId,
+    },
 }
 
 impl RuleRefusal {
@@ -102,7 +110,9 @@ impl RuleRefusal {
             RuleRefusal::Exists { .. } => error_code::ALREADY_EXISTS,
             RuleRefusal::Outdated | RuleRefusal::AwaitsApproval { .. } => error_code::UNAVAILABLE,
             RuleRefusal::Unconfirmed { .. } => error_code::RESTORE_WAITS,
-            RuleRefusal::OriginUnknown { .. } => error_code::PERMISSION_DENIED,
+            RuleRefusal::OriginUnknown { .. } | RuleRefusal::HoldersRevoked { .. } => {
+                error_code::PERMISSION_DENIED
+            }
             RuleRefusal::Suspended { .. } | RuleRefusal::NeedsToken { .. } => error_code::NO_RULE_ADMITS,
             RuleRefusal::TokenUsed => error_code::TOKEN_USED_UP,
             RuleRefusal::Blocked { .. }
@@ -138,6 +148,10 @@ impl RuleRefusal {
             )),
             RuleRefusal::OriginUnknown { node } => new.hint(format!(
                 "if a rule has admitted it, it joins or logs in again; if not: certus token create --role {} --id {} --replace",
+                node.role, node.id
+            )),
+            RuleRefusal::HoldersRevoked { node, .. } => new.hint(format!(
+                "if it may stay, it joins again: certus token create --role {} --id {} --replace",
                 node.role, node.id
             )),
             RuleRefusal::OfAnother { node } => new.hint(Self::hand_over_hint(node, "ISS", "SUB")),

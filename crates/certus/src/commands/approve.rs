@@ -163,7 +163,8 @@ fn find<'a>(waiting: &'a [v1::Waiting], name: &str) -> Result<&'a v1::Waiting, D
         )
         .hint(
             "certus approve lists who waits. A request ends after ten minutes, and the machine then shows another code. \
-             After the replacement of a compromised root, it needs the URL that `certus cluster status` shows now",
+             After the replacement of a compromised root, it needs the URL that `certus cluster status` shows now. \
+             If a restore has lost its certificate, which has expired since: certus token create --id ID --replace",
         )),
     }
 }

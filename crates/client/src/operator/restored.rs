@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use certus_pki::{
-    CertId, Diagnostic, Explain, Grant, IssuerRef, KeptTrust, Revocation, Role, SpiffeId, error_code,
+    CertId, Diagnostic, ErrorCode, Explain, Grant, IssuerRef, KeptTrust, Revocation, Role, SpiffeId,
+    error_code,
 };
 use certus_wire::v1::event_request::Kind;
 use certus_wire::{KEPT_AT_ONCE, kept_from_wire, kept_to_wire, v1};
@@ -209,12 +210,17 @@ impl RestorePlan {
             return Some("its issuer is distrusted: create a token for the node".to_owned());
         }
         let refused = cert.refused.as_ref()?;
-        let other = refused
-            .hint
-            .as_ref()
-            .filter(|_| cert.is_origin_unknown)
-            .map(|hint| format!("; {hint}"))
-            .unwrap_or_default();
+        let has_code = |code: ErrorCode| refused.code == u32::from(code.number());
+        let other = match &refused.hint {
+            // A thief with an older copy may have renewed first.
+            Some(hint) if has_code(error_code::ID_IN_USE) => {
+                format!("; if this one is the real node: {hint}")
+            }
+            Some(hint) if cert.is_origin_unknown || has_code(error_code::PERMISSION_DENIED) => {
+                format!("; {hint}")
+            }
+            _ => String::new(),
+        };
         Some(format!("{}{other}; to end this certificate: certus cert revoke {}", refused.message, id.serial))
     }
 }

@@ -182,7 +182,8 @@ impl Explain for RenewError {
 pub(crate) fn expired_hint(id: &NodeId) -> String {
     format!(
         "with --oidc it joins again once a rule admits its token. Otherwise a manager renews it within some weeks \
-         after its expiry; if not, on an operator's machine: certus approve {id}"
+         after its expiry; if not, on an operator's machine: certus approve {id}. If a restore has lost \
+         this certificate: certus token create --id {id} --replace"
     )
 }
 

@@ -4,7 +4,7 @@
 
 mod credentials;
 
-use certus_pki::{Grant, Lifetime, NodeSubject, Reason, Role, Sha256, SpiffeId, UnixTime};
+use certus_pki::{Grant, Lifetime, NodeSubject, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
 
 use self::credentials::{account, admission_rule, token, workload_rule};
 use super::misuse::{ids_of, undo_changes};
@@ -74,22 +74,7 @@ pub(super) fn withdrawal(
         Withdrawal::Token { token: id, is_revoked, gives } => {
             token(change_set, id, *is_revoked, gives, lost_at)?
         }
-        Withdrawal::Holders { token, reason } => {
-            if read::journal::revoked_holders(view, token)?.is_none() {
-                selected::revoke_lost_workers(change_set, token, *reason)?;
-                // An approval may have recorded some since the restore.
-                for worker in read::active_of_role(view, Role::Worker)? {
-                    if worker.admitted_by == Some(*token) {
-                        end_keys(
-                            change_set,
-                            &worker.identity,
-                            entry.at.plus(Lifetime::from_secs(1)),
-                            lost_at,
-                        )?;
-                    }
-                }
-            }
-        }
+        Withdrawal::Holders { token, reason } => holders(change_set, token, *reason, entry.at, lost_at)?,
         Withdrawal::Settings { leaf_lifetime, operator_lifetime, recover_within, has_role } => {
             settings(change_set, *leaf_lifetime, *operator_lifetime, *recover_within)?;
             if *has_role && read::node_subject(view)? == NodeSubject::Id {
@@ -281,6 +266,36 @@ fn end_keys(
         withdraw::service_cert(change_set, cert, Reason::Superseded);
     }
     withdraw::tokens_above(change_set, node, Grant::None)
+}
+
+/// Revokes the holders of a token again, with those that an approval has recorded since the restore.
+fn holders(
+    change_set: &mut ChangeSet<'_>,
+    id: &TokenId,
+    reason: Reason,
+    at: UnixTime,
+    lost_at: UnixTime,
+) -> Result<(), Abort> {
+    let view = change_set.view;
+    if read::journal::revoked_holders(view, id)?.is_some() {
+        return Ok(());
+    }
+    selected::revoke_lost_workers(change_set, id, reason)?;
+    for worker in read::active_of_role(view, Role::Worker)? {
+        if worker.admitted_by == Some(*id) {
+            end_keys(change_set, &worker.identity, at.plus(Lifetime::from_secs(1)), lost_at)?;
+        }
+    }
+    let Some(token) = read::token(view, id)? else { return Ok(()) };
+    let mut possible = read::journal::possible_holders(view, &token)?;
+    undo_changes(
+        change_set,
+        possible.iter().map(|node| &node.identity),
+        Grant::None,
+        lost_at..=change_set.at,
+    )?;
+    possible.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
+    withdraw::nodes(change_set, &possible, reason).map(drop)
 }
 
 fn lower_grant(

@@ -1,12 +1,13 @@
 //! Revokes or renews all holders of a token, of an account, or all services.
 
-use certus_pki::{CertId, Change, Directive, Feature, Reason, SpiffeId, TokenId};
+use certus_pki::{CertId, Change, Directive, Feature, Reason, Role, SpiffeId, TokenId};
 
-use crate::decide::{ChangeSet, withdraw};
+use crate::decide::{ChangeSet, withdraw, withdrawal_rows};
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, AnyToken, Holder, HolderKind};
 use crate::record::{
-    CertOrigin, NodeRecord, Selection, ServiceAccount, ServiceCert, ServiceToken, TokenRecord,
+    BlockTarget, CertOrigin, NodeRecord, NodeState, Selection, ServiceAccount, ServiceCert, ServiceToken,
+    TokenRecord,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
 use crate::store::Table;
@@ -21,6 +22,17 @@ pub(super) fn revoke(
     by: &SpiffeId,
 ) -> Result<u64, Abort> {
     let (mut nodes, certs) = select_holders(change_set, selection)?;
+    let join_token = match selection {
+        Selection::Token(id) => read::token(change_set.view, &id)?,
+        _ => None,
+    };
+    if let Some(token) = &join_token {
+        for node in read::journal::possible_holders(change_set.view, token)? {
+            if nodes.iter().all(|(_, known)| known.identity != node.identity) {
+                nodes.push((Holder::of_node(change_set.view, node.clone())?.kind(), node));
+            }
+        }
+    }
     // Skip managers, which must leave Raft's membership first, and the caller, who must keep access.
     nodes.retain(|(kind, node)| *kind != HolderKind::Manager && node.identity != *by);
     let at = change_set.at;
@@ -54,10 +66,9 @@ pub(super) fn revoke(
     }
     let nodes: Vec<NodeRecord> = nodes.into_iter().map(|(_, node)| node).collect();
     let mut of_nodes = withdraw::nodes(change_set, &nodes, reason)?;
-    if let Selection::Token(id) = selection
-        && read::token(change_set.view, &id)?.is_some()
-    {
-        of_nodes.extend(revoke_lost_workers(change_set, &id, reason)?);
+    if let Some(token) = &join_token {
+        of_nodes.extend(revoke_lost_workers(change_set, &token.token, reason)?);
+        block_lost_id(change_set, token, reason)?;
     }
     let (ids, keys): (Vec<_>, Vec<_>) = certs.iter().map(|cert| (cert.cert, cert.key_hash)).unzip();
     certs.into_iter().for_each(|cert| withdraw::service_cert(change_set, cert, reason));
@@ -81,6 +92,21 @@ pub(super) fn revoke_lost_workers(
         reason,
         |receipt| matches!(&receipt.origin, CertOrigin::Token { token: Some((own, _)), .. } if own.token == *token),
     )
+}
+
+/// Blocks the only id that `token` admits, if a restore may have lost its record. Otherwise a rule could admit it.
+fn block_lost_id(change_set: &mut ChangeSet<'_>, token: &TokenRecord, reason: Reason) -> Result<(), Abort> {
+    let view = change_set.view;
+    let Some(id) = token.id.clone().filter(|_| token.role != Role::Manager) else { return Ok(()) };
+    let node = SpiffeId { cluster: token.by.cluster.clone(), role: token.role, id };
+    if read::journal::first_lost_use(view, token)?.is_some()
+        && read::node(view, &node)?.is_none_or(|record| record.state != NodeState::Active)
+        && read::block(view, &BlockTarget::Id(node.clone()))?.is_none()
+        && let Some(block) = withdrawal_rows::block_for_id(change_set, &node, reason)?
+    {
+        withdrawal_rows::put_block(change_set, &block);
+    }
+    Ok(())
 }
 
 pub(super) fn renew(change_set: &mut ChangeSet<'_>, selection: Selection) -> Result<(), Abort> {

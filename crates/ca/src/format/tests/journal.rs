@@ -148,6 +148,7 @@ fn the_encodings_have_not_changed() {
         checked("committed", &crate::record::LastCommitted { epoch: keys().epoch }),
         withdrawal("holders", Withdrawal::Holders { token, reason: Reason::KeyCompromise }),
         checked("revoked-holders", &Reason::KeyCompromise),
+        checked("holders-revoked", &Refusal::Rule(RuleRefusal::HoldersRevoked { node: node(), token })),
     ]
     .concat();
     assert!(today == std::fs::read_to_string(GOLDEN).unwrap(), "journal.hex would now be:\n{today}");

@@ -1,17 +1,80 @@
 //! Finds the withdrawals of a subject, a rule, a token or a name that could not reach a certificate, because a restore had lost it.
 
 use certus_pki::alt_name::is_for;
-use certus_pki::{Reason, Role, San, TokenId, UnixTime};
+use certus_pki::{Reason, Role, San, SpiffeId, TokenId, UnixTime};
 
 use super::{about, restores, row};
-use crate::read::{active_of_role, blocks_on_subject, dependents, each_change, workload_rules};
-use crate::record::{CertOrigin, Event, JournalEntry, LifeCycleEvent, Receipt, Withdrawal, WorkloadRule};
+use crate::read::{active_of_role, admission, blocks_on_subject, dependents, each_change, workload_rules};
+use crate::record::{
+    CertOrigin, Event, JournalEntry, LifeCycleEvent, NodeRecord, NodeState, Receipt, TokenRecord, Withdrawal,
+    WorkloadRule,
+};
 use crate::store::{StoreError, Table, View};
-use crate::tables::{get, key};
+use crate::tables::{META_REVOKED_HOLDERS, get, key, walk_meta};
 
 /// Returns the reason with which the holders of a join token were revoked after a restore.
 pub(crate) fn revoked_holders(view: &dyn View, token: &TokenId) -> Result<Option<Reason>, StoreError> {
     get(view, Table::Meta, &key::revoked_holders(token))
+}
+
+/// Returns the time of the first restore that may have lost a use of `token`.
+pub(crate) fn first_lost_use(view: &dyn View, token: &TokenRecord) -> Result<Option<UnixTime>, StoreError> {
+    // The restore itself has revoked the token.
+    let was_open =
+        |at| token.used < token.uses && at < token.expires_at && token.revoked_at.is_none_or(|end| at <= end);
+    let found = restores(view)?.into_iter().find(|restore| {
+        token.created_at <= restore.at && (restore.data_at < token.created_at || was_open(restore.data_at))
+    });
+    Ok(found.map(|restore| restore.at))
+}
+
+/// Returns the active nodes that `token` may have admitted in a lost time, and that an admin has recorded without a receipt.
+pub(crate) fn possible_holders(view: &dyn View, token: &TokenRecord) -> Result<Vec<NodeRecord>, StoreError> {
+    let mut found = Vec::new();
+    let Some(lost_at) = first_lost_use(view, token)? else { return Ok(found) };
+    let mut recorded = Vec::new();
+    each_change(view, |record| {
+        if let Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. }) = record.event
+            && lost_at <= record.at
+        {
+            recorded.push((subject, record.at));
+        }
+    })?;
+    for node in active_of_role(view, token.role)? {
+        let (id, is_operator) = (node.identity.to_string(), token.role == Role::Client);
+        let is_new = |at| at == node.admitted_at && (is_operator || node.admitted_by.is_none());
+        let is_replaced = |at| at >= node.admitted_at && is_operator && token.replace;
+        if token.admits(&node.identity)
+            && recorded.iter().any(|(subject, at)| *subject == id && (is_new(*at) || is_replaced(*at)))
+            && admission(view, &node.identity)?.is_none()
+        {
+            found.push(node);
+        }
+    }
+    Ok(found)
+}
+
+/// Returns a token whose holders were revoked, and which may have given `node` a lost certificate from `issued_at`.
+pub(crate) fn possible_revoked_token(
+    view: &dyn View,
+    node: &SpiffeId,
+    issued_at: UnixTime,
+) -> Result<Option<TokenId>, StoreError> {
+    let is_taken = crate::read::node(view, node)?.is_some_and(|record| record.state == NodeState::Active);
+    let mut found = None;
+    walk_meta(view, META_REVOKED_HOLDERS, &[], |(row, _)| {
+        let id = row.last_chunk().copied().map(TokenId::from_bytes);
+        if let Some(token) = id.map(|id| crate::read::token(view, &id)).transpose()?.flatten()
+            && token.admits(node)
+            && (token.replace || !is_taken)
+            && token.created_at <= issued_at
+            && first_lost_use(view, &token)?.is_some()
+        {
+            found = Some(token.token);
+        }
+        Ok(found.is_none())
+    })?;
+    Ok(found)
 }
 
 /// Returns the reason to revoke a worker's certificate, if its subject was blocked or its rule or token revoked since it was

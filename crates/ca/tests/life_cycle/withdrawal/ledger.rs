@@ -13,8 +13,6 @@ pub(super) struct Ledger {
     pub(super) incidents: Vec<(UnixTime, String)>,
     /// The parties that have got a certificate since their last compromise.
     pub(super) came_back: BTreeSet<String>,
-    /// True if the last report has said that a restore has lost some of its holders.
-    pub(super) lacks_holders: bool,
 }
 
 impl Ledger {
@@ -51,7 +49,6 @@ impl Ledger {
 
     /// Notes all that a report calls withdrawn. A revoked holder is reported with its certificates.
     pub(super) fn read(&mut self, effects: &Effects, incident: Option<usize>) {
-        self.lacks_holders = effects.effects.iter().any(|effect| effect.outcome.name() == "unrecorded");
         for effect in effects.effects.iter().filter(|effect| !matches!(effect.subject, Subject::Holder(_))) {
             let cause = match effect.outcome.name() {
                 "revoked" | "closed" | "blocked" => None,

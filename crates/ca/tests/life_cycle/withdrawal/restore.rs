@@ -12,9 +12,7 @@ use certus_ca::{
     BeginGeneration, IssueDecision, JournalEntry, JournalRow, LifeCycleCommand, NodeState, Receipt,
     RenewRequest, ServiceDecision, Withdrawal,
 };
-use certus_pki::{
-    Bundle, CertId, Grant, KeptTrust, Lifetime, Reason, Revocation, Role, Sha256, TokenId, UnixTime,
-};
+use certus_pki::{Bundle, CertId, Grant, KeptTrust, Lifetime, Reason, Revocation, Role, Sha256, UnixTime};
 
 use super::Cluster;
 use super::company::RootEvent;
@@ -160,10 +158,6 @@ impl Worlds {
         match (step, &mut self.second) {
             (Step::Both(event), None) => drop(self.first.cause(event)),
             (Step::Both(event), Some(second)) if is_withdrawal_or_wait(event) => {
-                let operators = (0..NODES.len()).filter(|n| NODES[*n].role == Role::Client);
-                let lost = Vec::from_iter(operators.filter(|n| {
-                    self.first.token_of(*n).is_some_and(|token| second.token_of(*n) != Some(token))
-                }));
                 // An operator sees that a command was refused.
                 if second.cause(event) {
                     self.first.cause(event);
@@ -174,12 +168,6 @@ impl Worlds {
                     && certus_ca::last_cert_of(&second.world.store, &node(n)).unwrap().is_none()
                 {
                     second.cause(Event::Block(n, 1));
-                }
-                // Nor does a node know whom a token has made an operator. The report says so, and `--audit-log` has their ids.
-                if matches!(event, Event::RevokeAll(_)) && second.ledger.lacks_holders {
-                    for n in lost.into_iter().filter(|n| self.first.token_of(*n).is_none()) {
-                        second.cause(Event::Block(n, 0));
-                    }
                 }
                 self.first.world.model.now = second.world.now();
             }
@@ -342,12 +330,6 @@ impl Cluster {
     fn can_call(&self, door: &Door) -> bool {
         let Door::Dependent(n, _) = door else { return true };
         !certus_ca::live_certs(&self.world.store, &node(*n), self.world.now()).unwrap().is_empty()
-    }
-
-    /// Returns the token that has admitted an active node.
-    fn token_of(&self, n: usize) -> Option<TokenId> {
-        let record = certus_ca::node(&self.world.store, &node(n)).unwrap()?;
-        record.admitted_by.filter(|_| record.state == NodeState::Active)
     }
 
     /// Returns the expiry of the certificate that an open door gives.

@@ -6,7 +6,9 @@ use super::super::journal::{approve, give_back, lose};
 use super::super::restored::record;
 use super::*;
 use crate::store::MemStore;
-use crate::{BeginGeneration, HolderKind, Issued, Receipt, Selection};
+use crate::{
+    BeginGeneration, BlockTarget, CreateToken, HolderKind, Issued, JoinRequest, Receipt, Reply, Selection,
+};
 
 /// A worker that has joined after the backup.
 struct Lost {
@@ -94,6 +96,98 @@ fn i10_a_second_restore_keeps_the_revocation_of_unknown_holders() {
             assert_eq!(world.renew(&worker.issued.node, worker.issued.cert, &key()).is_err(), is_out);
         }
     }
+}
+
+/// Creates a token for one operator, or for any.
+fn operator_token(world: &mut World, number: u8, name: Option<&str>) -> TokenId {
+    let (id, uses) = (name.map(crate::tests::id), if name.is_some() { 1 } else { 5 });
+    world
+        .create(CreateToken { role: Role::Client, grant: Grant::Read, id, uses, ..world.token(number) })
+        .unwrap()
+}
+
+fn log_in(world: &mut World, number: u8, name: &str) -> Issued {
+    let request = JoinRequest { role: Role::Client, ..world.request(number, name, &key()) };
+    let command = world.admit(&request).unwrap();
+    match world.apply(&command).unwrap() {
+        Reply::Admitted(issued) => issued,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn is_in(world: &mut World, operator: &Issued) -> bool {
+    world.renew(&operator.node, operator.cert, &key()).is_ok()
+}
+
+#[test]
+fn i10_an_operator_who_may_have_joined_with_a_revoked_token_stays_out() {
+    for (is_named, is_recorded_first) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut world = world();
+        let leaked = operator_token(&mut world, 1, is_named.then_some("eve"));
+        operator_token(&mut world, 2, Some("ann"));
+        let old = {
+            operator_token(&mut world, 3, Some("old"));
+            log_in(&mut world, 3, "old")
+        };
+        let backup = world.store.clone();
+        let [eve, ann] = [(1, "eve"), (2, "ann")].map(|(number, name)| log_in(&mut world, number, name));
+        lose(&mut world, &backup);
+        approve(&mut world);
+        operator_token(&mut world, 4, Some("new"));
+        let new = log_in(&mut world, 4, "new");
+        for is_first in [true, false] {
+            if is_first == is_recorded_first {
+                for lost in [&eve, &ann] {
+                    let _ = record(&mut world, std::slice::from_ref(&lost.der));
+                }
+            }
+            if is_first {
+                revoke_all(&mut world, Selection::Token(leaked));
+            }
+        }
+        // Nothing shows which token `ann` has used, unless the leaked one is for another id.
+        let are_in = [&eve, &ann, &old, &new].map(|operator| is_in(&mut world, operator));
+        assert_eq!(are_in, [false, is_named, true, true], "{is_named} {is_recorded_first}");
+        let block = read::block(&world.store, &BlockTarget::Id(eve.node)).unwrap();
+        assert_eq!(block.is_some(), is_named || is_recorded_first);
+    }
+}
+
+#[test]
+fn a_token_that_was_used_up_in_the_backup_has_no_lost_holders() {
+    let mut world = world();
+    let used =
+        world.create(CreateToken { role: Role::Client, grant: Grant::Read, ..world.token(1) }).unwrap();
+    log_in(&mut world, 1, "eve");
+    let backup = world.store.clone();
+    operator_token(&mut world, 2, None);
+    let lost = ["ann", "bob"].map(|name| log_in(&mut world, 2, name));
+    lose(&mut world, &backup);
+    approve(&mut world);
+    record(&mut world, std::slice::from_ref(&lost[0].der)).unwrap();
+    revoke_all(&mut world, Selection::Token(used));
+    record(&mut world, std::slice::from_ref(&lost[1].der)).unwrap();
+    assert!(lost.iter().all(|operator| is_in(&mut world, operator)));
+}
+
+#[test]
+fn i10_a_late_revocation_of_holders_reaches_a_recorded_operator() {
+    let mut world = world();
+    let leaked = operator_token(&mut world, 1, None);
+    let backup = world.store.clone();
+    let eve = log_in(&mut world, 1, "eve");
+    lose(&mut world, &backup);
+    revoke_all(&mut world, Selection::Token(leaked));
+    let kept =
+        Vec::from_iter(read::journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry));
+    let (backup_made_at, generation) = (Some(crate::tests::START), Some(20));
+    world.store = backup;
+    run(&mut world, BeginGeneration { backup_made_at, generation, by: manager("m1") }).unwrap();
+    approve(&mut world);
+    record(&mut world, std::slice::from_ref(&eve.der)).unwrap();
+    give_back(&mut world, &kept);
+    assert!(read::revocation(&world.store, &eve.cert).unwrap().is_some());
+    assert!(!is_in(&mut world, &eve));
 }
 
 #[test]
