@@ -370,7 +370,7 @@ fn id_in_use(node: &SpiffeId, has_older_key: bool) -> Diagnostic {
              --id {id} --grant GRANT --replace"
         ),
         _ => format!(
-            "if its key was lost: certus token create --id {id} --replace; else let it choose another --id"
+            "if its key was lost, or is newer than a restored backup: certus token create --id {id} --replace; else let it choose another --id"
         ),
     })
 }

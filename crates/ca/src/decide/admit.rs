@@ -31,6 +31,10 @@ pub(super) fn admit(
     if replaces.is_some() || ends.is_some() {
         hand_over::record(change_set, &plan.identity, None, &token)?;
     }
+    // A restore may have lost the record that the token replaces.
+    if token.replace && replaces.is_none() {
+        withdraw::unrecorded(change_set, Some(&plan.identity), Reason::Superseded, |_| true)?;
+    }
     ends.into_iter().for_each(|ended| block::end(change_set, ended, &token.by));
     let node = NodeRecord {
         identity: plan.identity,

@@ -112,6 +112,7 @@ impl Comparison<'_> {
         self.holders(&holders, &suspects, directed, concerns_all)?;
         self.tokens()?;
         self.open_tokens_of_revoked()?;
+        self.former_holders_of_revoked(commands)?;
         self.sources_of_revoked()?;
         if !concerns_all {
             self.nodes_with_revoked_names()?;

@@ -3,7 +3,8 @@
 use certus_pki::defaults::BACKDATE;
 use certus_pki::verify::CHAIN_MAX;
 use certus_pki::{
-    CertId, Certificate, Feature, Issuer, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId, UnixTime,
+    CertId, Certificate, Feature, Issuer, IssuerRef, KeptTrust, Lifetime, Reason, Revocation, Role, SpiffeId,
+    UnixTime,
 };
 
 use super::{Abort, check_key_not_revoked, initialised_cluster, separate_refusal};
@@ -160,7 +161,7 @@ fn leads_to(roots: &[Certificate], ca: &Certificate, others: &[Certificate]) -> 
     false
 }
 
-/// Refuses a certificate whose key a lost command has ended. Refuses one of unknown origin that is shorter than the
+/// Refuses a certificate whose key a lost command or a block has ended. Refuses one of unknown origin that is shorter than the
 /// cluster's: a rule or a token has limited its holder, and the record would end that. Refuses one without a receipt
 /// that may be from a token whose holders were revoked.
 fn check_origin(view: &dyn View, node: &SpiffeId, found: &VerifiedUnrecorded) -> Result<(), Abort> {
@@ -182,6 +183,10 @@ fn check_origin(view: &dyn View, node: &SpiffeId, found: &VerifiedUnrecorded) ->
             reason: Reason::Superseded,
         }
         .into());
+    }
+    let latest = if receipt.is_some() { recorded_at } else { issued_at.plus(Lifetime::from_secs(1)) };
+    if let Some((since, reason)) = read::journal::ended_block(view, node, latest)? {
+        return Err(Refusal::AlreadyRevoked { what: node.to_string(), since, reason }.into());
     }
     if receipt.is_none()
         && let Some(token) = read::journal::possible_revoked_token(view, node, issued_at)?

@@ -14,8 +14,8 @@ pub use self::hold::{
 pub(crate) use self::reports::is_unconfirmed_revocation;
 pub use self::reports::{RecordedReport, listed_by_report, new_report, reports};
 pub(crate) use origins::{
-    first_lost_use, is_by_revived_rule, is_dependent_withdrawn, possible_holders, possible_revoked_token,
-    revoked_holders, withdrawn_origin,
+    ended_block, first_lost_use, is_by_revived_rule, is_dependent_withdrawn, is_replacement,
+    possible_holders, possible_revoked_token, revoked_holders, withdrawn_origin,
 };
 pub use origins::{lost_names, receipts_called};
 

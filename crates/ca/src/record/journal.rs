@@ -84,8 +84,8 @@ pub enum Withdrawal {
     },
     /// The holders of a join token were revoked by managers that may not have known all of them.
     Holders {
-        /// The token.
-        token: TokenId,
+        /// The token, without its names. An older backup lacks it.
+        token: Box<TokenRecord>,
         /// The reason for their revocation.
         reason: Reason,
     },
@@ -174,7 +174,7 @@ impl Withdrawal {
             Withdrawal::WorkloadRule { workload, nodes, .. } => format!("workload {workload} {nodes}"),
             Withdrawal::Account { account, .. } => format!("account {account}"),
             Withdrawal::Token { token, .. } => return Withdrawal::subject_of_token(token),
-            Withdrawal::Holders { token, .. } => format!("holders {token}"),
+            Withdrawal::Holders { token, .. } => format!("holders {}", token.token),
             Withdrawal::Settings { .. } => "settings".to_owned(),
             Withdrawal::AdoptedCa { .. } => "adopted CA".to_owned(),
             Withdrawal::Root { .. } => "root".to_owned(),
@@ -244,7 +244,9 @@ impl fmt::Display for Withdrawal {
             Withdrawal::Token { token, .. } => {
                 write!(f, "the names or terms of the token {token} were changed")
             }
-            Withdrawal::Holders { token, .. } => write!(f, "the holders of the token {token} were revoked"),
+            Withdrawal::Holders { token, .. } => {
+                write!(f, "the holders of the token {} were revoked", token.token)
+            }
             Withdrawal::Settings { .. } => f.write_str("lifetimes or settings of the cluster were changed"),
             Withdrawal::AdoptedCa { .. } => f.write_str("the adopted CA was distrusted"),
             Withdrawal::RootEnded { root, is_stolen: true } => {

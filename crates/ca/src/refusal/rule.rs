@@ -151,8 +151,8 @@ impl RuleRefusal {
                 node.role, node.id
             )),
             RuleRefusal::HoldersRevoked { node, .. } => new.hint(format!(
-                "if it may stay, it joins again: certus token create --role {} --id {} --replace",
-                node.role, node.id
+                "if it may stay, it joins again: certus token create --role {} --id {} {}--replace",
+                node.role, node.id, if node.role == certus_pki::Role::Client { "--grant GRANT " } else { "" }
             )),
             RuleRefusal::OfAnother { node } => new.hint(Self::hand_over_hint(node, "ISS", "SUB")),
         }

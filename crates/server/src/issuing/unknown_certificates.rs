@@ -115,7 +115,14 @@ impl UnknownCertificates {
         for seen in all {
             // Its holder has joined again, and calls with the new certificate.
             // An operator's renewal may be from the key that this one has replaced.
-            let may_have_joined = certus_ca::node(view, &seen.cert.node)?.is_none_or(|record| {
+            let record = certus_ca::node(view, &seen.cert.node)?;
+            // A token is for a replacement, and nothing has revoked an operator's former key. Peers still accept it.
+            let is_by_token = record.as_ref().is_some_and(|record| {
+                record.identity.role == Role::Client
+                    && record.admitted_by.is_some()
+                    && seen.first_seen <= record.admitted_at
+            });
+            let may_have_joined = record.is_none_or(|record| {
                 record.identity.role != Role::Client || seen.first_seen < record.admitted_at
             });
             let is_replaced = certus_ca::latest_cert(view, &seen.cert.node)?.is_some_and(|newest| {
@@ -125,7 +132,8 @@ impl UnknownCertificates {
             });
             let is_over =
                 seen.cert.not_after < now || certus_ca::revocation(view, &seen.cert.cert)?.is_some();
-            if !is_replaced && !is_over && certus_ca::cert(view, &seen.cert.cert)?.is_none() {
+            if (is_by_token || !is_replaced) && !is_over && certus_ca::cert(view, &seen.cert.cert)?.is_none()
+            {
                 left.push(seen);
             }
         }

@@ -5,7 +5,7 @@ use certus_pki::{IssuerRef, NodeSubject, Role, Sha256, TokenId, UnixTime};
 use crate::read::{self, AnyToken, Credential, company};
 use crate::record::{
     AdmissionRule, Allowance, Block, IssuerEnd, LostId, NodeRecord, Remainder, RuleRecord, ServiceAccount,
-    Withdrawal, WorkloadRule,
+    TokenRecord, Withdrawal, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -129,9 +129,12 @@ impl Rights {
                 })
             }
             Rights::Holders(id) => {
-                let token = TokenId::from_bytes(*id);
-                read::journal::revoked_holders(view, &token)?
-                    .map(|reason| Withdrawal::Holders { token, reason })
+                let id = TokenId::from_bytes(*id);
+                let token =
+                    read::token(view, &id)?.map(|token| Box::new(TokenRecord { sans: Vec::new(), ..token }));
+                token
+                    .zip(read::journal::revoked_holders(view, &id)?)
+                    .map(|(token, reason)| Withdrawal::Holders { token, reason })
             }
             Rights::Settings => {
                 let Some(cluster) = read::cluster(view)? else { return Ok(None) };

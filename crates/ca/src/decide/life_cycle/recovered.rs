@@ -4,7 +4,7 @@
 
 mod credentials;
 
-use certus_pki::{Grant, Lifetime, NodeSubject, Reason, Role, Sha256, SpiffeId, TokenId, UnixTime};
+use certus_pki::{Grant, Lifetime, NodeSubject, Reason, Role, Sha256, SpiffeId, UnixTime};
 
 use self::credentials::{account, admission_rule, token, workload_rule};
 use super::misuse::{ids_of, undo_changes};
@@ -18,7 +18,7 @@ use crate::read;
 use crate::record::meta::ClusterConstants;
 use crate::record::{
     AddressClaims, Block, BlockTarget, CertRecord, IssueReason, JournalEntry, NameSource, NodeRecord,
-    NodeState, Policy, Restore, Withdrawal,
+    NodeState, Policy, Restore, TokenRecord, Withdrawal,
 };
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -74,7 +74,7 @@ pub(super) fn withdrawal(
         Withdrawal::Token { token: id, is_revoked, gives } => {
             token(change_set, id, *is_revoked, gives, lost_at)?
         }
-        Withdrawal::Holders { token, reason } => holders(change_set, token, *reason, entry.at, lost_at)?,
+        Withdrawal::Holders { token, reason } => holders(change_set, token, *reason, lost_at)?,
         Withdrawal::Settings { leaf_lifetime, operator_lifetime, recover_within, has_role } => {
             settings(change_set, *leaf_lifetime, *operator_lifetime, *recover_within)?;
             if *has_role && read::node_subject(view)? == NodeSubject::Id {
@@ -268,34 +268,30 @@ fn end_keys(
     withdraw::tokens_above(change_set, node, Grant::None)
 }
 
-/// Revokes the holders of a token again, with those that an approval has recorded since the restore.
+/// Revokes the holders of a token again, with those that this backup has and those that an approval has recorded since.
 fn holders(
     change_set: &mut ChangeSet<'_>,
-    id: &TokenId,
+    token: &TokenRecord,
     reason: Reason,
-    at: UnixTime,
     lost_at: UnixTime,
 ) -> Result<(), Abort> {
-    let view = change_set.view;
-    if read::journal::revoked_holders(view, id)?.is_some() {
+    let (view, id) = (change_set.view, token.token);
+    if read::journal::revoked_holders(view, &id)?.is_some() {
         return Ok(());
     }
-    selected::revoke_lost_workers(change_set, id, reason)?;
-    for worker in read::active_of_role(view, Role::Worker)? {
-        if worker.admitted_by == Some(*id) {
-            end_keys(change_set, &worker.identity, at.plus(Lifetime::from_secs(1)), lost_at)?;
-        }
+    let known = read::token(view, &id)?;
+    if known.is_none() {
+        change_set
+            .put_token(&TokenRecord { revoked_at: token.revoked_at.or(Some(lost_at)), ..token.clone() });
     }
-    let Some(token) = read::token(view, id)? else { return Ok(()) };
-    let mut possible = read::journal::possible_holders(view, &token)?;
-    undo_changes(
-        change_set,
-        possible.iter().map(|node| &node.identity),
-        Grant::None,
-        lost_at..=change_set.at,
-    )?;
-    possible.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
-    withdraw::nodes(change_set, &possible, reason).map(drop)
+    selected::revoke_lost_workers(change_set, &id, reason)?;
+    let mut nodes = selected::nodes_of(view, known.as_ref().unwrap_or(token))?;
+    // The command has spared its author, who may be the one that has restored.
+    let restored_by = read::journal::last_restore(view)?.and_then(|restore| restore.hold?.restored_by);
+    nodes.retain(|node| restored_by.as_ref() != Some(&node.identity));
+    undo_changes(change_set, nodes.iter().map(|node| &node.identity), Grant::None, lost_at..=change_set.at)?;
+    nodes.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
+    withdraw::nodes(change_set, &nodes, reason).map(drop)
 }
 
 fn lower_grant(

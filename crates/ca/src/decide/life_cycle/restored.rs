@@ -140,7 +140,8 @@ fn record_token(change_set: &mut ChangeSet<'_>, token: TokenRecord, terms: Terms
     Ok(id)
 }
 
-/// Records what a node has returned beside withdrawals. The certificates of a blocked or revoked worker are revoked at once.
+/// Records what a node has returned beside withdrawals. Certificates from before a block, a revocation or a replacement
+/// of their worker are revoked at once.
 pub(super) fn record_witness(
     change_set: &mut ChangeSet<'_>,
     witness: Option<&Witness>,
@@ -168,12 +169,15 @@ pub(super) fn record_witness(
         let record = read::node(view, &node)?;
         let token = record.as_ref().and_then(|record| record.admitted_by);
         let has_lost_right = read::journal::is_dependent_withdrawn(view, receipt, token)?;
+        let is_replaced =
+            record.as_ref().map_or(Ok(false), |record| read::journal::is_replacement(view, record))?;
         let revoked = record.and_then(|record| match record.state {
             NodeState::Revoked { at, reason } => Some((at, reason)),
-            NodeState::Active => None,
+            NodeState::Active => is_replaced.then_some((record.admitted_at, Reason::Superseded)),
         });
         match blocked
             .into_iter()
+            .chain(read::journal::ended_block(view, &node, issued_at)?)
             .chain(revoked)
             .find(|(since, _)| issued_at < *since)
             .map(|(_, reason)| reason)

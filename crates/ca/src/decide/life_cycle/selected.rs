@@ -4,13 +4,13 @@ use certus_pki::{CertId, Change, Directive, Feature, Reason, Role, SpiffeId, Tok
 
 use crate::decide::{ChangeSet, withdraw, withdrawal_rows};
 use crate::plan::{Abort, require_grant};
-use crate::read::{self, AnyToken, Holder, HolderKind};
+use crate::read::{self, AnyToken, Holder};
 use crate::record::{
     BlockTarget, CertOrigin, NodeRecord, NodeState, Selection, ServiceAccount, ServiceCert, ServiceToken,
     TokenRecord,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
-use crate::store::Table;
+use crate::store::{StoreError, Table, View};
 use crate::tables::key;
 
 /// Revokes the selected holders, and returns the number of revoked certificates. The token or account ends
@@ -21,20 +21,14 @@ pub(super) fn revoke(
     reason: Reason,
     by: &SpiffeId,
 ) -> Result<u64, Abort> {
-    let (mut nodes, certs) = select_holders(change_set, selection)?;
+    let (_, certs) = select_holders(change_set, selection)?;
     let join_token = match selection {
         Selection::Token(id) => read::token(change_set.view, &id)?,
         _ => None,
     };
-    if let Some(token) = &join_token {
-        for node in read::journal::possible_holders(change_set.view, token)? {
-            if nodes.iter().all(|(_, known)| known.identity != node.identity) {
-                nodes.push((Holder::of_node(change_set.view, node.clone())?.kind(), node));
-            }
-        }
-    }
-    // Skip managers, which must leave Raft's membership first, and the caller, who must keep access.
-    nodes.retain(|(kind, node)| *kind != HolderKind::Manager && node.identity != *by);
+    let mut nodes = join_token.as_ref().map_or(Ok(Vec::new()), |token| nodes_of(change_set.view, token))?;
+    // The caller must keep access.
+    nodes.retain(|node| node.identity != *by);
     let at = change_set.at;
     match selection {
         Selection::Token(id) => {
@@ -64,7 +58,6 @@ pub(super) fn revoke(
         }
         Selection::Services => {}
     }
-    let nodes: Vec<NodeRecord> = nodes.into_iter().map(|(_, node)| node).collect();
     let mut of_nodes = withdraw::nodes(change_set, &nodes, reason)?;
     if let Some(token) = &join_token {
         of_nodes.extend(revoke_lost_workers(change_set, &token.token, reason)?);
@@ -74,6 +67,17 @@ pub(super) fn revoke(
     certs.into_iter().for_each(|cert| withdraw::service_cert(change_set, cert, reason));
     withdraw::stolen_keys(change_set, &keys, reason, &ids)?;
     Ok((of_nodes.len() + ids.len()) as u64)
+}
+
+/// Returns the active nodes that `token` has admitted, or may have. Leaves out managers, which must leave Raft's membership first.
+pub(super) fn nodes_of(view: &dyn View, token: &TokenRecord) -> Result<Vec<NodeRecord>, StoreError> {
+    if token.role == Role::Manager {
+        return Ok(Vec::new());
+    }
+    let possible = read::journal::possible_holders(view, token)?;
+    let mut nodes = read::active_of_role(view, token.role)?;
+    nodes.retain(|node| node.admitted_by == Some(token.token) || possible.contains(node));
+    Ok(nodes)
 }
 
 /// Revokes the workers that `token` has admitted in a lost time: now if their receipts are back, or else when they return.
@@ -119,7 +123,7 @@ pub(super) fn renew(change_set: &mut ChangeSet<'_>, selection: Selection) -> Res
         }
         certs.extend(of_workers);
     }
-    for (_, node) in nodes {
+    for node in nodes {
         change_set.change(Change::Direct { node: node.identity, directive: Directive::RenewNow });
     }
     for cert in certs.into_iter().filter(|cert| cert.replaced_by.is_none()) {
@@ -129,8 +133,8 @@ pub(super) fn renew(change_set: &mut ChangeSet<'_>, selection: Selection) -> Res
     Ok(())
 }
 
-/// Active nodes with their kinds, and valid certificates of accounts.
-type Selected = (Vec<(HolderKind, NodeRecord)>, Vec<ServiceCert>);
+/// Active nodes, and valid certificates of accounts.
+type Selected = (Vec<NodeRecord>, Vec<ServiceCert>);
 
 fn select_holders(change_set: &ChangeSet<'_>, selection: Selection) -> Result<Selected, Abort> {
     match selection {
@@ -147,7 +151,7 @@ fn select_holders(change_set: &ChangeSet<'_>, selection: Selection) -> Result<Se
     for holder in read::holders(change_set.view, change_set.at)? {
         match holder {
             _ if !holder.is_selected(selection) => {}
-            Holder::Node(kind, node) => nodes.push((kind, node)),
+            Holder::Node(_, node) => nodes.push(node),
             Holder::Service(cert) => certs.push(cert),
             Holder::Adopted(_) => {}
         }

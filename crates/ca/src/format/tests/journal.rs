@@ -146,7 +146,13 @@ fn the_encodings_have_not_changed() {
         command("mark", LifeCycleCommand::MarkUnconfirmed { after: 7, since: START, by: by() }),
         event("marked", LifeCycleEvent::DataUnconfirmed { after: 7, since: START }),
         checked("committed", &crate::record::LastCommitted { epoch: keys().epoch }),
-        withdrawal("holders", Withdrawal::Holders { token, reason: Reason::KeyCompromise }),
+        withdrawal(
+            "holders",
+            Withdrawal::Holders {
+                token: Box::new(super::examples::token_record()),
+                reason: Reason::KeyCompromise,
+            },
+        ),
         checked("revoked-holders", &Reason::KeyCompromise),
         checked("holders-revoked", &Refusal::Rule(RuleRefusal::HoldersRevoked { node: node(), token })),
     ]

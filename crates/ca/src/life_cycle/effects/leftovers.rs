@@ -37,6 +37,37 @@ impl Comparison<'_> {
         Ok(())
     }
 
+    /// Reports the operators that a revoked token has admitted, and who stay: the caller, and those who have joined again.
+    pub(super) fn former_holders_of_revoked(&mut self, commands: &[Command]) -> Result<(), StoreError> {
+        let mut former = BTreeSet::new();
+        for command in commands {
+            let Command::LifeCycle(LifeCycleCommand::RevokeAll { selection: Selection::Token(id), .. }) =
+                command
+            else {
+                continue;
+            };
+            if read::token(self.before, id)?.is_some_and(|token| token.role == Role::Client) {
+                read::each_change(self.before, |record| match record.event {
+                    Event::Joined { node, token, .. } if token == *id => _ = former.insert(node),
+                    _ => {}
+                })?;
+            }
+        }
+        for node in former {
+            if read::node(self.after, &node)?.is_some_and(|record| record.state == NodeState::Active)
+                && let Some(holder) = read::node_holder(self.after, &node)?
+            {
+                self.report.add(
+                    Subject::Holder(holder.kind()),
+                    Outcome::StillOpen,
+                    holder.name(),
+                    holder.since(),
+                );
+            }
+        }
+        Ok(())
+    }
+
     /// Reports the accounts and rules by which the holders of revoked certificates get new ones.
     pub(super) fn sources_of_revoked(&mut self) -> Result<(), StoreError> {
         let mut open = BTreeSet::new();
@@ -209,7 +240,7 @@ impl Comparison<'_> {
             LifeCycleCommand::RevokeAll { selection: Selection::Token(id), .. } => {
                 let kind = match AnyToken::read(self.before, id)? {
                     Some(AnyToken::Node(token)) if token.role != Role::Manager => {
-                        (token.created_at <= restore.at).then(|| kind_of(token.role))
+                        read::journal::first_lost_use(self.before, &token)?.map(|_| kind_of(token.role))
                     }
                     Some(AnyToken::Service(token)) => {
                         (token.created_at <= restore.at).then_some(HolderKind::Service)

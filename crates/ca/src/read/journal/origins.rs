@@ -6,8 +6,8 @@ use certus_pki::{Reason, Role, San, SpiffeId, TokenId, UnixTime};
 use super::{about, restores, row};
 use crate::read::{active_of_role, admission, blocks_on_subject, dependents, each_change, workload_rules};
 use crate::record::{
-    CertOrigin, Event, JournalEntry, LifeCycleEvent, NodeRecord, NodeState, Receipt, TokenRecord, Withdrawal,
-    WorkloadRule,
+    BlockTarget, CertOrigin, Event, JournalEntry, LifeCycleEvent, NodeRecord, NodeState, Receipt, Restore,
+    TokenRecord, Withdrawal, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_REVOKED_HOLDERS, get, key, walk_meta};
@@ -17,25 +17,35 @@ pub(crate) fn revoked_holders(view: &dyn View, token: &TokenId) -> Result<Option
     get(view, Table::Meta, &key::revoked_holders(token))
 }
 
-/// Returns the time of the first restore that may have lost a use of `token`.
-pub(crate) fn first_lost_use(view: &dyn View, token: &TokenRecord) -> Result<Option<UnixTime>, StoreError> {
+/// Returns the first restore that may have lost a use of `token`.
+pub(crate) fn first_lost_use(view: &dyn View, token: &TokenRecord) -> Result<Option<Restore>, StoreError> {
     // The restore itself has revoked the token.
     let was_open =
         |at| token.used < token.uses && at < token.expires_at && token.revoked_at.is_none_or(|end| at <= end);
-    let found = restores(view)?.into_iter().find(|restore| {
+    Ok(restores(view)?.into_iter().find(|restore| {
         token.created_at <= restore.at && (restore.data_at < token.created_at || was_open(restore.data_at))
-    });
-    Ok(found.map(|restore| restore.at))
+    }))
+}
+
+/// Returns true if `token` could take the id `node` from its holder in the backup of `restore`.
+fn could_take(
+    view: &dyn View,
+    token: &TokenRecord,
+    node: &SpiffeId,
+    restore: &Restore,
+) -> Result<bool, StoreError> {
+    let ended = about(view, &Withdrawal::Keys { node: node.clone() }.subject())?;
+    Ok(token.replace || ended.iter().any(|entry| (restore.data_at..=restore.at).contains(&entry.at)))
 }
 
 /// Returns the active nodes that `token` may have admitted in a lost time, and that an admin has recorded without a receipt.
 pub(crate) fn possible_holders(view: &dyn View, token: &TokenRecord) -> Result<Vec<NodeRecord>, StoreError> {
     let mut found = Vec::new();
-    let Some(lost_at) = first_lost_use(view, token)? else { return Ok(found) };
+    let Some(restore) = first_lost_use(view, token)? else { return Ok(found) };
     let mut recorded = Vec::new();
     each_change(view, |record| {
         if let Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. }) = record.event
-            && lost_at <= record.at
+            && restore.at <= record.at
         {
             recorded.push((subject, record.at));
         }
@@ -43,7 +53,8 @@ pub(crate) fn possible_holders(view: &dyn View, token: &TokenRecord) -> Result<V
     for node in active_of_role(view, token.role)? {
         let (id, is_operator) = (node.identity.to_string(), token.role == Role::Client);
         let is_new = |at| at == node.admitted_at && (is_operator || node.admitted_by.is_none());
-        let is_replaced = |at| at >= node.admitted_at && is_operator && token.replace;
+        let may_be_taken = is_operator && could_take(view, token, &node.identity, &restore)?;
+        let is_replaced = |at| at >= node.admitted_at && may_be_taken;
         if token.admits(&node.identity)
             && recorded.iter().any(|(subject, at)| *subject == id && (is_new(*at) || is_replaced(*at)))
             && admission(view, &node.identity)?.is_none()
@@ -66,15 +77,50 @@ pub(crate) fn possible_revoked_token(
         let id = row.last_chunk().copied().map(TokenId::from_bytes);
         if let Some(token) = id.map(|id| crate::read::token(view, &id)).transpose()?.flatten()
             && token.admits(node)
-            && (token.replace || !is_taken)
             && token.created_at <= issued_at
-            && first_lost_use(view, &token)?.is_some()
+            && let Some(restore) = first_lost_use(view, &token)?
+            && (!is_taken || could_take(view, &token, node, &restore)?)
         {
             found = Some(token.token);
         }
         Ok(found.is_none())
     })?;
     Ok(found)
+}
+
+/// Returns true if a token has admitted `node` in the place of another key.
+pub(crate) fn is_replacement(view: &dyn View, node: &NodeRecord) -> Result<bool, StoreError> {
+    let Some(token) = node.admitted_by else { return Ok(false) };
+    let ended = about(view, &Withdrawal::Keys { node: node.identity.clone() }.subject())?;
+    Ok(ended.iter().any(|entry| entry.at == node.admitted_at)
+        || crate::read::token(view, &token)?.is_some_and(|token| token.replace))
+}
+
+/// Returns the time and the reason of a block of `node` that began after `issued_at`, and has ended. Its end lets the id join
+/// again, and gives no certificate back.
+pub(crate) fn ended_block(
+    view: &dyn View,
+    node: &SpiffeId,
+    issued_at: UnixTime,
+) -> Result<Option<(UnixTime, Reason)>, StoreError> {
+    let target = BlockTarget::Id(node.clone());
+    let entries = about(view, &Withdrawal::Block { target: target.clone(), block: None }.subject())?;
+    let ends =
+        entries.iter().filter(|entry| matches!(entry.withdrawal, Withdrawal::Block { block: None, .. }));
+    let mut ends: Vec<UnixTime> = ends.map(|entry| entry.at).filter(|at| issued_at < *at).collect();
+    let mut found = None;
+    if !ends.is_empty() {
+        each_change(view, |record| {
+            if let Event::LifeCycle(LifeCycleEvent::BlockEnded { block }) = record.event
+                && block.target == target
+            {
+                ends.retain(|at| *at != record.at);
+                found = found.or((issued_at < block.at).then_some((block.at, block.reason)));
+            }
+        })?;
+    }
+    // Only the audit log says when a block began, and another restore may have lost it.
+    Ok(found.or(ends.first().map(|at| (*at, Reason::PrivilegeWithdrawn))))
 }
 
 /// Returns the reason to revoke a worker's certificate, if its subject was blocked or its rule or token revoked since it was

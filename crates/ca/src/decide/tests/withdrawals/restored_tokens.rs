@@ -7,7 +7,8 @@ use super::super::restored::record;
 use super::*;
 use crate::store::MemStore;
 use crate::{
-    BeginGeneration, BlockTarget, CreateToken, HolderKind, Issued, JoinRequest, Receipt, Reply, Selection,
+    BeginGeneration, BlockTarget, CreateToken, HolderKind, Issued, JoinRequest, JournalEntry, Receipt, Reply,
+    Selection,
 };
 
 /// A worker that has joined after the backup.
@@ -73,11 +74,7 @@ fn i10_a_second_restore_keeps_the_revocation_of_unknown_holders() {
     for returns_at in 0..3 {
         let (mut world, backup, workers) = restored();
         revoke_all(&mut world, Selection::Token(workers[0].token));
-        let kept =
-            Vec::from_iter(read::journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry));
-        let (backup_made_at, generation) = (Some(crate::tests::START), Some(20));
-        world.store = backup;
-        run(&mut world, BeginGeneration { backup_made_at, generation, by: manager("m1") }).unwrap();
+        let kept = lose_again(&mut world, backup);
         for step in 0..3 {
             if step == returns_at {
                 give_back(&mut world, &kept);
@@ -178,16 +175,123 @@ fn i10_a_late_revocation_of_holders_reaches_a_recorded_operator() {
     let eve = log_in(&mut world, 1, "eve");
     lose(&mut world, &backup);
     revoke_all(&mut world, Selection::Token(leaked));
-    let kept =
-        Vec::from_iter(read::journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry));
-    let (backup_made_at, generation) = (Some(crate::tests::START), Some(20));
-    world.store = backup;
-    run(&mut world, BeginGeneration { backup_made_at, generation, by: manager("m1") }).unwrap();
+    let kept = lose_again(&mut world, backup);
     approve(&mut world);
     record(&mut world, std::slice::from_ref(&eve.der)).unwrap();
     give_back(&mut world, &kept);
     assert!(read::revocation(&world.store, &eve.cert).unwrap().is_some());
     assert!(!is_in(&mut world, &eve));
+}
+
+/// Restores `backup` after another restore, and returns the journal that nodes have.
+fn lose_again(world: &mut World, backup: MemStore) -> Vec<JournalEntry> {
+    let kept =
+        Vec::from_iter(read::journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry));
+    world.store = backup;
+    run(
+        world,
+        BeginGeneration {
+            backup_made_at: Some(crate::tests::START),
+            generation: Some(20),
+            by: manager("m1"),
+        },
+    )
+    .unwrap();
+    kept
+}
+
+#[test]
+fn i10_a_revocation_of_holders_outlasts_a_backup_from_before_the_token_or_after_its_use() {
+    for (first, second) in [(1, 0), (1, 2)] {
+        let mut world = world();
+        let mut backups = vec![world.store.clone()];
+        world.wait(Lifetime::from_secs(10));
+        let leaked = operator_token(&mut world, 1, None);
+        backups.push(world.store.clone());
+        let eve = log_in(&mut world, 1, "eve");
+        backups.push(world.store.clone());
+        lose(&mut world, &backups[first]);
+        revoke_all(&mut world, Selection::Token(leaked));
+        let kept = lose_again(&mut world, backups[second].clone());
+        give_back(&mut world, &kept);
+        approve(&mut world);
+        assert!(record(&mut world, std::slice::from_ref(&eve.der)).is_err(), "{second}");
+        assert!(!is_in(&mut world, &eve), "{second}");
+    }
+}
+
+#[test]
+fn i10_a_holder_who_took_a_freed_id_goes_with_the_token() {
+    for is_recorded_first in [false, true] {
+        let mut world = world();
+        operator_token(&mut world, 2, Some("dave"));
+        let dave = log_in(&mut world, 2, "dave").node;
+        let leaked = operator_token(&mut world, 1, None);
+        let backup = world.store.clone();
+        world.revoke(Target::Node(dave.clone())).unwrap();
+        run(&mut world, unblock(BlockTarget::Id(dave), operator())).unwrap();
+        let thief = log_in(&mut world, 1, "dave");
+        let kept = lose(&mut world, &backup);
+        give_back(&mut world, &kept);
+        approve(&mut world);
+        if is_recorded_first {
+            record(&mut world, std::slice::from_ref(&thief.der)).unwrap();
+        }
+        revoke_all(&mut world, Selection::Token(leaked));
+        assert!(record(&mut world, std::slice::from_ref(&thief.der)).is_err());
+        assert!(!is_in(&mut world, &thief), "{is_recorded_first}");
+    }
+}
+
+#[test]
+fn the_report_names_a_holder_who_has_joined_again() {
+    let mut world = world();
+    let leaked = operator_token(&mut world, 1, None);
+    log_in(&mut world, 1, "eve");
+    let own = CreateToken {
+        role: Role::Client,
+        grant: Grant::Read,
+        id: Some(crate::tests::id("eve")),
+        replace: true,
+        ..world.token(2)
+    };
+    world.create(own).unwrap();
+    log_in(&mut world, 2, "eve");
+    let effects = revoke_all(&mut world, Selection::Token(leaked)).effects;
+    let stays = effects.iter().find(|effect| effect.outcome == Outcome::StillOpen);
+    assert_eq!(stays.map(|effect| effect.subject), Some(Subject::Holder(HolderKind::Operator)));
+}
+
+#[test]
+fn i10_the_end_of_a_block_gives_no_lost_certificate_back() {
+    for is_restored_again in [false, true] {
+        let (mut world, backup, [thief, honest]) = restored();
+        let id = BlockTarget::Id(thief.issued.node.clone());
+        run(&mut world, block(id.clone(), operator())).unwrap();
+        run(&mut world, unblock(id, operator())).unwrap();
+        if is_restored_again {
+            let kept = lose_again(&mut world, backup);
+            give_back(&mut world, &kept);
+        }
+        assert!(!thief.is_recorded(&mut world));
+        for (worker, is_out) in [(thief, true), (honest, false)] {
+            worker.give_receipt(&mut world);
+            assert_eq!((worker.is_revoked(&world), worker.is_recorded(&mut world)), (is_out, !is_out));
+        }
+    }
+}
+
+#[test]
+fn i10_a_replacement_revokes_the_lost_certificate_of_its_id() {
+    for is_away in [false, true] {
+        let (mut world, _, [thief, _]) = restored();
+        if !is_away {
+            thief.give_receipt(&mut world);
+        }
+        world.replacement(3, "thief");
+        thief.give_receipt(&mut world);
+        assert!(thief.is_revoked(&world), "{is_away}");
+    }
 }
 
 #[test]
