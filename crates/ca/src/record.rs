@@ -36,7 +36,7 @@ pub use journal::{
     Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore, Withdrawal,
     Witness,
 };
-pub(crate) use journal::{JournalHead, LastCommitted};
+pub(crate) use journal::{JournalHead, LastCommitted, RevokedHolders};
 pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since, TimeCorrection};
 pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, RootPlace, Selection, Terms, Webhook};
 pub use service::{

@@ -408,7 +408,7 @@ impl Explain for Refusal {
             Refusal::IdInUse { node, since, key } => new
                 .compared(format!("a new id, or key {}", key.short()), "another key")
                 .fact("in use since", since)
-                .hint(format!("certus token create --role {} --id {} --replace", node.role, node.id)),
+                .hint(RuleRefusal::replacement(node)),
             Refusal::NotInitialised => new.hint("certus cluster init --name NAME --data-dir DIR"),
             Refusal::AlreadyInitialised { at, .. } => {
                 new.fact("initialised", at).hint("certus manager start --data-dir DIR")

@@ -59,7 +59,7 @@ pub(super) fn withdrawals(
         let (Write::Put { table, key, .. } | Write::Delete { table, key }) = write;
         changed.extend(Rights::of(*table, key));
         changed.extend(signatures_in(view, write)?);
-        found.extend(ended_keys(view, write, &nodes)?.map(|keys| (keys.subject(), keys)));
+        found.extend(ended_keys(change_set, write, &nodes)?.map(|keys| (keys.subject(), keys)));
     }
     for (node, revocation) in singles {
         if !found.contains_key(&Withdrawal::Keys { node }.subject()) {
@@ -175,17 +175,38 @@ fn own_slot(cert: &CertId) -> u64 {
 
 /// Returns the entry for a node that `write` revokes or replaces, or whose newest certificate it revokes. Nodes by a rule
 /// come and go, and renew only with a token. So they have none if their record is among the `changed` ones.
+/// After a restore, an id without a record may have keys too.
 fn ended_keys(
-    view: &dyn View,
+    change_set: &ChangeSet<'_>,
     write: &Write,
     changed: &BTreeSet<&[u8]>,
 ) -> Result<Option<Withdrawal>, StoreError> {
+    let (view, now) = (change_set.view, change_set.at);
+    let of_lost = |node: SpiffeId| {
+        let may_be_lost = node.role != Role::Manager && journal::last_restore(view)?.is_some();
+        Ok(may_be_lost.then_some(Withdrawal::Keys { node }))
+    };
     let ended = match write {
         Write::Put { table: Table::Nodes, key, value } => {
             let after: NodeRecord = decode(Table::Nodes, value)?;
             let before = get::<NodeRecord>(view, Table::Nodes, key)?;
-            before
-                .filter(|before| after.state != NodeState::Active || after.admitted_at != before.admitted_at)
+            // An approval records an earlier admission, whose own entry has the right time.
+            let is_new = after.admitted_at == now;
+            if is_new && before.is_none() {
+                let token = after.admitted_by.map(|id| read::token(view, &id)).transpose()?.flatten();
+                return if token.is_some_and(|token| token.replace) {
+                    of_lost(after.identity)
+                } else {
+                    Ok(None)
+                };
+            }
+            before.filter(|before| after.state != NodeState::Active || is_new && before.admitted_at != now)
+        }
+        Write::Put { table: Table::Meta, key: row, value } if row.starts_with(META_BLOCK) => {
+            return match decode(Table::Meta, value)? {
+                Block { target: BlockTarget::Id(node), at, .. } if at == now => of_lost(node),
+                _ => Ok(None),
+            };
         }
         Write::Put { table: Table::ByKey, key: row, value } if row.starts_with(&[0; 32]) => {
             let revoked: CertId = decode(Table::ByKey, value)?;

@@ -1,11 +1,11 @@
 //! The persisted encoding of the feature `journal`. Nodes keep entries and receipts across upgrades. Tags are never reused.
 
-use certus_pki::{Epoch, Reason};
+use certus_pki::Epoch;
 
 use super::{documents, persist_enum, persist_struct};
 use crate::record::{
     Allowance, CertOrigin, Hold, JournalEntry, JournalHead, JournalRow, LastCommitted, Receipt, Remainder,
-    Report, Restore, Withdrawal, Witness,
+    Report, Restore, RevokedHolders, Withdrawal, Witness,
 };
 
 persist_enum!(Withdrawal, "withdrawal" {
@@ -28,7 +28,7 @@ persist_enum!(Withdrawal, "withdrawal" {
     17 = Signature { signature, is_installed };
     18 = SignatureRevoked { id, is_revoked };
     19 = SignaturesRemoved { epoch };
-    20 = Holders { token, reason };
+    20 = Holders { token, reason, by };
 });
 
 persist_enum!(CertOrigin, "origin of a certificate" {
@@ -48,6 +48,7 @@ persist_struct! {
     Receipt { node, cert, issued_at, not_after, origin, generation }
     Restore { from, generation, at, data_at, is_pending, approved_revision, is_drill, former, witnesses, hold, salted, misused_by }
     LastCommitted { epoch }
+    RevokedHolders { reason, by, at }
     Hold { since, restored_by, earlier_gap, confirmed, confirmed_rules }
     Witness { node, heard_at, is_complete }
 }
@@ -60,7 +61,7 @@ documents! {
     Restore = 0x69;
     LastCommitted = 0x71;
     Epoch = 0x72;
-    Reason = 0x73;
+    RevokedHolders = 0x73;
 }
 
 impl crate::record::AdmissionRule {

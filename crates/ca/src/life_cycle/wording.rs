@@ -119,6 +119,10 @@ fn describe_holder(kind: HolderKind, outcome: Outcome) -> Description {
                 ),
             )
         }
+        (Outcome::StillOpen, Operator) => (
+            "may have the id or the origin of a revoked one, but still have a valid certificate and can get more",
+            Some("if one of them must stay out: certus cluster operators remove ID"),
+        ),
         (Outcome::StillOpen, _) => (
             "still have a valid certificate with this id or name, and can get more",
             Some("if such a node must stay out: certus cert revoke ROLE/ID"),

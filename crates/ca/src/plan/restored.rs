@@ -3,16 +3,13 @@
 use certus_pki::defaults::BACKDATE;
 use certus_pki::verify::CHAIN_MAX;
 use certus_pki::{
-    CertId, Certificate, Feature, Issuer, IssuerRef, KeptTrust, Lifetime, Reason, Revocation, Role, SpiffeId,
-    UnixTime,
+    CertId, Certificate, Feature, Issuer, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId, UnixTime,
 };
 
 use super::{Abort, check_key_not_revoked, initialised_cluster, separate_refusal};
 use crate::command::{Command, LifeCycleCommand};
 use crate::read::{self, IssuerPurpose, IssuerState, IssuerView};
-use crate::record::{
-    BlockTarget, CertOrigin, ClusterState, IssueReason, NodeRecord, NodeState, Receipt, Withdrawal,
-};
+use crate::record::{BlockTarget, CertOrigin, ClusterState, IssueReason, NodeRecord, NodeState, Receipt};
 use crate::refusal::{Refusal, RuleRefusal};
 use crate::store::{StoreError, View};
 
@@ -161,7 +158,7 @@ fn leads_to(roots: &[Certificate], ca: &Certificate, others: &[Certificate]) -> 
     false
 }
 
-/// Refuses a certificate whose key a lost command or a block has ended. Refuses one of unknown origin that is shorter than the
+/// Refuses a certificate whose key a command has ended. Refuses one of unknown origin that is shorter than the
 /// cluster's: a rule or a token has limited its holder, and the record would end that. Refuses one without a receipt
 /// that may be from a token whose holders were revoked.
 fn check_origin(view: &dyn View, node: &SpiffeId, found: &VerifiedUnrecorded) -> Result<(), Abort> {
@@ -170,22 +167,10 @@ fn check_origin(view: &dyn View, node: &SpiffeId, found: &VerifiedUnrecorded) ->
     }
     let cluster = initialised_cluster(view)?;
     let issued_at = found.leaf.not_before.plus(BACKDATE);
-    let ended = read::journal::about(view, &Withdrawal::Keys { node: node.clone() }.subject())?;
     // A certificate is planned a moment before its command.
     let receipt = read::journal::recorded_receipt(view, node, &found.cert)?;
     let recorded_at = receipt.as_ref().map_or(issued_at, |receipt| receipt.issued_at);
-    if let Some(entry) =
-        ended.iter().find(|entry| entry.epoch.generation < cluster.epoch.generation && recorded_at < entry.at)
-    {
-        return Err(Refusal::AlreadyRevoked {
-            what: node.to_string(),
-            since: entry.at,
-            reason: Reason::Superseded,
-        }
-        .into());
-    }
-    let latest = if receipt.is_some() { recorded_at } else { issued_at.plus(Lifetime::from_secs(1)) };
-    if let Some((since, reason)) = read::journal::ended_block(view, node, latest)? {
+    if let Some((since, reason)) = read::journal::past_withdrawal(view, node, recorded_at)? {
         return Err(Refusal::AlreadyRevoked { what: node.to_string(), since, reason }.into());
     }
     if receipt.is_none()

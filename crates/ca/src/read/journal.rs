@@ -14,8 +14,9 @@ pub use self::hold::{
 pub(crate) use self::reports::is_unconfirmed_revocation;
 pub use self::reports::{RecordedReport, listed_by_report, new_report, reports};
 pub(crate) use origins::{
-    ended_block, first_lost_use, is_by_revived_rule, is_dependent_withdrawn, is_replacement,
-    possible_holders, possible_revoked_token, revoked_holders, withdrawn_origin,
+    first_lost_use, has_lost_successor, is_by_revived_rule, is_dependent_withdrawn, past_withdrawal,
+    possible_holders, possible_revoked_token, recorded_since, revoked_holders, was_recorded_with_later,
+    withdrawn_origin,
 };
 pub use origins::{lost_names, receipts_called};
 

@@ -88,6 +88,8 @@ pub enum Withdrawal {
         token: Box<TokenRecord>,
         /// The reason for their revocation.
         reason: Reason,
+        /// The author, whom the command has spared.
+        by: SpiffeId,
     },
     /// The settings that limit every holder were changed.
     Settings {
@@ -415,6 +417,15 @@ impl CertOrigin {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastCommitted {
     pub(crate) epoch: Epoch,
+}
+
+/// The revocation of a join token's holders after a restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RevokedHolders {
+    pub(crate) reason: Reason,
+    pub(crate) by: SpiffeId,
+    /// The time of the command. No holder has a later certificate.
+    pub(crate) at: UnixTime,
 }
 
 /// A restore or a recovery.

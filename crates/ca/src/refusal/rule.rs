@@ -147,15 +147,17 @@ impl RuleRefusal {
                 admin.id
             )),
             RuleRefusal::OriginUnknown { node } => new.hint(format!(
-                "if a rule has admitted it, it joins or logs in again; if not: certus token create --role {} --id {} --replace",
-                node.role, node.id
+                "if a rule has admitted it, it joins or logs in again; if not: {}", Self::replacement(node)
             )),
-            RuleRefusal::HoldersRevoked { node, .. } => new.hint(format!(
-                "if it may stay, it joins again: certus token create --role {} --id {} {}--replace",
-                node.role, node.id, if node.role == certus_pki::Role::Client { "--grant GRANT " } else { "" }
-            )),
+            RuleRefusal::HoldersRevoked { node, .. } => new.hint(format!("if it may stay, it joins again: {}", Self::replacement(node))),
             RuleRefusal::OfAnother { node } => new.hint(Self::hand_over_hint(node, "ISS", "SUB")),
         }
+    }
+
+    /// Returns the command for a token that replaces the key of `node`.
+    pub(super) fn replacement(node: &SpiffeId) -> String {
+        let grant = if node.role == certus_pki::Role::Client { " --grant GRANT" } else { "" };
+        format!("certus token create --role {} --id {} --replace{grant}", node.role, node.id)
     }
 
     /// Returns the next step for a subject whose claims give the id of another node.

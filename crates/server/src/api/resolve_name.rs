@@ -170,7 +170,7 @@ pub(crate) fn find(view: &dyn View, name: &str) -> Result<Result<Named, Diagnost
                 "a node's id, ROLE/ID, or a serial: whole, its first 8 digits, or as lists show it",
                 shown,
             )
-            .hint("certus cert list --all")
+            .hint("certus cert list --all; to keep out an id that is not on record: certus block add ROLE/ID")
     }))
 }
 

@@ -4,8 +4,8 @@ use certus_pki::{IssuerRef, NodeSubject, Role, Sha256, TokenId, UnixTime};
 
 use crate::read::{self, AnyToken, Credential, company};
 use crate::record::{
-    AdmissionRule, Allowance, Block, IssuerEnd, LostId, NodeRecord, Remainder, RuleRecord, ServiceAccount,
-    TokenRecord, Withdrawal, WorkloadRule,
+    AdmissionRule, Allowance, Block, IssuerEnd, LostId, NodeRecord, Remainder, RevokedHolders, RuleRecord,
+    ServiceAccount, TokenRecord, Withdrawal, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
@@ -132,9 +132,9 @@ impl Rights {
                 let id = TokenId::from_bytes(*id);
                 let token =
                     read::token(view, &id)?.map(|token| Box::new(TokenRecord { sans: Vec::new(), ..token }));
-                token
-                    .zip(read::journal::revoked_holders(view, &id)?)
-                    .map(|(token, reason)| Withdrawal::Holders { token, reason })
+                token.zip(read::journal::revoked_holders(view, &id)?).map(
+                    |(token, RevokedHolders { reason, by, .. })| Withdrawal::Holders { token, reason, by },
+                )
             }
             Rights::Settings => {
                 let Some(cluster) = read::cluster(view)? else { return Ok(None) };

@@ -12,7 +12,7 @@ use crate::plan::{Abort, existing_account, require_grant};
 use crate::read::{self, Credential, each_change};
 use crate::record::{
     AccountId, Allowance, Block, BlockTarget, Compromise, Event, LifeCycleEvent, NodeRecord, NodeState,
-    ServiceEvent, ServiceHolder, Suspendable, TokenSubject,
+    RevokedHolders, ServiceEvent, ServiceHolder, Suspendable, TokenSubject,
 };
 use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
@@ -120,6 +120,10 @@ struct Traces {
     /// True if the operator's own id was admitted anew in one of these ways.
     has_readmitted_herself: bool,
     tokens: BTreeSet<TokenId>,
+    /// Those among them that may have admitted operators in a time that a restore has lost.
+    with_lost_operators: BTreeSet<TokenId>,
+    /// The recorded operators who may be from these.
+    possible_holders: BTreeSet<SpiffeId>,
     /// The tokens whose names or terms they have changed, with what each gave before.
     changed_tokens: BTreeMap<TokenId, Allowance>,
     accounts: BTreeSet<AccountId>,
@@ -170,6 +174,11 @@ impl Traces {
         let ended = self.ended_blocks.iter().filter(|ended| ended.target != BlockTarget::Id(node.clone()));
         block::set_again(change_set, ended)?;
         withdraw::tokens(change_set, |token| self.tokens.contains(&token.id()))?;
+        for token in &self.with_lost_operators {
+            let by = change_set.by.clone().unwrap_or_else(|| node.clone());
+            let revoked = RevokedHolders { reason: Reason::PrivilegeWithdrawn, by, at: change_set.at };
+            super::selected::revoke_lost_holders(change_set, token, &revoked)?;
+        }
         withdraw::rules(change_set, |rule| {
             (self.nodes.contains(&rule.by) && since <= rule.allowed_at) || self.confirmed_rules
         })?;
@@ -203,6 +212,18 @@ impl Traces {
             if is_theirs && since <= cert.issued_at {
                 withdraw::service_cert(change_set, cert, Reason::PrivilegeWithdrawn);
             }
+        }
+        Ok(())
+    }
+
+    fn add_token(&mut self, view: &dyn View, id: TokenId) -> Result<(), StoreError> {
+        if self.tokens.insert(id)
+            && let Some(token) = read::token(view, &id)?.filter(|token| token.role == Role::Client)
+            && read::journal::first_lost_use(view, &token)?.is_some()
+        {
+            self.with_lost_operators.insert(id);
+            let holders = read::journal::possible_holders(view, &token)?;
+            self.possible_holders.extend(holders.into_iter().map(|node| node.identity));
         }
         Ok(())
     }
@@ -288,6 +309,14 @@ impl Traces {
                         traces.admitted(node, operator, reporter);
                     }
                 }
+                Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. }) => {
+                    if let Ok(node) = subject.parse::<SpiffeId>()
+                        && node.role == Role::Client
+                        && (is_theirs || traces.possible_holders.contains(&node))
+                    {
+                        traces.admitted(node, operator, reporter);
+                    }
+                }
                 _ if !is_theirs => {}
                 Event::LifeCycle(LifeCycleEvent::IncidentsConfirmed { kind, .. }) => match kind {
                     Suspendable::Accounts => traces.confirmed_all = true,
@@ -305,13 +334,6 @@ impl Traces {
                     let is_new = traces.nodes.insert(node.clone());
                     traces.only_confirmed.extend((is_new && left.is_some()).then_some(node));
                 }
-                Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. }) => {
-                    if let Some(node) =
-                        subject.parse::<SpiffeId>().ok().filter(|node| node.role == Role::Client)
-                    {
-                        traces.admitted(node, operator, reporter);
-                    }
-                }
                 Event::TokenCreated { token, .. }
                 | Event::Service(
                     ServiceEvent::TokenCreated { token, .. } | ServiceEvent::TokenCreatedWith { token, .. },
@@ -321,7 +343,9 @@ impl Traces {
                     LifeCycleEvent::TermsChanged { token, .. }
                     | LifeCycleEvent::TermsAndRangesChanged { token, .. },
                 ) => {
-                    traces.tokens.insert(token);
+                    if let Err(error) = traces.add_token(view, token) {
+                        fault = Err(error);
+                    }
                 }
                 Event::Service(ServiceEvent::RulesConfirmed { .. }) => traces.confirmed_rules = true,
                 Event::LifeCycle(LifeCycleEvent::AccountsConfirmed { account, unchanged_since }) => {

@@ -18,7 +18,7 @@ use crate::read;
 use crate::record::meta::ClusterConstants;
 use crate::record::{
     AddressClaims, Block, BlockTarget, CertRecord, IssueReason, JournalEntry, NameSource, NodeRecord,
-    NodeState, Policy, Restore, TokenRecord, Withdrawal,
+    NodeState, Policy, Restore, RevokedHolders, TokenRecord, Withdrawal,
 };
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -62,7 +62,12 @@ pub(super) fn withdrawal(
             set_block(change_set, block, lost_at)?;
         }
         Withdrawal::UserNames { source } => is_routine = !name_source(change_set, source, lost_at)?,
-        Withdrawal::Keys { node } => end_keys(change_set, node, entry.at, lost_at)?,
+        Withdrawal::Keys { node } => {
+            withdraw::unrecorded(change_set, Some(node), Reason::Superseded, |receipt| {
+                receipt.issued_at < entry.at
+            })?;
+            end_keys(change_set, node, entry.at, lost_at)?
+        }
         Withdrawal::Grant { node, grant } => lower_grant(change_set, node, *grant, lost_at)?,
         Withdrawal::AdmissionRule { name, left } => {
             needs_admin = admission_rule(change_set, entry, name, left.as_ref(), lost_at)?
@@ -74,7 +79,12 @@ pub(super) fn withdrawal(
         Withdrawal::Token { token: id, is_revoked, gives } => {
             token(change_set, id, *is_revoked, gives, lost_at)?
         }
-        Withdrawal::Holders { token, reason } => holders(change_set, token, *reason, lost_at)?,
+        Withdrawal::Holders { token, reason, by } => holders(
+            change_set,
+            token,
+            &RevokedHolders { reason: *reason, by: by.clone(), at: entry.at },
+            lost_at,
+        )?,
         Withdrawal::Settings { leaf_lifetime, operator_lifetime, recover_within, has_role } => {
             settings(change_set, *leaf_lifetime, *operator_lifetime, *recover_within)?;
             if *has_role && read::node_subject(view)? == NodeSubject::Id {
@@ -272,7 +282,7 @@ fn end_keys(
 fn holders(
     change_set: &mut ChangeSet<'_>,
     token: &TokenRecord,
-    reason: Reason,
+    revoked: &RevokedHolders,
     lost_at: UnixTime,
 ) -> Result<(), Abort> {
     let (view, id) = (change_set.view, token.token);
@@ -284,14 +294,17 @@ fn holders(
         change_set
             .put_token(&TokenRecord { revoked_at: token.revoked_at.or(Some(lost_at)), ..token.clone() });
     }
-    selected::revoke_lost_workers(change_set, &id, reason)?;
-    let mut nodes = selected::nodes_of(view, known.as_ref().unwrap_or(token))?;
-    // The command has spared its author, who may be the one that has restored.
-    let restored_by = read::journal::last_restore(view)?.and_then(|restore| restore.hold?.restored_by);
-    nodes.retain(|node| restored_by.as_ref() != Some(&node.identity));
+    selected::revoke_lost_holders(change_set, &id, revoked)?;
+    let mut nodes = Vec::new();
+    for node in selected::nodes_of(change_set, known.as_ref().unwrap_or(token), revoked.at)? {
+        // A replaced one is out already, and the receipt of its successor may not be back yet.
+        if node.identity != revoked.by && read::revocation(view, &node.newest)?.is_none() {
+            nodes.push(node);
+        }
+    }
     undo_changes(change_set, nodes.iter().map(|node| &node.identity), Grant::None, lost_at..=change_set.at)?;
     nodes.retain(|node| !change_set.revoked_nodes.contains(&node.identity));
-    withdraw::nodes(change_set, &nodes, reason).map(drop)
+    withdraw::nodes(change_set, &nodes, revoked.reason).map(drop)
 }
 
 fn lower_grant(

@@ -169,16 +169,14 @@ pub(super) fn record_witness(
         let record = read::node(view, &node)?;
         let token = record.as_ref().and_then(|record| record.admitted_by);
         let has_lost_right = read::journal::is_dependent_withdrawn(view, receipt, token)?;
-        let is_replaced =
-            record.as_ref().map_or(Ok(false), |record| read::journal::is_replacement(view, record))?;
         let revoked = record.and_then(|record| match record.state {
             NodeState::Revoked { at, reason } => Some((at, reason)),
-            NodeState::Active => is_replaced.then_some((record.admitted_at, Reason::Superseded)),
+            NodeState::Active => None,
         });
         match blocked
             .into_iter()
-            .chain(read::journal::ended_block(view, &node, issued_at)?)
             .chain(revoked)
+            .chain(read::journal::past_withdrawal(view, &node, issued_at)?)
             .find(|(since, _)| issued_at < *since)
             .map(|(_, reason)| reason)
             .or(withdrawn.get(&node).copied().flatten())

@@ -1,16 +1,16 @@
 //! Revokes or renews all holders of a token, of an account, or all services.
 
-use certus_pki::{CertId, Change, Directive, Feature, Reason, Role, SpiffeId, TokenId};
+use certus_pki::{CertId, Change, Directive, Feature, Reason, Role, SpiffeId, TokenId, UnixTime};
 
 use crate::decide::{ChangeSet, withdraw, withdrawal_rows};
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, AnyToken, Holder};
 use crate::record::{
-    BlockTarget, CertOrigin, NodeRecord, NodeState, Selection, ServiceAccount, ServiceCert, ServiceToken,
-    TokenRecord,
+    BlockTarget, CertOrigin, NodeRecord, NodeState, RevokedHolders, Selection, ServiceAccount, ServiceCert,
+    ServiceToken, TokenRecord,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
-use crate::store::{StoreError, Table, View};
+use crate::store::{StoreError, Table};
 use crate::tables::key;
 
 /// Revokes the selected holders, and returns the number of revoked certificates. The token or account ends
@@ -26,10 +26,10 @@ pub(super) fn revoke(
         Selection::Token(id) => read::token(change_set.view, &id)?,
         _ => None,
     };
-    let mut nodes = join_token.as_ref().map_or(Ok(Vec::new()), |token| nodes_of(change_set.view, token))?;
+    let at = change_set.at;
+    let mut nodes = join_token.as_ref().map_or(Ok(Vec::new()), |token| nodes_of(change_set, token, at))?;
     // The caller must keep access.
     nodes.retain(|node| node.identity != *by);
-    let at = change_set.at;
     match selection {
         Selection::Token(id) => {
             let token = AnyToken::read(change_set.view, &id)?.ok_or(Refusal::UnknownToken { token: id })?;
@@ -60,7 +60,8 @@ pub(super) fn revoke(
     }
     let mut of_nodes = withdraw::nodes(change_set, &nodes, reason)?;
     if let Some(token) = &join_token {
-        of_nodes.extend(revoke_lost_workers(change_set, &token.token, reason)?);
+        let revoked = RevokedHolders { reason, by: by.clone(), at };
+        of_nodes.extend(revoke_lost_holders(change_set, &token.token, &revoked)?);
         block_lost_id(change_set, token, reason)?;
     }
     let (ids, keys): (Vec<_>, Vec<_>) = certs.iter().map(|cert| (cert.cert, cert.key_hash)).unzip();
@@ -69,31 +70,49 @@ pub(super) fn revoke(
     Ok((of_nodes.len() + ids.len()) as u64)
 }
 
-/// Returns the active nodes that `token` has admitted, or may have. Leaves out managers, which must leave Raft's membership first.
-pub(super) fn nodes_of(view: &dyn View, token: &TokenRecord) -> Result<Vec<NodeRecord>, StoreError> {
+/// Returns the active nodes that `token` has admitted, or may have by `until`. Leaves out managers, which must leave Raft's membership first.
+pub(super) fn nodes_of(
+    change_set: &ChangeSet<'_>,
+    token: &TokenRecord,
+    until: UnixTime,
+) -> Result<Vec<NodeRecord>, StoreError> {
     if token.role == Role::Manager {
         return Ok(Vec::new());
     }
-    let possible = read::journal::possible_holders(view, token)?;
-    let mut nodes = read::active_of_role(view, token.role)?;
-    nodes.retain(|node| node.admitted_by == Some(token.token) || possible.contains(node));
+    let view = change_set.view;
+    let mut possible = Vec::new();
+    for node in read::journal::possible_holders(view, token)? {
+        if !read::journal::was_recorded_with_later(view, &node, until, change_set.at)? {
+            possible.push(node);
+        }
+    }
+    let mut nodes = Vec::new();
+    for node in read::active_of_role(view, token.role)? {
+        if possible.contains(&node)
+            || node.admitted_by == Some(token.token)
+                && !read::journal::has_lost_successor(view, &node, change_set.at)?
+        {
+            nodes.push(node);
+        }
+    }
     Ok(nodes)
 }
 
 /// Revokes the workers that `token` has admitted in a lost time: now if their receipts are back, or else when they return.
-pub(super) fn revoke_lost_workers(
+/// No approval records its operators from then on.
+pub(super) fn revoke_lost_holders(
     change_set: &mut ChangeSet<'_>,
     token: &TokenId,
-    reason: Reason,
+    revoked: &RevokedHolders,
 ) -> Result<Vec<CertId>, Abort> {
     if read::uses(change_set.view, Feature::Journal)?
         && read::journal::last_restore(change_set.view)?.is_some()
     {
-        change_set.put(Table::Meta, key::revoked_holders(token), &reason);
+        change_set.put(Table::Meta, key::revoked_holders(token), revoked);
     }
     withdraw::unrecorded_workers(
         change_set,
-        reason,
+        revoked.reason,
         |receipt| matches!(&receipt.origin, CertOrigin::Token { token: Some((own, _)), .. } if own.token == *token),
     )
 }

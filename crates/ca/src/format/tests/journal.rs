@@ -151,9 +151,13 @@ fn the_encodings_have_not_changed() {
             Withdrawal::Holders {
                 token: Box::new(super::examples::token_record()),
                 reason: Reason::KeyCompromise,
+                by: operator(),
             },
         ),
-        checked("revoked-holders", &Reason::KeyCompromise),
+        checked(
+            "revoked-holders",
+            &crate::record::RevokedHolders { reason: Reason::KeyCompromise, by: operator(), at: START },
+        ),
         checked("holders-revoked", &Refusal::Rule(RuleRefusal::HoldersRevoked { node: node(), token })),
     ]
     .concat();

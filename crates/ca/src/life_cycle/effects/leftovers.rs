@@ -38,9 +38,17 @@ impl Comparison<'_> {
     }
 
     /// Reports the operators that a revoked token has admitted, and who stay: the caller, and those who have joined again.
+    /// After a compromise, reports those whom an approval has recorded: a restore may have lost her token for them.
     pub(super) fn former_holders_of_revoked(&mut self, commands: &[Command]) -> Result<(), StoreError> {
         let mut former = BTreeSet::new();
         for command in commands {
+            if let Command::LifeCycle(LifeCycleCommand::ReportOperator { node, .. }) = command
+                && let Some(restore) = self.first_restore_of(node)?
+            {
+                let recorded = read::journal::recorded_since(self.before, restore.at)?.into_iter();
+                let recorded = recorded.filter_map(|(subject, _)| subject.parse::<SpiffeId>().ok());
+                former.extend(recorded.filter(|node| node.role == Role::Client));
+            }
             let Command::LifeCycle(LifeCycleCommand::RevokeAll { selection: Selection::Token(id), .. }) =
                 command
             else {
@@ -57,15 +65,22 @@ impl Comparison<'_> {
             if read::node(self.after, &node)?.is_some_and(|record| record.state == NodeState::Active)
                 && let Some(holder) = read::node_holder(self.after, &node)?
             {
-                self.report.add(
-                    Subject::Holder(holder.kind()),
-                    Outcome::StillOpen,
-                    holder.name(),
-                    holder.since(),
-                );
+                self.add_staying(&holder);
             }
         }
         Ok(())
+    }
+
+    fn add_staying(&mut self, holder: &Holder) {
+        self.report.add(Subject::Holder(holder.kind()), Outcome::StillOpen, holder.name(), holder.since());
+    }
+
+    /// Returns the first restore that may have lost changes of `operator`.
+    fn first_restore_of(&self, operator: &SpiffeId) -> Result<Option<Restore>, StoreError> {
+        let record = read::node(self.before, operator)?;
+        let joined_at = record.and_then(|record| record.admitted_by.map(|_| record.admitted_at));
+        let mut restores = read::journal::restores(self.before)?.into_iter();
+        Ok(restores.find(|restore| joined_at.is_none_or(|at| at <= restore.at)))
     }
 
     /// Reports the accounts and rules by which the holders of revoked certificates get new ones.
@@ -138,12 +153,7 @@ impl Comparison<'_> {
             if !read::live_certs(self.after, &node, self.now)?.is_empty()
                 && let Some(holder) = read::node_holder(self.before, &node)?
             {
-                self.report.add(
-                    Subject::Holder(holder.kind()),
-                    Outcome::StillOpen,
-                    holder.name(),
-                    holder.since(),
-                );
+                self.add_staying(&holder);
             }
         }
         Ok(())
@@ -249,6 +259,9 @@ impl Comparison<'_> {
                 };
                 kind.map(|kind| (kind, format!("by the token {id}")))
             }
+            LifeCycleCommand::ReportOperator { node, .. } => self
+                .first_restore_of(node)?
+                .map(|_| (HolderKind::Operator, format!("admitted by {}", node.id))),
             LifeCycleCommand::RevokeAll { selection: Selection::Services, .. } => {
                 Some((HolderKind::Service, "of any account".to_owned()))
             }

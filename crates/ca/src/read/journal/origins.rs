@@ -6,14 +6,17 @@ use certus_pki::{Reason, Role, San, SpiffeId, TokenId, UnixTime};
 use super::{about, restores, row};
 use crate::read::{active_of_role, admission, blocks_on_subject, dependents, each_change, workload_rules};
 use crate::record::{
-    BlockTarget, CertOrigin, Event, JournalEntry, LifeCycleEvent, NodeRecord, NodeState, Receipt, Restore,
-    TokenRecord, Withdrawal, WorkloadRule,
+    BlockTarget, CertOrigin, Event, IssueReason, JournalEntry, LifeCycleEvent, NodeRecord, NodeState,
+    Receipt, Restore, RevokedHolders, TokenRecord, Withdrawal, WorkloadRule,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{META_REVOKED_HOLDERS, get, key, walk_meta};
 
-/// Returns the reason with which the holders of a join token were revoked after a restore.
-pub(crate) fn revoked_holders(view: &dyn View, token: &TokenId) -> Result<Option<Reason>, StoreError> {
+/// Returns the revocation of a join token's holders after a restore.
+pub(crate) fn revoked_holders(
+    view: &dyn View,
+    token: &TokenId,
+) -> Result<Option<RevokedHolders>, StoreError> {
     get(view, Table::Meta, &key::revoked_holders(token))
 }
 
@@ -38,18 +41,40 @@ fn could_take(
     Ok(token.replace || ended.iter().any(|entry| (restore.data_at..=restore.at).contains(&entry.at)))
 }
 
-/// Returns the active nodes that `token` may have admitted in a lost time, and that an admin has recorded without a receipt.
-pub(crate) fn possible_holders(view: &dyn View, token: &TokenRecord) -> Result<Vec<NodeRecord>, StoreError> {
-    let mut found = Vec::new();
-    let Some(restore) = first_lost_use(view, token)? else { return Ok(found) };
+/// Returns the identities whose certificates admins have recorded since `since`, each with the time.
+pub(crate) fn recorded_since(
+    view: &dyn View,
+    since: UnixTime,
+) -> Result<Vec<(String, UnixTime)>, StoreError> {
     let mut recorded = Vec::new();
     each_change(view, |record| {
         if let Event::LifeCycle(LifeCycleEvent::ChainRecorded { subject, .. }) = record.event
-            && restore.at <= record.at
+            && since <= record.at
         {
             recorded.push((subject, record.at));
         }
     })?;
+    Ok(recorded)
+}
+
+/// Returns true if the record of `node` began with a certificate that was signed after `at`.
+pub(crate) fn was_recorded_with_later(
+    view: &dyn View,
+    node: &NodeRecord,
+    at: UnixTime,
+    now: UnixTime,
+) -> Result<bool, StoreError> {
+    let mut certs = crate::read::live_certs(view, &node.identity, now)?;
+    certs.retain(|cert| cert.how == IssueReason::Joined);
+    Ok(certs.iter().any(|cert| cert.issued_at == node.admitted_at)
+        && certs.iter().all(|cert| at < super::signed_at(cert)))
+}
+
+/// Returns the active nodes that `token` may have admitted in a lost time, and that an admin has recorded without a receipt.
+pub(crate) fn possible_holders(view: &dyn View, token: &TokenRecord) -> Result<Vec<NodeRecord>, StoreError> {
+    let mut found = Vec::new();
+    let Some(restore) = first_lost_use(view, token)? else { return Ok(found) };
+    let recorded = recorded_since(view, restore.at)?;
     for node in active_of_role(view, token.role)? {
         let (id, is_operator) = (node.identity.to_string(), token.role == Role::Client);
         let is_new = |at| at == node.admitted_at && (is_operator || node.admitted_by.is_none());
@@ -77,7 +102,8 @@ pub(crate) fn possible_revoked_token(
         let id = row.last_chunk().copied().map(TokenId::from_bytes);
         if let Some(token) = id.map(|id| crate::read::token(view, &id)).transpose()?.flatten()
             && token.admits(node)
-            && token.created_at <= issued_at
+            && let Some(revoked) = revoked_holders(view, &token.token)?
+            && (token.created_at..=revoked.at).contains(&issued_at)
             && let Some(restore) = first_lost_use(view, &token)?
             && (!is_taken || could_take(view, &token, node, &restore)?)
         {
@@ -88,39 +114,53 @@ pub(crate) fn possible_revoked_token(
     Ok(found)
 }
 
-/// Returns true if a token has admitted `node` in the place of another key.
-pub(crate) fn is_replacement(view: &dyn View, node: &NodeRecord) -> Result<bool, StoreError> {
-    let Some(token) = node.admitted_by else { return Ok(false) };
-    let ended = about(view, &Withdrawal::Keys { node: node.identity.clone() }.subject())?;
-    Ok(ended.iter().any(|entry| entry.at == node.admitted_at)
-        || crate::read::token(view, &token)?.is_some_and(|token| token.replace))
+/// Returns true if the certificate on record is revoked, and a receipt shows that another token or a rule has admitted the id since.
+pub(crate) fn has_lost_successor(
+    view: &dyn View,
+    worker: &NodeRecord,
+    now: UnixTime,
+) -> Result<bool, StoreError> {
+    let is_of_successor = |receipt: &Receipt| match &receipt.origin {
+        CertOrigin::Token { token, .. } => token.as_ref().map(|(own, _)| own.token) != worker.admitted_by,
+        CertOrigin::Rule(_) => true,
+        CertOrigin::Program(_) | CertOrigin::Workload(_) => false,
+    };
+    Ok(crate::read::revocation(view, &worker.newest)?.is_some()
+        && super::receipts(view, Some(&worker.identity), now)?.iter().any(is_of_successor))
 }
 
-/// Returns the time and the reason of a block of `node` that began after `issued_at`, and has ended. Its end lets the id join
-/// again, and gives no certificate back.
-pub(crate) fn ended_block(
+/// Returns the time and the reason of a withdrawal of the keys of `node` that came after `issued_at`, and that neither its
+/// record nor a block shows: the id may have joined again, but that gives no certificate back.
+pub(crate) fn past_withdrawal(
     view: &dyn View,
     node: &SpiffeId,
     issued_at: UnixTime,
 ) -> Result<Option<(UnixTime, Reason)>, StoreError> {
-    let target = BlockTarget::Id(node.clone());
-    let entries = about(view, &Withdrawal::Block { target: target.clone(), block: None }.subject())?;
-    let ends =
-        entries.iter().filter(|entry| matches!(entry.withdrawal, Withdrawal::Block { block: None, .. }));
-    let mut ends: Vec<UnixTime> = ends.map(|entry| entry.at).filter(|at| issued_at < *at).collect();
-    let mut found = None;
-    if !ends.is_empty() {
-        each_change(view, |record| {
-            if let Event::LifeCycle(LifeCycleEvent::BlockEnded { block }) = record.event
-                && block.target == target
+    let mut ended = about(view, &Withdrawal::Keys { node: node.clone() }.subject())?;
+    ended.retain(|entry| issued_at < entry.at);
+    if ended.is_empty() {
+        return Ok(None);
+    }
+    let generation = crate::read::cluster(view)?.map_or(0, |cluster| cluster.epoch.generation);
+    let mut found = ended
+        .iter()
+        .find(|entry| entry.epoch.generation != generation)
+        .map(|entry| (entry.at, Reason::Superseded));
+    // An entry may also be for one recorded certificate. In this generation, the audit log tells them apart.
+    if found.is_none() {
+        each_change(view, |record| match record.event {
+            Event::LifeCycle(LifeCycleEvent::BlockEnded { block })
+                if block.target == BlockTarget::Id(node.clone()) && issued_at < block.at =>
             {
-                ends.retain(|at| *at != record.at);
-                found = found.or((issued_at < block.at).then_some((block.at, block.reason)));
+                found = found.or(Some((block.at, block.reason)));
             }
+            Event::Joined { node: own, .. } if own == *node && issued_at < record.at => {
+                found = found.or(Some((record.at, Reason::Superseded)));
+            }
+            _ => {}
         })?;
     }
-    // Only the audit log says when a block began, and another restore may have lost it.
-    Ok(found.or(ends.first().map(|at| (*at, Reason::PrivilegeWithdrawn))))
+    Ok(found)
 }
 
 /// Returns the reason to revoke a worker's certificate, if its subject was blocked or its rule or token revoked since it was
@@ -128,7 +168,9 @@ pub(crate) fn ended_block(
 pub(crate) fn withdrawn_origin(view: &dyn View, receipt: &Receipt) -> Result<Option<Reason>, StoreError> {
     let admission = match &receipt.origin {
         CertOrigin::Rule(admission) => admission,
-        CertOrigin::Token { token: Some((own, _)), .. } => return revoked_holders(view, &own.token),
+        CertOrigin::Token { token: Some((own, _)), .. } => {
+            return Ok(revoked_holders(view, &own.token)?.map(|holders| holders.reason));
+        }
         _ => return Ok(None),
     };
     let blocks = blocks_on_subject(view, &admission.subject, false)?;

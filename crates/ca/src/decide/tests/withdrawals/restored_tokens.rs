@@ -1,4 +1,4 @@
-//! The holders of a join token are revoked after a restore, which has lost some of them.
+//! Withdrawals of tokens and ids reach the workers that a restore has lost.
 
 use certus_pki::TokenId;
 
@@ -7,8 +7,7 @@ use super::super::restored::record;
 use super::*;
 use crate::store::MemStore;
 use crate::{
-    BeginGeneration, BlockTarget, CreateToken, HolderKind, Issued, JoinRequest, JournalEntry, Receipt, Reply,
-    Selection,
+    BeginGeneration, BlockTarget, CreateToken, HolderKind, Issued, JournalEntry, Receipt, Selection,
 };
 
 /// A worker that has joined after the backup.
@@ -19,6 +18,15 @@ struct Lost {
 }
 
 impl Lost {
+    /// Joins with a token that replaces the id.
+    fn replace(world: &mut World, number: u8, name: &str) -> Lost {
+        let token =
+            world.create(CreateToken { id: Some(id(name)), replace: true, ..world.token(number) }).unwrap();
+        let issued = world.join(number, name, &key()).unwrap();
+        let receipt = read::journal::receipt_for(&world.store, &issued.node, &issued.cert).unwrap().unwrap();
+        Lost { token, issued, receipt }
+    }
+
     fn give_receipt(&self, world: &mut World) {
         let receipts = vec![self.receipt.clone()];
         run(world, LifeCycleCommand::RecordWitness { witness: None, receipts, by: manager("m1") }).unwrap();
@@ -48,7 +56,7 @@ fn restored() -> (World, MemStore, [Lost; 2]) {
     (world, backup, lost)
 }
 
-fn revoke_all(world: &mut World, selection: Selection) -> Effects {
+pub(super) fn revoke_all(world: &mut World, selection: Selection) -> Effects {
     run(world, LifeCycleCommand::RevokeAll { selection, reason: Reason::KeyCompromise, by: operator() })
         .unwrap()
 }
@@ -95,96 +103,8 @@ fn i10_a_second_restore_keeps_the_revocation_of_unknown_holders() {
     }
 }
 
-/// Creates a token for one operator, or for any.
-fn operator_token(world: &mut World, number: u8, name: Option<&str>) -> TokenId {
-    let (id, uses) = (name.map(crate::tests::id), if name.is_some() { 1 } else { 5 });
-    world
-        .create(CreateToken { role: Role::Client, grant: Grant::Read, id, uses, ..world.token(number) })
-        .unwrap()
-}
-
-fn log_in(world: &mut World, number: u8, name: &str) -> Issued {
-    let request = JoinRequest { role: Role::Client, ..world.request(number, name, &key()) };
-    let command = world.admit(&request).unwrap();
-    match world.apply(&command).unwrap() {
-        Reply::Admitted(issued) => issued,
-        other => panic!("{other:?}"),
-    }
-}
-
-fn is_in(world: &mut World, operator: &Issued) -> bool {
-    world.renew(&operator.node, operator.cert, &key()).is_ok()
-}
-
-#[test]
-fn i10_an_operator_who_may_have_joined_with_a_revoked_token_stays_out() {
-    for (is_named, is_recorded_first) in [(true, true), (true, false), (false, true), (false, false)] {
-        let mut world = world();
-        let leaked = operator_token(&mut world, 1, is_named.then_some("eve"));
-        operator_token(&mut world, 2, Some("ann"));
-        let old = {
-            operator_token(&mut world, 3, Some("old"));
-            log_in(&mut world, 3, "old")
-        };
-        let backup = world.store.clone();
-        let [eve, ann] = [(1, "eve"), (2, "ann")].map(|(number, name)| log_in(&mut world, number, name));
-        lose(&mut world, &backup);
-        approve(&mut world);
-        operator_token(&mut world, 4, Some("new"));
-        let new = log_in(&mut world, 4, "new");
-        for is_first in [true, false] {
-            if is_first == is_recorded_first {
-                for lost in [&eve, &ann] {
-                    let _ = record(&mut world, std::slice::from_ref(&lost.der));
-                }
-            }
-            if is_first {
-                revoke_all(&mut world, Selection::Token(leaked));
-            }
-        }
-        // Nothing shows which token `ann` has used, unless the leaked one is for another id.
-        let are_in = [&eve, &ann, &old, &new].map(|operator| is_in(&mut world, operator));
-        assert_eq!(are_in, [false, is_named, true, true], "{is_named} {is_recorded_first}");
-        let block = read::block(&world.store, &BlockTarget::Id(eve.node)).unwrap();
-        assert_eq!(block.is_some(), is_named || is_recorded_first);
-    }
-}
-
-#[test]
-fn a_token_that_was_used_up_in_the_backup_has_no_lost_holders() {
-    let mut world = world();
-    let used =
-        world.create(CreateToken { role: Role::Client, grant: Grant::Read, ..world.token(1) }).unwrap();
-    log_in(&mut world, 1, "eve");
-    let backup = world.store.clone();
-    operator_token(&mut world, 2, None);
-    let lost = ["ann", "bob"].map(|name| log_in(&mut world, 2, name));
-    lose(&mut world, &backup);
-    approve(&mut world);
-    record(&mut world, std::slice::from_ref(&lost[0].der)).unwrap();
-    revoke_all(&mut world, Selection::Token(used));
-    record(&mut world, std::slice::from_ref(&lost[1].der)).unwrap();
-    assert!(lost.iter().all(|operator| is_in(&mut world, operator)));
-}
-
-#[test]
-fn i10_a_late_revocation_of_holders_reaches_a_recorded_operator() {
-    let mut world = world();
-    let leaked = operator_token(&mut world, 1, None);
-    let backup = world.store.clone();
-    let eve = log_in(&mut world, 1, "eve");
-    lose(&mut world, &backup);
-    revoke_all(&mut world, Selection::Token(leaked));
-    let kept = lose_again(&mut world, backup);
-    approve(&mut world);
-    record(&mut world, std::slice::from_ref(&eve.der)).unwrap();
-    give_back(&mut world, &kept);
-    assert!(read::revocation(&world.store, &eve.cert).unwrap().is_some());
-    assert!(!is_in(&mut world, &eve));
-}
-
 /// Restores `backup` after another restore, and returns the journal that nodes have.
-fn lose_again(world: &mut World, backup: MemStore) -> Vec<JournalEntry> {
+pub(super) fn lose_again(world: &mut World, backup: MemStore) -> Vec<JournalEntry> {
     let kept =
         Vec::from_iter(read::journal::after(&world.store, 0).unwrap().into_iter().map(|row| row.entry));
     world.store = backup;
@@ -198,68 +118,6 @@ fn lose_again(world: &mut World, backup: MemStore) -> Vec<JournalEntry> {
     )
     .unwrap();
     kept
-}
-
-#[test]
-fn i10_a_revocation_of_holders_outlasts_a_backup_from_before_the_token_or_after_its_use() {
-    for (first, second) in [(1, 0), (1, 2)] {
-        let mut world = world();
-        let mut backups = vec![world.store.clone()];
-        world.wait(Lifetime::from_secs(10));
-        let leaked = operator_token(&mut world, 1, None);
-        backups.push(world.store.clone());
-        let eve = log_in(&mut world, 1, "eve");
-        backups.push(world.store.clone());
-        lose(&mut world, &backups[first]);
-        revoke_all(&mut world, Selection::Token(leaked));
-        let kept = lose_again(&mut world, backups[second].clone());
-        give_back(&mut world, &kept);
-        approve(&mut world);
-        assert!(record(&mut world, std::slice::from_ref(&eve.der)).is_err(), "{second}");
-        assert!(!is_in(&mut world, &eve), "{second}");
-    }
-}
-
-#[test]
-fn i10_a_holder_who_took_a_freed_id_goes_with_the_token() {
-    for is_recorded_first in [false, true] {
-        let mut world = world();
-        operator_token(&mut world, 2, Some("dave"));
-        let dave = log_in(&mut world, 2, "dave").node;
-        let leaked = operator_token(&mut world, 1, None);
-        let backup = world.store.clone();
-        world.revoke(Target::Node(dave.clone())).unwrap();
-        run(&mut world, unblock(BlockTarget::Id(dave), operator())).unwrap();
-        let thief = log_in(&mut world, 1, "dave");
-        let kept = lose(&mut world, &backup);
-        give_back(&mut world, &kept);
-        approve(&mut world);
-        if is_recorded_first {
-            record(&mut world, std::slice::from_ref(&thief.der)).unwrap();
-        }
-        revoke_all(&mut world, Selection::Token(leaked));
-        assert!(record(&mut world, std::slice::from_ref(&thief.der)).is_err());
-        assert!(!is_in(&mut world, &thief), "{is_recorded_first}");
-    }
-}
-
-#[test]
-fn the_report_names_a_holder_who_has_joined_again() {
-    let mut world = world();
-    let leaked = operator_token(&mut world, 1, None);
-    log_in(&mut world, 1, "eve");
-    let own = CreateToken {
-        role: Role::Client,
-        grant: Grant::Read,
-        id: Some(crate::tests::id("eve")),
-        replace: true,
-        ..world.token(2)
-    };
-    world.create(own).unwrap();
-    log_in(&mut world, 2, "eve");
-    let effects = revoke_all(&mut world, Selection::Token(leaked)).effects;
-    let stays = effects.iter().find(|effect| effect.outcome == Outcome::StillOpen);
-    assert_eq!(stays.map(|effect| effect.subject), Some(Subject::Holder(HolderKind::Operator)));
 }
 
 #[test]
@@ -291,6 +149,54 @@ fn i10_a_replacement_revokes_the_lost_certificate_of_its_id() {
         world.replacement(3, "thief");
         thief.give_receipt(&mut world);
         assert!(thief.is_revoked(&world), "{is_away}");
+    }
+}
+
+#[test]
+fn a_successor_by_another_token_stays_before_the_approval() {
+    let mut world = world();
+    let token = world.create(world.token(1)).unwrap();
+    let former = world.join(1, "web", &key()).unwrap();
+    let backup = world.store.clone();
+    world.wait(Lifetime::from_secs(10));
+    let successor = Lost::replace(&mut world, 2, "web");
+    let kept = lose(&mut world, &backup);
+    give_back(&mut world, &kept);
+    successor.give_receipt(&mut world);
+    revoke_all(&mut world, Selection::Token(token));
+    assert!(successor.is_recorded(&mut world));
+    assert!(read::revocation(&world.store, &former.cert).unwrap().is_some());
+
+    // Its approval is no withdrawal.
+    let kept = [kept, lose_again(&mut world, backup)].concat();
+    give_back(&mut world, &kept);
+    successor.give_receipt(&mut world);
+    assert!(!successor.is_revoked(&world));
+}
+
+#[test]
+fn i10_the_withdrawal_of_an_unrecorded_id_outlasts_a_restore_of_any_backup() {
+    for (is_replaced, is_in_backup, is_receipt_first) in (0..8).map(|n| (n & 1 > 0, n & 2 > 0, n & 4 > 0)) {
+        let mut world = world();
+        let older = world.store.clone();
+        let thief = Lost::replace(&mut world, 1, "web");
+        let newer = world.store.clone();
+        lose(&mut world, &older);
+        approve(&mut world);
+        if is_replaced {
+            world.replacement(2, "web");
+        } else {
+            let id = BlockTarget::Id(worker("web"));
+            run(&mut world, block(id.clone(), operator())).unwrap();
+            run(&mut world, unblock(id, operator())).unwrap();
+        }
+        let kept = lose_again(&mut world, if is_in_backup { newer } else { older });
+        if is_receipt_first {
+            thief.give_receipt(&mut world);
+        }
+        give_back(&mut world, &kept);
+        thief.give_receipt(&mut world);
+        assert!(thief.is_revoked(&world), "{is_replaced} {is_in_backup} {is_receipt_first}");
     }
 }
 
