@@ -46,7 +46,9 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
         LifeCycleCommand::ReportCompromise { node, salt, cert, .. } => {
             compromise::manager(change_set, node, *salt, cert, by)?
         }
-        LifeCycleCommand::ReportOperator { node, .. } => compromise::operator(change_set, node, by)?,
+        LifeCycleCommand::ReportOperator { node, .. } => {
+            compromise::operator(change_set, node, by, compromise::Reported::Now)?
+        }
         LifeCycleCommand::Confirm { account, unchanged_since, .. } => {
             require_grant(change_set.view, by, Grant::Admin)?;
             account.map(|account| compromise::confirm_account(change_set, account)).transpose()?;

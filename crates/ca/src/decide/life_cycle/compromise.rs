@@ -59,10 +59,24 @@ pub(super) fn manager(
     Ok(())
 }
 
+/// The moment at which an operator's compromise was first reported.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reported {
+    /// By this command.
+    Now,
+    /// In a time that a restore has lost. The operators whom she had admitted were on record then, and were revoked.
+    BeforeRestore,
+}
+
 /// Revokes an operator and, transitively, the operators that this one admitted, let back or changed the grant of. Revokes their
 /// joining managers, and suspends the accounts and rules that they created or changed. Sets the blocks again that they
 /// ended, except those of workers and managers: these are listed, as are the workers that they admitted.
-pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &SpiffeId) -> Result<(), Abort> {
+pub(super) fn operator(
+    change_set: &mut ChangeSet<'_>,
+    node: &SpiffeId,
+    by: &SpiffeId,
+    reported: Reported,
+) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
     let record = match read::node(change_set.view, node)? {
         Some(record) => record,
@@ -74,7 +88,7 @@ pub(super) fn operator(change_set: &mut ChangeSet<'_>, node: &SpiffeId, by: &Spi
     }
     let since = UnixTime::from_secs(i64::MIN);
     incident::open(change_set, node)?;
-    let traces = Traces::of(change_set.view, node, by, since, None)?;
+    let traces = Traces::of(change_set.view, node, by, since, None, reported)?;
     traces.withdraw_nodes(change_set, Some(node), &[Role::Client])?;
     if record.state == NodeState::Active {
         withdraw::node(change_set, &record, Reason::KeyCompromise)?;
@@ -99,7 +113,7 @@ pub(super) fn withdraw_delegated(
     since: UnixTime,
 ) -> Result<BTreeSet<SpiffeId>, Abort> {
     incident::open(change_set, node)?;
-    let traces = Traces::of(change_set.view, node, exempt, since, Some(left))?;
+    let traces = Traces::of(change_set.view, node, exempt, since, Some(left), Reported::Now)?;
     let roles: &[Role] = if left < Grant::Operate { &[Role::Client, Role::Worker] } else { &[Role::Client] };
     traces.withdraw_nodes(change_set, Some(node).filter(|_| !traces.has_readmitted_herself), roles)?;
     traces.withdraw_rights(change_set, node, since)?;
@@ -216,9 +230,8 @@ impl Traces {
         Ok(())
     }
 
-    fn add_token(&mut self, view: &dyn View, id: TokenId) -> Result<(), StoreError> {
-        if self.tokens.insert(id)
-            && let Some(token) = read::token(view, &id)?.filter(|token| token.role == Role::Client)
+    fn add_lost_operators(&mut self, view: &dyn View, id: TokenId) -> Result<(), StoreError> {
+        if let Some(token) = read::token(view, &id)?.filter(|token| token.role == Role::Client)
             && read::journal::first_lost_use(view, &token)?.is_some()
         {
             self.with_lost_operators.insert(id);
@@ -242,6 +255,7 @@ impl Traces {
         reporter: &SpiffeId,
         since: UnixTime,
         left: Option<Grant>,
+        reported: Reported,
     ) -> Result<Traces, StoreError> {
         let with_workers = left.is_some_and(|left| left < Grant::Operate);
         let mut traces = Traces { nodes: BTreeSet::from([operator.clone()]), ..Traces::default() };
@@ -343,7 +357,10 @@ impl Traces {
                     LifeCycleEvent::TermsChanged { token, .. }
                     | LifeCycleEvent::TermsAndRangesChanged { token, .. },
                 ) => {
-                    if let Err(error) = traces.add_token(view, token) {
+                    if traces.tokens.insert(token)
+                        && reported == Reported::Now
+                        && let Err(error) = traces.add_lost_operators(view, token)
+                    {
                         fault = Err(error);
                     }
                 }

@@ -153,7 +153,8 @@ fn withdraw_operator(
     };
     // The journal has its own entries for what followed from a compromise.
     if let (Reason::KeyCompromise, Some(by)) = (reason, by) {
-        return super::compromise::operator(change_set, node, by).map(|()| None);
+        return super::compromise::operator(change_set, node, by, super::compromise::Reported::BeforeRestore)
+            .map(|()| None);
     }
     withdraw::tokens_above(change_set, node, Grant::None)?;
     Ok(Some(record))

@@ -227,6 +227,25 @@ fn a_revocation_of_holders_spares_those_who_join_after_it() {
 }
 
 #[test]
+fn a_confirmed_report_of_an_earlier_compromise_spares_other_lost_operators() {
+    let mut world = world();
+    world.admin(2, "ann");
+    let hers = CreateToken { role: Role::Client, grant: Grant::Read, by: client("ann"), ..world.token(1) };
+    world.create(hers).unwrap();
+    let backup = world.store.clone();
+    run(&mut world, LifeCycleCommand::ReportOperator { node: client("ann"), by: operator() }).unwrap();
+    let revocations = read::bundle(&world.store).unwrap().unwrap().revocations().copied().collect();
+    operator_token(&mut world, 3, None);
+    let bob = log_in(&mut world, 3, "bob");
+    lose(&mut world, &backup);
+    approve(&mut world);
+    run(&mut world, LifeCycleCommand::ConfirmKept { revocations, distrusted: Vec::new(), by: operator() })
+        .unwrap();
+    assert_eq!(read::grant_of(&world.store, &client("ann")).unwrap(), Grant::None);
+    record(&mut world, std::slice::from_ref(&bob.der)).unwrap();
+}
+
+#[test]
 fn a_second_restore_spares_the_author_of_the_revocation() {
     let mut world = world();
     let token = world
