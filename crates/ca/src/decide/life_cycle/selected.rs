@@ -6,11 +6,11 @@ use crate::decide::{ChangeSet, withdraw, withdrawal_rows};
 use crate::plan::{Abort, require_grant};
 use crate::read::{self, AnyToken, Holder};
 use crate::record::{
-    BlockTarget, CertOrigin, NodeRecord, NodeState, RevokedHolders, Selection, ServiceAccount, ServiceCert,
-    ServiceToken, TokenRecord,
+    BlockTarget, CertOrigin, NodeRecord, NodeState, Receipt, RevokedHolders, Selection, ServiceAccount,
+    ServiceCert, ServiceToken, TokenRecord,
 };
 use crate::refusal::{Refusal, ServiceRefusal};
-use crate::store::{StoreError, Table};
+use crate::store::{StoreError, Table, View};
 use crate::tables::key;
 
 /// Revokes the selected holders, and returns the number of revoked certificates. The token or account ends
@@ -28,6 +28,9 @@ pub(super) fn revoke(
     };
     let at = change_set.at;
     let mut nodes = join_token.as_ref().map_or(Ok(Vec::new()), |token| nodes_of(change_set, token, at))?;
+    if let Some(token) = &join_token {
+        nodes.extend(possibly_replaced(change_set, token)?.filter(|node| !nodes.contains(node)));
+    }
     // The caller must keep access.
     nodes.retain(|node| node.identity != *by);
     match selection {
@@ -117,12 +120,40 @@ pub(super) fn revoke_lost_holders(
     )
 }
 
+/// Returns the only id that `token` admits, if a restore may have lost that use.
+fn lost_id(view: &dyn View, token: &TokenRecord) -> Result<Option<SpiffeId>, StoreError> {
+    let Some(id) = token.id.clone().filter(|_| token.role != Role::Manager) else { return Ok(None) };
+    let node = SpiffeId { cluster: token.by.cluster.clone(), role: token.role, id };
+    Ok(read::journal::first_lost_use(view, token)?.map(|_| node))
+}
+
+/// Returns the record by a rule that has the lost id of `token`, if nothing shows that it still had that id at the restore.
+/// The leader forgets a record without a valid certificate, and no entry of the journal says so.
+fn possibly_replaced(
+    change_set: &ChangeSet<'_>,
+    token: &TokenRecord,
+) -> Result<Option<NodeRecord>, StoreError> {
+    let (view, at) = (change_set.view, change_set.at);
+    let Some(node) = lost_id(view, token)? else { return Ok(None) };
+    let is_by_rule = |receipt: &Receipt| matches!(receipt.origin, CertOrigin::Rule(_));
+    if read::admission(view, &node)?.is_none()
+        || !read::live_certs(view, &node, at)?.is_empty()
+        || read::journal::receipts(view, Some(&node), at)?.iter().any(is_by_rule)
+    {
+        return Ok(None);
+    }
+    let restored_at = read::journal::last_restore(view)?.map_or(at, |restore| restore.at);
+    let Some(record) = read::node(view, &node)?.filter(|record| record.state == NodeState::Active) else {
+        return Ok(None);
+    };
+    let is_from_backup = read::cert(view, &record.newest)?.is_none_or(|cert| cert.issued_at <= restored_at);
+    Ok(is_from_backup.then_some(record))
+}
+
 /// Blocks the only id that `token` admits, if a restore may have lost its record. Otherwise a rule could admit it.
 fn block_lost_id(change_set: &mut ChangeSet<'_>, token: &TokenRecord, reason: Reason) -> Result<(), Abort> {
     let view = change_set.view;
-    let Some(id) = token.id.clone().filter(|_| token.role != Role::Manager) else { return Ok(()) };
-    let node = SpiffeId { cluster: token.by.cluster.clone(), role: token.role, id };
-    if read::journal::first_lost_use(view, token)?.is_some()
+    if let Some(node) = lost_id(view, token)?
         && read::node(view, &node)?.is_none_or(|record| record.state != NodeState::Active)
         && read::block(view, &BlockTarget::Id(node.clone()))?.is_none()
         && let Some(block) = withdrawal_rows::block_for_id(change_set, &node, reason)?

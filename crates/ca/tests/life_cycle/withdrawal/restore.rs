@@ -61,7 +61,8 @@ fn i10_rare_histories_let_nobody_back_in() {
     let [vm, job] = [2, 6].map(|n| Both(Enter(n)));
     let [sign, rotate, finish] =
         [RootEvent::Sign(999), RootEvent::Rotate, RootEvent::Finish].map(|event| Both(Root(event)));
-    let histories: [&[Step]; 9] = [
+    let histories: [&[Step]; 10] = [
+        &[job, Both(ReplaceToken(None, 6)), Backup, Both(Wait(1)), job, late, Both(RevokeAll(0))],
         &[Both(ReplaceToken(None, 6)), Backup, job, late, Both(RevokeAll(0))],
         &[vm, Backup, Both(Wait(2)), Both(RevokeSerial(2)), late],
         &[&[sign; 14][..], &[rotate, Backup, sign, finish, early]].concat(),
