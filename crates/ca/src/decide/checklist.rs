@@ -39,7 +39,7 @@ pub(super) fn note(change_set: &mut ChangeSet<'_>, command: &Command, reply: &Re
             LifeCycleCommand::BeginGeneration(begin) => {
                 generation_begun(change_set, begin.backup_made_at.is_some(), &begin.by)
             }
-            LifeCycleCommand::SetRootSignature { .. } => {
+            LifeCycleCommand::SetRootSignature { .. } | LifeCycleCommand::ExpireSignatures { .. } => {
                 open(change_set, &Cause::Signature, [Task::RevokeSignatures])
             }
             LifeCycleCommand::BeginDrill { .. } => close(change_set, |_| true),
@@ -226,6 +226,11 @@ fn root_replaced(change_set: &mut ChangeSet<'_>, rotate: &RotateRoot, reply: &Re
     tasks.extend(ends_urls(view, is_compromised, change_set.at)?.then_some(Task::Urls));
     tasks.extend(read::signing_root(view)?.filter(|former| former.is_offline()).map(|_| Task::TakeOffline));
     if !is_compromised {
+        // Chains have no room for the path to the company through one more former root.
+        let at = change_set.at;
+        if unneeded_signatures(&change_set.after(), at)?.len() > unneeded_signatures(view, at)?.len() {
+            open(change_set, &Cause::Signature, [Task::RevokeSignatures])?;
+        }
         // Undoing this rotation must not end the tasks of an earlier one.
         let earlier = open_tasks(view)?;
         tasks.retain(|task| !earlier.iter().any(|open| open.task == *task && open.cause.is_planned()));

@@ -138,6 +138,19 @@ fn serial(signature: &RootSignature) -> String {
 }
 
 #[test]
+fn i6_a_step_names_a_signature_that_chains_have_lost() {
+    use RootEvent::*;
+    let root = |events: &[RootEvent]| Vec::from_iter(events.iter().copied().map(Event::Root));
+    let by_expiry = [root(&[Sign(999), Sign(1), Rotate, Finish]), vec![Event::Wait(3)]].concat();
+    let by_length = root(&[Sign(999), Rotate, Finish, Rotate, Finish, Rotate, Finish, Rotate]);
+    for events in [by_expiry, by_length] {
+        let end = Cluster::new(20_270_104).run(&events).unwrap();
+        let text = end.step(STEP).unwrap_or_default();
+        assert!(text.contains(&serial(&end.company.valid[0])), "{events:?}: {text}");
+    }
+}
+
+#[test]
 fn i6_a_full_record_refuses_a_signature_and_forgets_none() {
     let mut cluster = Cluster::new(crate::seed());
     let accepted = (0..200).take_while(|_| cluster.change_root(RootEvent::Sign(999))).count();
