@@ -241,6 +241,13 @@ impl Comparison<'_> {
                     Some(Outcome::BelowFormerRoot)
                 }
                 _ if is.acceptance == Acceptance::Untrusted => concerns_all.then_some(Outcome::Distrusted),
+                // A more urgent reason hides the request in its standing.
+                (None, Holder::Service(before), Holder::Service(after))
+                    if is.acceptance == Acceptance::Accepted
+                        && before.renewal_requested_at != after.renewal_requested_at =>
+                {
+                    Some(Outcome::Renews)
+                }
                 // Its certificate stays, but it may lose the adopted root.
                 _ if ends_adopted && holder.kind() == HolderKind::Program => None,
                 _ => concerns_all.then_some(Outcome::Unchanged),

@@ -60,7 +60,8 @@ struct Outdated {
 /// by itself while there are any.
 pub fn finish_waits_for(view: &dyn View, usage: &Usage, now: UnixTime) -> Result<Vec<Holder>, StoreError> {
     let in_use = outdated(view, now)?.into_iter().filter(|one| usage.may_be_in_use(one, one.has_followed));
-    Ok(in_use.map(|one| Holder::Service(one.cert)).collect())
+    let nodes = Standings::read(view, now)?.nodes_below_former_root()?;
+    Ok(in_use.map(|one| Holder::Service(one.cert)).chain(nodes).collect())
 }
 
 /// Returns the connected workers whose programs no longer need the former root, unless the log says so already.

@@ -1,14 +1,14 @@
 //! The standing of a holder. Status, lists, ARI, metrics and the effects of events all read it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use certus_pki::defaults::BACKDATE;
-use certus_pki::{CertId, Certificate, Reason, Sha256, SpiffeId, UnixTime};
+use certus_pki::{CertId, Certificate, Reason, Root, Sha256, SpiffeId, UnixTime};
 
 use crate::limits::PLAN_TOLERANCE;
-use crate::read::{self, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, Permit};
+use crate::read::{self, Credential, Holder, HolderKind, IssuerPurpose, IssuerState, IssuerView, Permit};
 use crate::record::{
-    AdmissionRule, CertRecord, ChainRoot, NodeRecord, NodeState, ServiceCert, ServiceHolder,
+    AdmissionRule, CertRecord, ChainRoot, NodeRecord, NodeState, RootRotation, ServiceCert, ServiceHolder,
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, get_required, key};
@@ -119,6 +119,8 @@ pub struct Standings<'a> {
     signed_again: BTreeMap<Sha256, (UnixTime, UnixTime)>,
     /// `None` if the root was never replaced.
     roots: Option<Roots>,
+    /// The issuers for nodes that the new root of an unfinished rotation has not signed. A restore had lost them.
+    unsigned: BTreeSet<Sha256>,
 }
 
 /// The roots of a cluster that has replaced its root, by key identifier.
@@ -139,7 +141,12 @@ impl<'a> Standings<'a> {
     pub fn read(view: &'a dyn View, now: UnixTime) -> Result<Standings<'a>, StoreError> {
         let mut issuers = BTreeMap::new();
         let mut signed_again = BTreeMap::new();
+        let mut unsigned = BTreeSet::new();
+        let rotation = read::root_rotation(view)?;
         for issuer in read::all_issuers(view, now)? {
+            if rotation.as_ref().is_some_and(|rotation| is_unsigned(&issuer, rotation)) {
+                unsigned.insert(issuer.key_hash);
+            }
             let is_needed = issuer.purpose == IssuerPurpose::Services && issuer.not_after >= now;
             let certificate = is_needed.then(|| Certificate::from_der(&issuer.der).ok()).flatten();
             if let Some(signed_at) =
@@ -153,7 +160,7 @@ impl<'a> Standings<'a> {
             issuers.insert(issuer.key_hash, (issuer.state, root_id.unwrap_or_default()));
         }
         let is_held = read::company::held_root(view, now)?.is_some();
-        let roots = read::root_rotation(view)?.map(|rotation| {
+        let roots = rotation.map(|rotation| {
             let trusted = &rotation.trusted;
             let key_id = |key: Sha256| {
                 trusted.roots.iter().find(|root| root.key_hash() == key).map(|root| root.key_id().to_vec())
@@ -181,7 +188,23 @@ impl<'a> Standings<'a> {
                     .collect(),
             }
         });
-        Ok(Standings { view, now, issuers, signed_again, roots })
+        Ok(Standings { view, now, issuers, signed_again, roots, unsigned })
+    }
+
+    /// Returns the active nodes whose certificates end with the former root.
+    pub(super) fn nodes_below_former_root(&self) -> Result<Vec<Holder>, StoreError> {
+        let mut found = Vec::new();
+        if self.unsigned.is_empty() {
+            return Ok(found);
+        }
+        for holder in read::holders(self.view, self.now)? {
+            if matches!(&holder, Holder::Node(_, node) if self.unsigned.contains(&node.newest.issuer))
+                && self.of(&holder)?.acceptance == Acceptance::Accepted
+            {
+                found.push(holder);
+            }
+        }
+        Ok(found)
     }
 
     /// Returns the standing of `holder`.
@@ -219,7 +242,7 @@ impl<'a> Standings<'a> {
         self.issuer(issuer).0.is_trusted()
     }
 
-    /// Returns the standing of a node. A node's certificate stays valid under every new root.
+    /// Returns the standing of a node. A node's certificate stays valid under every root that signs its issuer.
     fn of_node(&self, node: &NodeRecord, notice: Notice) -> Result<Standing, StoreError> {
         let newest: CertRecord = get_required(self.view, Table::Certs, &key::cert(&node.newest))?;
         let issuer = self.issuer(&newest.cert.issuer).0;
@@ -249,7 +272,7 @@ impl<'a> Standings<'a> {
             may_renew,
             renew_now,
             notice,
-            needs_former_root: false,
+            needs_former_root: self.unsigned.contains(&newest.cert.issuer),
             issuer_retires: matches!(issuer, IssuerState::Retiring { .. }),
         })
     }
@@ -323,6 +346,18 @@ impl<'a> Standings<'a> {
             None => Acceptance::Untrusted,
         }
     }
+}
+
+/// Returns true for an issuer for nodes that was recorded during `rotation`, with a certificate from another root.
+fn is_unsigned(issuer: &IssuerView, rotation: &RootRotation) -> bool {
+    let trusted = &rotation.trusted;
+    let signing = trusted.roots.iter().find(|root| root.key_hash() == rotation.signing);
+    rotation.replaced.is_some()
+        && issuer.purpose == IssuerPurpose::Nodes
+        && matches!(issuer.state, IssuerState::Retiring { .. })
+        && trusted.intermediates.iter().all(|ca| ca.key_hash() != issuer.key_hash)
+        && Certificate::from_der(&issuer.der)
+            .is_ok_and(|ca| ca.authority_key_id.as_deref() != signing.map(Root::key_id))
 }
 
 /// Returns the most urgent reason to renew.

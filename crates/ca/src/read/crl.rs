@@ -137,8 +137,19 @@ fn adopted_cas(
 }
 
 /// Returns the root below which chains are built: the signing one, unless a rotation holds them back.
-pub(crate) fn chain_root(view: &dyn View, now: UnixTime) -> Result<Option<RootRecord>, StoreError> {
-    company::held_root(view, now)?.map_or_else(|| signing_root(view), |held| super::root(view, &held))
+/// `issuer` is the certificate on record. That of a manager who joined during the rotation has no other root.
+pub(crate) fn chain_root(
+    view: &dyn View,
+    issuer: &[u8],
+    now: UnixTime,
+) -> Result<Option<RootRecord>, StoreError> {
+    let signing = signing_root(view)?;
+    let Some(held) = company::held_root(view, now)? else { return Ok(signing) };
+    let signer = parse(Table::Issuers, issuer)?.authority_key_id;
+    match signing.filter(|root| signer == Some(root.key_id())) {
+        Some(signing) => Ok(Some(signing)),
+        None => super::root(view, &held),
+    }
 }
 
 /// Returns an issuer as the newest root signed it, and the certificates from there to the company's root or to former
@@ -154,7 +165,7 @@ pub fn issuer_chain(view: &dyn View, issuer_der: &[u8]) -> Result<Vec<Vec<u8>>, 
     let has_signed = |root: &RootRecord, ca: &Certificate| ca.authority_key_id == Some(root.key_id());
     let on_record = parse(Table::Issuers, issuer_der)?;
     // A rotation signs the issuers for nodes again, and leaves their records as they are.
-    let signing = chain_root(view, now)?.filter(|root| !has_signed(root, &on_record));
+    let signing = chain_root(view, issuer_der, now)?.filter(|root| !has_signed(root, &on_record));
     let signed_again = signing.and_then(|root| {
         let mut intermediates = trusted.intermediates.iter();
         intermediates.find(|ca| ca.public_key == on_record.public_key && has_signed(&root, ca))

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use certus_ca::{
     Acceptance, Command, Credential, Effects, IssuerState, JoinRequest, Outcome, Permit, Standings, Subject,
 };
-use certus_pki::{Bundle, CertId, Lifetime, Purpose, Role, verify_peer};
+use certus_pki::{Bundle, CertId, Certificate, Lifetime, Purpose, Role, verify_peer};
 
 use crate::Checked;
 use crate::matrix::{Kind, Renewal, Verifiers};
@@ -77,9 +77,16 @@ impl World {
         let (holder, issuer) = (&cert.holder, &cert.issuer);
         match (verdict, self.model.nodes_accept(number)) {
             (Ok(_), false) => Err(format!("{node} accepts {holder}, signed by {issuer}")),
-            (Err(why), true) => Err(format!("{node} refuses {holder}, signed by {issuer}: {why}")),
+            (Err(why), true) => {
+                Err(format!("{node} refuses {holder} below {:?}: {why}", self.signers(number)))
+            }
             _ => Ok(()),
         }
+    }
+
+    /// The names of the CAs that have signed the chain of a certificate.
+    pub(crate) fn signers(&self, number: CertNumber) -> Vec<String> {
+        self.certs[number].chain.iter().map(|der| Certificate::from_der(der).unwrap().issuer).collect()
     }
 
     fn check_holders(&self) -> Checked {

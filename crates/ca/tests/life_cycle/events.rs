@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use certus_ca::{
-    BeginGeneration, Command, LifeCycleCommand, Outcome, RotateRoot, ServiceCommand, Subject, Target,
+    BeginGeneration, Command, LifeCycleCommand, Outcome, Refusal, RotateRoot, RuleRefusal, ServiceCommand,
+    Subject, Target,
 };
 use certus_pki::defaults::ROOT_OVERLAP;
 use certus_pki::{CaPlan, Grant, Lifetime, Reason, Role, UnixTime};
 
 use crate::checks::own_name;
 use crate::matrix::{Event, Kind};
-use crate::model::{LONGEST, Model, Name, Status, rule_of};
+use crate::model::{CertNumber, LONGEST, Model, Name, Status, rule_of};
 use crate::population::role;
 use crate::rows::Habit::{Deaf, Gone, Listens};
 use crate::rows::credential_row;
@@ -430,15 +431,17 @@ impl World {
         }));
     }
 
-    /// Restores the backup from before the previous event. After an interruption, the seed chooses any.
+    /// Restores the backup from before the previous event. After an interruption, the seed chooses any whose roots
+    /// nodes still know.
     fn restore(&mut self) -> Checked {
+        self.backups.retain(|backup| !self.model.has_forgotten_root_of(&backup.record));
         let count = self.backups.len();
         let place =
             if self.variant == Variant::Interrupted { self.below(count) } else { count.saturating_sub(2) };
         let backup = self.backups[place].clone();
         (self.store, self.lists) = (backup.store.clone(), backup.lists.clone());
         self.managers[0] = backup.keeper.clone();
-        self.model.go_back(backup.record.clone(), &backup.keeper.name);
+        self.model.go_back(backup.record.clone(), &backup.keeper.name, backup.made_at);
         self.begin_generation(Some(backup.made_at))?;
         self.renew(&backup.keeper.name)?;
         // No node has reported yet: traffic goes on, and what was revoked stays out.
@@ -471,14 +474,26 @@ impl World {
             if !self.model.nodes_accept(cert) {
                 let is_refused = certus_ca::check_chain(&self.store, self.now(), &chain).unwrap().is_err();
                 ensure!(is_refused, "{name} has ended, and can be approved");
-            } else if party.slot.habit != Gone && party.slot.kind == Kind::Pod {
+                if self.is_present(&name) {
+                    self.readmit(&name)?;
+                }
+            } else if party.slot.habit != Gone && (party.slot.kind == Kind::Pod || self.lacks_origin(cert)) {
                 self.readmit(&name)?;
             } else if party.slot.habit != Gone {
-                self.apply(LifeCycleCommand::RecordChain { chain, grant: Grant::Admin, by: admin() })?;
-                self.model.hold(cert, None);
+                // A former deputy who is still accepted was lowered.
+                let is_lowered = name.starts_with("deputy") && name != self.deputy;
+                let grant = if is_lowered { Grant::Operate } else { Grant::Admin };
+                self.apply(LifeCycleCommand::RecordChain { chain, grant, by: admin() })?;
+                self.model.approve(cert, self.signers(cert)[1] == self.root().issuer.certificate().subject);
             }
         }
         self.follow()
+    }
+
+    /// These nodes return no receipts. Without one, a certificate that is shorter than the cluster's needs a token.
+    fn lacks_origin(&self, cert: CertNumber) -> bool {
+        let refusal = certus_ca::check_chain(&self.store, self.now(), &self.certs[cert].chain).unwrap().err();
+        self.model.is_short(cert) && matches!(refusal, Some(Refusal::Rule(RuleRefusal::OriginUnknown { .. })))
     }
 
     fn begin_generation(&mut self, backup_made_at: Option<UnixTime>) -> Checked {

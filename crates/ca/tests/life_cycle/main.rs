@@ -95,6 +95,54 @@ fn walks_end_as_the_matrix_says() {
     });
 }
 
+/// Only the full run reaches these by itself.
+#[test]
+fn rare_sequences_end_as_the_matrix_says() {
+    use Event::*;
+    use Variant::*;
+    let sequences: [(Variant, &[Event]); _] = [
+        (Interrupted, &[FinishUnsigned, FinishUnsigned, Restore]),
+        (Interrupted, &[Recover, CompromiseOperator, RemoveSignature, Recover, Restore, ForceFinish]),
+        (Interrupted, &[RevokeAll, ChangeTerms, Restore]),
+        (ManagerOff, &[ExpireSignature, Outage, CompromiseRemoved, Revoke, Restore, SignRoot]),
+        (Interrupted, &[AwaitSignature, FinishUnsigned, Finish, Restore]),
+        (
+            Interrupted,
+            &[CompromiseOperator, RemoveSignature, ExpireSignature, ExpireSignature, Recover, Restore],
+        ),
+        (ManagerOff, &[AwaitSignature, CompromiseRemoved, Rotate]),
+        (Plain, &[AwaitSignature, RemoveManager, RemoveManager, ForceFinish]),
+        (Plain, &[ExpireSignature, Rotate, Recover, Undo]),
+        (
+            Interrupted,
+            &[CompromiseManager, FinishUnsigned, ChangeTerms, Undo, JoinManager, AwaitSignature, Restore],
+        ),
+        (ManagerOff, &[Rotate, FinishUnsigned, Restore, Undo, Restore]),
+        (
+            Interrupted,
+            &[
+                ChangeTerms,
+                CompromiseManager,
+                FinishUnsigned,
+                Recover,
+                AwaitSignature,
+                AwaitSignature,
+                Restore,
+            ],
+        ),
+        (Interrupted, &[SignRoot, Month, Finish, Recover, Restore, CompromiseManager]),
+        (ManagerOff, &[Rotate, Restore, Restore]),
+        (Plain, &[AwaitSignature, Restore, Restore, RootOffline]),
+        (Plain, &[LowerOperator, RemoveManager, Restore]),
+        (Plain, &[Revoke, Restore, CompromiseOperator]),
+    ];
+    let run = Run::new(20_270_104);
+    run.each(sequences.len(), |job| {
+        let (variant, events) = sequences[job];
+        run.note(variant, events, run.sequence(variant, events));
+    });
+}
+
 fn is_full() -> bool {
     std::env::var_os("CERTUS_LIFE_CYCLE").is_some_and(|value| value == "full")
 }

@@ -71,6 +71,14 @@ pub(crate) struct Record {
     /// The roots of those whose expiry the leader has seen.
     expired_signatures: BTreeSet<RootNumber>,
     pub(crate) lifetime: Option<Lifetime>,
+    /// The issuers that were on record at the last change of the root.
+    signed_again: BTreeSet<Name>,
+    /// The issuers that an approval has recorded below another root than the signing one, until the next rotation.
+    unsigned: BTreeSet<Name>,
+    /// The operators with a token for operators that was open in a restored backup.
+    with_lost_tokens: BTreeSet<Name>,
+    /// For each operator whom a restore had lost, those of them who may have admitted her.
+    may_be_from: BTreeMap<Name, BTreeSet<Name>>,
 }
 
 #[derive(Clone)]
@@ -84,8 +92,11 @@ pub(crate) struct Cert {
     pub(crate) root: RootNumber,
     /// Its holder presents the chain that leads to the newest root.
     pub(crate) follows: bool,
-    /// The root from which the chain that it came with goes on to the company.
+    /// An undone root that has signed a workload's issuer. The chain goes on to `root`.
+    pub(crate) undone: Option<RootNumber>,
+    /// The root from which its chain goes on to the company. If it follows, that was so before the last restore.
     pub(crate) company_at: Option<RootNumber>,
+    pub(crate) signed_at: UnixTime,
     pub(crate) not_after: UnixTime,
 }
 
@@ -173,7 +184,9 @@ impl Model {
             Status::Expired
         } else if issuers.is_distrusted || (has_own_chain && !self.trusted().into_iter().any(leads_to)) {
             Status::Refused
-        } else if row.root_replaced == Cell::Waits && !leads_to(record.signing) {
+        } else if (row.root_replaced == Cell::Waits && !leads_to(record.signing))
+            || (record.former.is_some() && record.unsigned.contains(&cert.issuer))
+        {
             Status::Waits
         } else if (has_own_chain && cert.root != record.signing && Some(cert.root) != self.held_root())
             || (row.manager_removed == Cell::Renews && issuers.retiring_since.is_some())
@@ -238,6 +251,12 @@ impl Model {
         self.record.lifetime.filter(|_| kind.plain() != Kind::Operator).unwrap_or(LONGEST)
     }
 
+    /// Returns true if a certificate is shorter than the cluster's lifetime.
+    pub(crate) fn is_short(&self, number: CertNumber) -> bool {
+        let cert = &self.certs[number];
+        cert.not_after < cert.signed_at.plus(self.lifetime_of(cert.kind))
+    }
+
     /// Returns true if the certificate that a holder uses was revoked, also before a restore.
     pub(crate) fn was_revoked(&self, name: &str) -> bool {
         self.revoked.contains(&self.holding[name])
@@ -250,6 +269,23 @@ impl Model {
             && self.now <= cert.not_after
             && !self.revoked.contains(&number)
             && !self.distrusted.contains(&cert.issuer)
+            && (cert.kind == Kind::Adopted || self.reaches_nodes(cert))
+    }
+
+    /// A rotation signs the issuers on record again. After a restore, other certificates depend on their own chains.
+    fn reaches_nodes(&self, cert: &Cert) -> bool {
+        let is_signed_again = self.record.signed_again.contains(&cert.issuer);
+        let above = self.roots_below_company(cert.root, cert.company_at);
+        is_signed_again || self.trusted().iter().any(|root| above.contains(root))
+    }
+
+    /// The roots in a chain from `root` that goes on to the company at `company_at`.
+    fn roots_below_company(&self, root: RootNumber, company_at: Option<RootNumber>) -> Vec<RootNumber> {
+        let mut above = self.roots_above(root);
+        if let Some(place) = above.iter().position(|root| Some(*root) == company_at) {
+            above.truncate(place + 1);
+        }
+        above
     }
 
     /// Whether a program with these roots and all lists accepts a certificate; `None` if nothing is promised.
@@ -258,12 +294,11 @@ impl Model {
         // A restore loses the lists of later issuers and roots.
         let issuers = record.issuers.get(&cert.issuer).filter(|_| record.roots.contains(&cert.root))?;
         let listed_at = issuers.listed_at?;
-        let mut above = self.roots_above(if cert.follows { record.signing } else { cert.root });
-        let company_at = if cert.follows { self.signed_root() } else { cert.company_at };
-        above.truncate(
-            above.iter().position(|root| Some(*root) == company_at).map_or(above.len(), |place| place + 1),
-        );
-        let has_root = file.iter().any(|root| above.contains(root));
+        let above = match cert.follows {
+            true => self.roots_below_company(record.signing, self.signed_root()),
+            false => self.roots_below_company(cert.root, cert.company_at),
+        };
+        let has_root = file.iter().any(|root| above.contains(root) || cert.undone == Some(*root));
         if cert.not_after < self.now || issuers.is_distrusted || record.listed.contains(&number) || !has_root
         {
             return Some(false);
@@ -290,6 +325,13 @@ impl Model {
     /// `root`, and the roots to which a chain leads from it: it has room for three cross-certificates.
     pub(crate) fn roots_above(&self, root: RootNumber) -> Vec<RootNumber> {
         std::iter::successors(Some(root), |root| self.parents[*root]).take(4).collect()
+    }
+
+    /// Nodes remember two former roots. They refuse managers with an older one.
+    pub(crate) fn has_forgotten_root_of(&self, backup: &Record) -> bool {
+        let oldest = backup.former.map_or(backup.signing, |(root, _)| root);
+        let line = std::iter::successors(Some(self.record.signing), |root| self.parents[*root]);
+        line.skip(3).any(|root| root == oldest)
     }
 
     /// The lifetime of a new certificate that is on record.

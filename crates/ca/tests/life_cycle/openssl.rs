@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use certus_pki::{Certificate, CrlPlan, Sha256, pem};
+use certus_pki::{CrlPlan, Sha256, pem};
 use test_requirements::Bounded;
 
 use crate::Checked;
@@ -110,9 +110,7 @@ impl World {
                 errors.split_once(&format!("error {number}: verification failed")).map(|(before, _)| before);
             ensure!(is_accepted != before.is_some(), "OpenSSL gives no verdict: {accepted}{errors}");
             if is_accepted != *expected {
-                let signers =
-                    self.certs[*number].chain.iter().map(|der| Certificate::from_der(der).unwrap().issuer);
-                let (holder, signers) = (&self.model.certs[*number].holder, signers.collect::<Vec<_>>());
+                let (holder, signers) = (&self.model.certs[*number].holder, self.signers(*number));
                 let verdict = before.and_then(|before| before.lines().last()).unwrap_or("accepted");
                 return Err(format!(
                     "OpenSSL with the roots {file:?} on {holder} below {signers:?}: {verdict}"

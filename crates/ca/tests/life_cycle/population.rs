@@ -302,9 +302,10 @@ impl World {
         self.apply(Command::Service(ServiceCommand::Issue { request, planned_at: now, der, by }))?;
         let cert = self.signed(name, kind, ca, chain, false);
         self.model.requesters.extend(requester.map(|by| (cert, by)));
-        // Each new root signs the issuers for nodes again.
-        if kind == Kind::Workload {
+        // Each new root signs the issuers for nodes again. The former root has not signed that of a new manager.
+        if kind == Kind::Workload && ca.root != self.model.record.signing {
             self.model.certs[cert].root = self.model.held_root().unwrap_or(self.model.record.signing);
+            self.model.certs[cert].undone = Some(ca.root).filter(|root| *root > self.model.record.signing);
         }
         Ok(cert)
     }

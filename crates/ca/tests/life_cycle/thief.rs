@@ -65,7 +65,7 @@ impl World {
         let name = self.deputy.clone();
         self.loot(&name, None)?;
         let command = LifeCycleCommand::ReportOperator { node: self.identity_of(&name), by: admin() };
-        self.commit(vec![command.into()], |model| model.compromise_operator(&name)).map(drop)
+        self.commit(vec![command.into()], |model| model.report_operator(&name, ADMIN)).map(drop)
     }
 
     /// No earlier backup is restored afterwards: it has the stolen root, which nodes refuse.

@@ -263,8 +263,10 @@ impl World {
             issuer,
             root: by.root,
             follows,
+            signed_at: self.now(),
             not_after: leaf.not_after,
-            company_at: self.model.signed_root(),
+            undone: None,
+            company_at: self.model.signed_root().filter(|_| !follows),
         })
     }
 

@@ -143,7 +143,8 @@ fn put_rows_of_holder(
     }
     // The record of an issuer for nodes keeps its first certificate, whichever root has signed it since.
     if let ServiceHolder::Workload { .. } = record.holder
-        && let Some(root) = read::chain_root(change_set.view, change_set.at)?
+        && let Some(issuer) = read::issuer(change_set.view, &cert.issuer)?
+        && let Some(root) = read::chain_root(change_set.view, &issuer.der, change_set.at)?
     {
         change_set.put(Table::Meta, key::chain_root(&cert), &ChainRoot { root_id: root.key_id() });
     }

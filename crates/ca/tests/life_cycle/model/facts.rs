@@ -136,8 +136,18 @@ impl Model {
         }
     }
 
+    /// Also revokes the operators whom she may have admitted in a lost time. Returns the holders to be listed.
+    pub(crate) fn report_operator(&mut self, name: &str, reporter: &str) -> Vec<Name> {
+        for (operator, creators) in self.record.may_be_from.clone() {
+            if creators.contains(name) && operator != reporter {
+                self.revoke(&operator);
+            }
+        }
+        self.compromise_operator(name)
+    }
+
     /// Returns the holders that the command must list.
-    pub(crate) fn compromise_operator(&mut self, name: &str) -> Vec<Name> {
+    fn compromise_operator(&mut self, name: &str) -> Vec<Name> {
         self.revoke(name);
         self.stolen.insert(name.to_owned());
         self.suspend(|account| account.by == name);
@@ -160,6 +170,7 @@ impl Model {
     pub(crate) fn replace_root(&mut self, finish_at: Option<UnixTime>) {
         self.record.former = finish_at.map(|at| (self.record.signing, at));
         self.record.signing = self.parents.len();
+        self.sign_issuers_again();
         self.record.roots.insert(self.record.signing);
         self.parents.push(self.record.former.map(|(root, _)| root));
         if finish_at.is_none() {
@@ -172,6 +183,12 @@ impl Model {
         let undone = self.record.signing;
         self.record.signing = self.record.former.take().unwrap().0;
         self.close(|token| token.pins == Some(undone));
+        self.sign_issuers_again();
+    }
+
+    fn sign_issuers_again(&mut self) {
+        self.record.signed_again = self.record.issuers.keys().cloned().collect();
+        self.record.unsigned.clear();
     }
 
     /// Programs get a file with the roots that nodes trust.
@@ -181,9 +198,32 @@ impl Model {
     }
 
     /// The manager `keeper` goes on with the record of a backup, and with its certificate from then.
-    pub(crate) fn go_back(&mut self, record: Record, keeper: &str) {
+    pub(crate) fn go_back(&mut self, record: Record, keeper: &str, made_at: UnixTime) {
         self.holding.insert(keeper.to_owned(), record.holders[keeper].cert);
+        let signed = self.signed_root();
+        for cert in &mut self.certs {
+            if cert.follows && self.record.issuers.contains_key(&cert.issuer) {
+                cert.company_at = signed.map(|root| root.min(cert.root));
+            }
+        }
         self.record = record;
+        for (name, token) in &self.record.rights {
+            if name.contains("-client") && token.status == Status::Valid && Some(made_at) < token.until {
+                self.record.with_lost_tokens.insert(token.by.clone());
+            }
+        }
+    }
+
+    /// An admin records a certificate after a restore. Nothing says which token has admitted a new operator.
+    pub(crate) fn approve(&mut self, cert: CertNumber, is_below_signing_root: bool) {
+        let Cert { holder, kind, issuer, .. } = &self.certs[cert];
+        if !is_below_signing_root && !self.record.issuers.contains_key(issuer) {
+            self.record.unsigned.insert(issuer.clone());
+        }
+        if *kind == Kind::Operator && !self.record.holders.contains_key(holder) {
+            self.record.may_be_from.insert(holder.clone(), self.record.with_lost_tokens.clone());
+        }
+        self.hold(cert, None);
     }
 
     /// A restore, or a recovery, which keeps the tokens.
@@ -197,11 +237,13 @@ impl Model {
         self.close(|_| is_restore);
     }
 
-    /// An admin confirms what nodes have kept.
+    /// An admin confirms what nodes have kept: each revocation until its expiry.
     pub(crate) fn confirm_kept(&mut self) {
         for name in self.stolen.clone() {
             let is_lost = |entry: &Entry| {
-                self.revoked.contains(&entry.cert) && !self.record.revoked.contains(&entry.cert)
+                let is_kept =
+                    self.revoked.contains(&entry.cert) && self.now <= self.certs[entry.cert].not_after;
+                is_kept && !self.record.revoked.contains(&entry.cert)
             };
             if self.record.holders.get(&name).is_some_and(is_lost) {
                 self.compromise_operator(&name);
