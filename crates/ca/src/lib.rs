@@ -97,8 +97,8 @@ pub use record::{
     RootRotation, TokenRecord,
 };
 pub use record::{
-    Allowance, CertOrigin, Hold, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore, Withdrawal,
-    Witness,
+    Allowance, CertOrigin, Hold, IssuerCert, JournalEntry, JournalRow, Receipt, Remainder, Report, Restore,
+    Withdrawal, Witness,
 };
 pub use record::{
     Compromise, LifeCycleEvent, LifeCycleState, RootPlace, RootSignature, RuleId, Selection, Terms, Webhook,

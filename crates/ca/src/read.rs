@@ -50,7 +50,7 @@ pub use clock::{had_expired, was_ahead_of};
 pub(crate) use credential::terms_and_names;
 pub use credential::{AnyToken, Permit, grant_to_admit, handed_over_to, open_tokens, permits, terms};
 pub(crate) use credential::{grant_of, origin, suspended_accounts, suspended_since};
-pub use crl::{ListingCa, active_issuers, issuer_chain, listing_cas, revocation};
+pub use crl::{ListingCa, active_issuers, issuer_chain, listing_cas};
 pub(crate) use crl::{above_undone, chain_root, former_roots, has_unlisted_chain};
 pub(crate) use dependents::{active_parent, dependent_ids, dependents, workload_permit};
 pub use dependents::{dependents_end, has_lost_right, workload_rules};
@@ -59,7 +59,7 @@ pub use incidents::has_mixed_suspensions;
 pub(crate) use incidents::{confirmed_incidents, implied_incidents, incidents, open_incidents, suspensions};
 pub(crate) use issuers::unrecorded_distrusted;
 pub use issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers};
-pub(crate) use issuers::{further_certs, signed_until};
+pub(crate) use issuers::{further_certs, issuer_certs, signed_until};
 pub use list::{
     CertFilter, CertOrder, NodeFilter, active_nodes, after_audit_record, audit, audit_end, audit_hash,
     before_last, certs, certs_by_serial, certs_like, due, find_node, nodes, tokens,
@@ -341,6 +341,11 @@ pub fn node(view: &dyn View, identity: &SpiffeId) -> Result<Option<NodeRecord>, 
 /// Returns the certificate with this issuer and serial.
 pub fn cert(view: &dyn View, id: &CertId) -> Result<Option<CertRecord>, StoreError> {
     get(view, Table::Certs, &key::cert(id))
+}
+
+/// Returns the revocation of a certificate, also of one that is on no record.
+pub fn revocation(view: &dyn View, cert: &CertId) -> Result<Option<Revocation>, StoreError> {
+    get(view, Table::Revoked, &key::cert(cert))
 }
 
 /// Returns true if the managers removed the node by themselves: [`Policy::forget_after`].

@@ -37,8 +37,10 @@ pub use journal::{
     Witness,
 };
 pub(crate) use journal::{JournalHead, LastCommitted, RevokedHolders};
-pub(crate) use life_cycle::{ChainRoot, IssuerCert, IssuerEnd, Origin, Since, TimeCorrection};
-pub use life_cycle::{Compromise, LifeCycleEvent, LifeCycleState, RootPlace, Selection, Terms, Webhook};
+pub(crate) use life_cycle::{ChainRoot, IssuerEnd, Origin, Since, TimeCorrection};
+pub use life_cycle::{
+    Compromise, IssuerCert, LifeCycleEvent, LifeCycleState, RootPlace, Selection, Terms, Webhook,
+};
 pub use service::{
     AccountId, AccountIdError, FailedProof, NameProof, OrderId, ServiceAccount, ServiceCert, ServiceEvent,
     ServiceHolder, ServiceIssuer, ServiceProfile, ServiceToken,

@@ -201,7 +201,7 @@ pub(super) fn undo(change_set: &mut ChangeSet<'_>, signing: &Sha256, by: &Spiffe
     let issuers = issuers_below(change_set, before.as_ref())?;
     let mut crosses: Vec<Certificate> = crosses_of(Some(&rotation.trusted)).collect();
     // An issuer may be signed by a root that was undone before.
-    let earlier = crosses_above(&issuers, before.as_ref());
+    let earlier = crosses_above(&[issuers.clone(), service_issuers(change_set)?].concat(), before.as_ref());
     crosses.extend(earlier.into_iter().filter(|cross| !crosses.contains(cross)).collect::<Vec<_>>());
     let mut intermediates = [issuers, crosses].concat();
     intermediates.extend(older_issuers(before.as_ref(), change_set)?);
@@ -335,6 +335,16 @@ fn older_issuers(
         older.extend(of_key.skip(1).take(1).cloned());
     }
     Ok(older)
+}
+
+/// Returns the issuers for services. An offline root cannot sign them again. Earlier versions leave them out.
+fn service_issuers(change_set: &ChangeSet<'_>) -> Result<Vec<Certificate>, Abort> {
+    if !read::uses(change_set.view, Feature::Journal)? {
+        return Ok(Vec::new());
+    }
+    let all = read::service_issuers(change_set.view)?.into_iter();
+    let live = all.filter(|issuer| issuer.active && issuer.not_after >= change_set.at);
+    live.map(|issuer| Ok(parse_certificate("issuer", &issuer.der)?)).collect()
 }
 
 fn live_issuers(change_set: &ChangeSet<'_>) -> Result<Vec<IssuerRecord>, StoreError> {

@@ -9,7 +9,7 @@ use certus_pki::{
     CertId, Change, Directive, Feature, Grant, Reason, Revocation, Role, San, Sha256, SpiffeId,
 };
 
-pub(super) use self::issuers::{issuer, issuers, remember_issuer_cert};
+pub(super) use self::issuers::{issuer, issuers, recover_issuer_certs, remember_issuer_cert};
 use super::{ChangeSet, withdrawal_rows};
 use crate::plan::Abort;
 use crate::read::{self, AnyToken, Credential, Holder, HolderKind, Permit};

@@ -20,7 +20,7 @@ persist_enum!(Withdrawal, "withdrawal" {
     9 = AdoptedCa { root };
     10 = Root { signing };
     11 = RootEnded { root, is_stolen };
-    12 = Issuer { issuer };
+    12 = Issuer { issuer, certs };
     13 = Revocations { slot, revocations };
     14 = Report { slot, report };
     15 = Id { node, subject, is_lost };

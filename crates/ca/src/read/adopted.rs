@@ -5,7 +5,7 @@ use std::ops::Bound;
 
 use certus_pki::{CertId, SerialPart, Sha256, UnixTime};
 
-use super::crl::parse;
+use super::issuers::parse;
 use super::page::{Cursor, Page, page_of_meta};
 use crate::limits::CHUNK;
 use crate::record::{AdoptedCa, AdoptedCert, AdoptedIssuer};

@@ -1,15 +1,16 @@
 //! The required content of the CRLs of the cluster's CAs.
 
-use certus_pki::cert::CertificateError;
-use certus_pki::{CertId, Certificate, Reason, Revocation, RevokedCert, Root, Sha256, SpiffeId, UnixTime};
+use certus_pki::{Certificate, Reason, Revocation, RevokedCert, Root, Sha256, SpiffeId, UnixTime};
 
-use super::issuers::{IssuerPurpose, IssuerState, IssuerView, all_issuers, further_certs};
+use super::issuers::{
+    IssuerPurpose, IssuerState, IssuerView, all_issuers, issuer_certs, parse, unrecorded_distrusted,
+};
 use super::{
-    adopted_cert, adopted_issuers, cluster, company, revocations_from, root_rotation, roots, signing_root,
-    trusted_roots,
+    adopted_cert, adopted_issuers, cluster, company, journal, revocations_from, root_rotation, roots,
+    signing_root, trusted_roots,
 };
 use crate::limits::LISTED_AFTER_EXPIRY;
-use crate::record::{ChainRoot, RootRecord};
+use crate::record::{ChainRoot, IssuerCert, RootRecord, RootRotation, Withdrawal};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, key};
 
@@ -43,11 +44,6 @@ pub fn active_issuers(view: &dyn View, at: UnixTime) -> Result<Vec<Certificate>,
     trusted.map(|issuer| parse(Table::Issuers, &issuer.der)).collect()
 }
 
-/// Returns the revocation of a certificate, also of one that is on no record.
-pub fn revocation(view: &dyn View, cert: &CertId) -> Result<Option<Revocation>, StoreError> {
-    get(view, Table::Revoked, &key::cert(cert))
-}
-
 /// Returns the CAs that need a CRL at `at`: the trusted roots, the former roots that external clients may
 /// still trust, the issuers whose certificates are accepted, and the adopted CAs.
 /// Empty before the cluster is initialised.
@@ -76,7 +72,7 @@ pub fn listing_cas(view: &dyn View, at: UnixTime) -> Result<Vec<ListingCa>, Stor
         });
     }
     let mut revocations = revocations_from(view, &cluster, at.minus(LISTED_AFTER_EXPIRY))?;
-    revocations.extend(super::journal::listed_by_report(view, at)?);
+    revocations.extend(journal::listed_by_report(view, at)?);
     for issuer in issuers.into_iter().filter(|issuer| issuer.state.is_trusted()) {
         let of_issuer = revocations.iter().filter(|revocation| revocation.cert.issuer == issuer.key_hash);
         let revoked = entries(of_issuer);
@@ -161,7 +157,7 @@ pub fn issuer_chain(view: &dyn View, issuer_der: &[u8]) -> Result<Vec<Vec<u8>>, 
         return Ok(vec![issuer_der.to_vec()]);
     }
     let now = cluster(view)?.map(|cluster| cluster.last_at).unwrap_or_default();
-    let trusted = company::distributed_roots(view, &signatures, rotation.as_ref(), now)?;
+    let mut trusted = company::distributed_roots(view, &signatures, rotation.as_ref(), now)?;
     let has_signed = |root: &RootRecord, ca: &Certificate| ca.authority_key_id == Some(root.key_id());
     let on_record = parse(Table::Issuers, issuer_der)?;
     // A rotation signs the issuers for nodes again, and leaves their records as they are.
@@ -175,6 +171,11 @@ pub fn issuer_chain(view: &dyn View, issuer_der: &[u8]) -> Result<Vec<Vec<u8>>, 
     // A former or undone root counts too: the signing root may be offline.
     let root = roots(view)?.into_iter().find(|root| has_signed(root, issuer));
     if let Some(root) = root.and_then(|root| Root::from_der(&root.der).ok()) {
+        // The next rotation keeps the cross-certificate of an undone root only for its own undo.
+        if above_undone(view, root.key_id())?.is_some() && trusted.crosses_above(&root).is_empty() {
+            let before = rotation.and_then(|rotation| rotation.before).unwrap_or_default();
+            trusted.intermediates.extend(before.crosses_above(&root).first().copied().cloned());
+        }
         chain.extend(trusted.crosses_above(&root).into_iter().map(|cross| cross.der.clone()));
     }
     Ok(chain)
@@ -197,23 +198,38 @@ pub(crate) fn above_undone(view: &dyn View, root_id: &[u8]) -> Result<Option<Vec
     Ok(get::<ChainRoot>(view, Table::Meta, &key::undone_root(root_id))?.map(|above| above.root_id))
 }
 
-/// Returns true if a chain leads from `issuer` to a trusted root through a root that can sign no new CRL: one that was
-/// undone, or the former root of a rotation while its key is offline.
+/// Returns true if a chain leads from `issuer` to a trusted root that no new CRL can end: it has an undone root, the
+/// former root of a rotation while its key is offline, or a certificate that a restore has lost.
 pub(crate) fn has_unlisted_chain(view: &dyn View, issuer: &IssuerView) -> Result<bool, StoreError> {
     let trusted: Vec<RootRecord> = roots(view)?.into_iter().filter(|root| root.active).collect();
     let find = |id: &[u8]| trusted.iter().find(|root| root.key_id() == id);
-    let former = root_rotation(view)?.and_then(|rotation| rotation.replaced);
-    let on_record = parse(Table::Issuers, &issuer.der)?.authority_key_id;
-    for root_id in
-        further_certs(view, &issuer.key_hash)?.into_iter().map(|cert| cert.root_id).chain(on_record)
-    {
+    let rotation = root_rotation(view)?;
+    let former = rotation.as_ref().and_then(|rotation| rotation.replaced);
+    for IssuerCert { root_id, .. } in issuer_certs(view, &issuer.key_hash, UnixTime::default())? {
         if find(&root_id).is_some_and(|root| root.is_offline() && Some(root.key_hash) == former)
             || above_undone(view, &root_id)?.is_some_and(|above| find(&above).is_some())
         {
             return Ok(true);
         }
     }
-    Ok(false)
+    may_have_lost_certs(view, issuer, rotation.as_ref())
+}
+
+/// Returns true if a rotation may have signed `issuer` again in a time that a restore has lost, below a root that is
+/// still trusted.
+fn may_have_lost_certs(
+    view: &dyn View,
+    issuer: &IssuerView,
+    rotation: Option<&RootRotation>,
+) -> Result<bool, StoreError> {
+    let Some(restore) = journal::last_restore(view)?.filter(|restore| issuer.added_at <= restore.at) else {
+        return Ok(false);
+    };
+    Ok(match rotation {
+        Some(rotation) => rotation.began_at <= restore.at || rotation.replaced.is_some(),
+        // The entries of all rotations have one subject.
+        None => !journal::about(view, &Withdrawal::Root { signing: issuer.key_hash }.subject())?.is_empty(),
+    })
 }
 
 /// Returns every unexpired certificate of the issuers that were retired or distrusted, with the key
@@ -223,24 +239,21 @@ fn ended_issuer_certs(
     issuers: &[IssuerView],
     now: UnixTime,
 ) -> Result<Vec<(Vec<u8>, RevokedCert)>, StoreError> {
-    let mut ended: Vec<(Vec<u8>, RevokedCert)> = Vec::new();
-    for issuer in issuers.iter().filter(|issuer| issuer.not_after >= now) {
-        let Some(at) = issuer.ended_at else { continue };
+    let on_record = issuers.iter().filter(|issuer| issuer.not_after >= now).filter_map(|issuer| {
         let reason = match issuer.state {
             IssuerState::Distrusted => Reason::KeyCompromise,
             _ => Reason::CessationOfOperation,
         };
-        let on_record = parse(Table::Issuers, &issuer.der)?;
-        let further = further_certs(view, &issuer.key_hash)?.into_iter();
-        let further = further.filter(|cert| cert.not_after >= now && cert.serial != on_record.serial);
-        ended.extend(further.map(|cert| (cert.root_id, RevokedCert { serial: cert.serial, at, reason })));
-        let root_id = on_record.authority_key_id.unwrap_or_default();
-        ended.push((root_id, RevokedCert { serial: on_record.serial, at, reason }));
+        Some((issuer.key_hash, issuer.ended_at?, reason))
+    });
+    // The time of their distrust is lost with their record.
+    let lost_since = journal::restores(view)?.first().map_or(now, |restore| restore.data_at);
+    let lost = unrecorded_distrusted(view, now)?.into_iter();
+    let lost = lost.map(|issuer| (issuer.key_hash, lost_since, Reason::KeyCompromise));
+    let mut ended = Vec::new();
+    for (issuer, at, reason) in on_record.chain(lost) {
+        let certs = issuer_certs(view, &issuer, now)?.into_iter();
+        ended.extend(certs.map(|cert| (cert.root_id, RevokedCert { serial: cert.serial, at, reason })));
     }
     Ok(ended)
-}
-
-pub(super) fn parse(table: Table, der: &[u8]) -> Result<Certificate, StoreError> {
-    let broken = |error: CertificateError| StoreError { table, what: format!("cannot decode a CA: {error}") };
-    Certificate::from_der(der).map_err(broken)
 }

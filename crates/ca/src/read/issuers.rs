@@ -1,8 +1,9 @@
 //! The issuers of both purposes, each with its manager and its state.
 
-use certus_pki::{IssuerRef, Sha256, SpiffeId, UnixTime};
+use certus_pki::cert::CertificateError;
+use certus_pki::{Certificate, IssuerRef, Sha256, SpiffeId, UnixTime};
 
-use super::{cluster, issuers, managers, service_issuers};
+use super::{cluster, issuer, issuers, managers, service_issuer, service_issuers};
 use crate::limits::PLAN_TOLERANCE;
 use crate::record::{IssuerCert, IssuerEnd, ManagerRecord, Since};
 use crate::store::{StoreError, Table, View};
@@ -147,6 +148,26 @@ pub(crate) fn further_certs(view: &dyn View, issuer: &Sha256) -> Result<Vec<Issu
     Ok(certs)
 }
 
+/// Returns the known certificates of an issuer that have not expired at `now`. The issuer need not be on record.
+pub(crate) fn issuer_certs(
+    view: &dyn View,
+    key_hash: &Sha256,
+    now: UnixTime,
+) -> Result<Vec<IssuerCert>, StoreError> {
+    let mut certs = further_certs(view, key_hash)?;
+    let on_record = match issuer(view, key_hash)? {
+        Some(record) => Some(record.der),
+        None => service_issuer(view, key_hash.key_id())?.map(|record| record.der),
+    };
+    if let Some(der) = on_record {
+        let cert = IssuerCert::of(&parse(Table::Issuers, &der)?);
+        certs.retain(|further| further.serial != cert.serial);
+        certs.push(cert);
+    }
+    certs.retain(|cert| cert.not_after >= now);
+    Ok(certs)
+}
+
 /// Returns the distrusted issuers that have not expired, and of which only nodes knew the key after a
 /// restore.
 pub(crate) fn unrecorded_distrusted(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerRef>, StoreError> {
@@ -157,4 +178,9 @@ pub(crate) fn unrecorded_distrusted(view: &dyn View, now: UnixTime) -> Result<Ve
         Ok(true)
     })?;
     Ok(issuers)
+}
+
+pub(super) fn parse(table: Table, der: &[u8]) -> Result<Certificate, StoreError> {
+    let broken = |error: CertificateError| StoreError { table, what: format!("cannot decode a CA: {error}") };
+    Certificate::from_der(der).map_err(broken)
 }

@@ -8,8 +8,8 @@ use certus_pki::{
 };
 
 use super::{
-    AccountId, Admission, Block, BlockTarget, IpRange, NameSource, RootSignature, Terms, TokenRecord,
-    TokenSubject,
+    AccountId, Admission, Block, BlockTarget, IpRange, IssuerCert, NameSource, RootSignature, Terms,
+    TokenRecord, TokenSubject,
 };
 
 /// The most that one subject may do after a command. A restored cluster lowers its own record to this, and never raises
@@ -142,6 +142,8 @@ pub enum Withdrawal {
     Issuer {
         /// The issuer.
         issuer: IssuerRef,
+        /// Its certificates, which the roots' CRLs list. A backup lacks the later ones.
+        certs: Vec<IssuerCert>,
     },
     /// Certificates of any kind were revoked. The newest revocations fill a ring buffer, so that they displace no other entry.
     Revocations {
@@ -184,7 +186,7 @@ impl Withdrawal {
             Withdrawal::Signature { signature, .. } => format!("signature {}", signature.id()),
             Withdrawal::SignaturesRemoved { .. } => "signatures".to_owned(),
             Withdrawal::SignatureRevoked { id, .. } => format!("revoked signature {id}"),
-            Withdrawal::Issuer { issuer } => format!("issuer {}", issuer.key_hash),
+            Withdrawal::Issuer { issuer, .. } => format!("issuer {}", issuer.key_hash),
             Withdrawal::Revocations { slot, .. } => format!("revocations {slot}"),
             Withdrawal::Report { slot, .. } => return Report::subject(*slot),
         };
@@ -271,7 +273,7 @@ impl fmt::Display for Withdrawal {
                     id.short()
                 )
             }
-            Withdrawal::Issuer { issuer } => {
+            Withdrawal::Issuer { issuer, .. } => {
                 write!(f, "the issuer {} was distrusted", issuer.key_hash.short())
             }
             Withdrawal::Revocations { revocations, .. } => {

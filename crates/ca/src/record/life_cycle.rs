@@ -2,8 +2,8 @@
 
 use certus_pki::defaults::ISSUER_OVER_LEAF;
 use certus_pki::{
-    CertId, Grant, KeyType, LeafPlan, Lifetime, NodeId, PublicKey, Reason, Role, San, Serial, Sha256,
-    SpiffeId, TokenId, UnixTime, Validity,
+    CertId, Certificate, Grant, KeyType, LeafPlan, Lifetime, NodeId, PublicKey, Reason, Role, San, Serial,
+    Sha256, SpiffeId, TokenId, UnixTime, Validity,
 };
 
 use super::{
@@ -97,11 +97,18 @@ pub(crate) struct IssuerEnd {
 
 /// One certificate of an issuer. Each root that signs the issuer makes another.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct IssuerCert {
+pub struct IssuerCert {
     /// The key identifier of the root that signed it.
     pub(crate) root_id: Vec<u8>,
     pub(crate) serial: Serial,
     pub(crate) not_after: UnixTime,
+}
+
+impl IssuerCert {
+    pub(crate) fn of(certificate: &Certificate) -> IssuerCert {
+        let root_id = certificate.authority_key_id.clone().unwrap_or_default();
+        IssuerCert { root_id, serial: certificate.serial, not_after: certificate.not_after }
+    }
 }
 
 /// The response to a compromised manager.

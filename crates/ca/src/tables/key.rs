@@ -298,6 +298,10 @@ pub(crate) fn issuer_certs(key_hash: &Sha256) -> Vec<u8> {
     [&b"issuer cert/"[..], key_hash.as_bytes(), b"/"].concat()
 }
 
+pub(crate) fn issuer_cert(key_hash: &Sha256, serial: &Serial) -> Vec<u8> {
+    [&issuer_certs(key_hash)[..], serial.as_bytes()].concat()
+}
+
 /// Returns the row key for the last certificate of a series.
 pub(crate) fn service_series(series: &Sha256) -> Vec<u8> {
     [&b"service series/"[..], series.as_bytes()].concat()

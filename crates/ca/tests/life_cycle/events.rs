@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use certus_ca::{
-    BeginGeneration, Command, LifeCycleCommand, Outcome, Refusal, RotateRoot, RuleRefusal, ServiceCommand,
-    Subject, Target,
+    BeginGeneration, Command, JournalRow, LifeCycleCommand, Outcome, Refusal, RotateRoot, RuleRefusal,
+    ServiceCommand, Subject, Target, Withdrawal,
 };
 use certus_pki::defaults::ROOT_OVERLAP;
-use certus_pki::{CaPlan, Grant, Lifetime, Reason, Role, UnixTime};
+use certus_pki::{CaPlan, Grant, Lifetime, Reason, Role, Sha256, UnixTime};
 
 use crate::checks::own_name;
 use crate::matrix::{Event, Kind};
@@ -438,7 +438,8 @@ impl World {
         let count = self.backups.len();
         let place =
             if self.variant == Variant::Interrupted { self.below(count) } else { count.saturating_sub(2) };
-        let backup = self.backups[place].clone();
+        let (backup, journal) =
+            (self.backups[place].clone(), certus_ca::journal::after(&self.store, 0).unwrap());
         (self.store, self.lists) = (backup.store.clone(), backup.lists.clone());
         self.managers[0] = backup.keeper.clone();
         self.model.go_back(backup.record.clone(), &backup.keeper.name, backup.made_at);
@@ -455,8 +456,21 @@ impl World {
         let (revocations, distrusted) = (kept.revocations, kept.distrusted);
         let command = LifeCycleCommand::ConfirmKept { revocations, distrusted, by: admin() };
         self.commit(vec![command.into()], fact(Model::confirm_kept))?;
+        self.return_entries_on_cas(journal);
         self.approve_restored()?;
         self.check_other_node("a node that joins now", &certus_ca::bundle(&self.store).unwrap().unwrap())
+    }
+
+    /// Nodes return what the roots' lists depend on. The property of two worlds has the other entries.
+    fn return_entries_on_cas(&mut self, journal: Vec<JournalRow>) {
+        for JournalRow { entry, .. } in journal {
+            if matches!(entry.withdrawal, Withdrawal::Issuer { .. } | Withdrawal::Root { .. }) {
+                let (entry, salt, by) = (Box::new(entry), Sha256::of(b"salt"), self.keeper());
+                let command = LifeCycleCommand::RecoverWithdrawal { entry, reporter: by.clone(), salt, by };
+                // An entry that the backup has is refused.
+                drop(certus_ca::apply(&mut self.store, self.model.now, &command.into()).unwrap());
+            }
+        }
     }
 
     /// Approves the workers and operators whose certificates are not on record. All others join again by themselves.

@@ -135,6 +135,10 @@ fn rare_sequences_end_as_the_matrix_says() {
         (Plain, &[AwaitSignature, Restore, Restore, RootOffline]),
         (Plain, &[LowerOperator, RemoveManager, Restore]),
         (Plain, &[Revoke, Restore, CompromiseOperator]),
+        (Interrupted, &[Undo, CompromiseRemoved, Restore]),
+        (Plain, &[RootOffline, Undo, AwaitSignature]),
+        (Plain, &[RootOffline, Undo, AwaitSignature, Undo]),
+        (Plain, &[Undo, Restore, CompromiseRemoved]),
     ];
     let run = Run::new(20_270_104);
     run.each(sequences.len(), |job| {

@@ -219,7 +219,7 @@ fn recovered(
                     nodes: is_lost.then(|| reporter.to_string()).into_iter().collect(),
                 }));
             }
-            Withdrawal::Issuer { issuer } => {
+            Withdrawal::Issuer { issuer, .. } => {
                 let kept = Some(kept_to_wire(&KeptTrust::default().with_distrusted(vec![*issuer])));
                 reports.push(v1::KeptReport { kept, holders: Vec::new(), nodes: vec![reporter.to_string()] });
                 others.push(entry.clone());

@@ -168,7 +168,8 @@ impl Rights {
                         not_after: own.map(|own| own.not_after).unwrap_or_default(),
                     });
                 }
-                issuer.map(|issuer| Withdrawal::Issuer { issuer })
+                let certs = read::issuer_certs(view, &key_hash, UnixTime::default())?;
+                issuer.map(|issuer| Withdrawal::Issuer { issuer, certs })
             }
             Rights::SignaturesRemoved => get(view, Table::Meta, META_SIGNATURES_REMOVED)?
                 .map(|epoch| Withdrawal::SignaturesRemoved { epoch }),

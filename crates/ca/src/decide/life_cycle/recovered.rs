@@ -96,10 +96,11 @@ pub(super) fn withdrawal(
                 adopt::end_trust(change_set)?;
             }
         }
-        Withdrawal::Issuer { issuer } => {
+        Withdrawal::Issuer { issuer, certs } => {
             // The entry for its manager's block is gone if the id has joined again.
             replace_secrets(change_set, salt)?;
             kept::distrust(change_set, &[*issuer])?;
+            withdraw::recover_issuer_certs(change_set, &issuer.key_hash, certs)?;
         }
         Withdrawal::RootEnded { root, .. } => match read::root_rotation(view)? {
             Some(rotation) if rotation.replaced == Some(*root) => {

@@ -62,12 +62,20 @@ pub(in crate::decide) fn issuer(
 /// Records a certificate of an issuer, so that the root's CRL can list it when the issuer ends.
 pub(in crate::decide) fn remember_issuer_cert(change_set: &mut ChangeSet<'_>, certificate: &Certificate) {
     if change_set.has_life_cycle() {
-        let row = [&key::issuer_certs(&certificate.key_hash())[..], certificate.serial.as_bytes()].concat();
-        let root_id = certificate.authority_key_id.clone().unwrap_or_default();
-        change_set.put(
-            Table::Meta,
-            row,
-            &IssuerCert { root_id, serial: certificate.serial, not_after: certificate.not_after },
-        );
+        let row = key::issuer_cert(&certificate.key_hash(), &certificate.serial);
+        change_set.put(Table::Meta, row, &IssuerCert::of(certificate));
     }
+}
+
+/// Records the certificates of a distrusted issuer that a restore has lost.
+pub(in crate::decide) fn recover_issuer_certs(
+    change_set: &mut ChangeSet<'_>,
+    issuer: &Sha256,
+    certs: &[IssuerCert],
+) -> Result<(), Abort> {
+    let known = read::issuer_certs(change_set.view, issuer, change_set.at)?;
+    for cert in certs.iter().filter(|cert| !known.contains(cert)) {
+        change_set.put(Table::Meta, key::issuer_cert(issuer, &cert.serial), cert);
+    }
+    Ok(())
 }

@@ -97,7 +97,17 @@ fn the_encodings_have_not_changed() {
         withdrawal("adopted", Withdrawal::AdoptedCa { root: None }),
         withdrawal("root", Withdrawal::Root { signing: hash }),
         withdrawal("root-ended", Withdrawal::RootEnded { root: hash, is_stolen: true }),
-        withdrawal("issuer", Withdrawal::Issuer { issuer: IssuerRef { key_hash: hash, not_after: START } }),
+        withdrawal(
+            "issuer",
+            Withdrawal::Issuer {
+                issuer: IssuerRef { key_hash: hash, not_after: START },
+                certs: vec![crate::IssuerCert {
+                    root_id: vec![1, 2],
+                    serial: Serial::from_random([7; 16]),
+                    not_after: START,
+                }],
+            },
+        ),
         withdrawal("revocations", Withdrawal::Revocations { slot: 1, revocations: vec![revocation] }),
         withdrawal("report", Withdrawal::Report { slot: 1, report }),
         command(
