@@ -44,6 +44,10 @@ pub(crate) const META_REVOKED_SIGNATURE: &[u8] = b"revoked signature/";
 pub(crate) const META_SIGNATURES_REMOVED: &[u8] = b"signatures removed";
 /// Followed by the key of a distrusted issuer whose certificate was lost with a restore.
 pub(crate) const META_UNRECORDED_DISTRUSTED: &[u8] = b"unrecorded distrusted/";
+/// Followed by the hash of an issuer's key, `/` and the serial of one of its certificates.
+pub(crate) const META_ISSUER_CERT: &[u8] = b"issuer cert/";
+/// Followed by the key hashes of a manager's oldest issuer, and of one that it had in a time that a restore has lost.
+pub(crate) const META_LOST_ISSUER: &[u8] = b"lost issuer/";
 
 /// Followed by the id of a token for services.
 pub(crate) const META_SERVICE_TOKEN: &[u8] = b"service token/";

@@ -142,9 +142,23 @@ pub(super) fn withdrawal_returned(
         }
         _ => return Ok(()),
     };
+    let had_root_key = matches!(withdrawal, Withdrawal::Issuer { had_root_key: true, .. });
+    theft_before_restore(change_set, cause, lost_at, had_root_key)
+}
+
+/// Opens the tasks for a manager that was stolen before the restore at `lost_at`.
+pub(super) fn theft_before_restore(
+    change_set: &mut ChangeSet<'_>,
+    cause: Cause,
+    lost_at: UnixTime,
+    had_root_key: bool,
+) -> Result<(), Abort> {
     let is_new = |rotation: RootRotation| rotation.began_at > lost_at && rotation.replaced.is_none();
     let mut tasks =
         after_theft_of_keys(change_set, !read::root_rotation(change_set.view)?.is_some_and(is_new))?;
+    if let Some(task) = tasks.iter_mut().find(|task| had_root_key && **task == Task::JudgeRoot) {
+        *task = Task::ReplaceRoot;
+    }
     // The cause that names the manager stays.
     let earlier = open_tasks(change_set.view)?;
     tasks.retain(|task| {

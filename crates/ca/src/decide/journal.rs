@@ -91,6 +91,7 @@ pub(super) fn withdrawals(
                         | Withdrawal::Holders { .. }
                         | Withdrawal::RootEnded { .. }
                         | Withdrawal::Issuer { .. }
+                        | Withdrawal::Signed { .. }
                         | Withdrawal::Signature { .. }
                         | Withdrawal::SignaturesRemoved { .. }
                         | Withdrawal::SignatureRevoked { .. }

@@ -10,6 +10,7 @@ mod hold;
 mod invariants;
 mod join;
 mod journal;
+mod lost_issuers;
 mod managers;
 mod misuse;
 mod policy;

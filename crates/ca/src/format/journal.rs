@@ -20,7 +20,7 @@ persist_enum!(Withdrawal, "withdrawal" {
     9 = AdoptedCa { root };
     10 = Root { signing };
     11 = RootEnded { root, is_stolen };
-    12 = Issuer { issuer, certs };
+    12 = Issuer { issuer, had_root_key };
     13 = Revocations { slot, revocations };
     14 = Report { slot, report };
     15 = Id { node, subject, is_lost };
@@ -29,6 +29,7 @@ persist_enum!(Withdrawal, "withdrawal" {
     18 = SignatureRevoked { id, is_revoked };
     19 = SignaturesRemoved { epoch };
     20 = Holders { token, reason, by };
+    21 = Signed { issuer, owner, certs };
 });
 
 persist_enum!(CertOrigin, "origin of a certificate" {

@@ -192,7 +192,8 @@ impl List<'_> {
 
     fn add_root_key(&mut self) -> Result<(), StoreError> {
         self.add_tasks(|task| *task == Task::ReplaceRoot);
-        self.add_tasks(|task| *task == Task::JudgeRoot);
+        let is_decided = self.tasks.iter().any(|open| open.task == Task::ReplaceRoot);
+        self.add_tasks(|task| *task == Task::JudgeRoot && !is_decided);
         let is_offline = read::signing_root(self.view)?.is_some_and(|root| root.is_offline());
         let needs_key = |open: &&OpenTask| matches!(open.task, Task::SignList | Task::Rejoin { .. });
         if let Some(open) = self.tasks.iter().find(needs_key).filter(|_| is_offline).cloned() {

@@ -132,6 +132,8 @@ struct Roots {
     replaced: Option<Vec<u8>>,
     /// True while chains stay below that root, so that a renewal would change nothing.
     is_held: bool,
+    /// True if the key of the root that signs is offline.
+    is_offline: bool,
     /// The roots that a trusted one has signed, such as an undone root.
     cross_signed: Vec<Vec<u8>>,
 }
@@ -160,6 +162,7 @@ impl<'a> Standings<'a> {
             issuers.insert(issuer.key_hash, (issuer.state, root_id.unwrap_or_default()));
         }
         let is_held = read::company::held_root(view, now)?.is_some();
+        let is_offline = read::signing_root(view)?.is_some_and(|root| root.is_offline());
         let roots = rotation.map(|rotation| {
             let trusted = &rotation.trusted;
             let key_id = |key: Sha256| {
@@ -180,6 +183,7 @@ impl<'a> Standings<'a> {
                 }),
                 replaced: rotation.replaced.and_then(key_id),
                 is_held,
+                is_offline,
                 cross_signed: trusted
                     .intermediates
                     .iter()
@@ -299,6 +303,11 @@ impl<'a> Standings<'a> {
                 root != Some(&roots.signing[..]) && !(roots.is_held && root == roots.replaced.as_deref());
             // The chain of an undone root goes on to the root that signed it.
             let above = root.map(|root| read::above_undone(self.view, root)).transpose()?.flatten();
+            // Until its issuer is signed again, a renewal would give the same chain.
+            is_replaced &= !(above.is_some()
+                && root == Some(issuer_root)
+                && issuer == IssuerState::Signing
+                && (roots.is_offline || roots.is_held));
             let root = above.as_deref().or(root);
             needs_former_root = root != Some(&roots.signing[..])
                 && !roots.cross_signed.iter().any(|signed| root == Some(&signed[..]));

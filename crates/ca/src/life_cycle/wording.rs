@@ -174,7 +174,7 @@ fn describe_verifier(outcome: Outcome) -> Description {
             Some(NEW_ROOT_FILE),
         ),
         Outcome::NeedsNewRoot => (
-            "may accept the distrusted issuers: no list can name their certificates from an undone or offline former root, or from a time that a restore has lost",
+            "accept the distrusted issuers below an undone, lost or offline former root: its list cannot grow",
             Some(
                 "replace the root unless a rotation is unfinished (certus cluster root rotate), finish it (--finish), then give other programs the new root: certus cluster bundle --output ca.crt --force",
             ),

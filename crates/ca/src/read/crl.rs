@@ -3,14 +3,14 @@
 use certus_pki::{Certificate, Reason, Revocation, RevokedCert, Root, Sha256, SpiffeId, UnixTime};
 
 use super::issuers::{
-    IssuerPurpose, IssuerState, IssuerView, all_issuers, issuer_certs, parse, unrecorded_distrusted,
+    IssuerPurpose, IssuerState, IssuerView, all_issuers, issuer_certs, lost_with_distrusted, parse,
 };
 use super::{
     adopted_cert, adopted_issuers, cluster, company, journal, revocations_from, root_rotation, roots,
     signing_root, trusted_roots,
 };
 use crate::limits::LISTED_AFTER_EXPIRY;
-use crate::record::{ChainRoot, IssuerCert, RootRecord, RootRotation, Withdrawal};
+use crate::record::{ChainRoot, IssuerCert, RootRecord};
 use crate::store::{StoreError, Table, View};
 use crate::tables::{get, key};
 
@@ -198,38 +198,25 @@ pub(crate) fn above_undone(view: &dyn View, root_id: &[u8]) -> Result<Option<Vec
     Ok(get::<ChainRoot>(view, Table::Meta, &key::undone_root(root_id))?.map(|above| above.root_id))
 }
 
-/// Returns true if a chain leads from `issuer` to a trusted root that no new CRL can end: it has an undone root, the
-/// former root of a rotation while its key is offline, or a certificate that a restore has lost.
+/// Returns true if a chain leads from `issuer` to a trusted root through a root that can sign no new CRL: one that was
+/// undone, one that a restore has lost, or the former root of a rotation while its key is offline.
 pub(crate) fn has_unlisted_chain(view: &dyn View, issuer: &IssuerView) -> Result<bool, StoreError> {
-    let trusted: Vec<RootRecord> = roots(view)?.into_iter().filter(|root| root.active).collect();
-    let find = |id: &[u8]| trusted.iter().find(|root| root.key_id() == id);
-    let rotation = root_rotation(view)?;
+    let (roots, rotation) = (roots(view)?, root_rotation(view)?);
+    let find = |id: &[u8]| roots.iter().find(|root| root.key_id() == id);
+    let trusted = |id: &[u8]| find(id).filter(|root| root.active);
     let former = rotation.as_ref().and_then(|rotation| rotation.replaced);
+    let has_restored_root = journal::last_restore(view)?.is_some_and(|restore| {
+        former.is_some() || rotation.is_none_or(|rotation| rotation.began_at <= restore.at)
+    });
     for IssuerCert { root_id, .. } in issuer_certs(view, &issuer.key_hash, UnixTime::default())? {
-        if find(&root_id).is_some_and(|root| root.is_offline() && Some(root.key_hash) == former)
-            || above_undone(view, &root_id)?.is_some_and(|above| find(&above).is_some())
+        if trusted(&root_id).is_some_and(|root| root.is_offline() && Some(root.key_hash) == former)
+            || above_undone(view, &root_id)?.is_some_and(|above| trusted(&above).is_some())
+            || (has_restored_root && find(&root_id).is_none())
         {
             return Ok(true);
         }
     }
-    may_have_lost_certs(view, issuer, rotation.as_ref())
-}
-
-/// Returns true if a rotation may have signed `issuer` again in a time that a restore has lost, below a root that is
-/// still trusted.
-fn may_have_lost_certs(
-    view: &dyn View,
-    issuer: &IssuerView,
-    rotation: Option<&RootRotation>,
-) -> Result<bool, StoreError> {
-    let Some(restore) = journal::last_restore(view)?.filter(|restore| issuer.added_at <= restore.at) else {
-        return Ok(false);
-    };
-    Ok(match rotation {
-        Some(rotation) => rotation.began_at <= restore.at || rotation.replaced.is_some(),
-        // The entries of all rotations have one subject.
-        None => !journal::about(view, &Withdrawal::Root { signing: issuer.key_hash }.subject())?.is_empty(),
-    })
+    Ok(false)
 }
 
 /// Returns every unexpired certificate of the issuers that were retired or distrusted, with the key
@@ -248,8 +235,8 @@ fn ended_issuer_certs(
     });
     // The time of their distrust is lost with their record.
     let lost_since = journal::restores(view)?.first().map_or(now, |restore| restore.data_at);
-    let lost = unrecorded_distrusted(view, now)?.into_iter();
-    let lost = lost.map(|issuer| (issuer.key_hash, lost_since, Reason::KeyCompromise));
+    let lost = lost_with_distrusted(view, issuers, now)?.into_iter();
+    let lost = lost.map(|issuer| (issuer, lost_since, Reason::KeyCompromise));
     let mut ended = Vec::new();
     for (issuer, at, reason) in on_record.chain(lost) {
         let certs = issuer_certs(view, &issuer, now)?.into_iter();

@@ -1,5 +1,7 @@
 //! The issuers of both purposes, each with its manager and its state.
 
+use std::collections::BTreeSet;
+
 use certus_pki::cert::CertificateError;
 use certus_pki::{Certificate, IssuerRef, Sha256, SpiffeId, UnixTime};
 
@@ -7,7 +9,7 @@ use super::{cluster, issuer, issuers, managers, service_issuer, service_issuers}
 use crate::limits::PLAN_TOLERANCE;
 use crate::record::{IssuerCert, IssuerEnd, ManagerRecord, Since};
 use crate::store::{StoreError, Table, View};
-use crate::tables::{META_UNRECORDED_DISTRUSTED, decode, get, key, walk_meta};
+use crate::tables::{META_LOST_ISSUER, META_UNRECORDED_DISTRUSTED, decode, get, key, walk_meta};
 
 /// The kind of certificates that an issuer signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,6 +59,8 @@ pub struct IssuerView {
     pub manager: Option<SpiffeId>,
     /// The member number of that manager.
     pub member: Option<u64>,
+    /// The key of that manager's oldest issuer.
+    pub(crate) owner: Option<Sha256>,
     /// The issuer's certificate on record. Later roots may have signed it again.
     pub der: Vec<u8>,
     /// The end of the validity period.
@@ -109,6 +113,7 @@ pub fn all_issuers(view: &dyn View, now: UnixTime) -> Result<Vec<IssuerView>, St
                 state,
                 manager,
                 member,
+                owner: owner.and_then(|owner| owner.issuers.first().copied()),
                 der,
                 not_after,
                 added_at,
@@ -178,6 +183,31 @@ pub(crate) fn unrecorded_distrusted(view: &dyn View, now: UnixTime) -> Result<Ve
         Ok(true)
     })?;
     Ok(issuers)
+}
+
+/// Returns the issuers that are not among those `on_record`, and whose manager has a distrusted one. Nodes know none
+/// for services, but a thief has all keys of a manager.
+pub(super) fn lost_with_distrusted(
+    view: &dyn View,
+    on_record: &[IssuerView],
+    now: UnixTime,
+) -> Result<BTreeSet<Sha256>, StoreError> {
+    let mut lost = Vec::new();
+    walk_meta(view, META_LOST_ISSUER, &[], |(row, _)| {
+        let owner = row[META_LOST_ISSUER.len()..].first_chunk().copied().map(Sha256::from_bytes);
+        lost.extend(owner.zip(row.last_chunk().copied().map(Sha256::from_bytes)));
+        Ok(true)
+    })?;
+    let recorded = on_record.iter().filter(|one| one.state == IssuerState::Distrusted);
+    let mut keys =
+        BTreeSet::from_iter(recorded.flat_map(|one| [one.key_hash, one.owner.unwrap_or(one.key_hash)]));
+    keys.extend(unrecorded_distrusted(view, now)?.iter().map(|one| one.key_hash));
+    // A manager's oldest issuer changes at each expiry.
+    while let Some(place) = lost.iter().position(|(owner, key)| keys.contains(owner) || keys.contains(key)) {
+        keys.extend(<[Sha256; 2]>::from(lost.swap_remove(place)));
+    }
+    keys.retain(|key| on_record.iter().all(|one| one.key_hash != *key));
+    Ok(keys)
 }
 
 pub(super) fn parse(table: Table, der: &[u8]) -> Result<Certificate, StoreError> {

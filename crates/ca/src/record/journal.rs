@@ -142,7 +142,16 @@ pub enum Withdrawal {
     Issuer {
         /// The issuer.
         issuer: IssuerRef,
-        /// Its certificates, which the roots' CRLs list. A backup lacks the later ones.
+        /// True if the root's key was online. A backup may say otherwise.
+        had_root_key: bool,
+    },
+    /// A root has signed an issuer. That withdraws nothing, but the root's CRL can list only the serials that it knows.
+    Signed {
+        /// The issuer's key.
+        issuer: Sha256,
+        /// The key of its manager's oldest issuer. Ids and member numbers can repeat after a restore.
+        owner: Sha256,
+        /// Its certificates.
         certs: Vec<IssuerCert>,
     },
     /// Certificates of any kind were revoked. The newest revocations fill a ring buffer, so that they displace no other entry.
@@ -187,6 +196,7 @@ impl Withdrawal {
             Withdrawal::SignaturesRemoved { .. } => "signatures".to_owned(),
             Withdrawal::SignatureRevoked { id, .. } => format!("revoked signature {id}"),
             Withdrawal::Issuer { issuer, .. } => format!("issuer {}", issuer.key_hash),
+            Withdrawal::Signed { issuer, .. } => format!("signed {issuer}"),
             Withdrawal::Revocations { slot, .. } => format!("revocations {slot}"),
             Withdrawal::Report { slot, .. } => return Report::subject(*slot),
         };
@@ -276,6 +286,7 @@ impl fmt::Display for Withdrawal {
             Withdrawal::Issuer { issuer, .. } => {
                 write!(f, "the issuer {} was distrusted", issuer.key_hash.short())
             }
+            Withdrawal::Signed { issuer, .. } => write!(f, "a root signed the issuer {}", issuer.short()),
             Withdrawal::Revocations { revocations, .. } => {
                 let serials: Vec<String> =
                     revocations.iter().map(|one| one.cert.serial.to_string()).collect();

@@ -70,6 +70,10 @@ pub(crate) fn unrecorded_distrusted(issuer: &Sha256) -> Vec<u8> {
     [META_UNRECORDED_DISTRUSTED, issuer.as_bytes()].concat()
 }
 
+pub(crate) fn lost_issuer(owner: &Sha256, issuer: &Sha256) -> Vec<u8> {
+    [META_LOST_ISSUER, owner.as_bytes(), issuer.as_bytes()].concat()
+}
+
 pub(crate) fn service_token(token: &TokenId) -> Vec<u8> {
     [META_SERVICE_TOKEN, token.as_bytes()].concat()
 }
@@ -295,7 +299,7 @@ pub(crate) fn issuer_end(key_hash: &Sha256) -> Vec<u8> {
 
 /// Returns the common prefix of an issuer's certificates. The serial follows.
 pub(crate) fn issuer_certs(key_hash: &Sha256) -> Vec<u8> {
-    [&b"issuer cert/"[..], key_hash.as_bytes(), b"/"].concat()
+    [META_ISSUER_CERT, key_hash.as_bytes(), b"/"].concat()
 }
 
 pub(crate) fn issuer_cert(key_hash: &Sha256, serial: &Serial) -> Vec<u8> {

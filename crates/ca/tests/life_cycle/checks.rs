@@ -185,6 +185,7 @@ impl World {
         let effects = effects.map_err(|why| format!("the dry run of {what} is refused: {why}"))?;
         let (before, revoked_before) = (self.model.survey(), self.revoked());
         commands.into_iter().try_for_each(|command| self.apply(command).map(drop))?;
+        let on_record = self.model.record.revoked.clone();
         let listed = fact(&mut self.model);
         let (after, reported) = (self.model.survey(), self.reported(&effects));
         let is_reported = |name: &Name, outcome| reported.contains(&(name.clone(), outcome));
@@ -208,8 +209,15 @@ impl World {
         for name in listed {
             ensure!(is_reported(&name, Outcome::Listed), "{name} stays, and is not listed: {what}");
         }
+        // Each certificate of a service is reported by itself, also one that has a successor.
+        let has_lost_one = |name: &Name| {
+            let mut certs =
+                self.model.record.revoked.difference(&on_record).map(|cert| &self.model.certs[*cert]);
+            certs.any(|cert| cert.holder == *name && cert.kind.row().verifiers == Verifiers::Foreign)
+        };
         for (name, outcome) in &reported {
             let expected = match outcome {
+                Outcome::Revoked if has_lost_one(name) => continue,
                 Outcome::Revoked => Status::Revoked,
                 Outcome::Distrusted => Status::Refused,
                 Outcome::Closed => Status::Closed,

@@ -464,7 +464,7 @@ impl World {
     /// Nodes return what the roots' lists depend on. The property of two worlds has the other entries.
     fn return_entries_on_cas(&mut self, journal: Vec<JournalRow>) {
         for JournalRow { entry, .. } in journal {
-            if matches!(entry.withdrawal, Withdrawal::Issuer { .. } | Withdrawal::Root { .. }) {
+            if matches!(entry.withdrawal, Withdrawal::Issuer { .. } | Withdrawal::Signed { .. }) {
                 let (entry, salt, by) = (Box::new(entry), Sha256::of(b"salt"), self.keeper());
                 let command = LifeCycleCommand::RecoverWithdrawal { entry, reporter: by.clone(), salt, by };
                 // An entry that the backup has is refused.

@@ -139,6 +139,23 @@ fn rare_sequences_end_as_the_matrix_says() {
         (Plain, &[RootOffline, Undo, AwaitSignature]),
         (Plain, &[RootOffline, Undo, AwaitSignature, Undo]),
         (Plain, &[Undo, Restore, CompromiseRemoved]),
+        (Plain, &[JoinManager, Restore, CompromiseManager]),
+        (
+            Interrupted,
+            &[
+                FinishUnsigned,
+                CompromiseManager,
+                ChangeTerms,
+                Finish,
+                SignRoot,
+                Month,
+                RemoveSignature,
+                Revoke,
+                Restore,
+                Finish,
+                Restore,
+            ],
+        ),
     ];
     let run = Run::new(20_270_104);
     run.each(sequences.len(), |job| {

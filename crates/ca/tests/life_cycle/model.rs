@@ -57,11 +57,14 @@ pub(crate) struct Record {
     pub(crate) rights: BTreeMap<Name, Right>,
     /// By manager: all its issuers have the same state.
     pub(crate) issuers: BTreeMap<Name, Issuers>,
-    revoked: BTreeSet<CertNumber>,
+    pub(crate) revoked: BTreeSet<CertNumber>,
     /// The revocations that a signed list has.
     listed: BTreeSet<CertNumber>,
     requested: BTreeSet<CertNumber>,
     roots: BTreeSet<RootNumber>,
+    undone: BTreeSet<RootNumber>,
+    /// By manager, the root that has last signed its issuer for services.
+    pub(crate) service_roots: BTreeMap<Name, RootNumber>,
     pub(crate) signing: RootNumber,
     /// The former root of an unfinished rotation, and when that is due.
     pub(crate) former: Option<(RootNumber, UnixTime)>,
@@ -188,7 +191,7 @@ impl Model {
             || (record.former.is_some() && record.unsigned.contains(&cert.issuer))
         {
             Status::Waits
-        } else if (has_own_chain && cert.root != record.signing && Some(cert.root) != self.held_root())
+        } else if (has_own_chain && self.has_newer_chain(cert))
             || (row.manager_removed == Cell::Renews && issuers.retiring_since.is_some())
             || record.requested.contains(&entry.cert)
         {
@@ -196,6 +199,16 @@ impl Model {
         } else {
             Status::Valid
         }
+    }
+
+    /// Returns true if a renewal can lead to a better root. An issuer stays below an undone one while no root signs it.
+    fn has_newer_chain(&self, cert: &Cert) -> bool {
+        let (record, held) = (&self.record, self.held_root());
+        let stays = record.undone.contains(&cert.root)
+            && record.service_roots.get(&cert.issuer) == Some(&cert.root)
+            && record.issuers[&cert.issuer].retiring_since.is_none()
+            && (held.is_some() || record.offline.contains(&record.signing));
+        cert.root != record.signing && Some(cert.root) != held && !stays
     }
 
     /// The status of a token or an account; revoked if it is not on record.
@@ -293,14 +306,16 @@ impl Model {
         let (cert, record) = (&self.certs[number], &self.record);
         // A restore loses the lists of later issuers and roots.
         let issuers = record.issuers.get(&cert.issuer).filter(|_| record.roots.contains(&cert.root))?;
+        if issuers.is_distrusted {
+            return Some(false);
+        }
         let listed_at = issuers.listed_at?;
         let above = match cert.follows {
             true => self.roots_below_company(record.signing, self.signed_root()),
             false => self.roots_below_company(cert.root, cert.company_at),
         };
         let has_root = file.iter().any(|root| above.contains(root) || cert.undone == Some(*root));
-        if cert.not_after < self.now || issuers.is_distrusted || record.listed.contains(&number) || !has_root
-        {
+        if cert.not_after < self.now || record.listed.contains(&number) || !has_root {
             return Some(false);
         }
         (!self.revoked.contains(&number) && self.now <= listed_at.plus(LONGEST)).then_some(true)

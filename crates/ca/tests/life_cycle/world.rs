@@ -293,6 +293,7 @@ impl World {
         let issuer =
             root.issuer.sign_service_issuer(&subject, key.public_key(), validity, self.serial(), &*root.key);
         let ca = self.keep(Ca { issuer: issuer.unwrap(), key, owner: owner.to_owned(), root: root.root });
+        self.model.record.service_roots.insert(owner.to_owned(), root.root);
         let by = identity(Role::Manager, owner);
         self.apply(Command::Service(ServiceCommand::AddIssuer { der: ca.der(), by }))?;
         Ok(ca)

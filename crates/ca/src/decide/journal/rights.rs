@@ -9,11 +9,11 @@ use crate::record::{
 };
 use crate::store::{StoreError, Table, View};
 use crate::tables::{
-    META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_ISSUER_END, META_LIFE_CYCLE,
-    META_LOST_ID, META_NAME_SOURCE, META_POLICY, META_REVOKED_HOLDERS, META_REVOKED_SIGNATURE,
-    META_ROLE_IN_SUBJECT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT, META_SERVICE_TOKEN,
-    META_SIGNATURES_REMOVED, META_SUSPENSION, META_TERMS, META_TOKEN_OPTIONS, META_UNRECORDED_DISTRUSTED,
-    META_WORKLOAD_RULE, get, key,
+    META_ADMISSION_RULE, META_ADOPTED_CA, META_BLOCK, META_CONSTANTS, META_ISSUER_CERT, META_ISSUER_END,
+    META_LIFE_CYCLE, META_LOST_ID, META_NAME_SOURCE, META_POLICY, META_REVOKED_HOLDERS,
+    META_REVOKED_SIGNATURE, META_ROLE_IN_SUBJECT, META_ROOT_ROTATION, META_SERVICE_ACCOUNT,
+    META_SERVICE_ISSUER, META_SERVICE_TOKEN, META_SIGNATURES_REMOVED, META_SUSPENSION, META_TERMS,
+    META_TOKEN_OPTIONS, META_UNRECORDED_DISTRUSTED, META_WORKLOAD_RULE, get, key,
 };
 
 /// The rows that together hold the rights of one subject.
@@ -33,6 +33,7 @@ pub(super) enum Rights {
     Root,
     RootEnded([u8; 32]),
     Issuer([u8; 32]),
+    Signed([u8; 32]),
     Signature(Sha256),
     SignaturesRemoved,
     SignatureRevoked(Sha256),
@@ -49,6 +50,11 @@ impl Rights {
             Table::Roots => row.last_chunk().copied().map(Rights::RootEnded),
             Table::Meta if has(META_ISSUER_END) || has(META_UNRECORDED_DISTRUSTED) => {
                 row.last_chunk().copied().map(Rights::Issuer)
+            }
+            Table::Issuers => row.last_chunk().copied().map(Rights::Signed),
+            Table::Meta if has(META_SERVICE_ISSUER) => row.last_chunk().copied().map(Rights::Signed),
+            Table::Meta if has(META_ISSUER_CERT) => {
+                row[META_ISSUER_CERT.len()..].first_chunk().copied().map(Rights::Signed)
             }
             Table::Meta if has(META_SUSPENSION) => Rights::of(
                 table,
@@ -168,8 +174,15 @@ impl Rights {
                         not_after: own.map(|own| own.not_after).unwrap_or_default(),
                     });
                 }
-                let certs = read::issuer_certs(view, &key_hash, UnixTime::default())?;
-                issuer.map(|issuer| Withdrawal::Issuer { issuer, certs })
+                let had_root_key = read::signing_root(view)?.is_some_and(|root| !root.is_offline());
+                issuer.map(|issuer| Withdrawal::Issuer { issuer, had_root_key })
+            }
+            Rights::Signed(issuer) => {
+                let (issuer, ever) = (Sha256::from_bytes(*issuer), UnixTime::default());
+                let own = read::all_issuers(view, ever)?.into_iter().find(|own| own.key_hash == issuer);
+                // An approval records an issuer without a manager. Its entry is from the lost time.
+                let Some(owner) = own.and_then(|own| own.owner) else { return Ok(None) };
+                Some(Withdrawal::Signed { issuer, owner, certs: read::issuer_certs(view, &issuer, ever)? })
             }
             Rights::SignaturesRemoved => get(view, Table::Meta, META_SIGNATURES_REMOVED)?
                 .map(|epoch| Withdrawal::SignaturesRemoved { epoch }),
@@ -230,6 +243,7 @@ pub(super) fn after_deletion(before: Withdrawal) -> Option<Withdrawal> {
         | Withdrawal::Settings { .. }
         | Withdrawal::RootEnded { .. }
         | Withdrawal::Issuer { .. }
+        | Withdrawal::Signed { .. }
         | Withdrawal::Revocations { .. }
         | Withdrawal::Report { .. }
         | Withdrawal::Root { .. } => None,

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use certus_pki::{Change, Epoch, Feature, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId};
 
-use crate::decide::{ChangeSet, journal, withdraw};
+use crate::decide::{ChangeSet, checklist, journal, withdraw};
 use crate::plan::{self, Abort, require_grant};
 use crate::read;
-use crate::record::{AdoptedCert, CertRecord, IssueReason, JournalEntry, NodeRecord, Withdrawal};
+use crate::record::{AdoptedCert, Cause, CertRecord, IssueReason, JournalEntry, NodeRecord, Withdrawal};
 use crate::refusal::Refusal;
 use crate::store::Table;
 use crate::tables::key;
@@ -41,7 +41,12 @@ pub(super) fn confirm(
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
-    distrust(change_set, distrusted)?;
+    // A manager that is on no record cannot be removed as compromised.
+    if distrust(change_set, distrusted)?
+        && let Some(restore) = read::journal::last_restore(change_set.view)?
+    {
+        checklist::theft_before_restore(change_set, Cause::Restore, restore.at, false)?;
+    }
     revoke(change_set, revocations, Some(by))?;
     // The admin may have chosen these issuers herself.
     if change_set.incident.is_some() || !distrusted.is_empty() {
@@ -51,7 +56,8 @@ pub(super) fn confirm(
 }
 
 /// Distrusts issuers, also those that are not on record. Only a removal ends that of a present manager.
-pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef]) -> Result<(), Abort> {
+/// Returns true if one of them is not on record.
+pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef]) -> Result<bool, Abort> {
     let kept = KeptTrust::default().with_distrusted(distrusted.to_vec());
     let kept = plan::unconfirmed(change_set.view, change_set.at, &kept)?;
     // Nodes report only the issuers that sign node certificates. A thief of one has all keys of that manager.
@@ -72,11 +78,13 @@ pub(super) fn distrust(change_set: &mut ChangeSet<'_>, distrusted: &[IssuerRef])
         let is_of = |members: &BTreeSet<u64>| issuer.member.is_some_and(|member| members.contains(&member));
         is_named(issuer) || is_of(&members) || (is_of(&moved) && issuer.state != read::IssuerState::Signing)
     })?;
-    for issuer in kept.distrusted.iter().filter(|issuer| !ended.contains(&issuer.key_hash)) {
+    let unrecorded =
+        Vec::from_iter(kept.distrusted.iter().filter(|issuer| !ended.contains(&issuer.key_hash)));
+    for &issuer in &unrecorded {
         change_set.put(Table::Meta, key::unrecorded_distrusted(&issuer.key_hash), issuer);
         change_set.change(Change::IssuerRemoved(issuer.key_hash));
     }
-    Ok(())
+    Ok(!unrecorded.is_empty())
 }
 
 /// Records the lost ones of `revocations`. `by` is the admin who has confirmed them; `None` if they are from the journal.

@@ -96,11 +96,14 @@ pub(super) fn withdrawal(
                 adopt::end_trust(change_set)?;
             }
         }
-        Withdrawal::Issuer { issuer, certs } => {
+        Withdrawal::Issuer { issuer, .. } => {
             // The entry for its manager's block is gone if the id has joined again.
             replace_secrets(change_set, salt)?;
             kept::distrust(change_set, &[*issuer])?;
-            withdraw::recover_issuer_certs(change_set, &issuer.key_hash, certs)?;
+        }
+        Withdrawal::Signed { issuer, owner, certs } => {
+            withdraw::recover_issuer_certs(change_set, issuer, owner, certs)?;
+            is_routine = true;
         }
         Withdrawal::RootEnded { root, .. } => match read::root_rotation(view)? {
             Some(rotation) if rotation.replaced == Some(*root) => {

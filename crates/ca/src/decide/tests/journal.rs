@@ -2,8 +2,7 @@
 //! `tests/life_cycle/withdrawal/restore.rs` do not have.
 
 use certus_pki::{
-    CertId, Feature, Grant, IssuerRef, Lifetime, Reason, Revocation, Role, Serial, Signer, SpiffeId,
-    error_code,
+    CertId, Grant, IssuerRef, Lifetime, Reason, Revocation, Role, Serial, Signer, SpiffeId, error_code,
 };
 
 use super::adopt::OldCa;
@@ -302,7 +301,7 @@ fn i10_a_distrusted_issuer_replaces_the_secrets_also_if_its_manager_has_joined_a
     let entry = JournalEntry {
         epoch,
         at: world.now,
-        withdrawal: crate::Withdrawal::Issuer { issuer, certs: Vec::new() },
+        withdrawal: crate::Withdrawal::Issuer { issuer, had_root_key: true },
     };
     restore(&mut world);
     give_back(&mut world, &[entry.clone(), entry]);
@@ -335,26 +334,6 @@ fn i10_an_issuer_that_an_admin_distrusts_after_a_restore_outlasts_the_next_one()
     let kept = lose(&mut world, &backup);
     give_back(&mut world, &kept);
     assert_eq!(read::unrecorded_distrusted(&world.store, world.now).unwrap(), [issuer]);
-}
-
-#[test]
-fn i10_the_root_lists_a_distrusted_issuer_that_two_restores_have_lost() {
-    let mut world = world();
-    run(&mut world, Command::SetManagerAddress { node: manager("m1"), address: "m1:7443".to_owned() });
-    let backup = world.store.clone();
-    world.join_manager(1);
-    let (node, (issuer, _)) = (manager("m2"), world.fresh_issuer("m2"));
-    let features = Feature::KNOWN.iter().map(|feature| feature.name().to_owned()).collect();
-    let registration = world.registration("m2", &issuer);
-    run(&mut world, Command::RegisterManagerWithFeatures { registration, features });
-    run(&mut world, Command::RemoveManager { node, compromised: true, by: operator() });
-    for _ in 0..2 {
-        let kept = lose(&mut world, &backup);
-        give_back(&mut world, &kept);
-        let root = read::listing_cas(&world.store, world.now).unwrap().remove(0);
-        let listed: Vec<_> = root.revoked.iter().map(|one| (one.serial, one.reason)).collect();
-        assert_eq!(listed, [(issuer.certificate().serial, Reason::KeyCompromise)]);
-    }
 }
 
 /// Lets `by` admit the admin `id`, also in place of a present one.

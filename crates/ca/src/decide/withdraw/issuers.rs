@@ -67,12 +67,14 @@ pub(in crate::decide) fn remember_issuer_cert(change_set: &mut ChangeSet<'_>, ce
     }
 }
 
-/// Records the certificates of a distrusted issuer that a restore has lost.
+/// Records the certificates of an issuer from a time that a restore has lost.
 pub(in crate::decide) fn recover_issuer_certs(
     change_set: &mut ChangeSet<'_>,
     issuer: &Sha256,
+    owner: &Sha256,
     certs: &[IssuerCert],
 ) -> Result<(), Abort> {
+    change_set.mark(Table::Meta, key::lost_issuer(owner, issuer));
     let known = read::issuer_certs(change_set.view, issuer, change_set.at)?;
     for cert in certs.iter().filter(|cert| !known.contains(cert)) {
         change_set.put(Table::Meta, key::issuer_cert(issuer, &cert.serial), cert);

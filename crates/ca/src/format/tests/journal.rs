@@ -99,8 +99,13 @@ fn the_encodings_have_not_changed() {
         withdrawal("root-ended", Withdrawal::RootEnded { root: hash, is_stolen: true }),
         withdrawal(
             "issuer",
-            Withdrawal::Issuer {
-                issuer: IssuerRef { key_hash: hash, not_after: START },
+            Withdrawal::Issuer { issuer: IssuerRef { key_hash: hash, not_after: START }, had_root_key: true },
+        ),
+        withdrawal(
+            "signed",
+            Withdrawal::Signed {
+                issuer: hash,
+                owner: hash,
                 certs: vec![crate::IssuerCert {
                     root_id: vec![1, 2],
                     serial: Serial::from_random([7; 16]),

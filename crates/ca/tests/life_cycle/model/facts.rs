@@ -182,6 +182,7 @@ impl Model {
     pub(crate) fn undo(&mut self) {
         let undone = self.record.signing;
         self.record.signing = self.record.former.take().unwrap().0;
+        self.record.undone.insert(undone);
         self.close(|token| token.pins == Some(undone));
         self.sign_issuers_again();
     }
