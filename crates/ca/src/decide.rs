@@ -204,12 +204,15 @@ pub(crate) fn execute(
 /// Returns true for a restore, for the commands that put on record what it has lost, and for a correction of the time. They
 /// withdraw nothing anew, unless they find misuse or distrust an issuer: then they write the entries themselves.
 fn repeats_history(command: &Command) -> bool {
-    use LifeCycleCommand::{BeginGeneration, ConfirmKept, RecordChain, RecoverWithdrawal, SetTimeBack};
+    use LifeCycleCommand::{
+        BeginGeneration, ConfirmKept, ConfirmKeptWithSalt, RecordChain, RecoverWithdrawal, SetTimeBack,
+    };
     matches!(
         command,
         Command::LifeCycle(
             BeginGeneration(_)
                 | ConfirmKept { .. }
+                | ConfirmKeptWithSalt { .. }
                 | RecordChain { .. }
                 | RecoverWithdrawal { .. }
                 | SetTimeBack { .. }

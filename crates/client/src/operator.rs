@@ -121,8 +121,8 @@ impl ManagerClient {
     }
 
     /// Removes a manager. For a compromised one, call this on the result of [`ManagerClient::avoiding`].
-    pub async fn remove(&self, name: &str, compromised: bool) -> CallResult<v1::RemoveManagerReply> {
-        let request = v1::RemoveManagerRequest { name: name.to_owned(), compromised };
+    pub async fn remove(&self, request: v1::RemoveManagerRequest) -> CallResult<v1::RemoveManagerReply> {
+        let (name, compromised) = (&request.name.clone(), request.compromised);
         let answer =
             self.api.cluster_within(REMOVED_WITHIN, async |mut c| c.remove_manager(request).await).await;
         if compromised {

@@ -191,7 +191,7 @@ impl Cluster {
 
     /// Removes a manager, and joins it again with an empty directory.
     pub async fn replace_manager(&mut self, id: &str) {
-        let request = v1::RemoveManagerRequest { name: id.to_owned(), compromised: false };
+        let request = v1::RemoveManagerRequest { name: id.to_owned(), compromised: false, unrecorded: false };
         let removed = self.operator.api.cluster(async |mut c| c.remove_manager(request).await).await;
         removed.expect("the manager is removed");
         self.stop_other(id).await;

@@ -2251,6 +2251,9 @@ pub struct RemoveManagerRequest {
     pub name: ::prost::alloc::string::String,
     #[prost(bool, tag = "2")]
     pub compromised: bool,
+    /// The compromised manager is on no record, because it joined in the time that a restore or a recovery has lost.
+    #[prost(bool, tag = "3")]
+    pub unrecorded: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RemoveManagerReply {

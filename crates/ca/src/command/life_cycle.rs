@@ -161,6 +161,17 @@ pub enum LifeCycleCommand {
         /// An admin.
         by: SpiffeId,
     },
+    /// [`ConfirmKept`](Self::ConfirmKept) with the feature `journal`. An issuer that is on no record is a stolen manager's.
+    ConfirmKeptWithSalt {
+        /// Revocations.
+        revocations: Vec<Revocation>,
+        /// Issuers to distrust.
+        distrusted: Vec<IssuerRef>,
+        /// A new one of [`LifeCycleState::salts`](crate::LifeCycleState::salts), if an issuer is on no record.
+        salt: Sha256,
+        /// An admin.
+        by: SpiffeId,
+    },
     /// Records that a backup was written and read back.
     RecordBackup {
         /// The manager that made it.
@@ -457,6 +468,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::RecordAddresses { .. }
             | LifeCycleCommand::ConfirmIncidents { .. } => Some(Feature::Withdrawals),
             LifeCycleCommand::RecoverWithdrawal { .. }
+            | LifeCycleCommand::ConfirmKeptWithSalt { .. }
             | LifeCycleCommand::RecordWitness { .. }
             | LifeCycleCommand::RecordReport { .. }
             | LifeCycleCommand::ApproveRestore { .. }
@@ -494,6 +506,7 @@ impl LifeCycleCommand {
             | LifeCycleCommand::RecordChain { by, .. }
             | LifeCycleCommand::RevokeChain { by, .. }
             | LifeCycleCommand::ConfirmKept { by, .. }
+            | LifeCycleCommand::ConfirmKeptWithSalt { by, .. }
             | LifeCycleCommand::RecordBackup { by }
             | LifeCycleCommand::RecordRefusal { by, .. }
             | LifeCycleCommand::RefuseApproval { by, .. }

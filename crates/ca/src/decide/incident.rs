@@ -14,14 +14,26 @@ use crate::tables::key;
 
 /// Makes the compromise of `node` the incident of this command. A repeated report continues its incident.
 pub(super) fn open(change_set: &mut ChangeSet<'_>, node: &SpiffeId) -> Result<(), Abort> {
+    let record = read::node(change_set.view, node)?.filter(|record| record.state != NodeState::Active);
+    open_named(change_set, format!("{}/{}", node.role, node.id), record.map(|record| record.admitted_at))
+}
+
+/// Makes the theft of a manager before the restore at `at` the incident of this command. That manager may be on no record.
+pub(super) fn open_for_restore(change_set: &mut ChangeSet<'_>, at: UnixTime) -> Result<(), Abort> {
+    open_named(change_set, "restore".to_owned(), Some(at))
+}
+
+/// Opens an incident, or continues one with this name from `continues_since` or later.
+fn open_named(
+    change_set: &mut ChangeSet<'_>,
+    name: String,
+    continues_since: Option<UnixTime>,
+) -> Result<(), Abort> {
     if change_set.incident.is_some() || !read::uses(change_set.view, Feature::Withdrawals)? {
         return Ok(());
     }
     let all = read::incidents(change_set.view)?;
-    let name = format!("{}/{}", node.role, node.id);
-    let record = read::node(change_set.view, node)?.filter(|record| record.state != NodeState::Active);
-    let is_same =
-        |one: &&Incident| one.name == name && record.as_ref().is_some_and(|node| node.admitted_at <= one.at);
+    let is_same = |one: &&Incident| one.name == name && continues_since.is_some_and(|since| since <= one.at);
     let number = match all.iter().rfind(is_same) {
         Some(known) => known.number,
         None => {

@@ -85,7 +85,10 @@ pub(super) fn execute(change_set: &mut ChangeSet<'_>, command: &LifeCycleCommand
             restored::revoke_chain(change_set, chain, *reason, by)?
         }
         LifeCycleCommand::ConfirmKept { revocations, distrusted, .. } => {
-            kept::confirm(change_set, revocations, distrusted, by)?
+            kept::confirm(change_set, revocations, distrusted, None, by)?
+        }
+        LifeCycleCommand::ConfirmKeptWithSalt { revocations, distrusted, salt, .. } => {
+            kept::confirm(change_set, revocations, distrusted, Some(*salt), by)?
         }
         LifeCycleCommand::RecoverWithdrawal { entry, reporter, salt, .. } => {
             recovered::withdrawal(change_set, entry, reporter, *salt, by)?
@@ -227,7 +230,8 @@ pub(super) fn event(view: &dyn View, command: &LifeCycleCommand) -> Result<Event
             let (subject, serial) = describe_leaf(&chain);
             LifeCycleEvent::ChainRevoked { subject, serial, reason }
         }
-        Command::ConfirmKept { revocations, distrusted, .. } => LifeCycleEvent::KeptConfirmed {
+        Command::ConfirmKept { revocations, distrusted, .. }
+        | Command::ConfirmKeptWithSalt { revocations, distrusted, .. } => LifeCycleEvent::KeptConfirmed {
             revocations: revocations.iter().map(|revocation| revocation.cert.serial).collect(),
             issuers: distrusted.iter().map(|issuer| issuer.key_hash).collect(),
         },

@@ -2,7 +2,7 @@
 //!
 //! These records determine the members; the Raft membership follows them, never the reverse.
 
-use certus_pki::{Change, Grant, Reason, Role, Sha256, SpiffeId, host_port};
+use certus_pki::{Change, Feature, Grant, Reason, Role, Sha256, SpiffeId, host_port};
 
 use super::genesis::{acceptable_issuer, put_issuer};
 use super::revoke::active_node;
@@ -50,6 +50,12 @@ pub(super) fn register(
     for former in present.filter(|manager| manager.node == registration.node) {
         let record = ManagerRecord { removed_at: Some(change_set.at), ..former.clone() };
         put(change_set, &record);
+    }
+    // The report of a stolen manager that was on no record must not count for its successor.
+    if read::compromise(change_set.view, &registration.node)?.is_some()
+        && read::uses(change_set.view, Feature::Journal)?
+    {
+        change_set.delete(Table::Meta, key::compromise(&registration.node));
     }
     let issuer = acceptable_issuer(change_set, &registration.issuer_der)?;
     let issuer = put_issuer(change_set, issuer);

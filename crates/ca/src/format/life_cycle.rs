@@ -59,6 +59,7 @@ persist_enum!(LifeCycleCommand, "command of the life cycle" {
     94 = HoldOperators { except, by };
     95 = RecordReport { node, revocations, distrusted, by };
     97 = MarkUnconfirmed { after, since, by };
+    98 = ConfirmKeptWithSalt { revocations, distrusted, salt, by };
     100 = SetTimeBack { from, by };
     101 = EndStep { name, skip, by };
 });

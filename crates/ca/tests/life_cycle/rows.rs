@@ -154,6 +154,7 @@ pub(crate) fn command_row(command: &Command) -> Place {
             }
             LifeCycleCommand::BeginGeneration(_)
             | LifeCycleCommand::ConfirmKept { .. }
+            | LifeCycleCommand::ConfirmKeptWithSalt { .. }
             | LifeCycleCommand::RecordWitness { .. }
             | LifeCycleCommand::RecordReport { .. }
             | LifeCycleCommand::ApproveRestore { .. }

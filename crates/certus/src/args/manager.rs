@@ -173,6 +173,9 @@ pub(crate) struct Remove {
     /// Its keys may be stolen: revoke everything that it could have created
     #[arg(long, alias = "emergency")]
     pub(crate) compromised: bool,
+    /// It is on no record, because it joined after the backup that was restored
+    #[arg(long, requires = "compromised")]
+    pub(crate) unrecorded: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,

@@ -11,6 +11,7 @@ mod full_disk;
 mod keys_at_rest;
 mod life_cycle;
 mod long_life;
+mod lost_manager;
 mod membership;
 mod new_issuers;
 mod no_quorum;

@@ -26,8 +26,11 @@ impl ManagerClient {
         let request = v1::PreviewRequest { kind: Some(kind.clone()) };
         let answer =
             self.api.cluster_within(super::POLLED_WITHIN, async |mut c| c.preview(request).await).await;
-        if let preview_request::Kind::RemoveManager(v1::RemoveManagerRequest { name, compromised: true }) =
-            kind
+        if let preview_request::Kind::RemoveManager(v1::RemoveManagerRequest {
+            name,
+            compromised: true,
+            ..
+        }) = kind
         {
             super::require_other_manager(&name, &answer)?;
         }

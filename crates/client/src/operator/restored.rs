@@ -104,7 +104,7 @@ impl RestorePlan {
                 "`{digits}` names neither one unrecorded issuer that nodes accept, nor a lost manager whose list lacks a revocation"
             );
             return Err(Diagnostic::new(error_code::USAGE, message).hint(
-                "certus approve --restored --dry-run lists them; for a manager on record: certus manager remove ID \
+                "certus approve --restored --dry-run lists them; for any other stolen manager: certus manager remove ID \
                  --compromised",
             ));
         }

@@ -460,12 +460,19 @@ impl Cluster {
             }
             let diagnostic =
                 Diagnostic::new(error_code::UNKNOWN_NODE, format!("no manager is called `{name}`"));
-            refuse(
-                &diagnostic
-                    .compared("a manager's id", name)
-                    .hint("certus manager list shows the managers there are"),
-            )
+            let mut hint = "certus manager list shows the managers there are".to_owned();
+            if self.was_restored().is_ok_and(|was| was) {
+                hint += &format!(
+                    ". If it is newer than the restored data, and was stolen: certus manager remove {name} --compromised --unrecorded"
+                );
+            }
+            refuse(&diagnostic.compared("a manager's id", name).hint(hint))
         })
+    }
+
+    fn was_restored(&self) -> Result<bool, Status> {
+        let restore = self.context.state.read(|view| certus_ca::journal::last_restore(view));
+        Ok(restore.map_err(|error| refuse(&error))?.is_some())
     }
 
     pub(super) fn find_node(&self, name: &str) -> Result<SpiffeId, Status> {

@@ -57,6 +57,13 @@ impl Purpose {
     }
 }
 
+/// Generates a salt for [`SealingKey::derived_secret`].
+pub(crate) fn new_salt() -> Result<Sha256, SealError> {
+    let mut salt = [0; 32];
+    fill(&mut salt).map_err(|_| SealError::NoRandomness)?;
+    Ok(Sha256::from_bytes(salt))
+}
+
 impl SealingKey {
     /// The key length of AES-256.
     pub(crate) const BYTES: usize = 32;

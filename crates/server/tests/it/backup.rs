@@ -115,7 +115,7 @@ async fn i10_a_manager_distrusted_after_the_backup_is_not_trusted_after_the_rest
         (bundle.issuers().filter(of_second).count(), bundle.distrusted().filter(of_second).count())
     };
     let file = backed_up(&cluster, "prod.backup").await;
-    let request = v1::RemoveManagerRequest { name: "m2".into(), compromised: true };
+    let request = v1::RemoveManagerRequest { name: "m2".into(), compromised: true, unrecorded: false };
     let api = cluster.operator_at(&cluster.address().to_string());
     api.cluster(async |mut c| c.remove_manager(request).await).await.unwrap();
     let knows = async || issuers(node.credentials().current().bundle()) == (0, 1);

@@ -18,7 +18,7 @@ use crate::refusal::Refusal;
 use crate::store::{StoreError, Table, View};
 use crate::tables::key;
 
-/// Completes the removal of a compromised manager, or reports one that was removed by plan.
+/// Completes the removal of a compromised manager, or reports one that was removed by plan or is lost with a restore.
 pub(super) fn manager(
     change_set: &mut ChangeSet<'_>,
     node: &SpiffeId,
@@ -27,9 +27,11 @@ pub(super) fn manager(
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
-    let record =
-        read::node(change_set.view, node)?.ok_or_else(|| Refusal::UnknownNode { node: node.clone() })?;
-    if node.role != Role::Manager || record.state == NodeState::Active {
+    let record = read::node(change_set.view, node)?;
+    if record.is_none() && read::journal::last_restore(change_set.view)?.is_none() {
+        return Err(Refusal::UnknownNode { node: node.clone() }.into());
+    }
+    if node.role != Role::Manager || record.as_ref().is_some_and(|record| record.state == NodeState::Active) {
         return Err(Refusal::out_of_bounds("compromised manager", "a removed one", node).into());
     }
     let compromise = match read::compromise(change_set.view, node)? {
@@ -41,6 +43,12 @@ pub(super) fn manager(
         Some(begun) => begun,
         None => manager::contain_compromise(change_set, node, by)?,
     };
+    // The block's entry in the journal repeats the report after another restore.
+    if record.is_none()
+        && let Some(block) = withdrawal_rows::block_for_id(change_set, node, Reason::KeyCompromise)?
+    {
+        withdrawal_rows::put_block(change_set, &block);
+    }
     let reporter = change_set.require_active(by)?;
     let own = read::live_certs(change_set.view, by, change_set.at)?;
     for other in own.iter().filter(|other| other.cert != *cert && other.issued_at <= compromise.at) {

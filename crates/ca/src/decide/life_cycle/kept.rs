@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use certus_pki::{Change, Epoch, Feature, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, SpiffeId};
+use certus_pki::{
+    Change, Epoch, Feature, Grant, IssuerRef, KeptTrust, Reason, Revocation, Role, Sha256, SpiffeId,
+};
 
 use crate::decide::{ChangeSet, checklist, journal, withdraw};
 use crate::plan::{self, Abort, require_grant};
@@ -38,6 +40,7 @@ pub(super) fn confirm(
     change_set: &mut ChangeSet<'_>,
     revocations: &[Revocation],
     distrusted: &[IssuerRef],
+    salt: Option<Sha256>,
     by: &SpiffeId,
 ) -> Result<(), Abort> {
     require_grant(change_set.view, by, Grant::Admin)?;
@@ -45,6 +48,9 @@ pub(super) fn confirm(
     if distrust(change_set, distrusted)?
         && let Some(restore) = read::journal::last_restore(change_set.view)?
     {
+        if let Some(salt) = salt {
+            super::restored::replace_secrets(change_set, salt)?;
+        }
         checklist::theft_before_restore(change_set, Cause::Restore, restore.at, false)?;
     }
     revoke(change_set, revocations, Some(by))?;

@@ -18,7 +18,7 @@ use crate::read;
 use crate::record::meta::ClusterConstants;
 use crate::record::{
     AddressClaims, Block, BlockTarget, CertRecord, IssueReason, JournalEntry, NameSource, NodeRecord,
-    NodeState, Policy, Restore, RevokedHolders, TokenRecord, Withdrawal,
+    NodeState, Policy, RevokedHolders, TokenRecord, Withdrawal,
 };
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -57,7 +57,7 @@ pub(super) fn withdrawal(
         Withdrawal::Block { block: Some(block), .. } => {
             if matches!(&block.target, BlockTarget::Id(id) if id.role == Role::Manager && block.reason == Reason::KeyCompromise)
             {
-                replace_secrets(change_set, salt)?;
+                restored::replace_secrets(change_set, salt)?;
             }
             set_block(change_set, block, lost_at)?;
         }
@@ -98,7 +98,7 @@ pub(super) fn withdrawal(
         }
         Withdrawal::Issuer { issuer, .. } => {
             // The entry for its manager's block is gone if the id has joined again.
-            replace_secrets(change_set, salt)?;
+            restored::replace_secrets(change_set, salt)?;
             kept::distrust(change_set, &[*issuer])?;
         }
         Withdrawal::Signed { issuer, owner, certs } => {
@@ -147,18 +147,6 @@ pub(super) fn withdrawal(
     let entries =
         anew.into_iter().map(|own| (own, returned_by.clone())).chain([(entry.clone(), returned_by.clone())]);
     Ok(journal::append(change_set, head, entries.collect())?)
-}
-
-/// Adds a salt: the thief of a manager can derive every secret of the salts so far, and open the backups.
-fn replace_secrets(change_set: &mut ChangeSet<'_>, salt: Sha256) -> Result<(), Abort> {
-    if let Some(restore) =
-        read::journal::last_restore(change_set.view)?.filter(|restore| restore.salted.is_none())
-    {
-        let salted = Some((change_set.at, change_set.cluster.salts().len() as u64));
-        restored::put_restore(change_set, &Restore { salted, ..restore });
-    }
-    change_set.change_life_cycle(|state| state.salts.push(salt));
-    withdraw::backups(change_set)
 }
 
 fn active(change_set: &ChangeSet<'_>, node: &SpiffeId) -> Result<Option<NodeRecord>, Abort> {

@@ -3,16 +3,16 @@
 use certus_pki::defaults::BACKDATE;
 use certus_pki::renewal::overdue_at;
 use certus_pki::{
-    Change, Epoch, Feature, Grant, NodeId, Reason, Revocation, Role, SpiffeId, TokenId, UnixTime,
+    Change, Epoch, Feature, Grant, NodeId, Reason, Revocation, Role, Sha256, SpiffeId, TokenId, UnixTime,
 };
 
 use crate::command::UnrecordedCert;
-use crate::decide::{ChangeSet, admit, block, genesis, journal, restore, withdraw};
+use crate::decide::{ChangeSet, admit, block, genesis, incident, journal, restore, withdraw};
 use crate::plan::{self, Abort, VerifiedUnrecorded, require_grant};
 use crate::read::{self, AnyToken};
 use crate::record::{
     Admission, Allowance, BlockTarget, CertOrigin, CertRecord, Hold, IssueReason, LastCommitted, NodeRecord,
-    NodeState, Receipt, Restore, Terms, TokenRecord, Withdrawal, Witness,
+    NodeState, Receipt, Restore, ServiceAccount, Terms, TokenRecord, Withdrawal, Witness,
 };
 use crate::refusal::Refusal;
 use crate::store::Table;
@@ -317,4 +317,23 @@ pub(super) fn revoke_chain(
         change_set.put(Table::Meta, key::service_revoked_key(&key_hash), &cert);
     }
     withdraw::stolen_keys(change_set, &[key_hash], reason, &[])
+}
+
+/// Adds a salt, because a manager was stolen before the restore. Its thief can open the backups, and derive every secret of
+/// the salts so far: the key of the OCSP responder, and that of each ACME token. So an account since the restore may be his.
+pub(super) fn replace_secrets(change_set: &mut ChangeSet<'_>, salt: Sha256) -> Result<(), Abort> {
+    if let Some(restore) = read::journal::last_restore(change_set.view)? {
+        withdraw::tokens(change_set, |token| matches!(token, AnyToken::Service(_)))?;
+        let is_new = |account: &ServiceAccount| account.created_at >= restore.at;
+        if read::accounts(change_set.view)?.iter().any(is_new) {
+            incident::open_for_restore(change_set, restore.at)?;
+            withdraw::accounts(change_set, is_new)?;
+        }
+        if restore.salted.is_none() {
+            let salted = Some((change_set.at, change_set.cluster.salts().len() as u64));
+            put_restore(change_set, &Restore { salted, ..restore });
+        }
+    }
+    change_set.change_life_cycle(|state| state.salts.push(salt));
+    withdraw::backups(change_set)
 }

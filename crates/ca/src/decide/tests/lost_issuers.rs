@@ -1,13 +1,16 @@
 //! A stolen manager that joined after the backup: its issuers, and the steps that follow.
 
-use certus_pki::{Feature, Issuer, IssuerRef, Reason, Serial, Signer, Subject, Validity, defaults};
+use certus_pki::{
+    Feature, Issuer, IssuerRef, Lifetime, Reason, Serial, Sha256, Signer, Subject, Validity, defaults,
+};
 
-use super::journal::{give_back, lose, run};
+use super::journal::{approve, give_back, lose, run};
 use super::rules::world;
-use crate::record::Task;
+use crate::read::{Credential, Permit};
+use crate::record::{AccountId, Task};
 use crate::store::MemStore;
-use crate::tests::{World, key, manager, operator};
-use crate::{Command, LifeCycleCommand, ServiceCommand, read};
+use crate::tests::{World, key, manager, operator, secret};
+use crate::{Command, CreateServiceToken, LifeCycleCommand, Reply, ServiceCommand, ServiceReply, read};
 
 /// Returns a backup with an offline root, and the issuers for nodes and for services of m2, which joins after it.
 fn joined_after_backup(world: &mut World) -> (MemStore, [Issuer; 2]) {
@@ -48,6 +51,26 @@ fn sorted(serials: impl Iterator<Item = Serial>) -> Vec<Serial> {
     all
 }
 
+fn distrust(world: &mut World, issuer: &Issuer) {
+    let named = IssuerRef { key_hash: issuer.key_hash(), not_after: issuer.certificate().not_after };
+    let (revocations, distrusted, salt) = (Vec::new(), vec![named], Sha256::of(b"new"));
+    run(world, LifeCycleCommand::ConfirmKeptWithSalt { revocations, distrusted, salt, by: operator() });
+}
+
+/// Creates a token for two ACME accounts, and one of them.
+fn account(world: &mut World, number: u8) -> AccountId {
+    let (token, names, ttl) =
+        (secret(number).into(), vec!["a.test".parse().unwrap()], Lifetime::from_days(1));
+    let create = CreateServiceToken { token, names, proven: true, ttl, uses: 2, by: operator() };
+    run(world, Command::Service(ServiceCommand::CreateToken(create)));
+    let public_key = key().public_key().clone();
+    let create = ServiceCommand::CreateAccount { token, public_key, contacts: Vec::new(), by: manager("m1") };
+    match run(world, Command::Service(create)) {
+        Reply::Service(ServiceReply::Account { account, .. }) => account,
+        other => panic!("{other:?}"),
+    }
+}
+
 fn is_open(world: &World, task: &Task) -> bool {
     read::open_tasks(&world.store).unwrap().iter().any(|open| open.task == *task)
 }
@@ -73,12 +96,70 @@ fn i10_a_theft_that_is_reported_after_a_restore_ends_the_issuer_for_services_too
         let kept = lose(&mut world, &backup);
         give_back(&mut world, if is_worker_late { &[] } else { &kept });
         assert_eq!(listed(&world), []);
-        let named =
-            IssuerRef { key_hash: issuers[0].key_hash(), not_after: issuers[0].certificate().not_after };
-        let (revocations, distrusted) = (Vec::new(), vec![named]);
-        run(&mut world, LifeCycleCommand::ConfirmKept { revocations, distrusted, by: operator() });
+        distrust(&mut world, &issuers[0]);
         give_back(&mut world, &kept);
         assert_eq!(listed(&world), serials(&issuers));
         assert!(is_open(&world, &Task::JudgeRoot));
     }
+}
+
+#[test]
+fn i10_the_thief_of_a_lost_manager_derives_no_secret_and_keeps_no_account() {
+    for was_reported in [false, true] {
+        let mut world = world();
+        let earlier = account(&mut world, 8);
+        let (backup, issuers) = joined_after_backup(&mut world);
+        if was_reported {
+            run(
+                &mut world,
+                Command::RemoveManager { node: manager("m2"), compromised: true, by: operator() },
+            );
+        }
+        world.now = world.now.plus(Lifetime::from_minutes(1));
+        let kept = lose(&mut world, &backup);
+        approve(&mut world);
+        let later = account(&mut world, 9);
+        let salts = |world: &World| read::cluster(&world.store).unwrap().unwrap().salts().len();
+        let works = |world: &World, id| {
+            read::permits(&world.store, Credential::Account(id), world.now).unwrap() == Permit::Open
+        };
+        assert!(salts(&world) == 0 && works(&world, later));
+
+        give_back(&mut world, &kept);
+        if !was_reported {
+            distrust(&mut world, &issuers[0]);
+            // A repeated report is no new theft.
+            distrust(&mut world, &issuers[0]);
+            assert_eq!(salts(&world), 1);
+        }
+        assert!(salts(&world) > 0 && !works(&world, later));
+        assert_eq!(works(&world, earlier), !was_reported);
+        assert!(read::open_tokens(&world.store, world.now).unwrap().is_empty());
+        run(
+            &mut world,
+            LifeCycleCommand::Confirm { account: Some(later), unchanged_since: None, by: operator() },
+        );
+        assert!(works(&world, later));
+    }
+}
+
+#[test]
+fn i10_the_report_of_a_manager_on_no_record_outlasts_another_restore() {
+    let mut world = world();
+    let (backup, _) = joined_after_backup(&mut world);
+    let report = |world: &mut World, id| {
+        let cert = read::node(&world.store, &operator()).unwrap().unwrap().newest;
+        let (node, salt) = (manager(id), Sha256::of(b"new"));
+        world.apply(&LifeCycleCommand::ReportCompromise { node, salt, cert, by: operator() }.into())
+    };
+    let salts = |world: &World| read::cluster(&world.store).unwrap().unwrap().salts().len();
+    assert!(matches!(report(&mut world, "m9"), Err(crate::Refusal::UnknownNode { .. })));
+    lose(&mut world, &backup);
+    approve(&mut world);
+    report(&mut world, "m2").unwrap();
+    assert!(salts(&world) == 1 && is_open(&world, &Task::JudgeRoot));
+    let kept = lose(&mut world, &backup);
+    assert_eq!(salts(&world), 0);
+    give_back(&mut world, &kept);
+    assert!(salts(&world) == 1 && is_open(&world, &Task::JudgeRoot));
 }

@@ -120,8 +120,17 @@ fn the_encodings_have_not_changed() {
             LifeCycleCommand::RecordReport {
                 node: node(),
                 revocations: vec![revocation],
-                distrusted,
+                distrusted: distrusted.clone(),
                 by: by(),
+            },
+        ),
+        command(
+            "confirm-with-salt",
+            LifeCycleCommand::ConfirmKeptWithSalt {
+                revocations: vec![revocation],
+                distrusted,
+                salt: hash,
+                by: operator(),
             },
         ),
         event("reported", LifeCycleEvent::ReportRecorded { node: node(), withdrawals: 2 }),

@@ -438,9 +438,10 @@ impl Nodes {
         cluster.apply(LifeCycleCommand::RecordWitness { witness: None, receipts, by }).unwrap();
         self.hear(cluster);
         let kept = self.bundle.kept().clone();
-        let confirm = LifeCycleCommand::ConfirmKept {
+        let confirm = LifeCycleCommand::ConfirmKeptWithSalt {
             revocations: kept.revocations,
             distrusted: kept.distrusted,
+            salt: certus_pki::Sha256::of(b"confirmed"),
             by: admin(),
         };
         cluster.apply(confirm).unwrap();

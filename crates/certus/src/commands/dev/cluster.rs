@@ -55,16 +55,19 @@ impl DevCluster {
         let home = Home::in_dir(dir);
         let data = dir.join("manager");
         let name: ClusterName = parsed(CLUSTER)?;
-        let listen = free_address(API_PORT);
         if !certus_server::has_manager(&data) {
+            let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, API_PORT));
             let options = InitOptions::new(name.clone(), data.clone(), listen, parsed("m1")?, operator_id());
             let created = certus_server::init_cluster(&options, system_clock()).await;
             let created = created.map_err(|error| error.explain())?;
             init::keep(&home, &name, &created, &listen.to_string())?;
         }
-        let mut options = ManagerOptions::new(data);
-        options.listen = Some(listen);
-        let manager = Manager::start(options).await.map_err(|error| error.explain())?;
+        let manager = on_free_port(API_PORT, |listen| {
+            let mut options = ManagerOptions::new(data.clone());
+            options.listen = Some(listen);
+            Manager::start(options)
+        })
+        .await?;
         home.remember(KnownCluster::new(&name, manager.address().to_string(), manager.pin()))?;
         let managers = ManagerClient::of(&home, &[]).await?;
         let bundle = managers.bundle().await?;
@@ -78,17 +81,23 @@ impl DevCluster {
 
     /// Starts both workers, each with its own token.
     pub(crate) async fn join(&mut self) -> Result<(), Diagnostic> {
-        let mut first = self.worker(WEB_1).await?;
-        let address = free_address(LISTENER_PORT).to_string();
-        let allow = worker(WEB_2)?.into();
-        let forward = Backend::Tcp(self.service.address().to_string());
-        first.listeners = vec![ListenerSpec::new("web", Transport::Tcp, address, forward, allow)];
-        let first = NodeBuilder::from(first).start().await.map_err(|error| error.explain())?;
-        let mut second = self.worker(WEB_2).await?;
-        let address = bound(&first).to_string();
-        let listen = free_address(ENTRANCE_PORT).to_string();
-        second.peers = vec![PeerSpec::new("web", worker(WEB_1)?, Transport::Tcp, address, listen)];
-        let second = NodeBuilder::from(second).start().await.map_err(|error| error.explain())?;
+        let (options, allowed) = (self.worker(WEB_1).await?, worker(WEB_2)?);
+        let first = on_free_port(LISTENER_PORT, |listen| {
+            let (mut options, allow) = (options.clone(), allowed.clone().into());
+            let forward = Backend::Tcp(self.service.address().to_string());
+            options.listeners =
+                vec![ListenerSpec::new("web", Transport::Tcp, listen.to_string(), forward, allow)];
+            NodeBuilder::from(options).start()
+        })
+        .await?;
+        let (options, expected) = (self.worker(WEB_2).await?, worker(WEB_1)?);
+        let second = on_free_port(ENTRANCE_PORT, |listen| {
+            let (mut options, address) = (options.clone(), bound(&first).to_string());
+            options.peers =
+                vec![PeerSpec::new("web", expected.clone(), Transport::Tcp, address, listen.to_string())];
+            NodeBuilder::from(options).start()
+        })
+        .await?;
         self.workers = Some((first, second));
         Ok(())
     }
@@ -168,10 +177,15 @@ pub(crate) fn worker(id: &str) -> Result<SpiffeId, Diagnostic> {
     parsed(&format!("spiffe://{CLUSTER}/worker/{id}"))
 }
 
-/// Returns the preferred loopback port, or 0 (any) if it is taken.
-fn free_address(preferred: u16) -> SocketAddr {
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, preferred));
-    if std::net::TcpListener::bind(address).is_ok() { address } else { NOWHERE }
+/// Starts something on the preferred loopback port, or on any if that is taken.
+async fn on_free_port<T, E: Explain, F: Future<Output = Result<T, E>>>(
+    preferred: u16,
+    start: impl Fn(SocketAddr) -> F,
+) -> Result<T, Diagnostic> {
+    match start(SocketAddr::from((Ipv4Addr::LOCALHOST, preferred))).await.map_err(|error| error.explain()) {
+        Err(why) if why.code == error_code::LISTEN => start(NOWHERE).await.map_err(|error| error.explain()),
+        started => started,
+    }
 }
 
 /// Parses a constant of this program.

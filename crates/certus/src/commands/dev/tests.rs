@@ -10,9 +10,6 @@ use certus_testkit::proxy::{Proxy, ProxyMode};
 
 use crate::commands::dev::cluster::DevCluster;
 
-/// The cluster looks for a free port before it binds it, so two at once could choose the same.
-static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-
 /// Repeats what happens at the end of a command until it has an effect: it waits for half a second at most,
 /// and a busy machine may answer later.
 async fn remembered(managers: &ManagerClient, home: &Home, is_kept: impl Fn() -> bool) {
@@ -25,7 +22,6 @@ async fn remembered(managers: &ManagerClient, home: &Home, is_kept: impl Fn() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn this_users_certificate_is_renewed_in_place() {
-    let _turn = ONE_AT_A_TIME.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let dev = DevCluster::open(dir.path()).await.unwrap();
     let before = dev.home.require_identity().unwrap();
@@ -39,7 +35,6 @@ async fn this_users_certificate_is_renewed_in_place() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn managers_addresses_are_saved_and_used_when_the_named_ones_are_gone() {
-    let _turn = ONE_AT_A_TIME.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let dev = DevCluster::open(dir.path()).await.unwrap();
     let (home, address) = (&dev.home, dev.manager.address().to_string());
@@ -83,7 +78,6 @@ async fn managers_addresses_are_saved_and_used_when_the_named_ones_are_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revocation_is_saved_by_the_command_that_learns_of_it() {
-    let _turn = ONE_AT_A_TIME.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let dev = DevCluster::open(dir.path()).await.unwrap();
     let (home, managers) = (&dev.home, &dev.managers);
@@ -101,7 +95,6 @@ async fn a_revocation_is_saved_by_the_command_that_learns_of_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revocation_whose_answer_was_lost_is_reported_as_done() {
-    let _turn = ONE_AT_A_TIME.lock().await;
     let dir = tempfile::tempdir().unwrap();
     let dev = DevCluster::open(dir.path()).await.unwrap();
     let address = dev.manager.address();

@@ -49,15 +49,16 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
     }
     let managers = context.managers().await?;
     let managers = if remove.compromised { managers.avoiding(&remove.id)? } else { managers };
+    let (name, compromised, unrecorded) = (remove.id.clone(), remove.compromised, remove.unrecorded);
+    let request = v1::RemoveManagerRequest { name, compromised, unrecorded };
     if remove.dry_run {
-        let request = v1::RemoveManagerRequest { name: remove.id, compromised: remove.compromised };
         return effects::dry_run(context, &managers, Kind::RemoveManager(request)).await;
     }
     // A manager that removes itself answers no more, and may be the only one that this user knows.
     if let Ok(Ok(listed)) = tokio::time::timeout(STATUS_WITHIN, managers.list()).await {
         managers.keep(context.home()?, listed, certus_node::system_clock()()).await;
     }
-    let reply = match managers.remove(&remove.id, remove.compromised).await {
+    let reply = match managers.remove(request).await {
         // A restore or a recovery removes the other managers by itself.
         Err(why) if why.code == error_code::ALREADY_REVOKED && !remove.compromised => {
             return removed_before(context, &managers, &remove.id).await;
@@ -88,6 +89,7 @@ pub(crate) async fn run(context: &Context, remove: Remove) -> Result<Exit, Diagn
     context.terminal.report(&report, || {
         let has_steps = checklist.is_recorded && !checklist.steps.is_empty();
         let text = match remove.compromised && has_steps {
+            _ if unrecorded => unrecorded_text(&reply),
             true => removal_text(&reply),
             false => report_text(&reply, remove.compromised, in_token.is_some()),
         };
@@ -135,6 +137,16 @@ fn confirm(terminal: Terminal, remove: &Remove) -> Result<(), Diagnostic> {
         Ok(true) => Ok(()),
         Ok(false) | Err(_) => Err(not_removed("not removed")),
     }
+}
+
+/// Formats the report of a manager that is on no record. Nothing says which issuers were its own.
+fn unrecorded_text(reply: &v1::RemoveManagerReply) -> String {
+    format!(
+        "reported  {}   revision {}: it is on no record\n\
+         issuers   all from the lost time that nodes have reported are distrusted. When more nodes are back, repeat this",
+        format::short_node(&reply.node),
+        reply.epoch.unwrap_or_default().revision
+    )
 }
 
 /// Formats the removal alone.

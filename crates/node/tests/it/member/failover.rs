@@ -35,7 +35,7 @@ async fn revoke(api: &Api) -> Result<v1::RevokeReply, ApiError> {
 }
 
 async fn remove(api: &Api) -> Result<v1::RemoveManagerReply, ApiError> {
-    let ask = v1::RemoveManagerRequest { name: "m9".into(), compromised: false };
+    let ask = v1::RemoveManagerRequest { name: "m9".into(), compromised: false, unrecorded: false };
     takes_access_back();
     soon("a removal", api.cluster(async |mut c| c.remove_manager(ask).await)).await
 }

@@ -14,6 +14,7 @@ use tracing::info;
 use super::{Cluster, unexpected_reply};
 use crate::api::{refuse, reports, resolve_name, restored};
 use crate::effects::to_wire;
+use crate::keys::sealing::new_salt;
 use crate::managers::remove::revoke_compromised::Reporter;
 use crate::state::features::{adoption_of, use_feature};
 
@@ -39,11 +40,9 @@ impl Cluster {
         }
         let commands = match kind {
             Kind::RemoveManager(remove) => {
-                let possible = context.removal.require_possible(&self.find_manager(&remove.name)?).await;
-                possible.map_err(|error| refuse(&error))?;
-                let preview = self
-                    .preview_manager_removal(&self.find_manager(&remove.name)?, remove.compromised, by)
-                    .await;
+                let node = self.manager_to_remove(remove)?;
+                context.removal.require_possible(&node).await.map_err(|error| refuse(&error))?;
+                let preview = self.preview_manager_removal(&node, remove.compromised, by).await;
                 return preview.map_err(|error| refuse(&error));
             }
             Kind::RotateRoot(rotate) => {
@@ -239,10 +238,12 @@ impl Cluster {
             Kind::ApproveRestore(false) => return Err(unknown_kind()),
             Kind::ConfirmKept(kept) => {
                 let kept = certus_wire::kept_from_wire(kept).map_err(malformed)?;
-                LifeCycleCommand::ConfirmKept {
-                    revocations: kept.revocations,
-                    distrusted: kept.distrusted,
-                    by,
+                let (revocations, distrusted) = (kept.revocations, kept.distrusted);
+                if self.context.state.uses(Feature::Journal).map_err(|error| refuse(&error))? {
+                    let salt = new_salt().map_err(|error| refuse(&error))?;
+                    LifeCycleCommand::ConfirmKeptWithSalt { revocations, distrusted, salt, by }
+                } else {
+                    LifeCycleCommand::ConfirmKept { revocations, distrusted, by }
                 }
             }
             Kind::Confirm(v1::ConfirmAccounts { rules: true, unchanged_since, .. }) => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use certus_ca::{Command, Effect, IssuerState};
-use certus_pki::{CertId, Certificate, Feature, IssuerRef, SpiffeId, UnixTime};
+use certus_pki::{CertId, Certificate, Diagnostic, Feature, IssuerRef, SpiffeId, UnixTime, error_code};
 use certus_wire::{KEPT_AT_ONCE, epoch_to_wire, kept_from_wire, v1};
 use tonic::Status;
 
@@ -19,7 +19,7 @@ impl Cluster {
         by: &Reporter<'_>,
     ) -> Result<v1::RemoveManagerReply, Status> {
         let context = &self.context;
-        let node = self.find_manager(&request.name)?;
+        let node = self.manager_to_remove(request)?;
         let leaves = context.managers.leaves_of(&node).map_err(|error| refuse(&error))?;
         let could_open_root =
             self.could_open_root(&node, request.compromised).await.map_err(|error| refuse(&error))?;
@@ -69,6 +69,28 @@ impl Cluster {
             managers: left.iter().map(|manager| manager.node.to_string()).collect(),
             effects,
         })
+    }
+
+    /// Returns the manager of a request. An unknown id needs `unrecorded`: a typing error must not leave the thief in.
+    pub(super) fn manager_to_remove(&self, request: &v1::RemoveManagerRequest) -> Result<SpiffeId, Status> {
+        if !request.unrecorded || !request.compromised {
+            return self.find_manager(&request.name);
+        }
+        let id = request.name.rsplit('/').next().unwrap_or(&request.name);
+        let id = certus_wire::parsed("id", id).map_err(|error| refuse(&error))?;
+        let node = SpiffeId { id, ..self.context.identity.clone() };
+        let record = self.context.state.read(|view| certus_ca::node(view, &node));
+        let (message, hint) = if record.map_err(|error| refuse(&error))?.is_some() {
+            (format!("{} is on record", node.id), "repeat the command without --unrecorded")
+        } else if !self.was_restored()? {
+            (
+                "no restore or recovery has lost a manager".to_owned(),
+                "certus manager list shows the managers there are",
+            )
+        } else {
+            return Ok(node);
+        };
+        Err(refuse(&Diagnostic::new(error_code::USAGE, message).hint(hint)))
     }
 
     /// Returns true if the root is online, or if `node` does not confirm that it has deleted its data key. A compromised

@@ -6,15 +6,13 @@ use std::collections::BTreeSet;
 
 use certus_ca::store::{StoreError, View};
 use certus_ca::{JournalEntry, LifeCycleCommand, Refusal, Report, Witness, journal};
-use certus_pki::{
-    CertId, Diagnostic, Epoch, Explain, KeptTrust, Role, Sha256, SpiffeId, UnixTime, error_code,
-};
+use certus_pki::{CertId, Diagnostic, Epoch, Explain, KeptTrust, Role, SpiffeId, UnixTime, error_code};
 use certus_wire::{KEPT_AT_ONCE, epoch, epoch_to_wire, kept_from_wire, v1};
 use tracing::warn;
 
 use crate::context::ManagerContext;
 use crate::issuing::journal_seal::{JournalSeal, Recipient, SealedJournal};
-use crate::keys::sealing::SealingKey;
+use crate::keys::sealing::new_salt;
 use crate::state::replicated_state::StateError;
 
 fn seal(context: &ManagerContext) -> Result<&JournalSeal, Diagnostic> {
@@ -146,9 +144,8 @@ async fn recover(
         if read(context, |view| journal::lacks(view, &entry))? {
             let withdrawal = certus_pki::escape::line(&entry.withdrawal.to_string()).to_string();
             warn!(%node, at = %entry.at, withdrawal, "a node has returned a withdrawal that the record had lost");
-            let salt = Sha256::of(SealingKey::generate().map_err(|error| error.explain())?.reveal());
             let command = LifeCycleCommand::RecoverWithdrawal {
-                salt,
+                salt: new_salt().map_err(|error| error.explain())?,
                 entry: Box::new(entry),
                 reporter: node.clone(),
                 by: context.identity.clone(),

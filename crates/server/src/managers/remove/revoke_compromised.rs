@@ -12,11 +12,12 @@ use certus_ca::{
     Refusal, Reply, Target,
 };
 use certus_pki::diagnostic::{Diagnostic, Explain};
-use certus_pki::{CertId, Feature, Grant, Reason, Role, Sha256, SpiffeId, UnixTime, error_code};
+use certus_pki::{CertId, Feature, Grant, Reason, Role, SpiffeId, UnixTime, error_code};
 use certus_raft::storage::StateView;
 use futures_util::future::join_all;
 use tracing::warn;
 
+use crate::keys::sealing::new_salt;
 use crate::managers::remove::removal::{Removal, Removed};
 use crate::state::features::{adoption_of, use_feature};
 use crate::state::replicated_state::{ReplicatedState, StateError};
@@ -61,7 +62,11 @@ impl Removal {
             let why = Diagnostic::new(error_code::PERMISSION_DENIED, message);
             return Err(StateError::Explained(why.hint("use another manager: --manager HOST:PORT")));
         }
-        let mut removed = self.remove(node, true, by.node).await;
+        let mut removed = match state.read(|view| certus_ca::node(view, node))? {
+            Some(_) => self.remove(node, true, by.node).await,
+            // A restore has lost it, and so it is no member.
+            None => Ok(Removed { revision: 0, certs: 0, removed_at: None }),
+        };
         if matches!(&removed, Err(StateError::Explained(why)) if why.code == error_code::ALREADY_REVOKED) {
             // The leader knows of an earlier removal that was not applied here yet.
             state.catch_up().await;
@@ -102,7 +107,7 @@ impl Removal {
         let (record, known) =
             state.read(|view| Ok((certus_ca::node(view, node)?, certus_ca::compromise(view, node)?)))?;
         let mut commands = Vec::new();
-        if record.is_none_or(|record| record.state == NodeState::Active) {
+        if record.is_some_and(|record| record.state == NodeState::Active) {
             commands.push(Command::RemoveManager {
                 node: node.clone(),
                 compromised: true,
@@ -123,12 +128,8 @@ impl Removal {
 }
 
 fn report_command(node: &SpiffeId, by: &Reporter<'_>) -> Result<Command, StateError> {
-    let mut salt = [0; 32];
-    let no_randomness =
-        Diagnostic::new(error_code::UNAVAILABLE, "the system's random number generator failed");
-    aws_lc_rs::rand::fill(&mut salt).map_err(|_| StateError::Explained(no_randomness))?;
+    let salt = new_salt().map_err(|error| StateError::Explained(error.explain()))?;
     let node = node.clone();
-    let salt = Sha256::from_bytes(salt);
     let cert = by.cert;
     let by = by.node.clone();
     Ok(LifeCycleCommand::ReportCompromise { node, salt, cert, by }.into())

@@ -15,7 +15,7 @@ use crate::backup::{backed_up, restored};
 use crate::root::rotation::rotate;
 
 async fn remove(cluster: &mut Cluster, id: &str, compromised: bool) {
-    let request = v1::RemoveManagerRequest { name: id.to_owned(), compromised };
+    let request = v1::RemoveManagerRequest { name: id.to_owned(), compromised, unrecorded: false };
     let api = cluster.operator_at(&cluster.address().to_string());
     takes_access_back();
     api.cluster(async |mut c| c.remove_manager(request).await).await.unwrap();

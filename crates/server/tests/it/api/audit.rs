@@ -63,7 +63,7 @@ async fn a_follower_passes_on_the_address_of_the_requester() {
     assert_eq!((entry.from.as_str(), entry.by.as_str()), (REQUESTER, ""));
 
     // The leader removes a manager in the name of the operator, at the follower's request.
-    let remove = v1::RemoveManagerRequest { name: other.node.clone(), compromised: false };
+    let remove = v1::RemoveManagerRequest { name: other.node.clone(), compromised: false, unrecorded: false };
     takes_access_back();
     api.cluster(async |mut c| c.remove_manager(remove).await).await.unwrap();
     assert_eq!(newest(&cluster, "manager_removed").await.from, REQUESTER);

@@ -143,7 +143,7 @@ async fn removing_a_manager_is_never_retried() {
     let world = World::new().await;
     // Without a connection the request is not sent; with a lost reply it is sent once.
     let api = world.client_without_replies().await;
-    let request = v1::RemoveManagerRequest { name: "m9".into(), compromised: false };
+    let request = v1::RemoveManagerRequest { name: "m9".into(), compromised: false, unrecorded: false };
     takes_access_back();
     let removing = async move { api.cluster(async |mut c| c.remove_manager(request).await).await };
     let error = world.call_with_lost_reply(removing, async || true).await.unwrap_err();
@@ -153,7 +153,7 @@ async fn removing_a_manager_is_never_retried() {
     let lost = matches!(error, ApiError::Unreachable { .. } | ApiError::Deadline { .. });
     assert!(lost || unsent, "{error:?}");
     let api = Api::new(world.both(), world.cluster.operator().credentials());
-    let request = v1::RemoveManagerRequest { name: "m9".into(), compromised: false };
+    let request = v1::RemoveManagerRequest { name: "m9".into(), compromised: false, unrecorded: false };
     let error = api.cluster(async |mut c| c.remove_manager(request).await).await.unwrap_err();
     assert_eq!(error.explain().code, error_code::UNKNOWN_NODE, "{}", error.explain());
 }

@@ -70,7 +70,7 @@ async fn a_registered_manager_that_does_not_run_blocks_nothing() {
     cluster.voters(2).await;
     let managers = cluster.managers().await;
     assert!(managers.iter().any(|manager| manager.node.ends_with("/m2") && !manager.voter), "{managers:?}");
-    let request = v1::RemoveManagerRequest { name: "m2".into(), compromised: false };
+    let request = v1::RemoveManagerRequest { name: "m2".into(), compromised: false, unrecorded: false };
     takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.remove_manager(request).await).await.unwrap();
     assert_eq!(cluster.managers().await.len(), 2);

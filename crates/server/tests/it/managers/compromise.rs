@@ -50,7 +50,7 @@ async fn forge_token(cluster: &Cluster, manager: &Manager, role: Role, id: &str,
 
 /// Reports the manager `name` as compromised to the one at `address`.
 async fn remove_at(cluster: &Cluster, address: &str, name: &str) -> Result<v1::RemoveManagerReply, ApiError> {
-    let request = v1::RemoveManagerRequest { name: name.to_owned(), compromised: true };
+    let request = v1::RemoveManagerRequest { name: name.to_owned(), compromised: true, unrecorded: false };
     takes_access_back();
     cluster.operator_at(address).cluster(async |mut c| c.remove_manager(request).await).await
 }

@@ -80,7 +80,7 @@ async fn i10_i13_an_expired_manager_may_only_renew_and_not_after_removal() {
     assert_eq!(refused.unwrap_err().explain().code, error_code::EXPIRED);
 
     // A manager that was removed while it was off learns of it when it starts, and stops.
-    let request = v1::RemoveManagerRequest { name: "m3".to_owned(), compromised: false };
+    let request = v1::RemoveManagerRequest { name: "m3".to_owned(), compromised: false, unrecorded: false };
     cluster.operator().api().cluster(async |mut c| c.remove_manager(request).await).await.unwrap();
     let refused =
         expired.api().cluster(async |mut c| c.list_managers(v1::ListManagersRequest {}).await).await;

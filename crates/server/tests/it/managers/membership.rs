@@ -38,7 +38,7 @@ async fn remove(
     name: &str,
     compromised: bool,
 ) -> Result<v1::RemoveManagerReply, ApiError> {
-    let request = v1::RemoveManagerRequest { name: name.to_owned(), compromised };
+    let request = v1::RemoveManagerRequest { name: name.to_owned(), compromised, unrecorded: false };
     takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.remove_manager(request).await).await
 }

@@ -71,7 +71,8 @@ async fn only_managers_that_can_read_the_log_may_join() {
     // The log has no new entries yet. Such a manager can sign this issuer again for another root.
     let expected = (2, "CN=prod issuer old-1".to_owned());
     assert_eq!(enlist(&cluster, "old-1", Vec::new()).await.unwrap(), expected);
-    let request = v1::RemoveManagerRequest { name: "old-1".to_owned(), compromised: false };
+    let request =
+        v1::RemoveManagerRequest { name: "old-1".to_owned(), compromised: false, unrecorded: false };
     takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.remove_manager(request).await).await.unwrap();
 

@@ -216,7 +216,7 @@ async fn a_node_of_a_compromised_manager_renews_after_the_root_was_replaced() {
     let node = Node::start(options).await.unwrap();
     let before = serial_of(&node);
     node.shutdown().await;
-    let remove = v1::RemoveManagerRequest { name: "m2".to_owned(), compromised: true };
+    let remove = v1::RemoveManagerRequest { name: "m2".to_owned(), compromised: true, unrecorded: false };
     takes_access_back();
     cluster.operator().api().cluster(async |mut c| c.remove_manager(remove).await).await.unwrap();
     cluster.stop_other("m2").await;

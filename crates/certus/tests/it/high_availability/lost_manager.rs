@@ -1,0 +1,52 @@
+//! A manager joins after the backup and is stolen. The restored cluster has no record of it.
+
+use certus_node::files::IdentityDir;
+
+use crate::support::cluster::Group;
+use crate::support::harness::{port, until};
+
+#[test]
+fn i10_a_stolen_manager_on_no_record_is_reported_like_any_other() {
+    let mut group = Group::of_one(&[]);
+    let worker = group.worker("web-1");
+    group.world.write("pass", "correct horse\n");
+    group.world.run(&["cluster", "backup", "b", "--data-dir", "m1", "--passphrase-file", "pass"]).ok();
+    let files = IdentityDir::at(group.world.path("web-1/certs/worker-web-1"));
+    let issuers = || files.load().unwrap().unwrap().bundle.issuers().len();
+    let report = ["manager", "remove", "m2", "--compromised", "--yes"];
+    let unrecorded = [&report[..], &["--unrecorded"]].concat();
+    group.world.run(&unrecorded).failed(2, "CT-5101");
+    let before = issuers();
+    group.join("m2");
+    until("the worker accepts the issuer of m2", || issuers() > before, || worker.log());
+
+    for id in ["m1", "m2"] {
+        group.kill(id);
+        std::fs::remove_dir_all(group.world.path(id)).unwrap();
+    }
+    group.places.retain(|place| place.id == "m1");
+    group.world.run(&["cluster", "restore", "b", "--data-dir", "m1", "--passphrase-file", "pass"]).ok();
+    group.start("m1");
+    let waiting = || group.world.run(&["approve", "--restored", "--dry-run"]).stdout;
+    until("the worker reports that issuer", || waiting().contains("is newer than the backup"), waiting);
+    group.world.run(&["approve", "--restored", "--yes"]).ok();
+    group.world.token("open", &[]);
+
+    let said = group.world.run(&report).failed(1, "CT-2202");
+    assert!(said.stderr.contains("certus manager remove m2 --compromised --unrecorded"), "{}", said.stderr);
+    let said = group.world.run(&[&unrecorded[..], &["--json"]].concat()).ok().json();
+    assert_eq!(said["tokens"], 1, "{said:#}");
+    assert!(said["steps"].to_string().contains("replace-root"), "{said:#}");
+    let is_distrusted = || files.load().unwrap().unwrap().bundle.distrusted().len() > 0;
+    until("the worker distrusts that issuer", is_distrusted, || worker.log());
+    group.world.run(&unrecorded).ok();
+
+    // The theft of its successor is another one.
+    group.join_at("m2", &format!("127.0.0.1:{}", port()), &group.addresses(), &["--replace"]);
+    group.world.run(&unrecorded).failed(2, "CT-5101");
+    group.world.run(&["manager", "remove", "m2", "--yes"]).ok();
+    group.world.token("second", &[]);
+    group.world.token("third", &[]);
+    let said = group.world.run(&[&report[..], &["--json"]].concat()).ok().json();
+    assert_eq!(said["tokens"], 2, "{said:#}");
+}
